@@ -9,31 +9,31 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Source gives the rows of a transaction that still runs on its origin. It never returns io.EOF, so its Job is never prepared: only the
-// one that takes over is.
+// Source supplies the rows of a transaction that is still running on its origin. Next never returns io.EOF, so the Source's own Job is never
+// prepared. Only the Job that adopts the rows, once the payload is complete, is prepared.
 type Source interface {
-	// Next may block. Its errors ErrPaused and ErrAdopted end nothing.
+	// Next returns the next frame, and may block. The errors ErrPaused and ErrAdopted are signals, not failures.
 	Next() (payload.Frame, error)
-	// Rest is called after ErrAdopted. It gives the job of the complete payload, and the frames that are left.
+	// Rest is called after Next has returned ErrAdopted. It returns the job of the complete payload, and a reader of the remaining frames.
 	Rest() (*Job, *payload.Reader, error)
 }
 
-// What a Source tells besides frames.
+// Source.Next returns these errors as signals: ErrPaused to have buffered rows applied, and ErrAdopted to have Source.Rest called.
 var (
 	ErrPaused  = errors.New("no rows come for now")
 	ErrAdopted = errors.New("the payload is complete")
 )
 
-// frameReader gives the frames of a payload, and io.EOF after the last.
+// frameReader returns the frames of a payload in order, and io.EOF after the last.
 type frameReader interface {
 	Next() (payload.Frame, error)
 	Close()
 }
 
-// open gives the frames of t's job.
+// open returns a reader of the frames of t's job.
 //
-// The origin of a Source may have rolled back and released its locks long ago, so DDL can commit here at any time. Rows must not run
-// what it brings with the rights that older facts allow. So each table is locked first, and its facts are read afterwards.
+// If the job has a Source, its origin may have rolled back and released its locks long ago, so DDL can commit here at any time. Code that such DDL
+// adds to a table must not run with rights chosen from an older definition. So each table is locked first, and its definition is read afterwards.
 func (t *applyTxn) open() (frameReader, error) {
 	if t.job.Source == nil {
 		return payload.Open(t.job.Payload, t.cfg.Spills)
@@ -42,12 +42,12 @@ func (t *applyTxn) open() (frameReader, error) {
 	return &aheadFrames{txn: t, source: t.job.Source, locked: map[string]bool{}}, nil
 }
 
-// aheadFrames reads a Source, and then the rest of its payload.
+// aheadFrames reads frames from a Source while the transaction still runs on its origin, and then the rest of the complete payload.
 type aheadFrames struct {
 	txn    *applyTxn
 	source Source
-	locked map[string]bool // tables, by quoted name
-	rest   *payload.Reader // nil until the job is adopted
+	locked map[string]bool // locked has the quoted names of the tables that are locked so far.
+	rest   *payload.Reader // rest reads the remaining frames. It is nil until the complete payload's job takes over.
 }
 
 // Next implements frameReader.
@@ -71,7 +71,7 @@ func (in *aheadFrames) Next() (payload.Frame, error) {
 	return in.rest.Next()
 }
 
-// catchUp runs all that was held back.
+// catchUp sends all buffered row changes to PostgreSQL, and waits for their results.
 func (in *aheadFrames) catchUp() error {
 	if err := in.txn.endHeld(); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (in *aheadFrames) takeOver() error {
 	return err
 }
 
-// lock takes the lock that changes of a relation need.
+// lock takes a ROW EXCLUSIVE lock, once, on the table that a Relation message describes.
 func (in *aheadFrames) lock(relation []byte) error {
 	m, err := new(pgoutput.Parser).Parse('R', relation)
 	rel, is := m.(pgoutput.Relation)

@@ -13,7 +13,7 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// runDDL runs the text of d.
+// runDDL executes the statement in d with the role and settings that it had on its origin.
 func (t *applyTxn) runDDL(d ddl.Message) error {
 	if err := t.checkStartPath(d); err != nil {
 		return err
@@ -73,8 +73,8 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	return t.relationsAgain()
 }
 
-// relationsAgain drops the prepared statements, which the DDL may have made wrong, but not what the payload said of
-// its relations: PostgreSQL repeats that only for those that changed.
+// relationsAgain drops the session's prepared statements, which DDL may have invalidated. It rebuilds the relations from the payload's earlier
+// Relation messages, because PostgreSQL repeats those only for tables that changed.
 func (t *applyTxn) relationsAgain() error {
 	old := t.known
 	t.rels, t.state = map[uint32]*applyRel{}, catalog.NewState()
@@ -92,7 +92,8 @@ func (t *applyTxn) relationsAgain() error {
 	return nil
 }
 
-// contained has texts run with the rights of role, by a runner of his, which goes afterwards if it has not gone with DROP OWNED.
+// contained returns the statements that run texts with the rights of role, through that role's SECURITY DEFINER function runner. They then drop the
+// function, unless DROP OWNED has done so, and restore the session's settings.
 func contained(d *ddl.Message, texts []string, runner, role string) []string {
 	run := []string{"GRANT EXECUTE ON FUNCTION " + runner + "(pg_catalog.text) TO " + postgres.QuoteIdent(d.SessionUser), d.Enter() + d.EnterNamed()}
 	for i, text := range texts {

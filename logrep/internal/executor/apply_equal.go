@@ -11,13 +11,13 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// operandSQL, followed by a type of operator o, selects that type's name if an operand needs it so that no other operator of that name
-// matches better. Only superusers write pg_catalog.
+// operandSQL is a query fragment, to be followed by the OID of an operand type of operator o. It selects the type's name if the operand needs a cast
+// so that no other operator of the same name matches better. Operators in pg_catalog need no cast, since only superusers can write there.
 const operandSQL = `pg_catalog.format_type(y.oid, -1) FROM pg_catalog.pg_type y
   WHERE y.typtype <> 'p' AND o.oprnamespace <> 'pg_catalog'::pg_catalog.regnamespace AND y.oid = `
 
-// equalSQL is the catalog.IndexEquality of each column of table r that a B-tree or hash index has. The index of the replica identity comes first.
-// A unique index may tell apart what the column's own collation does not.
+// equalSQL selects a catalog.IndexEquality for each column of table r that is in a B-tree or hash index, preferring the replica identity's index. It
+// includes a unique index's collation, which may distinguish values that the column's own collation treats as equal.
 const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
       'unique', x.indisunique, 'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
@@ -37,20 +37,20 @@ const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     WHERE x.indrelid = r.oid AND x.indisvalid
     ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indisunique DESC, x.indexrelid) e)`
 
-// compareBy has rel's statements compare columns that way.
+// compareBy sets the equality operators for rel's columns, and discards rel's cached statements if they have changed.
 func (rel *applyRel) compareBy(equal map[string]catalog.IndexEquality) {
 	if !maps.Equal(rel.equal, equal) {
 		rel.equal, rel.stmts = equal, map[string]*applyStmt{}
 	}
 }
 
-// indexed reports whether an index may find column i by a value that has the same text.
+// indexed reports whether column i may be compared with an equality operator, so that an index can help to find a value with the same text.
 func (rel *applyRel) indexed(i int) bool {
 	_, known := rel.equal[rel.Columns[i].Name]
 	return sameAsText[rel.Columns[i].Type] || known && rel.quirk&quirkTextKey == 0
 }
 
-// cannotCompare reports whether err may come from comparing rel's key by an operator, so that its text has to do.
+// cannotCompare reports whether err may come from comparing rel's key with an operator. The key must then be compared as text instead.
 func (rel *applyRel) cannotCompare(err *pgconn.PgError) bool {
 	if !rel.keyIndexed() && keyTypeTrouble[err.Code] {
 		return true
@@ -58,15 +58,15 @@ func (rel *applyRel) cannotCompare(err *pgconn.PgError) bool {
 	switch err.Code {
 	case "42725": // ambiguous_function
 		return true
-	case "42883": // an element or a field has no equality
+	case "42883": // undefined_function: an array element or a composite's field has no equality operator
 		return strings.HasPrefix(err.Message, "could not identify")
-	case "42501": // to the table's owner
+	case "42501": // insufficient_privilege: the table's owner may not use the schema
 		return strings.HasPrefix(err.Message, "permission denied for schema")
 	}
 	return false
 }
 
-// keyIndexed reports whether the equality of every column of the key is known.
+// keyIndexed reports whether an index supplies the equality operator for every column of rel's key.
 func (rel *applyRel) keyIndexed() bool {
 	for _, c := range rel.Columns {
 		if _, known := rel.equal[c.Name]; c.Key && !known {
@@ -76,7 +76,7 @@ func (rel *applyRel) keyIndexed() bool {
 	return true
 }
 
-// equals is the condition that column i equals parameter n.
+// equals returns the SQL condition that column i equals parameter $n.
 func (rel *applyRel) equals(i, n int) string {
 	col, param := postgres.QuoteIdent(rel.Columns[i].Name), "$"+strconv.Itoa(n)
 	how, known := rel.equal[rel.Columns[i].Name]

@@ -7,15 +7,15 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// An UPDATE that leaves a foreign key as it is needs no lock on the parent, as in PostgreSQL: whoever deletes the parent finds
-// the child. But without REPLICA IDENTITY FULL a payload has only the new values. So the UPDATE itself compares them with the row
-// that it replaces, in its WHERE clause, and locks the parent if they differ. An earlier look would not do: a transaction that is
-// still prepared here may have changed the key. PostgreSQL evaluates WHERE again after it has waited for such a one.
+// As in PostgreSQL, an UPDATE that leaves a foreign key unchanged needs no lock on the parent row, because a delete of the parent finds the child.
+// But without REPLICA IDENTITY FULL, a payload has only the new values. So the UPDATE's WHERE clause compares them with the row that it replaces,
+// and locks the parent if they differ. An earlier check would be wrong, because a transaction that is still prepared here may have changed the key.
+// PostgreSQL evaluates WHERE again after waiting for that transaction.
 //
-// If the parent is not found, neither is the row. The parent may come later in the payload, or be rightly missing, so the
-// transaction is repeated, and then checks all references of that table at its end (apply_check.go).
+// If the parent is not found, the UPDATE finds no row. The parent may come later in the payload, or be legitimately missing, so the transaction is
+// retried, and then checks all of that table's foreign keys at its end (apply_check.go).
 
-// canLockParents reports whether c sets a foreign key that may be unchanged, and can find that out itself.
+// canLockParents reports whether the UPDATE c assigns a foreign key, and can itself lock the parent row if the key's value has changed.
 func (t *applyTxn) canLockParents(c *rowChange) bool {
 	rel := c.rel
 	if t.fk == nil || len(rel.fks) == 0 || c.byContent || t.waived.referring[rel.name] ||
@@ -42,7 +42,8 @@ func (rel *applyRel) refers(i int) bool {
 	return slices.ContainsFunc(rel.fks, func(f relFK) bool { return slices.Contains(f.index, i) })
 }
 
-// parentLocks are conditions on row t, one for each foreign key that an UPDATE sets. values has the new values by column.
+// parentLocks returns WHERE conditions on row t, one for each foreign key that an UPDATE assigns. Each condition locks the parent row if the key has
+// changed, and is false if that parent is missing. values has the SQL of the new values by column index.
 func (rel *applyRel) parentLocks(values map[int]string) (conditions []string) {
 	for _, f := range rel.fks {
 		var same, null, match []string
@@ -60,14 +61,15 @@ func (rel *applyRel) parentLocks(values map[int]string) (conditions []string) {
 		if len(same) == 0 {
 			continue
 		}
-		// The subquery names t, or PostgreSQL would run it before each second evaluation, needed or not.
+		// The subquery refers to t.ctid, because PostgreSQL would otherwise run it before each recheck of the row, needed or not.
 		conditions = append(conditions, "CASE WHEN "+strings.Join(same, " AND ")+" OR "+strings.Join(null, " OR ")+" THEN true ELSE EXISTS ("+
 			"SELECT FROM "+f.fk.Parent+" p WHERE "+strings.Join(match, " AND ")+" AND t.ctid IS NOT NULL FOR KEY SHARE OF p) END")
 	}
 	return conditions
 }
 
-// mayLackParent reports whether err may come from a parent that an UPDATE did not find, and has the next try look at its end.
+// mayLackParent reports whether err is a missing row that may come from an UPDATE not finding the row's foreign key parent. If so, the next attempt
+// checks that table's foreign keys at the end of the transaction instead.
 func (s *Session) mayLackParent(err error) bool {
 	rel, missing := missingRow(err)
 	return missing && rel != nil && len(rel.fks) > 0 && addOnce(s.waived.referring, rel.name)

@@ -11,15 +11,15 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// This file decides which changes go as a set, and sends sets. apply_set_sql.go has their statements.
+// This file decides which row changes are sent as a set (one statement for many rows), and sends them. apply_set_sql.go builds the statements.
 
-// How many changes are worth a set.
+// These are the smallest numbers of row changes for which one statement over arrays is cheaper than a statement per row.
 const (
 	setFrom  = 4
-	scanFrom = 8 // the set scans its table
+	scanFrom = 8 // scanFrom applies instead of setFrom if the statement must scan the whole table.
 )
 
-// worthSet reports whether n updates or deletes of rel are cheaper as a set.
+// worthSet reports whether n updates or deletes of rel are cheaper as one statement than as one statement each.
 func (t *applyTxn) worthSet(rel *applyRel, n int) bool {
 	if rel.finder.scans {
 		return n >= scanFrom
@@ -27,20 +27,22 @@ func (t *applyTxn) worthSet(rel *applyRel, n int) bool {
 	return n >= setFrom
 }
 
-// setKind says what a failed statement was, and so whether single rows may succeed in its place.
+// setKind records whether a statement changes many rows at once, and how it finds them. After a failure, this decides whether a retry
+// row by row may succeed.
 type setKind uint8
 
 const (
 	notSet   setKind = iota
-	keyedSet         // it finds the rows that single statements find
-	scanSet          // it picks among equal rows before it locks them, and may miss one where a single statement takes the next
+	keyedSet         // A keyedSet finds rows by key, and so finds the same rows as one statement per row would.
+	// A scanSet picks among identical rows before it locks them, so it may miss a row where a single-row statement would take the next.
+	scanSet
 )
 
-// rowFinder is how a set finds the rows of a table.
+// rowFinder describes how a multi-row UPDATE or DELETE finds the rows of a table.
 type rowFinder struct {
-	key   []int // the columns that tell rows apart; first the one that leads the index
-	full  bool  // REPLICA IDENTITY FULL: the whole old row must match
-	scans bool  // full, and without a primary key: key has all columns
+	key   []int // key has the indexes of the columns that identify a row, with the index's leading column first.
+	full  bool  // full is set for REPLICA IDENTITY FULL, where the whole old row must match.
+	scans bool  // scans is set if full is set and the table has no primary key. key then has all columns.
 }
 
 func (rel *applyRel) newFinder() rowFinder {
@@ -59,17 +61,17 @@ func (rel *applyRel) newFinder() rowFinder {
 		}
 	}
 	for i, c := range rel.Columns {
-		if c.Key && !f.full && !slices.Contains(f.key, i) { // the origin has another key
+		if c.Key && !f.full && !slices.Contains(f.key, i) { // The origin's table has a different key than the local one.
 			return rowFinder{}
 		}
 	}
 	return f
 }
 
-// hash is of row's key. Values that an UPDATE left out as unchanged come from before.
+// hash returns a hash of row's key. Values that an UPDATE left out as unchanged are taken from before.
 //
-// Text is enough to recognize a row, even if equal keys can be spelled differently: a change names its row by the text that the
-// last change stored.
+// Hashing the text is enough, even if equal keys can be spelled differently, because a change identifies its row by the text that the
+// previous change stored.
 func (f rowFinder) hash(row, before pgoutput.Tuple) uint64 {
 	var sum uint64
 	for _, i := range f.key {
@@ -82,22 +84,22 @@ func (f rowFinder) hash(row, before pgoutput.Tuple) uint64 {
 	return sum
 }
 
-// makesSets reports whether rel's changes may go as sets. A trigger or rule could tell a set from single rows.
+// makesSets reports whether several changes of rel may share one statement. They may not if a trigger or rule could notice the difference.
 func (t *applyTxn) makesSets(rel *applyRel) bool {
 	return t.gather.mode != gatherRuns && !rel.facts.Fires && !rel.facts.Replays && !t.waived.singly[rel.name]
 }
 
-// fitsSet reports whether a set can do what c does.
+// fitsSet reports whether the UPDATE or DELETE c can be part of a multi-row statement.
 func (t *applyTxn) fitsSet(c *rowChange) bool {
 	rel, f := c.rel, c.rel.finder
 	switch {
 	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0:
 		return false
-	case f.scans && len(c.set) == 0: // each single DELETE may scan the table too
+	case f.scans && len(c.set) == 0: // A DELETE of a single row may have to scan the table too, so a set is no worse.
 		return true
 	case !t.makesSets(rel), len(c.set) > 0 && (c.values == 0 || c.setsIdentity()):
 		return false
-	case f.scans && len(rel.equal) > 0: // a single UPDATE uses the index
+	case f.scans && len(rel.equal) > 0: // An UPDATE of a single row can use an index, while the set would scan the table.
 		return false
 	}
 	for i, s := range c.set {
@@ -116,26 +118,29 @@ func (t *applyTxn) fitsSet(c *rowChange) bool {
 	return true
 }
 
-// typed reports whether column i has the type here that it had at the origin, as far as OIDs tell.
+// typed reports whether column i has the same type on this node as on the origin, as far as OIDs can show. Any two user-defined types
+// count as the same.
 func (rel *applyRel) typed(i int) bool {
 	sent, here := rel.Columns[i].Type, rel.facts.Types[rel.Columns[i].Name].OID
 	return sent == here || sent >= firstUserOID && here >= firstUserOID
 }
 
-// inArray reports whether an array parameter can carry the values of column i. Types without a usable array type go as text and
-// are cast, but only PostgreSQL's own: the owner of another type could define that cast. A cast would also read under the trigger's lateSettings.
+// inArray reports whether an array parameter can carry the values of column i. A type without a usable array type is sent as text and cast, but only
+// if it is built in, because the owner of another type could define that cast. Nor is a cast used in a table that runs under the origin's settings,
+// where it would parse its input under lateSettings.
 func (rel *applyRel) inArray(i int) bool {
 	typ := rel.facts.Types[rel.Columns[i].Name]
 	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree && !rel.derives)
 }
 
-// joins reports whether a set can find rows by column i through an index.
+// joins reports whether a multi-row statement can look rows up by column i through an index.
 func (rel *applyRel) joins(i int) bool {
 	name := rel.Columns[i].Name
 	return rel.typed(i) && rel.facts.Types[name].Array != 0 && rel.indexed(i) && !strings.HasSuffix(rel.equal[name].Type, "[]")
 }
 
-// findIn notes the values by which a set finds c's row, in the order of findColumns. A whole old row comes last.
+// findIn fills c.find with the values by which a multi-row statement finds c's row, in the order of findColumns. With REPLICA IDENTITY FULL, the
+// text of the whole old row comes last.
 func (c *rowChange) findIn(before pgoutput.Tuple) {
 	if !c.byContent {
 		c.find = c.params[c.values:]
@@ -147,7 +152,7 @@ func (c *rowChange) findIn(before pgoutput.Tuple) {
 	c.find = append(c.find, []byte(contentKey(before)))
 }
 
-// findColumns are the columns that a set of changes like c joins by.
+// findColumns returns the indexes of the columns on which a multi-row statement for changes like c joins the table.
 func (c *rowChange) findColumns() (columns []int) {
 	switch {
 	case c.rel.finder.scans:
@@ -163,12 +168,12 @@ func (c *rowChange) findColumns() (columns []int) {
 	return columns
 }
 
-// sameShape reports whether one statement can do c and d, which are of one table.
+// sameShape reports whether c and d, which change the same table, assign and compare the same columns, so that one statement can apply both.
 func (c *rowChange) sameShape(d *rowChange) bool {
 	return bytes.Equal(c.set, d.set) && c.locksParents == d.locksParents && (c.byContent || bytes.Equal(c.where, d.where))
 }
 
-// changeAll sends changes of different rows of one table, in their order.
+// changeAll sends updates or deletes of distinct rows of one table, in order. Long enough runs of the same shape share one statement.
 func (t *applyTxn) changeAll(changes []*rowChange) error {
 	for len(changes) > 0 {
 		first, n := changes[0], 1
@@ -177,7 +182,9 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 		}
 		var err error
 		singly := !t.worthSet(first.rel, n)
-		if !singly && len(first.findColumns()) > 1 { // an index on another of them allows a plan that reads the table in its own order
+		// With several key columns, an index on another of them allows a plan that changes the rows in its own order, which a user's
+		// logical slot must not see.
+		if !singly && len(first.findColumns()) > 1 {
 			if singly, err = t.feeds(); err != nil {
 				return err
 			}
@@ -197,7 +204,7 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 	return nil
 }
 
-// changeSet sends changes of one shape as one statement, which must hit a row for each.
+// changeSet sends updates or deletes of the same shape as one statement, which must affect one row for each change.
 func (t *applyTxn) changeSet(changes []*rowChange) error {
 	first, rel := changes[0], changes[0].rel
 	arrays := make([][]byte, first.values+len(first.find), first.values+len(first.find)+1)
@@ -216,7 +223,7 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 	note := sentStmt{rel: rel, set: keyedSet}
 	if rel.finder.scans {
 		if note.set = scanSet; len(first.set) == 0 {
-			note.set = notSet // there is no other way for them
+			note.set = notSet // Deletes in a table without a key are never retried row by row.
 		}
 	}
 	checked := t.checked || t.guarded(rel) || rel.finder.scans
@@ -231,17 +238,19 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 	return t.sendSet(st, arrays, given, len(changes), note)
 }
 
-// insertsSet reports whether these INSERTs can go as a set.
+// insertsSet reports whether the Insert messages in bodies can be sent as one INSERT statement with array parameters.
 func (t *applyTxn) insertsSet(rel *applyRel, bodies [][]byte) bool {
 	for i := range rel.Columns {
 		if !rel.inArray(i) {
 			return false
 		}
 	}
-	return len(rel.Columns) > 0 && t.makesSets(rel) && len(bodies[len(bodies)-1]) <= setMaxBytes // a larger row ends what is held
+	// Only the last row's size needs a check, because a row above setMaxBytes flushes the buffer.
+	return len(rel.Columns) > 0 && t.makesSets(rel) && len(bodies[len(bodies)-1]) <= setMaxBytes
 }
 
-// insertSet sends INSERTs as one statement: too few for a COPY, or of a table that its owner must write.
+// insertSet sends several rows as one INSERT statement. It is used if the rows are too few for COPY, or must be written with an
+// ordinary role's rights.
 func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte, given []string) error {
 	arrays := make([][]byte, len(rel.Columns), len(rel.Columns)+1)
 	for _, body := range bodies {
@@ -256,7 +265,7 @@ func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte, given []string) err
 	return t.sendSet(t.setStmt(rel, toInsert, "*I", (*setBuilder).insert), arrays, given, len(bodies), sentStmt{rel: rel, set: keyedSet})
 }
 
-// setStmt finds or builds the statement for sets of one shape.
+// setStmt returns rel's cached multi-row statement for shape, and calls build to create it on first use.
 func (t *applyTxn) setStmt(rel *applyRel, privileges, shape string, build func(*setBuilder) string) *applyStmt {
 	target := t.through(rel, privileges)
 	st := target.stmts[shape]
@@ -269,7 +278,7 @@ func (t *applyTxn) setStmt(rel *applyRel, privileges, shape string, build func(*
 	return st
 }
 
-// setParams closes the arrays, and adds the number of rows.
+// setParams returns the parameters of a multi-row statement: the array literals, which it closes, followed by the number of rows.
 func setParams(arrays [][]byte, rows int) [][]byte {
 	for i := range arrays {
 		arrays[i] = append(arrays[i], '}')
@@ -277,7 +286,7 @@ func setParams(arrays [][]byte, rows int) [][]byte {
 	return append(arrays, strconv.AppendInt(nil, int64(rows), 10))
 }
 
-// appendElement adds a value, or NULL for nil, to an open array in text form.
+// appendElement appends a value, or NULL for nil, to an array literal that has no closing brace yet.
 func appendElement(array, value []byte) []byte {
 	if len(array) == 0 {
 		array = append(array, '{')
@@ -300,8 +309,8 @@ func appendElement(array, value []byte) []byte {
 	return append(array, '"')
 }
 
-// setFailed reports whether err came from a set where single rows may succeed, and has the next try send those. All else that is
-// learned from errors is thus learned from single rows.
+// setFailed reports whether err came from a multi-row statement whose rows may succeed one by one. If so, the next attempt sends that table's rows
+// singly. All other error handling therefore only has to interpret single-row statements.
 func (s *Session) setFailed(err error) bool {
 	st, ok := errors.AsType[*stmtError](err)
 	if !ok || st.set == notSet || transient(st.err.Code) {

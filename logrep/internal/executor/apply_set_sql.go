@@ -14,31 +14,33 @@ const (
 	concatOp     = " OPERATOR(pg_catalog.||) "
 )
 
-// setBuilder writes the statement of a set. Its parameters are one array for each column of the row source v, then the number
-// of rows. The table is t.
+// setBuilder builds a statement that changes many rows at once. The statement calls the table t, and reads its input from a subquery v. Its
+// parameters are one array for each column of v, followed by the number of rows.
 type setBuilder struct {
 	rel    *applyRel
-	target string // the table, or the view by which its owner writes it
+	target string // target is the table's name, or that of the view through which a role without privileges writes it.
 
-	source []string // the select list of v
-	types  []uint32 // of the parameters
-	casts  []string // the same by name
+	source []string // source is the select list of the subquery v.
+	types  []uint32 // types has the OIDs of the parameters' types.
+	casts  []string // casts has the same types as "::name", for when the parameters are written as literals.
 }
 
-// param adds a parameter. Its type goes by OID where it can: a name may be another type's by the time that it is looked up.
+// param adds a parameter, and returns its placeholder. The type is passed by OID where possible, because its name may belong to
+// another type by the time of the lookup.
 func (b *setBuilder) param(oid uint32, name string) string {
 	b.types, b.casts = append(b.types, oid), append(b.casts, "::"+name)
 	return "$" + strconv.Itoa(len(b.types))
 }
 
-// array adds a column to v. The subquery hides the array's length from the planner, which then keeps one plan for all sets.
+// array adds a column to the subquery v that unnests a new array parameter, and returns the column's name. The inner SELECT hides the array's length
+// from the planner, which then keeps one plan for any number of rows.
 func (b *setBuilder) array(oid uint32, element string) string {
 	name := "c" + strconv.Itoa(len(b.source)+1)
 	b.source = append(b.source, "pg_catalog.unnest((SELECT "+b.param(oid, element+"[]")+")) AS "+name)
 	return "v." + name
 }
 
-// value adds a column to v for the values of the table's column i.
+// value adds a column to the subquery v for the values of the table's column i, and returns the expression that reads it.
 func (b *setBuilder) value(i int) string {
 	typ := b.rel.facts.Types[b.rel.Columns[i].Name]
 	if typ.Array == 0 {
@@ -47,8 +49,8 @@ func (b *setBuilder) value(i int) string {
 	return b.array(typ.Array, typ.Name)
 }
 
-// rows ends v, and returns its query and the parameter with the number of rows. The limit cuts nothing off: the planner takes it
-// for a single row, and so prefers index lookups even if it believes that the table is tiny.
+// rows completes the subquery v, and returns its text and the parameter that holds the number of rows. The LIMIT removes no row. It makes the
+// planner estimate a single row, and so prefer index lookups even if the table seems tiny.
 func (b *setBuilder) rows() (query, count string) {
 	count = b.param(int8OID, "pg_catalog.int8")
 	return "(SELECT " + strings.Join(b.source, ", ") + " LIMIT (SELECT " + count + "))", count
@@ -57,21 +59,22 @@ func (b *setBuilder) rows() (query, count string) {
 func (b *setBuilder) insert() string {
 	columns, values := make([]string, len(b.rel.Columns)), make([]string, len(b.rel.Columns))
 	for i, c := range b.rel.Columns {
-		columns[i], values[i] = postgres.QuoteIdent(c.Name), b.give(b.value(i))
+		columns[i], values[i] = postgres.QuoteIdent(c.Name), b.withGenerated(b.value(i))
 	}
 	rows, _ := b.rows()
 	return "INSERT INTO " + b.target + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " +
 		strings.Join(values, ", ") + " FROM " + rows + " v"
 }
 
-// change is the statement for changes like c. checked makes it fail unless it hits a row for each.
+// change returns the multi-row UPDATE or DELETE for changes shaped like c. If checked is set, the statement fails unless it affects
+// one row for each change.
 func (b *setBuilder) change(c *rowChange, checked bool) string {
 	var set, where []string
 	values := map[int]string{}
 	for i, s := range c.set {
 		if s == 's' {
 			values[i] = b.value(i)
-			set = append(set, postgres.QuoteIdent(b.rel.Columns[i].Name)+" = "+b.give(values[i]))
+			set = append(set, postgres.QuoteIdent(b.rel.Columns[i].Name)+" = "+b.withGenerated(values[i]))
 		}
 	}
 	for _, i := range c.findColumns() {
@@ -86,7 +89,8 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 	case b.rel.finder.scans:
 		rows, where = b.rel.matchByContent(b.target, rows, content), []string{"t.ctid" + equalOp + "v.place"}
 	case c.byContent:
-		where = append(where, "("+b.rel.contentKeySQL()+equalOp+content+") IS TRUE") // nothing to hash or sort by
+		// IS TRUE keeps the planner from using this condition for a hash or merge join.
+		where = append(where, "("+b.rel.contentKeySQL()+equalOp+content+") IS TRUE")
 	}
 	if c.locksParents {
 		where = append(where, b.rel.parentLocks(values)...)
@@ -102,11 +106,11 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 	return sql
 }
 
-// join is the condition that finds rows by column i.
+// join returns the condition that matches the table's rows to the subquery v by column i.
 //
-// For the column that leads the index it is "= ANY (ARRAY[value])". An index can answer that, but it is no basis for a hash or
-// merge join. So the plan is a loop over v with an index lookup for each row: the table is never scanned, and rows change in the
-// order of the arrays, which unique values that pass from row to row depend on.
+// For the index's leading column, the condition is "= ANY (ARRAY[value])". An index can answer that, but a hash or merge join cannot use it. So the
+// plan is a nested loop over v with an index lookup for each row. The table is never scanned, and rows change in the order of the arrays, which
+// matters when a unique value moves from one row to another.
 func (b *setBuilder) join(i int) string {
 	c := b.rel.Columns[i]
 	column, op, value := "t."+postgres.QuoteIdent(c.Name), equalOp, b.value(i)

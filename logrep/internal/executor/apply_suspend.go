@@ -11,21 +11,23 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// The origin has run a table's triggers, rules and checks, and its payload holds all that they did. session_replication_role keeps
-// most triggers from running again here, but not those that are ENABLE ALWAYS or REPLICA, nor a CHECK whose result depends on the
-// time, the session or other tables. Stock PostgreSQL has no setting for those, so there are two ways, both in sql/schema/apply.sql:
+// The origin has already run a table's triggers, rules and checks, and the payload contains their effects. session_replication_role keeps most
+// triggers from firing again here, but not those that are ENABLE ALWAYS or REPLICA. Nor does it skip a CHECK whose result depends on the time, the
+// session or other tables. Stock PostgreSQL has no setting for those, so mtm has two methods, both in sql/schema/apply.sql:
 //
-//   - To suspend: the catalog is changed in a subtransaction, the session caches the table, and the subtransaction is rolled back. That
-//     holds no lock and nobody else sees it. It lasts until the session reloads the table, which ANALYZE can cause at any time. So a
-//     transaction verifies at its end that this did not happen, and is repeated if it did.
-//   - To disable: the catalog is changed in the transaction itself, and put back before the transaction ends or runs DDL. That always
-//     works, but locks catalog rows, so two such transactions conflict. It is for a transaction whose suspensions keep lapsing, for
-//     TRUNCATE, and for what cannot be suspended: the checks of domains, the bounds of a partition, and a NOT NULL that is NOT VALID.
+//   - Suspending: the catalog is changed in a subtransaction, the session caches the table, and the subtransaction is rolled back. No lock remains,
+//     and no other session sees the change. The effect lapses when the session reloads the table, which ANALYZE can cause at any time. So a
+//     transaction verifies at its end that no reload happened, and is retried if one did.
+//   - Disabling: the catalog is changed in the transaction itself, and restored before the transaction ends or runs DDL. This always works, but
+//     locks catalog rows, so two such transactions conflict. It is used when suspensions keep lapsing, for TRUNCATE, and for what cannot be
+//     suspended: the checks of domains, the bounds of a partition, and a NOT NULL constraint that is NOT VALID.
 //
-// Checks run until one fails, unless they may write. Any function that is not in C may, through another, whatever it is declared to be.
+// CHECK constraints stay enabled until one fails, unless they may write. Any function that is not in C may write by calling another
+// one, whatever its declared volatility.
 
-// checksSQL is the catalog.CheckKind of table r. It reads the parsed expressions, since pg_depend leaves out PostgreSQL's own functions.
-// Only the listed kinds of node count as immutable. The others can reach users' code only through a type, on which the check then depends.
+// checksSQL selects the catalog.CheckKind of table r. It searches the parsed expressions, because pg_depend omits built-in functions.
+// Only the node types in immutableNodes count as immutable. Other node types can reach user code only through a data type, on which
+// the constraint then has a dependency.
 const checksSQL = `(SELECT COALESCE(pg_catalog.max(GREATEST(
     CASE WHEN c.conbin::pg_catalog.text !~ '[{](?!(` + immutableNodes + `) )' THEN CASE WHEN c.convalidated THEN 1 ELSE 2 END
       WHEN EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid
@@ -36,38 +38,40 @@ const checksSQL = `(SELECT COALESCE(pg_catalog.max(GREATEST(
       JOIN pg_catalog.pg_proc p ON p.oid = f.n[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang))), 0)
   FROM pg_catalog.pg_constraint c WHERE c.conrelid = r.oid AND c.contype = 'c')`
 
-// immutableNodes compute nothing but by the functions that they name.
+// immutableNodes lists, as a regular expression, the expression node types of PostgreSQL that call no function except those that they name.
 const immutableNodes = "VAR|CONST|FUNCEXPR|OPEXPR|DISTINCTEXPR|NULLIFEXPR|SCALARARRAYOPEXPR|BOOLEXPR|NULLTEST|BOOLEANTEST|RELABELTYPE|COLLATE|COLLATEEXPR|" +
 	"CASE|CASEEXPR|WHEN|CASEWHEN|CASETESTEXPR|COALESCE|COALESCEEXPR|ARRAY|ARRAYEXPR|ARRAYCOERCEEXPR|ROW|ROWEXPR|FIELDSELECT|SUBSCRIPTINGREF"
 
-// replaysSQL reports whether table r has a user's trigger or rule that would fire in a session that replicates.
+// replaysSQL selects whether table r has a user's trigger or rule that fires even with session_replication_role = replica.
 const replaysSQL = `(EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
   OR EXISTS (SELECT FROM pg_catalog.pg_rewrite w WHERE w.ev_class = r.oid AND w.ev_enabled IN ('A', 'R')))`
 
 const (
-	codeLapsed         = "MTM01" // of mtm.require_suspended
+	codeLapsed         = "MTM01" // mtm.require_suspended raises codeLapsed if a table's suspended triggers or checks are active again.
 	CodeCheckViolation = "23514"
 	codeNotNull        = "23502"
-	MaxLapses          = 2     // of one transaction; then it disables
-	firstUserOID       = 16384 // PostgreSQL's FirstNormalObjectId
+	// MaxLapses is how often a transaction may find its suspended triggers active again before it disables them in the catalog instead.
+	MaxLapses    = 2
+	firstUserOID = 16384 // PostgreSQL's FirstNormalObjectId
 )
 
-// suspensions is what a session knows of that. Tables go by quoted name.
+// suspensions records the tables whose triggers and constraints a session has turned off, and the workarounds that failed attempts of the current
+// transaction have shown to be needed. The maps are keyed by quoted table name.
 type suspensions struct {
-	cached map[string]bool // the session's cache may differ from the catalog
+	cached map[string]bool // cached has the tables whose entry in the backend's relation cache may differ from the catalog.
 
-	// Of the transaction that is being tried:
-	relied  map[string]bool // suspended in this try; true: with their checks
+	// The remaining fields apply only to the current transaction, and are reset by nextTransaction.
+	relied  map[string]bool // relied has the tables suspended in this attempt. The value is true if their CHECK constraints are too.
 	lapses  int
-	domains map[string]bool // the checks of its domains are to be disabled
-	bounds  map[string]bool // its partition bounds are
-	nulls   map[string]bool // its NOT NULL constraints that are NOT VALID are: rows that are older than those may have a NULL
+	domains map[string]bool // domains has the tables whose columns' domain checks must be disabled.
+	bounds  map[string]bool // bounds has the partitions whose bounds must be disabled.
+	nulls   map[string]bool // nulls has the tables whose NOT VALID NOT NULL constraints must be disabled, since older rows may contain a NULL.
 
-	renumbered map[string]bool // see mayBeRenumbered
-	referring  map[string]bool // see mayLackParent
-	singly     map[string]bool // see setFailed
-	wary       bool            // see tampered
-	reread     bool            // see revoked
+	renumbered map[string]bool // renumbered has the tables in which an UPDATE may change an identity column (see mayBeRenumbered).
+	referring  map[string]bool // referring has the tables whose foreign keys are checked at the end, not by each UPDATE (see mayLackParent).
+	singly     map[string]bool // singly has the tables whose changes are sent one row per statement (see setFailed).
+	wary       bool            // wary is set if user code has changed prepared statements, so none may be reused (see tampered).
+	reread     bool            // reread is set once cached privileges have been discarded after a permission error (see revoked).
 }
 
 func newSuspensions() suspensions {
@@ -77,7 +81,7 @@ func newSuspensions() suspensions {
 	}
 }
 
-// nextTransaction forgets what the last one needed.
+// nextTransaction clears the workarounds that the previous transaction needed.
 func (s *suspensions) nextTransaction() {
 	s.lapses, s.wary, s.reread = 0, false, false
 	clear(s.relied)
@@ -89,7 +93,7 @@ func (s *suspensions) nextTransaction() {
 	clear(s.singly)
 }
 
-// suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.
+// suspend turns off those triggers, rules and constraints of rel that must not run again on this node, until resume is called.
 func (t *applyTxn) suspend(rel *applyRel) error {
 	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
 	code := checks || rel.facts.Replays || rel.takesValues()
@@ -112,7 +116,8 @@ func (t *applyTxn) suspend(rel *applyRel) error {
 	return t.send(t.statement("SELECT mtm.allow_changes(ARRAY[$1::pg_catalog.regclass::pg_catalog.oid])"), postgres.Texts([]string{rel.name}), sentStmt{})
 }
 
-// disableWaived disables the constraints of rel that have refused a row in an earlier try, and cannot be suspended.
+// disableWaived disables, in the catalog, the domain checks, partition bounds and NOT NULL constraints of rel that rejected a row in an earlier
+// attempt. These cannot be turned off in the session's cache alone.
 func (t *applyTxn) disableWaived(rel *applyRel) error {
 	if t.waived.domains[rel.name] {
 		if err := t.disable("SELECT mtm.disable_domain_checks($1)", rel.name); err != nil {
@@ -130,7 +135,8 @@ func (t *applyTxn) disableWaived(rel *applyRel) error {
 	return nil
 }
 
-// suspendCode suspends the triggers and rules of rel, and with checks its CHECK constraints. After too many lapses it disables them instead.
+// suspendCode turns off rel's triggers and rules in the session's cache, and also its CHECK constraints if checks is set. After cache reloads have
+// undone that MaxLapses times, it disables them in the catalog instead.
 func (t *applyTxn) suspendCode(rel *applyRel, checks bool) error {
 	if t.waived.lapses >= MaxLapses {
 		return t.disable("SELECT mtm.disable_table_code($1, $2)", rel.name, strconv.FormatBool(checks))
@@ -142,14 +148,15 @@ func (t *applyTxn) suspendCode(rel *applyRel, checks bool) error {
 const allowNullsSQL = `SELECT mtm.set_enforcement('column not null', oid, 'false') FROM pg_catalog.pg_constraint
   WHERE conrelid = $1::pg_catalog.regclass AND contype = 'n' AND NOT convalidated ORDER BY oid`
 
-// disable runs a query that changes the catalog, and keeps the statements that it returns for resume.
+// disable runs a query that changes the catalog and returns the statements that undo the change. It saves those statements for resume.
 func (t *applyTxn) disable(sql string, params ...string) error {
 	undo, err := t.rowsAgain(sql, params...)
-	t.undo = append(undo, t.undo...) // the last first: two tables may have changed the same domain
+	t.undo = append(undo, t.undo...) // Undo in reverse order, because two tables may have changed the same domain.
 	return err
 }
 
-// resume verifies what was suspended and puts back what was disabled. No row may be held back.
+// resume queues statements that verify that suspended triggers and checks have stayed off, and that restore those disabled in the catalog. All
+// buffered rows must have been sent.
 func (t *applyTxn) resume() {
 	for _, name := range t.quiet {
 		if checks, relied := t.waived.relied[name]; relied {
@@ -166,8 +173,8 @@ func requireSuspended(table string, checks bool) string {
 	return "SELECT mtm.require_suspended(" + mtm.QuoteLiteral(table) + ", " + strconv.FormatBool(checks) + ")"
 }
 
-// beforeMessage is for a logical message that may be DDL, which must find the tables as the catalog has them, and may rename or drop
-// what the rows so far refer to.
+// beforeMessage prepares for a logical message that may be DDL. It restores suspended triggers and constraints, because DDL must see the tables as
+// the catalog has them. It also checks pending foreign keys, because DDL may rename or drop the parent tables.
 func (t *applyTxn) beforeMessage() error {
 	if !t.job.Payload.Has(mtm.PayloadDDL) {
 		return nil
@@ -185,8 +192,8 @@ func (t *applyTxn) beforeMessage() error {
 	return t.checkReferences()
 }
 
-// lapsed reports whether a suspension ended during a transaction that failed with st and was rolled back. Then a trigger may have caused
-// the failure, whatever it looks like, and the transaction is to be repeated.
+// lapsed reports whether a cache reload reactivated suspended triggers or checks during a transaction that failed with st and was rolled back. A
+// trigger may then have caused the failure, whatever the error says, so the transaction must be retried.
 func (s *Session) lapsed(st *stmtError) bool {
 	lapsed := st.err.Code == codeLapsed
 	for name, checks := range s.waived.relied {
@@ -199,8 +206,8 @@ func (s *Session) lapsed(st *stmtError) bool {
 	return lapsed
 }
 
-// waive has the next try leave out constraints that may have caused st, and reports whether there were any. A check fails with whatever
-// its functions raise. from is the least kind of check that is waived.
+// waive makes the next attempt skip the constraints that may have caused the error st, and reports whether it found any new ones to skip. A CHECK
+// can fail with any error that its functions raise. A table's CHECK constraints are skipped only if their kind is at least from.
 func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
 	rel, code := st.rel, st.err.Code
 	if rel == nil || rel.facts == nil || st.fk != nil || transient(code) || st.err.ConstraintName != "" && code != CodeCheckViolation {
@@ -218,7 +225,7 @@ func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
 	return (slices.ContainsFunc(rel.Columns, userType) || len(rel.facts.Generated) > 0) && addOnce(s.waived.domains, rel.name)
 }
 
-// addOnce reports whether name is new in set.
+// addOnce adds name to set, and reports whether it was missing before.
 func addOnce(set map[string]bool, name string) bool {
 	had := set[name]
 	set[name] = true

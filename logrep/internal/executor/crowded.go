@@ -2,18 +2,18 @@ package executor
 
 import "sync/atomic"
 
-// A session prepares about five statements for each table that it writes, and PostgreSQL keeps some 30 kB for each statement. A session may
-// always keep ownStmts. It may keep more while all sessions together have at most sharedStmts: the busy workers of an application with a
-// thousand tables then need not plan each statement anew.
+// These limits bound the memory for prepared statements. A session prepares about five for each table that it writes, and PostgreSQL keeps some 30
+// kB for each. A session may always keep ownStmts statements. It may keep more while all sessions together have at most sharedStmts, so that busy
+// workers of an application with a thousand tables need not plan each statement again.
 const (
 	ownStmts    = 2000
 	sharedStmts = 32_000
 )
 
-// allStmts counts the prepared statements of this process's sessions, as each had them when it last began a transaction.
+// allStmts counts the prepared statements of all sessions of this process. Each session updates its part when it begins a transaction.
 var allStmts atomic.Int64
 
-// crowded reports whether the session must drop its prepared statements.
+// crowded reports whether the session exceeds the limits on prepared statements, and so must deallocate them.
 func (s *Session) crowded() bool {
 	if s.share(s.nstmt) <= sharedStmts || s.nstmt <= ownStmts {
 		return false
@@ -22,7 +22,7 @@ func (s *Session) crowded() bool {
 	return true
 }
 
-// share says that the session has n prepared statements, and gives the number of all sessions.
+// share records in allStmts that the session has n prepared statements, and returns the total of all sessions.
 func (s *Session) share(n int) int64 {
 	all := allStmts.Add(int64(n - s.shared))
 	s.shared = n

@@ -11,22 +11,23 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// A value of regclass, or of another OID alias type, travels as its object's name. Once the object is dropped the value dangles: it is
-// written as a number, which is another on each node. So:
+// A value of regclass, or of another OID alias type, is replicated as its object's name. Once the object is dropped, the value is "dangling":
+// PostgreSQL prints it as a number, which differs on each node. This file handles such values as follows:
 //
-//   - In an old row, a dangling value matches any other. Such tables have REPLICA IDENTITY FULL, so the other columns tell rows apart, and
-//     an UPDATE leaves alone what it has not changed.
-//   - In a new row, the origin's number could name an unrelated object here, now or later. It is moved by danglingOffset.
-//   - A temporary object is on one node only, so its name dangles on the others. It gets a random number: such names are used again.
+//   - In an old row, a dangling value matches any other dangling value. Such tables have REPLICA IDENTITY FULL, so the other columns identify the
+//     row, and an UPDATE assigns only the columns that it has changed.
+//   - In a new row, the origin's number could name an unrelated object on this node, now or later. So the bit danglingOffset is set in it.
+//   - A temporary object exists on one node only, so its name is dangling on the others. It is stored as a random number, because the names of
+//     temporary objects are reused.
 
 const danglingOffset = 1 << 31
 
 var temporaryName = regexp.MustCompile(`^pg_(toast_)?temp_[0-9]+(\.|$)`)
 
-// anyDangling matches a dangling value, and what it may be at its origin.
+// anyDangling is a regular expression for the text of a regclass or similar value whose object is dropped (a bare OID) or temporary.
 const anyDangling = `(?:[0-9]{5,}|pg_temp_[0-9]+(?:\.\w+)?)`
 
-// AliasesSQL is catalog.TableFacts.Aliases of table r.
+// AliasesSQL selects where the columns of table r contain regclass or another OID alias type, as catalog.TableFacts.Aliases.
 const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
       SELECT attname, atttypid, '{}'::int[] FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0
       UNION ALL SELECT col, p.typ, path || p.step FROM part, LATERAL (SELECT * FROM pg_type WHERE oid = typ OFFSET 0) t, LATERAL (
@@ -38,13 +39,13 @@ const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
       WHERE typ = ANY ('{regclass,regcollation,regconfig,regdictionary,regnamespace,regoper,regoperator,regproc,regprocedure,regrole,regtype}'::regtype[])
       GROUP BY col) a)`
 
-// piece is a part of a value's text, without its quotes. at has the place in the whole text of each of its bytes.
+// piece is a part of a value's text, with quoting removed. at[i] is the offset of text[i] in the text of the whole value.
 type piece struct {
 	text []byte
 	at   []int
 }
 
-// split gives the elements of an array, or the fields of a composite value. Empty pieces may stand between an array's elements.
+// split returns the elements of p if array is set, and otherwise its fields as a composite value. For an array, the result may include empty pieces.
 func (p piece) split(array bool) []piece {
 	open, end := byte('('), byte(')')
 	if array {
@@ -69,13 +70,14 @@ func (p piece) split(array bool) []piece {
 	return parts
 }
 
-// danglingOID is a number at text[from:to].
+// danglingOID is the OID of a dropped or temporary object, found at text[from:to] of a value.
 type danglingOID struct {
 	oid      uint64
 	from, to int
 }
 
-// dangling finds the numbers at path. A name that consists of digits has quotes.
+// dangling finds the values at path within p that are bare OIDs of user objects, or names of temporary objects. A name that consists of digits is
+// quoted, and so is not mistaken for an OID.
 func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	if len(path) == 0 {
 		oid, err := strconv.ParseUint(string(p.text), 10, 32)
@@ -95,7 +97,8 @@ func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	return found
 }
 
-// replaceDangling rewrites the dangling values in text by number, and what lies between them by rest. nil: there are none.
+// replaceDangling rewrites text: each OID of a dropped or temporary object at paths with the function number, and the text around them with rest. It
+// returns nil if there is no such OID.
 func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) string, rest func(string) string) []byte {
 	if len(paths) == 0 {
 		return nil
@@ -115,7 +118,8 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 	var out []byte
 	done := 0
 	for _, d := range found {
-		for d.from > done && isQuote(text[d.from-1]) { // a name may have them, and a number has none
+		// Include the surrounding quotes in the replaced range: a name may be quoted, but a number is not.
+		for d.from > done && isQuote(text[d.from-1]) {
 			d.from--
 		}
 		for d.to < len(text) && isQuote(text[d.to]) {
@@ -128,7 +132,8 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 
 func isQuote(c byte) bool { return c == '"' || c == '\\' }
 
-// danglingPattern is a regular expression for what an old value of column i is here; nil: its text is the same.
+// danglingPattern returns a regular expression that matches this node's text for an old value of column i, in which OIDs of dropped objects may
+// differ from the origin's. It returns nil if the value has no such OID.
 func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
 	pattern := replaceDangling(text, rel.aliases[rel.Columns[i].Name], func(uint64) string { return anyDangling }, regexp.QuoteMeta)
 	if pattern == nil {
@@ -137,7 +142,8 @@ func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
 	return slices.Concat([]byte("^"), pattern, []byte("$"))
 }
 
-// linksAliases reports whether a foreign key may tell rel's dangling values apart. Then a change must match one row only.
+// linksAliases reports whether rel has a regclass or similar column that may be part of a foreign key, on either side. Rows that differ only in the
+// OIDs of dropped objects are then not interchangeable, so a change must match exactly one row.
 func (rel *applyRel) linksAliases() bool {
 	for i, c := range rel.Columns {
 		if rel.aliases[c.Name] != nil && (rel.facts.Referenced || rel.refers(i)) {
@@ -147,7 +153,8 @@ func (rel *applyRel) linksAliases() bool {
 	return false
 }
 
-// refuseDangling fails for a new row that refers to its parent by a dangling value. set, of an UPDATE, says which columns are new.
+// refuseDangling returns an error if a foreign key column of the new row holds the OID of a dropped object. For an UPDATE, set marks the assigned
+// columns; for an INSERT it is nil.
 func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte) error {
 	for i := 0; t.fk != nil && rel.aliases != nil && i < len(row); i++ {
 		if (set == nil || set[i] == 's') && rel.refers(i) && rel.danglingPattern(i, row[i].Data) != nil {
@@ -160,7 +167,8 @@ func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte)
 	return nil
 }
 
-// stored is what this node stores for a new value of column i. Without the whole old row, later changes find it by the origin's number.
+// stored returns the text that this node stores for a new value of column i, with the OIDs of dropped objects moved by danglingOffset. Without
+// REPLICA IDENTITY FULL a key column stays as it is, because later changes find the row by the origin's number.
 func (rel *applyRel) stored(i int, text []byte) []byte {
 	if rel.aliases == nil || rel.Identity != 'f' && rel.Columns[i].Key {
 		return text
@@ -171,13 +179,14 @@ func (rel *applyRel) stored(i int, text []byte) []byte {
 	return text
 }
 
-// moveDangling moves the dangling values in text by danglingOffset. nil: there are none.
+// moveDangling sets the bit danglingOffset in each OID of a dropped object in text, so that it names no unrelated object on this node. It returns
+// nil if text has no such OID.
 func moveDangling(text []byte, paths []catalog.TypePath) []byte {
 	move := func(oid uint64) string { return strconv.FormatUint(oid|danglingOffset, 10) }
 	return replaceDangling(text, paths, move, func(s string) string { return s })
 }
 
-// store replaces the values of a new row by those that this node stores.
+// store rewrites the OIDs of dropped objects in a new row, in place, so that they name no unrelated object on this node (see stored).
 func (rel *applyRel) store(row pgoutput.Tuple) pgoutput.Tuple {
 	for i := 0; rel.aliases != nil && i < len(row); i++ {
 		row[i].Data = rel.stored(i, row[i].Data)

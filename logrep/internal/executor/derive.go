@@ -16,62 +16,66 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// This file gives the functions of indexes, generated columns and partition keys the settings that they had at the origin, which a trigger
-// has told (sql/schema/derive.sql). Statements on such a table run in a call of mtm.run_all that begins by setting them.
+// This file runs the functions of indexes, generated columns and partition keys under the settings that they had on the origin, where a trigger has
+// recorded them (sql/schema/derive.sql). Statements on such a table run in a call of mtm.run_all that first applies those settings.
 //
-// Values still travel in the workers' fixed notation. Only lateSettings change how that is read, so the trigger sets those, after the
-// statement has read its values. Where a statement compares a value's text, mtm.text_of writes it.
+// Values are still replicated in the workers' fixed text format. Only lateSettings change how that format is parsed, so the table's trigger sets
+// those after the statement has parsed its values. Where a statement compares a value's text, mtm.text_of prints it in the fixed format.
 
-// lateSettings are in the order in which mtm.tell_settings takes them; fixedLate sets a worker's own values again.
+// lateSettings are the settings that affect how values are parsed, so the origin's values for them apply only after a row is parsed. They are in the
+// order that mtm.tell_settings expects. fixedLate restores the worker's own values.
 var lateSettings = []string{"array_nulls", "xmloption", "lc_monetary"}
 
 const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SET LOCAL lc_monetary = 'C'"
 
-// searchConfig is set by the worker itself: that takes rights on its schema, which a role needs only if its functions use it.
+// searchConfig names the one origin setting that the worker sets itself, not the table's role. Setting it needs rights on the configuration's
+// schema, which a role needs only if its functions use the configuration.
 const searchConfig = "default_text_search_config"
 
-// setConfigSQL sets it, unless it has been dropped: then no function can have used it.
+// setConfigSQL sets default_text_search_config to $1, unless that configuration has been dropped, in which case no function can have used it.
 const setConfigSQL = `SELECT set_config('` + searchConfig + `', $1, true) FROM pg_ts_config JOIN pg_namespace n ON n.oid = cfgnamespace
   WHERE (SELECT parse_ident($1)::name[]) IN (ARRAY[nspname, cfgname], ARRAY[cfgname]) LIMIT 1`
 
-// maxPaths bounds derivation.paths.
+// maxPaths is how many search_path rules are cached for one table before the cache (derivation.paths) is cleared.
 const maxPaths = 64
 
-// writer is the session that wrote rows at their origin.
+// writer describes the client session that wrote rows on their origin: its settings, login and role.
 type writer struct {
-	message  string             // that told of it
-	settings map[string]*string // by name in lower case; nil: the session did not have it
+	message  string             // message is the JSON from which the writer was parsed.
+	settings map[string]*string // settings is keyed by lower-case name. A nil value means that the session lacked the setting.
 	login    string
 	role     string
-	starts   []string // of names that the words of a row may complete
-	building bool     // an index is built concurrently, so the facts of a table may not show yet that it derives
+	starts   []string // starts has prefixes of setting names, which a function may complete with a word from the row.
+	building bool     // building is set during a concurrent index build, when a table's cached facts may not show yet that it depends on settings.
 }
 
-// derivation is what a session knows of the settings for one table, while its facts hold.
+// derivation caches which settings apply to statements on one table. It is valid as long as the table's cached definition is.
 type derivation struct {
-	state  *catalog.State         // of those facts
-	writer *writer                // for which the table's actor was chosen
-	usual  *writer                // see usualSQL
-	paths  map[[2]string]pathRule // by search_path and login
+	state  *catalog.State         // state is the cache of table definitions for which this derivation is valid.
+	writer *writer                // writer is the origin session for which the table's actor was last chosen.
+	usual  *writer                // usual has the default settings of the table's owner, once read (see usualSQL).
+	paths  map[[2]string]pathRule // paths caches the result of pathOf, by search_path and login.
 }
 
-// pathRule says under which part of a search_path a table's functions may run, and who controls the table then.
+// pathRule is the part of a client's search_path under which a table's functions can run safely, and the role whose rights they then get.
 type pathRule struct {
-	Path   string         `json:"path"` // empty: none
+	Path   string         `json:"path"` // Path is the safe part of the search_path, or empty if there is none.
 	Rights catalog.Rights `json:"rights"`
 }
 
-// derivesSQL is catalog.TableFacts.Derives of table r. A materialized view has no trigger. Schema mtm may not be upgraded yet.
+// derivesSQL selects whether table r has an index, generated column or partition key that may depend on settings (catalog.TableFacts.Derives). A
+// materialized view has no trigger to show that, so its indexes are checked. The query also works before schema mtm is upgraded.
 const derivesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid = pg_catalog.to_regproc('mtm.tell_settings')
     AND (EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = r.oid AND tgfoid = p.oid)
       OR EXISTS (SELECT FROM pg_catalog.pg_rewrite JOIN pg_catalog.pg_index ON indrelid = ev_class
         WHERE ev_class = r.oid AND ev_type = '1' AND (indexprs IS NOT NULL OR indpred IS NOT NULL))))`
 
-// rechecksSQL is catalog.TableFacts.Rechecks of table r.
+// rechecksSQL selects the names of table r's deferrable exclusion constraints, as catalog.TableFacts.Rechecks.
 const rechecksSQL = `(SELECT pg_catalog.string_agg(pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname), ', ')
     FROM pg_catalog.pg_constraint WHERE conrelid = r.oid AND contype = 'x' AND condeferrable)`
 
-// usualSQL describes a new session of the owner of table $1. That stands in for a writer who is not known: in a repair, or of an older release.
+// usualSQL selects the settings with which a new session of the owner of table $1 begins. They are used if the settings of the session that wrote
+// the rows are unknown: in a repair, or if the origin runs an older release.
 const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS MATERIALIZED (TABLE pg_settings)
   SELECT jsonb_build_object('login', pg_get_userbyid(c.relowner)) || COALESCE((SELECT jsonb_strip_nulls(jsonb_object_agg(n, COALESCE(
       (SELECT substr(s, length(n) + 2) FROM pg_db_role_setting, unnest(setconfig) s WHERE starts_with(lower(s COLLATE "C"), n || '=')
@@ -82,9 +86,9 @@ const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS
     FROM unnest(mtm.derived_with(c.oid)) n), '{}')
   FROM pg_class c WHERE c.oid = $1::regclass`
 
-// pathRuleSQL is the pathRule of table $1, which role $2 controls, for the path of schemas $3 that login $4 chose. A schema must give
-// nobody that role's rights: either the login has them, or all have them who can put code there.
-// If one is left out, and $5, the usual path of role $6 follows the rest.
+// pathRuleSQL selects the pathRule for table $1, which role $2 controls, and the search_path $3 that login $4 chose. A schema is kept only if it
+// cannot give anybody the rights of role $2: either the login has those rights, or every role that can put code in the schema has them. If a schema
+// is left out and $5 is true, the default search_path of role $6 is appended.
 const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, path), 'path', path)
   FROM pg_class c, COALESCE(NULLIF($2::oid, 0), c.relowner) r (role), LATERAL (
     SELECT concat_ws(', ', string_agg(quote_ident(name), ', ' ORDER BY place),
@@ -97,8 +101,8 @@ const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, pat
             UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = n.oid)))) safe
   WHERE c.oid = $1::regclass`
 
-// UnsetError says that transaction GID must be the first of a new session: its origin did not have a setting, and PostgreSQL cannot forget
-// one. It comes in a BrokenError.
+// UnsetError means that transaction GID must be the first one in a new session. The current session has a custom setting that the origin's session
+// lacked, and PostgreSQL cannot undefine a setting. The error is wrapped in a BrokenError.
 type UnsetError struct {
 	GID     mtm.GID
 	Setting string
@@ -137,7 +141,7 @@ func (w *writer) get(name string) string {
 
 var pathEntry = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
 
-// schemas are those of w's search_path that mean the same in a worker.
+// schemas returns the schemas of w's search_path, with $user resolved. It omits mtm and temporary schemas, which mean something else in a worker.
 func (w *writer) schemas() (names []string) {
 	for _, name := range pathEntry.FindAllString(w.get("search_path"), -1) {
 		if len(name) > 1 && name[0] == '"' {
@@ -155,7 +159,8 @@ func (w *writer) schemas() (names []string) {
 	return names
 }
 
-// enter is the statement that takes on w's settings, and path unless that is empty. late: the trigger will change some.
+// enter returns a statement that applies w's settings for the transaction, and path as search_path unless it is empty. late reports whether the
+// table's trigger will change one of lateSettings, which the worker must then restore.
 func (w *writer) enter(path string) (sql string, late bool) {
 	deferred := strings.Join([]string{
 		cmp.Or(w.get(lateSettings[0]), "on"), cmp.Or(w.get(lateSettings[1]), "content"), cmp.Or(w.get(lateSettings[2]), "C"),
@@ -175,7 +180,8 @@ func (w *writer) enter(path string) (sql string, late bool) {
 	return "SELECT " + strings.Join(calls, ", "), deferred != "on|content|C"
 }
 
-// followWriter takes the frame that tells who wrote the waiting row and the next ones, or what was generated.
+// followWriter handles a frame from the origin's trigger. The frame has either the generated values of the pending row, or the settings of the
+// session that wrote that row and the following ones.
 func (t *applyTxn) followWriter(f payload.Frame) error {
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	told, is := m.(*pgoutput.Logical)
@@ -211,8 +217,9 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 	return nil
 }
 
-// checkCompleted gives up a session that has a setting which row may name, and which its writer did not have.
-func (t *applyTxn) checkCompleted(row []byte) error {
+// checkDynamicSettings fails with UnsetError if this session has a custom setting that the origin's session lacked, and whose name a function might
+// build from a known prefix and a word in row.
+func (t *applyTxn) checkDynamicSettings(row []byte) error {
 	if t.writer == nil || t.job.GID == t.firstJob {
 		return nil
 	}
@@ -226,14 +233,15 @@ func (t *applyTxn) checkCompleted(row []byte) error {
 	return nil
 }
 
-// leave notes that the session gets a setting.
+// leave records that the session is about to define the custom setting name, which PostgreSQL keeps defined until the session ends.
 func (s *Session) leave(name string) {
 	if strings.Contains(name, ".") && !slices.Contains(s.leftovers, name) {
 		s.leftovers = append(s.leftovers, name)
 	}
 }
 
-// checkLeftovers gives up a session that has other settings of applications than those with which DDL is to be replayed.
+// checkLeftovers fails with UnsetError if earlier transactions have left custom settings in the session that are not among settings, under which DDL
+// is about to be replayed. Otherwise it records that the session now has those settings too.
 func (t *applyTxn) checkLeftovers(settings map[string]string) error {
 	for _, name := range t.leftovers {
 		if _, has := settings[name]; !has && t.job.GID != t.firstJob {
@@ -246,7 +254,7 @@ func (t *applyTxn) checkLeftovers(settings map[string]string) error {
 	return nil
 }
 
-// usualWriter is the result of usualSQL for rel.
+// usualWriter returns the settings with which a new session of rel's owner begins, and caches them.
 func (t *applyTxn) usualWriter(rel *applyRel) (*writer, error) {
 	if rel.derived.usual != nil {
 		return rel.derived.usual, nil
@@ -258,7 +266,8 @@ func (t *applyTxn) usualWriter(rel *applyRel) (*writer, error) {
 	return rel.derived.usual, err
 }
 
-// learnSettings gives rel's actor the settings of w, or the usual ones for nil, if rel needs any.
+// learnSettings makes statements on rel run under the settings of the origin session w, if rel's indexes or generated columns may depend on
+// settings. If w is nil, it uses the defaults of rel's owner.
 func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	derives := rel.facts.Derives || w != nil && w.building
 	if derives != rel.derives {
@@ -278,9 +287,10 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case usual && rel.as.path: // the call takes that path itself
+	case usual && rel.as.path: // The call of mtm.run_all sets the default search_path by itself.
 		path = ""
-	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path): // another role may lack privileges: only if needed
+	// A path that needs another role's rights is used only if the table requires a path, because that role may lack privileges.
+	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path):
 		rel.as.Rights = rule.Rights
 	default:
 		path = ""
@@ -295,13 +305,13 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	return nil
 }
 
-// pathOf is the rule of w's search_path for rel.
+// pathOf returns the part of w's search_path that is safe for rel's functions, and the rights to run them with. The result is cached.
 func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	schemas := w.schemas()
 	if len(schemas) == 0 {
 		return pathRule{}, nil
 	}
-	if rel.aliases != nil { // their values name PostgreSQL's own objects without a schema
+	if rel.aliases != nil { // Values of regclass and similar types name built-in objects without a schema, so pg_catalog must come first.
 		schemas = slices.Insert(schemas, 0, "pg_catalog")
 	}
 	list, d := string(textArray(schemas)), &rel.derived
@@ -323,7 +333,8 @@ func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	return rule, nil
 }
 
-// learnDDLSettings is learnSettings for rows that the last DDL statement has sent, with more settings than its own.
+// learnDDLSettings chooses the settings for writing rows into rel that the last DDL statement computed on its origin. They are the defaults of rel's
+// owner, overridden by the statement's settings and then by more.
 func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) error {
 	if !rel.facts.Derives {
 		return nil
@@ -345,7 +356,8 @@ func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) erro
 	return t.learnActorFor(rel, w)
 }
 
-// recheck runs the deferred checks that compute index entries again, under the settings of their table's last rows.
+// recheck runs the deferred checks of exclusion constraints now. They compute index entries again, and so must run under the settings with which
+// their table's last rows were written.
 func (t *applyTxn) recheck() error {
 	for _, rel := range t.rechecks {
 		if err := t.sendRow(&applyStmt{sql: "SET CONSTRAINTS " + rel.facts.Rechecks + " IMMEDIATE"}, nil, sentStmt{rel: rel}); err != nil {

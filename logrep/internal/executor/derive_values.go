@@ -13,25 +13,29 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// In a table that derives, the origin tells the stored generated values just behind each row. No statement can assign them. So while the
-// table is suspended, its generation expressions take them from the setting mtm.given, and compute only if that is empty.
+// For a table whose stored generated columns may depend on settings, the origin sends the generated values right after each row. No statement can
+// assign such columns. So the session caches the table with generation expressions that read the values from the setting mtm.given, and compute them
+// only if that setting is empty.
 
-// storedSQL is catalog.TableFacts.Stored of table r.
+// storedSQL selects the names and numbers of table r's stored generated columns, as catalog.TableFacts.Stored.
 const storedSQL = `(SELECT json_object_agg(attname, attnum) FROM pg_attribute WHERE attrelid = r.oid AND attgenerated = 's')`
 
-// waitingRow is a change whose writer and generated values the next frames may tell.
+// waitingRow is a row change that is not applied yet, because the next frames may carry its generated values or its session's settings.
 type waitingRow struct {
 	payload.Frame
-	rel        *applyRel // nil: none waits
-	gone, made generated // of the old row, if it has no key, and of the new one; nil: not told
+	rel *applyRel // rel is the row's table, or nil if no row is waiting.
+	// gone and made are the generated values of the old row (only in a table without a key) and of the new row, or nil if they were not sent.
+	gone, made generated
 }
 
-// generated has each column's text, or null, as the origin's JSON: decoding would spoil bytes that are not UTF-8.
+// generated maps each stored generated column to its text, or null. The values stay in the origin's JSON, because decoding would
+// corrupt bytes that are not UTF-8.
 type generated map[string]json.RawMessage
 
 func (rel *applyRel) takesValues() bool { return rel.facts.Derives && len(rel.facts.Stored) > 0 }
 
-// takeRow applies an Insert, Update or Delete message, or has it wait.
+// takeRow applies an Insert, Update or Delete message. If the table has stored generated columns, it keeps the message in t.waiting
+// instead, because their values may follow.
 func (t *applyTxn) takeRow(f payload.Frame) error {
 	id, ok := pgoutput.RelationID(f.Body)
 	if !ok {
@@ -50,8 +54,9 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 	return t.endWaiting()
 }
 
-// takeValues takes a message of mtm.row_message: the table's OID, whether the row is new, then names and values in turn.
-// The triggers' own messages end the wait, so one that a client adds finds no row.
+// takeValues attaches generated values to the waiting row. message is a JSON array from mtm.row_message: the table's OID, whether the
+// values are of the new row, and then alternating column names and values. The triggers' own messages complete the row, so a further
+// message that a client emits finds no waiting row.
 func (t *applyTxn) takeValues(message []byte) error {
 	var fields []json.RawMessage
 	if err := json.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
@@ -68,7 +73,7 @@ func (t *applyTxn) takeValues(message []byte) error {
 	for name := range w.rel.facts.Stored {
 		switch {
 		case values[name] != nil:
-		case t.fk == nil: // recovery cannot refuse
+		case t.fk == nil: // This is recovery (t.fk is nil), which cannot refuse a committed transaction.
 			return t.endWaiting()
 		default:
 			return &mtm.Error{Code: "40001", Msg: "a generated column of table " + w.rel.name + " was added concurrently", Hint: "Retry the transaction."}
@@ -82,7 +87,7 @@ func (t *applyTxn) takeValues(message []byte) error {
 	return t.endWaiting()
 }
 
-// jsonText is the content of a JSON string; nil for anything else.
+// jsonText returns the content of a JSON string, or nil if value is not a string.
 func jsonText(value json.RawMessage) []byte {
 	var text *string
 	if json.Unmarshal(value, &text) != nil || text == nil {
@@ -91,13 +96,13 @@ func jsonText(value json.RawMessage) []byte {
 	return []byte(*text)
 }
 
-// endWaiting applies the waiting row, if any.
+// endWaiting applies the row change in t.waiting, if any, with the generated values that have arrived for it.
 func (t *applyTxn) endWaiting() error {
 	if t.waiting.rel == nil {
 		return nil
 	}
 	defer func() { t.waiting = waitingRow{} }()
-	if err := t.checkCompleted(t.waiting.Body); err != nil {
+	if err := t.checkDynamicSettings(t.waiting.Body); err != nil {
 		return err
 	}
 	if t.waiting.Kind == 'I' {
@@ -116,7 +121,8 @@ func (t *applyTxn) endWaiting() error {
 	return payload.ErrPayload
 }
 
-// given is mtm.given for the waiting row; empty: it has no new generated values.
+// given returns the value for the setting mtm.given: the waiting row's generated values as JSON, by column number. It returns "" if
+// the origin sent none for the new row.
 func (t *applyTxn) given(rel *applyRel) string {
 	if t.waiting.made == nil {
 		return ""
@@ -125,7 +131,7 @@ func (t *applyTxn) given(rel *applyRel) string {
 	for name, value := range t.waiting.made {
 		if paths := rel.aliases[name]; paths != nil {
 			if moved := moveDangling(jsonText(value), paths); moved != nil {
-				value, _ = json.Marshal(string(moved)) // a string cannot fail
+				value, _ = json.Marshal(string(moved)) // Marshaling a string cannot fail.
 			}
 		}
 		fields = append(fields, fmt.Sprintf(`"%04d":%s`, rel.facts.Stored[name], value))
@@ -133,26 +139,28 @@ func (t *applyTxn) given(rel *applyRel) string {
 	return "{" + strings.Join(fields, ",") + "}"
 }
 
-// sendGiven is sendRow under that value of mtm.given.
+// sendGiven is like sendRow, but runs the statement with the setting mtm.given, from which generated columns take their values, set to given.
 func (t *applyTxn) sendGiven(given string, st *applyStmt, params [][]byte, note sentStmt) error {
 	as := note.rel.as
 	as.given = given
 	return t.sendAs(as, st, params, note)
 }
 
-// givenBySet is a value of mtm.given that no row has, so that it is set again after a set.
+// givenBySet is a value of the setting mtm.given that no row has. A multi-row statement overwrites the setting for each row, and this placeholder
+// makes the next statement set it again.
 const givenBySet = "{}"
 
-// give is a new value. In a table that takes generated values, the first one also sets mtm.given from a further column of v.
-// PostgreSQL writes each row before it computes the next.
-func (b *setBuilder) give(value string) string {
+// withGenerated returns the expression for a new column value in a multi-row statement. If the table takes generated values from the origin, the
+// first column's expression also sets mtm.given from an extra array. This works because PostgreSQL writes each row before it computes the next.
+func (b *setBuilder) withGenerated(value string) string {
 	if !b.rel.takesValues() || len(b.source) > 1 {
 		return value
 	}
 	return "CASE WHEN pg_catalog.set_config('mtm.given', " + b.array(textArrayOID, "pg_catalog.text") + ", true) IS NULL THEN " + value + " ELSE " + value + " END"
 }
 
-// sendSet sends a set. arrays are by column, and open. given, unless nil, is by row, and becomes the second column.
+// sendSet sends a multi-row statement. arrays has one unclosed array literal per column. given, unless nil, has each row's generated values, and
+// becomes the second array parameter.
 func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows int, note sentStmt) error {
 	t.planAsUsual()
 	if given == nil {
@@ -165,8 +173,8 @@ func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows 
 	return t.sendGiven(givenBySet, st, setParams(slices.Insert(arrays, 1, array), rows), note)
 }
 
-// preferTwin has c take, among rows that are otherwise alike, one with these generated values. It does not require them: an older release
-// may have left others here.
+// preferTwin makes c choose, among otherwise identical rows, one whose generated values equal gone. Another row is still accepted, because an older
+// release may have stored different generated values on this node.
 func (c *rowChange) preferTwin(gone generated) {
 	if gone == nil || !c.byContent || c.sole {
 		return

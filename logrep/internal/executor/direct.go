@@ -10,25 +10,27 @@ import (
 	"mtm/internal/base/pgpool"
 )
 
-// DirectReaders finds out, with each transaction that is applied, whether anybody could read a database past the gateway: on a direct
-// connection, or on a synchronous standby. Nothing can make those wait.
+// DirectReaders checks, with each applied transaction, whether anybody could read a database without going through the gateway: on a direct
+// connection, or on a synchronous standby. mtm cannot make such readers wait for a commit.
 //
-// A list of sessions costs as much as there are, so it is made seldom. It holds while PostgreSQL's count of logins stands still, which a
-// session raises before its first statement.
+// Listing the sessions takes time in proportion to their number, so it is done rarely. A list stays valid while PostgreSQL's count of logins is
+// unchanged, since a session increments that count before its first statement.
 type DirectReaders struct {
-	Proxied func(pid int32) bool // the process serves a client of the gateway
+	Proxied func(pid int32) bool // Proxied reports whether a PostgreSQL process serves a client of the gateway.
 
 	mu     sync.Mutex
 	listed time.Time
-	logins int64 // PostgreSQL's count at that time
-	own    int64 // and that of this program's sessions
+	logins int64 // logins is PostgreSQL's count of logins to the database when sessions were last listed.
+	own    int64 // own is how many sessions this program had opened when sessions were last listed.
 	none   bool
 }
 
-// listEvery is how often sessions are listed, and for how long a client's login counts as a reader: a script makes one for each statement.
+// listEvery is how often the database's sessions are listed. It is also how long a client's login counts as a reader, because a script
+// may log in anew for each statement.
 const listEvery = 250 * time.Millisecond
 
-// The count is read first, so the list has all that it counts. pg_cron's and other background workers count; walsenders do not.
+// These fragments form the query for direct readers. The login count is read first, so the list of sessions includes all that it counts. Background
+// workers such as pg_cron's count as readers, but walsenders do not.
 const (
 	loginsSQL = `SELECT pg_catalog.pg_stat_get_db_sessions(d.oid), pg_catalog.current_setting('synchronous_standby_names')`
 	listSQL   = `, (SELECT pg_catalog.string_agg(a.pid::pg_catalog.text, ' ') FROM pg_catalog.pg_stat_get_activity(NULL) a
@@ -37,7 +39,8 @@ const (
 	ofDatabaseSQL = ` FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
 )
 
-// question is the query that is due; empty: there may be readers, whatever it would say.
+// question returns the query to run now: the login count, plus the list of sessions if a new list is due. It returns "" if there may be direct
+// readers regardless of the answer.
 func (d *DirectReaders) question(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -50,7 +53,7 @@ func (d *DirectReaders) question(now time.Time) string {
 	return ""
 }
 
-// absent takes the answer, and reports whether there is no such reader.
+// absent takes the result row of the query from question, and reports whether the database has no direct readers.
 func (d *DirectReaders) absent(now time.Time, row [][]byte) bool {
 	logins, err := strconv.ParseInt(string(row[0]), 10, 64)
 	hasList, own := len(row) > 2, pgpool.Opened()
@@ -71,7 +74,7 @@ func (d *DirectReaders) isDirect(text string) bool {
 	return err != nil || !d.Proxied(int32(pid)) && !pgpool.IsOwn(uint32(pid))
 }
 
-// askForReaders queues the question whose answer sets Job.Unread.
+// askForReaders queues the query that checks for readers on direct connections, if one is due. Its result sets Job.Unread.
 func (t *applyTxn) askForReaders() {
 	t.endCall()
 	job := t.job

@@ -11,16 +11,17 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// position is where a sequence of the origin stood.
+// position is the state of a sequence on the origin, after a transaction has taken values from it.
 type position struct {
-	Last   int64  `json:"last"`
-	Shared bool   `json:"shared"` // other nodes may give the same values
-	Meant  *int64 `json:"meant"`  // see mtm.check_new_values
+	Last   int64 `json:"last"`
+	Shared bool  `json:"shared"` // Shared is set if other nodes may generate the same values.
+	// Meant is how many of the written values the origin found to repeat older rows, or nil (see mtm.check_new_values).
+	Meant *int64 `json:"meant"`
 }
 
-// followDrawn moves this node's sequences as far as the origin's were. content has their positions by quoted name.
+// followDrawn advances this node's sequences to the positions that they had on the origin. content is JSON with a position for each quoted name.
 //
-// If the payload comes early, the transaction that made one of them may not be finished here, so each must be found.
+// With mtm.PayloadEarly, the transaction that created a sequence may not have finished here yet, so a missing sequence is an error.
 func (t *applyTxn) followDrawn(content []byte) error {
 	var positions map[string]position
 	if err := json.Unmarshal(content, &positions); err != nil {
@@ -35,7 +36,7 @@ func (t *applyTxn) followDrawn(content []byte) error {
 		if t.job.Refusable {
 			params[2] = strconv.AppendBool(nil, positions[name].Shared)
 		}
-		end := ")" // a schema that is not upgraded yet takes no more
+		end := ")" // The fourth argument is omitted where possible, because the function lacks it until schema mtm is upgraded.
 		if meant := positions[name].Meant; meant != nil {
 			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, *meant, 10))
 		}

@@ -15,36 +15,37 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// duplex lies between a session's protocol codec and its socket, and reads while a flush is blocked. A backend that cannot send a
-// NOTICE stops reading, so without it both sides would wait for each other.
+// duplex sits between a session's protocol codec and its socket, and reads from the socket while a write is blocked. A backend that cannot send a
+// NOTICE stops reading, so without duplex both sides would wait for each other forever.
 //
-// Notices that are read that way are dropped. What is kept are answers, of which there is one per statement in flight.
-// Read and Write are for one goroutine at a time.
+// Notices that arrive during a blocked write are dropped. Only statement results are buffered, and there is one per statement in flight. Read and
+// Write must be called by one goroutine at a time.
 type duplex struct {
 	w      io.Writer
-	onWait func() // a dropped notice told of a lock wait; may be nil
+	onWait func() // onWait, if not nil, is called when a dropped notice reports a lock wait.
 	slow   *time.Timer
-	room   int           // bytes that the socket certainly takes without blocking
-	calls  atomic.Uint64 // odd during a Read or Write; it changes with each call, and whenever one makes progress
+	room   int // room is how many more bytes the socket certainly accepts without blocking.
+	// calls is odd during a Read or Write. It changes with each call and each bit of progress, so the watchdog can detect a stall.
+	calls atomic.Uint64
 
-	// These belong to readAhead while it runs.
+	// Only readAhead may use these fields while it runs.
 	in   *bufio.Reader
-	left int // bytes of the current message that are still in the socket
+	left int // left is how many bytes of the current message are still unread.
 
 	mu      sync.Mutex
 	changed sync.Cond
 	writing bool
-	reading bool         // readAhead runs
-	ahead   bytes.Buffer // what it has read
-	err     error        // why it stopped
+	reading bool         // reading is set while readAhead runs.
+	ahead   bytes.Buffer // ahead holds the bytes that readAhead has read and Read has not returned yet.
+	err     error        // err is the read error that stopped readAhead.
 }
 
 const (
-	slowWrite     = 2 * time.Millisecond // after which a write counts as blocked
-	idleRoom      = 4 << 10              // bytes that fit into the smallest send buffer
-	writePart     = 256 << 10            // bytes that count as progress of a large write
-	messageHeader = 5                    // type and length
-	noticeHead    = 512                  // bytes of a notice that tell whether it is about a lock wait
+	slowWrite     = 2 * time.Millisecond // slowWrite is how long a write may take before it counts as blocked.
+	idleRoom      = 4 << 10              // idleRoom is how many bytes fit into the smallest socket send buffer.
+	writePart     = 256 << 10            // writePart is the chunk size of a large write. Each chunk counts as progress.
+	messageHeader = 5                    // messageHeader is the size of a protocol message's type byte and length.
+	noticeHead    = 512                  // noticeHead is how many bytes of a notice are searched for the report of a lock wait.
 )
 
 func newDuplex(r io.Reader, w io.Writer, onWait func()) *duplex {
@@ -55,10 +56,11 @@ func newDuplex(r io.Reader, w io.Writer, onWait func()) *duplex {
 	return d
 }
 
-// frontend is the codec on top of d.
+// frontend returns a PostgreSQL protocol codec that reads and writes through d.
 func (d *duplex) frontend() *pgproto3.Frontend { return pgproto3.NewFrontend(d, d) }
 
-// pending identifies the Read or Write that is under way, and how far it is; 0: none is.
+// pending returns a number that identifies the Read or Write in progress, and that changes whenever the call advances. It returns 0 if
+// no call is in progress.
 func (d *duplex) pending() uint64 {
 	if n := d.calls.Load(); n%2 == 1 {
 		return n
@@ -66,14 +68,14 @@ func (d *duplex) pending() uint64 {
 	return 0
 }
 
-// idle says that the backend has read all that was written. A small write then needs no timer, whose start wakes a thread.
+// idle records that the backend has read everything written so far. A small write then cannot block, and skips the timer, which would wake a thread.
 func (d *duplex) idle() { d.room = idleRoom }
 
-// flush writes what fe has buffered, and reads while that is blocked. pgconn's own writes do not come this way: it has a background
-// reader for them, and waits for that to start, which it cannot while readAhead is in a read.
+// flush writes what fe has buffered, and reads from the socket while that write is blocked. pgconn's own writes must not use flush: pgconn waits for
+// its own background reader to start, which cannot happen while readAhead is in a read.
 func (d *duplex) flush(fe *pgproto3.Frontend) error { return d.sending(fe.Flush) }
 
-// sending is flush for any call of the codec that writes.
+// sending calls write, which may be any codec call that writes, and reads from the socket while the write is blocked.
 func (d *duplex) sending(write func() error) error {
 	d.setWriting(true)
 	defer d.setWriting(false)
@@ -85,7 +87,7 @@ func (d *duplex) sending(write func() error) error {
 func (d *duplex) Write(b []byte) (int, error) {
 	d.calls.Add(1)
 	defer d.calls.Add(1)
-	if d.room = max(d.room-len(b), 0); d.room == 0 && d.writing { // only this goroutine changes d.writing
+	if d.room = max(d.room-len(b), 0); d.room == 0 && d.writing { // Reading d.writing needs no lock, because only this goroutine changes it.
 		d.slow.Reset(slowWrite)
 	}
 	written := 0
@@ -124,7 +126,7 @@ func (d *duplex) Read(b []byte) (int, error) {
 	return d.readPart(b)
 }
 
-// readPart reads from the socket, no further than to the end of a message.
+// readPart reads from the socket into b, but not beyond the end of the current protocol message.
 func (d *duplex) readPart(b []byte) (int, error) {
 	if d.left == 0 {
 		head, err := d.in.Peek(messageHeader)
@@ -140,7 +142,7 @@ func (d *duplex) readPart(b []byte) (int, error) {
 
 func messageSize(head []byte) int { return 1 + int(binary.BigEndian.Uint32(head[1:])) }
 
-// readAhead reads for as long as a flush is under way. Its last read may outlast the flush: Read then waits for it.
+// readAhead reads from the socket into d.ahead while a write is in progress. Its last read may outlast the write, and Read then waits for it.
 func (d *duplex) readAhead() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -166,7 +168,7 @@ func (d *duplex) readAhead() {
 	d.changed.Broadcast()
 }
 
-// dropNotice skips the next message if it is a notice.
+// dropNotice discards the next message if it is a NoticeResponse, and reports whether it did. It calls onWait if the notice reports a lock wait.
 func (d *duplex) dropNotice() (bool, error) {
 	if d.left > 0 {
 		return false, nil

@@ -10,13 +10,13 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// A user's logical slot, a feed, shows what this node has written, not what the origin did. So a transaction asks whether there is one
-// before it first merges, reorders or disguises a change. One that does none of that asks nothing.
+// A "feed" is a user's logical replication slot. It decodes what this node has written, not what the origin did. So a transaction checks for a feed
+// before it first merges, reorders or rewrites a change. A transaction that does none of these never checks.
 //
-// It takes a transaction ID before it looks. A slot shows from the start of its creation, and PostgreSQL lets it begin only behind
-// all transactions that had an ID by then. So a slot that the transaction does not see never decodes it.
+// The transaction takes its transaction ID before it checks. A slot is visible from the start of its creation, and starts decoding only after all
+// transactions that had an ID by then. So a slot that the transaction does not see never decodes it.
 
-// feedState is what one PostgreSQL transaction knows of feeds.
+// feedState records whether one PostgreSQL transaction has checked for a user's logical slot (a feed), and what it found.
 type feedState uint8
 
 const (
@@ -26,36 +26,37 @@ const (
 )
 
 const (
-	// metFeed is in the error of a transaction that has wrongly assumed that there is no feed.
-	metFeed = "mtm: repeating in order for a logical slot"
+	// feedFoundMessage appears in the error of a transaction that wrongly assumed that the database has no user's logical slot.
+	feedFoundMessage = "mtm: repeating in order for a logical slot"
 
-	// stampCommit sets the time that decoding gives for the next commits. Under a replication origin, PostgreSQL would keep the session's first.
+	// stampCommit sets the commit time that logical decoding reports for the session's next commits. Under a replication origin, PostgreSQL would
+	// otherwise keep reporting the time of the session's first commit.
 	stampCommit = "SELECT pg_catalog.pg_replication_origin_xact_setup('0/0', pg_catalog.clock_timestamp()) " +
 		"WHERE pg_catalog.pg_replication_origin_session_is_setup()"
 	stampEvery = time.Second
 )
 
-// feedWatch is what a session knows of feeds.
+// feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
 type feedWatch struct {
-	exists, ask, assume string // SQL
+	exists, ask, assume string // exists is the SQL condition that a slot exists, ask selects it as 1 or 0, and assume fails if it is true.
 
-	seen    bool // at the last look
+	seen    bool // seen is set if the last check found a user's logical slot.
 	stamped time.Time
 }
 
-// newFeedWatch is for a node whose own slot has that name. It names no catalog, whose lock a prepared transaction would keep.
-// A physical slot with a catalog_xmin is that of a standby with logical slots.
+// newFeedWatch builds the queries that detect users' logical slots, ignoring mtm's own slot, named own. They read no catalog table, because a
+// prepared transaction would keep the lock on it. A physical slot with a catalog_xmin counts too, since it belongs to a standby with logical slots.
 func newFeedWatch(own string) feedWatch {
 	exists := "EXISTS (SELECT FROM pg_catalog.pg_get_replication_slots() WHERE CASE WHEN datoid IS NULL THEN catalog_xmin IS NOT NULL WHEN " + mtm.UsersSlot +
 		" AND slot_name OPERATOR(pg_catalog.<>) ALL (" + mtm.QuoteLiteral(string(textArray([]string{own, own + "_2"}))) + ") " +
 		"THEN (pg_catalog.pg_identify_object_as_address('pg_catalog.pg_database'::pg_catalog.regclass, datoid, 0)).object_names[1]" + equalOp +
 		"pg_catalog.current_database() END)"
 	ask := "SELECT CASE WHEN pg_catalog.pg_current_xact_id() IS NULL THEN 0 WHEN " + exists + " THEN "
-	return feedWatch{exists: exists, ask: ask + "1 ELSE 0 END", assume: ask + "pg_catalog.concat('" + metFeed + "')::pg_catalog.int4 END"}
+	return feedWatch{exists: exists, ask: ask + "1 ELSE 0 END", assume: ask + "pg_catalog.concat('" + feedFoundMessage + "')::pg_catalog.int4 END"}
 }
 
-// feeds reports whether a feed may decode the transaction. A payload that goes out in one write does not wait for the answer,
-// if that was no the last time: it fails if it is yes now.
+// feeds reports whether a user's logical slot may decode this transaction. If the payload is sent in one write and the last check found no slot,
+// feeds does not wait for an answer. It queues a statement that fails if a slot exists now, and returns false.
 func (t *applyTxn) feeds() (bool, error) {
 	g := t.gather
 	switch {
@@ -75,8 +76,9 @@ func (t *applyTxn) feeds() (bool, error) {
 	return g.feed == feedPresent, nil
 }
 
-// updateGenerated is the UPDATE of a table whose columns are all generated. It changes nothing, so only a feed needs it, and any like row will do.
-// A view cannot set such a column, and rows that take the origin's values are told apart only by the whole old row.
+// updateGenerated applies an UPDATE of a table whose columns are all generated. The UPDATE changes nothing, so it runs only for a user's logical
+// slot to see, and any matching row will do. It is skipped if it would need a view, which cannot assign generated columns, or if the rows hold the
+// origin's generated values and the whole old row was not sent to identify one.
 func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	if !c.rel.as.may(toChange) || c.rel.takesValues() && !wholeRow {
 		return nil
@@ -88,20 +90,22 @@ func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	return t.holdChange(c, nil, nil)
 }
 
-// feedAppeared reports whether st is that failure, and has the next try ask.
+// feedAppeared reports whether the error st means that a user's logical slot exists although the transaction assumed none. If so, the next attempt
+// checks for slots before it relies on the answer.
 func (s *Session) feedAppeared(st *stmtError) bool {
-	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, metFeed) {
+	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, feedFoundMessage) {
 		return false
 	}
 	s.feed.seen = true
 	return true
 }
 
-// Feeds reports whether the session's database had a user's slot when it last looked.
+// Feeds reports whether the session's database had a user's logical slot at the last check.
 func (s *Session) Feeds() bool { return s.feed.seen }
 
-// StampCommits gives the commits that follow the present time: at each call if there is a feed, else once in stampEvery.
-// It waits for no lock, which one of them may hold, and fails only if the connection does.
+// StampCommits sets the commit time that logical decoding reports for the session's next commits to now. It does so on each call if a
+// user's logical slot exists, and otherwise once per stampEvery. It waits for no lock, which a transaction about to be committed may
+// hold, and fails only if the connection does.
 func (s *Session) StampCommits(ctx context.Context) error {
 	if !s.feed.seen && time.Since(s.feed.stamped) < stampEvery {
 		return nil

@@ -8,8 +8,9 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// footprint takes the locks that the transaction held at its origin without changing anything. They last until it is finished, so two
-// transactions whose locks conflict cannot both be prepared here. Recovery never gets here: what it applies is decided.
+// footprint takes the advisory, row and table locks that the transaction held on its origin without changing anything. The locks last until the
+// transaction is finished, so two transactions whose locks conflict cannot both be prepared here. Recovery never calls footprint, because its
+// transactions are already committed.
 func (t *applyTxn) footprint(content []byte) error {
 	f, err := payload.ParseFootprint(content)
 	if err != nil {
@@ -51,7 +52,8 @@ func (t *applyTxn) lockAdvisory(l mtm.AdvisoryLock) error {
 	return t.send(t.statement(call+"($1::pg_catalog.int4, $2::pg_catalog.int4)"), postgres.Texts(keys), sentStmt{})
 }
 
-// lockTable skips a name that is no table here: the transaction may have dropped or renamed it, and then holds its lock already.
+// lockTable takes a table lock that the transaction held on its origin. It skips a name that is not a table here: the transaction may have dropped
+// or renamed the table, and then holds its lock already.
 func (t *applyTxn) lockTable(l mtm.TableLock) error {
 	name := postgres.QuoteIdent(l.Schema, l.Name)
 	found, err := t.rowsAgain("SELECT relkind FROM pg_catalog.pg_class WHERE oid = pg_catalog.to_regclass($1) AND relkind IN ('r', 'p')", name)

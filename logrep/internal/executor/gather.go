@@ -8,67 +8,67 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Gather holds row changes back, so that those of one table can be sent as sets: with a statement for each row, PostgreSQL spends
-// most of its time on beginning and ending statements. The result is that of the payload's order, for these reasons:
+// Gather buffers row changes, so that those of one table can be sent as sets (one statement for many rows). With a statement per row, PostgreSQL
+// spends most of its time on starting and ending statements. The result is the same as in the payload's order, for these reasons:
 //
-//   - Changes of different tables change places only if no user code runs for either (see movable), and nobody sees the rows
+//   - Changes of different tables are reordered only if no user code runs for either table (see movable), and nobody sees the rows
 //     before the commit.
-//   - Of one table the DELETEs go first, then the UPDATEs in their order, then the INSERTs. An earlier DELETE and a later INSERT
-//     only leave fewer rows to collide with in a unique index.
-//   - No row is held twice: a change of a row that a held change has written sends the table's changes first.
+//   - Within one table the DELETEs go first, then the UPDATEs in their order, then the INSERTs. An earlier DELETE and a later INSERT only leave
+//     fewer rows to collide with in a unique index.
+//   - No row is buffered twice: a second change of a row first sends the table's buffered changes.
 //
-// For a feed (feed.go) no change passes or replaces another. A Gather is for one PostgreSQL transaction.
+// If a user's logical slot may decode the transaction (feed.go), no change is reordered or merged. A Gather serves one PostgreSQL transaction.
 type Gather struct {
 	mode   gatherMode
 	feed   feedState
-	tables map[string]*gathered // by quoted name
-	order  []*gathered          // in the order of their first rows
+	tables map[string]*gathered // tables has the buffer of each table, by quoted name.
+	order  []*gathered          // order lists the buffers in the order in which their first rows arrived.
 	bytes  int
 
-	fixed     *gathered // a table that is not movable; then nothing else is held
-	fixedKind byte      // of its changes: I, U or D
+	fixed     *gathered // fixed, if not nil, is the buffer of a table whose changes must not be reordered. No other table is buffered then.
+	fixedKind byte      // fixedKind is the kind of all changes in fixed: 'I', 'U' or 'D'.
 
-	parents  []*gathered // tables that may hold new keys which foreign keys refer to
+	parents  []*gathered // parents lists the buffers that may contain new keys to which foreign keys refer.
 	parser   pgoutput.Parser
-	copyData []byte // the buffer of the last COPY
+	copyData []byte // copyData is the buffer of the last COPY, kept for reuse.
 }
 
-// gatherMode says how far a Gather may depart from one statement for each change.
+// gatherMode is how freely a Gather may batch, reorder and merge row changes.
 type gatherMode uint8
 
 const (
-	// gatherSets does all that Gather describes.
+	// gatherSets sorts row changes by table and kind, and sends them in multi-row statements.
 	gatherSets gatherMode = iota
-	// gatherRuns keeps the order, and makes sets only for COPY and for DELETEs that scan the table.
+	// gatherRuns keeps the payload's order, and batches rows only for COPY and for DELETEs that scan the table.
 	gatherRuns
-	// gatherMerged is gatherSets, and an UPDATE replaces a held one of the same row. That can violate a unique index for a
-	// moment; recovery then repeats the transaction with gatherRuns.
+	// gatherMerged is like gatherSets, but an UPDATE also replaces a buffered UPDATE of the same row. That can violate a unique index temporarily,
+	// in which case recovery retries the transaction with gatherRuns.
 	gatherMerged
 )
 
-// gathered is what is held of one table.
+// gathered holds the buffered row changes of one table.
 type gathered struct {
 	rel     *applyRel
 	deletes []*rowChange
 	updates []*rowChange
-	inserts [][]byte // message bodies
-	given   []string // of inserts, if the table takes generated values
+	inserts [][]byte // inserts has the bodies of the buffered Insert messages.
+	given   []string // given has the origin's generated values for each of inserts, if the table needs them.
 	bytes   int
-	parent  bool // it is in Gather.parents
+	parent  bool // parent is set while this buffer is listed in Gather.parents.
 
-	// written has the hashed key of each row that a held change writes, with its place in updates, or -1. A collision
-	// only ends a set early.
+	// written maps the key hash of each row that a buffered change writes to its index in updates, or to -1 for an insert. A hash collision only
+	// makes the buffer be sent early.
 	written map[uint64]int
-	hashed  int // how many of inserts are in written: a plain load needs none
+	hashed  int // hashed is how many of inserts are entered in written. A load of only inserts never hashes them.
 
-	wroteLast int // the size of written in the set before
+	wroteLast int // wroteLast is the size that written had in the previous batch, and serves as its initial capacity.
 }
 
 const (
-	gatherMaxBytes = 4 << 20   // held of all tables
-	setMaxBytes    = 512 << 10 // held of one table, unless each of its sets scans it
-	changeBytes    = 300       // what an UPDATE or DELETE costs beside its values, about
-	insertBytes    = 24        // the same for an INSERT
+	gatherMaxBytes = 4 << 20   // gatherMaxBytes limits the buffered changes of all tables together.
+	setMaxBytes    = 512 << 10 // setMaxBytes limits the buffered changes of one table, unless each batch scans that table.
+	changeBytes    = 300       // changeBytes is the approximate memory of a buffered UPDATE or DELETE, without its values.
+	insertBytes    = 24        // insertBytes is the approximate memory of a buffered INSERT, without its values.
 )
 
 var keySeed = maphash.MakeSeed()
@@ -77,15 +77,16 @@ func newGather(mode gatherMode) *Gather {
 	return &Gather{mode: mode, tables: map[string]*gathered{}}
 }
 
-// movable reports whether rel's changes may change places. User code could look at other rows, and what suspend and through have done for a
-// table ends with the payload.
+// movable reports whether rel's changes may be reordered. They may not if user code runs for them, because it could read other rows. Nor may they if
+// rel needs suspended triggers or a temporary view, because those last only until the end of the payload.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
 	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
 		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 
-// heldOf returns where a change of rel is held, after sending what it must not pass.
+// heldOf returns the buffer for a change of rel, where kind is 'I', 'U' or 'D'. It first sends the buffered changes that this change
+// must not overtake.
 func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 	g, movable := t.gather, t.movable(rel)
 	if g.fixed != nil && g.fixed.rel == rel && g.fixedKind == kind {
@@ -115,12 +116,12 @@ func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 	return one, nil
 }
 
-// passes reports whether a further change of one may be sent before a change that is held.
+// passes reports whether a new change of the given kind, if added to the buffer one, could be sent before an earlier buffered change.
 func (g *Gather) passes(one *gathered, kind byte) bool {
 	return one != g.order[len(g.order)-1] || kind != 'I' && len(one.inserts) > 0 || kind == 'D' && len(one.updates) > 0
 }
 
-// holdInsert holds the body of an Insert message back.
+// holdInsert buffers the body of an Insert message, so that the row can be sent in a batch.
 func (t *applyTxn) holdInsert(rel *applyRel, body []byte) error {
 	one, err := t.heldOf(rel, 'I')
 	if err != nil {
@@ -132,10 +133,11 @@ func (t *applyTxn) holdInsert(rel *applyRel, body []byte) error {
 		one.given = append(one.given, given)
 	}
 	t.gather.mayBeParent(one)
-	return t.grew(one, insertBytes+len(body)+len(given))
+	return t.addHeldBytes(one, insertBytes+len(body)+len(given))
 }
 
-// holdChange holds an UPDATE or DELETE back, or sends it if it fits no set. before identifies the row; after is nil for a DELETE.
+// holdChange buffers an UPDATE or DELETE, or sends it at once if it cannot be part of a multi-row statement. before identifies the row, and after is
+// the new row, or nil for a DELETE.
 func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error {
 	one, err := t.heldOf(c.rel, kindOf(c, false))
 	if err != nil {
@@ -168,7 +170,7 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 				return err
 			} else if !feeds {
 				one.updates[at] = c
-				return t.grew(one, size)
+				return t.addHeldBytes(one, size)
 			}
 		}
 		if err := t.sendEarly(one); err != nil {
@@ -177,17 +179,17 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 	}
 	if after == nil {
 		one.deletes = append(one.deletes, c)
-		return t.grew(one, size)
+		return t.addHeldBytes(one, size)
 	}
 	one.wrote(c.rel.finder.hash(after, before), len(one.updates))
 	one.updates = append(one.updates, c)
 	if c.moves() {
 		t.gather.mayBeParent(one)
 	}
-	return t.grew(one, size)
+	return t.addHeldBytes(one, size)
 }
 
-// endsLike reports whether the last held UPDATE has the shape of c, which then fits a set too.
+// endsLike reports whether the last buffered UPDATE has the same shape as c. If so, c can be batched too, without a further check.
 func (one *gathered) endsLike(c *rowChange) bool {
 	n := len(one.updates)
 	return n > 0 && c.byContent == one.updates[n-1].byContent && c.sameShape(one.updates[n-1])
@@ -200,7 +202,7 @@ func (one *gathered) wrote(key uint64, at int) {
 	one.written[key] = at
 }
 
-// hashInserts enters the held INSERTs into one.written.
+// hashInserts adds the keys of newly buffered INSERTs to one.written, so that a later change of the same row is detected.
 func (t *applyTxn) hashInserts(one *gathered) error {
 	for ; one.hashed < len(one.inserts); one.hashed++ {
 		row, err := t.parseRow(one.rel, one.inserts[one.hashed])
@@ -212,7 +214,7 @@ func (t *applyTxn) hashInserts(one *gathered) error {
 	return nil
 }
 
-// moves reports whether c may change the row's key.
+// moves reports whether the UPDATE c assigns a key column, and so may change the row's key.
 func (c *rowChange) moves() bool {
 	for _, i := range c.rel.finder.key {
 		if c.set[i] == 's' {
@@ -222,7 +224,7 @@ func (c *rowChange) moves() bool {
 	return false
 }
 
-// replaces reports whether c overwrites all that the earlier UPDATE wrote, in the same row.
+// replaces reports whether c overwrites everything that the earlier UPDATE wrote in the same row, so that the earlier one can be dropped.
 func (c *rowChange) replaces(earlier *rowChange) bool {
 	return len(c.set) > 0 && !c.byContent && c.sameShape(earlier) && !c.moves() && slices.EqualFunc(c.find, earlier.find, slices.Equal)
 }
@@ -233,7 +235,7 @@ func (g *Gather) mayBeParent(one *gathered) {
 	}
 }
 
-// sendParents sends the held rows that an UPDATE may look for as its parents.
+// sendParents sends the buffered rows that a following UPDATE may need to find as the parents of its foreign keys.
 func (t *applyTxn) sendParents() error {
 	for _, one := range t.gather.parents {
 		one.parent = false
@@ -245,8 +247,8 @@ func (t *applyTxn) sendParents() error {
 	return nil
 }
 
-// grew keeps what is held within its bounds.
-func (t *applyTxn) grew(one *gathered, bytes int) error {
+// addHeldBytes adds bytes to the size of the buffer one, and sends buffered changes if a size limit is reached.
+func (t *applyTxn) addHeldBytes(one *gathered, bytes int) error {
 	one.bytes += bytes
 	t.gather.bytes += bytes
 	scans := one.rel.finder.scans && len(one.deletes)+len(one.updates) > 0
@@ -259,7 +261,7 @@ func (t *applyTxn) grew(one *gathered, bytes int) error {
 	return nil
 }
 
-// endHeld sends all that is held back.
+// endHeld sends the buffered row changes of all tables.
 func (t *applyTxn) endHeld() error {
 	g := t.gather
 	for _, one := range g.order {
@@ -272,7 +274,8 @@ func (t *applyTxn) endHeld() error {
 	return nil
 }
 
-// sendEarly sends what is held of one table, and for a feed what came before it.
+// sendEarly sends the buffered changes of one table. If a user's logical slot may decode them, it first sends those of the tables buffered earlier,
+// to keep the payload's order.
 func (t *applyTxn) sendEarly(one *gathered) error {
 	for _, earlier := range t.gather.order {
 		if earlier == one {
@@ -292,7 +295,7 @@ func (t *applyTxn) sendEarly(one *gathered) error {
 	return t.sendHeld(one)
 }
 
-// sendHeld sends what is held of one table.
+// sendHeld sends the buffered changes of one table: first the deletes, then the updates, then the inserts.
 func (t *applyTxn) sendHeld(one *gathered) error {
 	if t.job.IsCancelled() {
 		return ErrCancelled
@@ -314,7 +317,7 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 	return err
 }
 
-// parseRow reads an INSERT of rel. The row is valid until the next call.
+// parseRow parses and validates the body of an Insert message for rel. The row is valid until the next call.
 func (t *applyTxn) parseRow(rel *applyRel, body []byte) (pgoutput.Tuple, error) {
 	m, err := t.gather.parser.Parse('I', body)
 	if err != nil {

@@ -6,19 +6,20 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// The rows of large objects are written as any others: each that the origin removed must be here, and none that it added. No code of a
-// user runs for them.
+// Large objects are applied as rows of their catalog tables. Each row that the origin removed must exist here, and no row that it added may. No user
+// code runs for these rows.
 
 const (
 	applyLargeObjects = "SELECT FROM mtm.apply_large_objects($1::pg_catalog.jsonb)"
 
-	// insertPages takes a frame, and for each page its OID, its number, and the start and length of its data.
+	// insertPages inserts pages of large objects. $1 is a frame's body, and the arrays give each page's object OID, its page number, and the start
+	// and length of its data in $1.
 	insertPages = `INSERT INTO pg_catalog.pg_largeobject SELECT p.oid::pg_catalog.oid, p.number, pg_catalog.substr($1::pg_catalog.bytea, p.start, p.length)
 		FROM ROWS FROM (pg_catalog.unnest($2::pg_catalog.int8[]), pg_catalog.unnest($3::pg_catalog.int4[]), pg_catalog.unnest($4::pg_catalog.int4[]),
 			pg_catalog.unnest($5::pg_catalog.int4[])) p (oid, number, start, length)`
 )
 
-// large applies a frame of payload.KindObjects or payload.KindPages.
+// large applies a frame with changes of large objects: either payload.KindObjects or payload.KindPages.
 func (t *applyTxn) large(f payload.Frame) error {
 	if err := t.endHeld(); err != nil {
 		return err

@@ -10,12 +10,12 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// MarkOwnWrite tells capture that the open transaction is mtm's own work, and so no incident.
+// MarkOwnWrite is a statement that marks the open transaction as mtm's own work, so that capture does not report it as an unreplicated write.
 const MarkOwnWrite = sayRecovered
 
-// Mend deletes the rows at ctids from a table, and then inserts rows, which are bodies of Insert messages. It runs in the open
-// transaction, as recovery would: no trigger or rule fires, no foreign key is checked, and users' code has its owner's rights.
-// Generated columns that table has get the values of rows. After an error the caller must call MendAgain.
+// Mend repairs a table in the open transaction: it deletes the rows at ctids, and then inserts rows, which are bodies of Insert messages. As in
+// recovery, no trigger or rule fires, no foreign key is checked, and user code runs with its owner's rights. Generated columns that are listed in
+// table get their values from rows. After an error the caller must call MendAgain.
 func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
 	t := s.newTxn(&Job{GID: mtm.GID{Origin: s.cfg.Node}}, newGather(gatherRuns))
 	if err := t.mend(table, ctids, rows); err != nil {
@@ -29,7 +29,7 @@ func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) e
 }
 
 func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
-	table.Identity = 'f' // so that dangling keys are moved too
+	table.Identity = 'f' // With REPLICA IDENTITY FULL, the OIDs of dropped objects are rewritten in key columns too (see stored).
 	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 		}
 	}
 	rel.leaveOut(nil)
-	rel.aliases = maps.Clone(rel.aliases) // a composite value is compared by its exact text
+	rel.aliases = maps.Clone(rel.aliases) // Composite values are stored unchanged, because a repair compares them by their exact text.
 	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
 		return slices.ContainsFunc(paths[0], func(step int) bool { return step > 0 })
 	})
@@ -85,7 +85,8 @@ func (s *Session) CommitMended() error {
 	return s.ready()
 }
 
-// MendAgain rolls back after an error, and reports whether the session has learned something that may make the transaction succeed.
+// MendAgain rolls back a repair transaction that failed with cause. It reports whether the session has found a workaround, so that a
+// retry may succeed.
 func (s *Session) MendAgain(cause error) (bool, error) {
 	if err := errors.Join(s.Rollback(), s.Cleanse()); err != nil {
 		return false, err

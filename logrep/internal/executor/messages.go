@@ -11,7 +11,7 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// logical applies a message frame. One with an unknown prefix is passed over.
+// logical applies a logical message of the payload, according to its prefix. A message with an unknown prefix is ignored.
 func (t *applyTxn) logical(m *pgoutput.Logical) error {
 	switch {
 	case m.Prefix == payload.PrefixUserPrepare && t.skip == 0:
@@ -20,7 +20,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.order(m.Content, t.fk != nil)
 	case m.Prefix == payload.PrefixLocal && t.skip == 0:
 		return t.makeLocal(string(m.Content))
-	case m.Prefix == payload.PrefixClient && t.skip == 0: // else the statement that is replayed emits it
+	// Inside a DDL statement (t.skip > 0), the replay of that statement emits the client's message again.
+	case m.Prefix == payload.PrefixClient && t.skip == 0:
 		return t.emit(m.Content)
 	case m.Prefix == mtm.FootprintPrefix:
 		return t.footprint(m.Content)
@@ -39,7 +40,7 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 	return t.ddlFrame(m)
 }
 
-// changeDatabase completes an order that Databases.Arrange has begun.
+// changeDatabase runs the transactional part of an order to create, rename or drop a database. Databases.Arrange has done the other part before.
 func (t *applyTxn) changeDatabase(order string) error {
 	if t.cfg.Databases == nil {
 		return postgres.ErrNoDatabase
@@ -50,7 +51,7 @@ func (t *applyTxn) changeDatabase(order string) error {
 	return t.cfg.Databases.Undisturbed(order)
 }
 
-// makeLocal lists a table here.
+// makeLocal adds a table to mtm.local_tables on this node, so that its rows are no longer replicated.
 func (t *applyTxn) makeLocal(name string) error {
 	_, err := t.rows("INSERT INTO mtm.local_tables VALUES ($1::pg_catalog.regclass) ON CONFLICT DO NOTHING", name)
 	return err
@@ -58,7 +59,7 @@ func (t *applyTxn) makeLocal(name string) error {
 
 const emitClientMessage = "SELECT FROM pg_catalog.pg_logical_emit_message(true, $1::pg_catalog.text, $2::pg_catalog.bytea)"
 
-// emit writes a client's message here.
+// emit repeats a client's pg_logical_emit_message on this node. frame is the prefix, a zero byte, and the content.
 func (t *applyTxn) emit(frame []byte) error {
 	prefix, content, whole := bytes.Cut(frame, []byte{0})
 	if !whole || payload.ReservedPrefix(string(prefix)) {

@@ -7,11 +7,11 @@ import (
 	"mtm/logrep/internal/catalog"
 )
 
-// PostgreSQL plans a prepared statement anew for each of its first five executions. Every worker has several statements for every table,
-// so in an application with a thousand tables the workers would plan all the time. A statement that finds one row of one table by its
-// key has the same best plan for all values. A transaction therefore asks for generic plans while it has only such statements.
+// PostgreSQL plans a prepared statement again for each of its first five executions. Every worker has several statements for every table, so with a
+// thousand tables the workers would plan all the time. A statement that finds one row by its key has the same best plan for all values. A
+// transaction therefore forces generic plans as long as it runs only such statements.
 
-// planning is how a transaction has its statements planned. Once it is planningUsual, it stays so.
+// planning is the plan_cache_mode that a transaction has chosen: none yet, generic plans, or PostgreSQL's default. planningUsual is final.
 type planning uint8
 
 const (
@@ -20,7 +20,7 @@ const (
 	planningUsual
 )
 
-// planFor chooses the planning for the rows of rel that follow.
+// planFor chooses the plan_cache_mode for the following changes of rel: generic plans if they are safe, and otherwise PostgreSQL's default.
 func (t *applyTxn) planFor(rel *applyRel) {
 	switch {
 	case !t.checked || !rel.hasOnePlan():
@@ -39,8 +39,8 @@ func (t *applyTxn) planAsUsual() {
 	t.planning = planningUsual
 }
 
-// hasOnePlan reports whether generic plans are right for all that a change of one row of rel runs. They may be wrong for a search by a row's
-// content, for queries in a user's code, and for a partitioned parent, where a generic plan locks every partition.
+// hasOnePlan reports whether generic plans suit every query that a change of one row of rel runs. They may be bad for a search by the whole old row,
+// for queries in user code, and for a foreign key to a partitioned table, where a generic plan locks every partition.
 func (rel *applyRel) hasOnePlan() bool {
 	partitioned := func(fk *catalog.ForeignKey) bool { return !strings.HasPrefix(fk.Parent, "ONLY ") }
 	return rel.Identity != 'f' && !rel.facts.Fires && !rel.facts.Calls && rel.facts.Checks <= catalog.ChecksImmutable &&

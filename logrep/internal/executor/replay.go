@@ -13,18 +13,18 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// A DDL statement comes as these frames: "mtm.ddl" with its text; the row changes that PostgreSQL made for it; the values that it
-// computed (apply_fill.go); "mtm.report" with what it did; "mtm.ddlend". The text is replayed at the first, with the knowledge of the
-// others (replay_report.go), and its effect is compared with the report at the last. An origin of the first release sends no report.
+// A DDL statement arrives as these frames, in order: "mtm.ddl" with its text, the row changes that PostgreSQL made for it, the values that it
+// computed (apply_fill.go), "mtm.report" with its effect, and "mtm.ddlend". The text is replayed at "mtm.ddl", after reading ahead to the other
+// frames (replay_report.go). At "mtm.ddlend", the local effect is compared with the report. An origin of mtm's first release sends no report.
 
 // ddlReplay is the state of the DDL statements that a transaction replays.
 type ddlReplay struct {
-	ahead   []*ddlEnding // of the statements that have not begun; nil before the first
-	ending  *ddlEnding   // of the outermost one, until its effect is compared
-	last    ddl.Message  // that one
-	bounds  [][]byte     // its boundsMessages
-	attach  bool         // it is ATTACH PARTITION, for them to do
-	restore string       // what mtm.begin_replay wants run at its end
+	ahead   []*ddlEnding // ahead describes the statements that have not begun yet. It is nil before the first one.
+	ending  *ddlEnding   // ending describes the current outermost statement, until its effect has been compared.
+	last    ddl.Message  // last is the outermost statement that was replayed most recently.
+	bounds  [][]byte     // bounds has the origin's partition bounds for that statement, as encoded boundsMessages.
+	attach  bool         // attach is set if the statement is an ATTACH PARTITION, which is delayed until its bounds have arrived.
+	restore string       // restore is the SQL from mtm.begin_replay that enables users' event triggers again after the statement.
 }
 
 // ddlFrame applies a message frame that belongs to a DDL statement.
@@ -46,7 +46,7 @@ func (t *applyTxn) ddlFrame(m *pgoutput.Logical) error {
 	return nil
 }
 
-// beginDDL replays a statement, unless it is part of another.
+// beginDDL replays the statement in an "mtm.ddl" message, unless it is nested in another DDL statement, whose replay runs it.
 func (t *applyTxn) beginDDL(content []byte) error {
 	ending, err := t.nextEnding()
 	if err != nil {
@@ -65,7 +65,8 @@ func (t *applyTxn) beginDDL(content []byte) error {
 			Hint: "Upgrade mtmd on this node."}
 	}
 	if ending.local {
-		return nil // what its functions wrote to replicated tables follows
+		// The statement concerns only temporary objects, or none. Rows that its functions wrote to replicated tables follow as ordinary changes.
+		return nil
 	}
 	t.replay.last, t.replay.ending = d, ending
 	if err := t.beginReplay(); err != nil {
@@ -77,7 +78,7 @@ func (t *applyTxn) beginDDL(content []byte) error {
 	return t.checkWrites()
 }
 
-// replayText runs what stands for the statement here. report may be nil.
+// replayText runs the DDL statement d on this node, with its text edited or replaced as the origin's report requires. report may be nil.
 func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	text, bare := ddl.WithoutRows(d.Text, d.Escapes())
 	if !bare && !report.RowsFollow() {
@@ -95,7 +96,7 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	s := ddl.ScanText(text, d.Escapes())
 	if name, named := s.OwnedDatabase(); named && d.Database != "" {
 		if name != d.Database {
-			return nil // another database of that server
+			return nil // The statement is about another database of the origin's server.
 		}
 		here, err := t.rows("SELECT pg_catalog.current_database()")
 		if err != nil {
@@ -112,7 +113,8 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	return t.runDDL(d)
 }
 
-// runOnDatabases runs a statement without those of its databases that are not replicated, and are not here.
+// runOnDatabases runs a statement that names databases, such as GRANT ON DATABASE. It leaves out each database that is not replicated
+// and does not exist on this node.
 func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
 	var kept []string
 	for _, name := range s.NamedDatabases() {
@@ -132,8 +134,8 @@ func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
 	return t.runDDL(d)
 }
 
-// runPrinted runs statements that were printed from a catalog, with the rights of the statement that is replayed. They are spelled for the
-// worker's own settings.
+// runPrinted runs statements that the origin generated from its catalog, with the rights of the DDL statement that is being replayed. Their text is
+// written for the worker's own settings, so the client's are not applied.
 func (t *applyTxn) runPrinted(statements []string) error {
 	if len(statements) == 0 {
 		return nil
@@ -142,7 +144,8 @@ func (t *applyTxn) runPrinted(statements []string) error {
 	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser})
 }
 
-// endDDL completes the outermost statement, and compares its effect.
+// endDDL handles an "mtm.ddlend" message. For the outermost statement, it applies partition bounds, and compares the local effect with
+// the origin's report.
 func (t *applyTxn) endDDL() error {
 	if t.skip = max(t.skip-1, 0); t.skip > 0 {
 		return nil
@@ -153,7 +156,7 @@ func (t *applyTxn) endDDL() error {
 	var err error
 	if r.bounds != nil {
 		err = t.followBounds()
-	} else if attach { // where it ran no event trigger did
+	} else if attach { // No bounds were sent, because no event trigger ran on the origin. Replay the ATTACH PARTITION as it was written.
 		err = t.runDDL(r.last)
 	}
 	if err != nil {

@@ -17,21 +17,23 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// ddlEnding is what the frames behind the text of a statement say of it.
+// ddlEnding is what the later frames of a payload say about a DDL statement. It is read ahead, before the statement is replayed.
 type ddlEnding struct {
-	report *ddl.Report     // nil: there is none
-	filled []ddl.TableName // all their rows come
-	local  bool            // it turned out to be about temporary objects, or about none
+	report *ddl.Report     // report is the statement's effect on its origin, or nil if none was sent.
+	filled []ddl.TableName // filled lists the tables whose complete contents follow in the payload.
+	local  bool            // local is set if the statement affected only temporary objects, or no object.
 	ended  bool
 }
 
-// empties reports whether tables are emptied before the statement is replayed: only if their rows do come.
+// empties reports whether the tables in report.Emptied should be emptied before the replay. They are only if the payload has the rows
+// of all of them.
 func (e *ddlEnding) empties() bool {
 	return e.report != nil && len(e.report.Emptied) > 0 &&
 		!slices.ContainsFunc(e.report.Emptied, func(name ddl.TableName) bool { return !slices.Contains(e.filled, name) })
 }
 
-// nextEnding is that of the statement that begins. The first call reads the payload once more, for all statements.
+// nextEnding returns what the payload's later frames say about the DDL statement that begins now. The first call reads the whole payload a second
+// time, and collects that for all statements.
 func (t *applyTxn) nextEnding() (*ddlEnding, error) {
 	r := &t.replay
 	if r.ahead == nil {
@@ -96,15 +98,15 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 	case payload.PrefixReport:
 		report := &ddl.Report{Raw: string(m.Content)}
 		if err := json.Unmarshal(m.Content, report); err != nil || report.V != 1 {
-			return err // of a later version there is only the text to go by
+			return err // A report of a later version is ignored, so the statement is replayed from its text alone.
 		}
 		e.report = report
 	}
 	return nil
 }
 
-// beginReplay makes ready for a statement. An origin of the first release gets a plain replay, and so does a statement for which
-// PostgreSQL has no event: it may be about an event trigger.
+// beginReplay prepares to replay a DDL statement: it empties the tables whose rows follow, and turns off users' event triggers. It does nothing if
+// the origin runs mtm's first release, or if the statement fires no event triggers, since such a statement may change an event trigger itself.
 func (t *applyTxn) beginReplay() error {
 	d, e := t.replay.last, t.replay.ending
 	if e.report == nil && (d.Now == "" || !ddl.ScanText(d.Text, d.Escapes()).FiresEventTriggers()) {
@@ -116,11 +118,11 @@ func (t *applyTxn) beginReplay() error {
 				return err
 			}
 		}
-		if err := t.beforeMessage(); err != nil { // the statement must not find them suspended
+		if err := t.beforeMessage(); err != nil { // The DDL statement must not see the emptied tables with their triggers suspended.
 			return err
 		}
 	}
-	if err := t.takeForValid(e.report); err != nil { // then VALIDATE CONSTRAINT has nothing to do
+	if err := t.takeForValid(e.report); err != nil { // Marking the constraints as valid first leaves VALIDATE CONSTRAINT nothing to do.
 		return err
 	}
 	restore, err := t.rows("SELECT mtm.begin_replay($1)", strconv.FormatBool(e.report != nil && e.report.RunsCode))
@@ -136,7 +138,7 @@ func (t *applyTxn) takeForValid(report *ddl.Report) error {
 	return err
 }
 
-// checkWrites makes sure that the origin's rows will take the place of all that the replay wrote.
+// checkWrites refuses a replayed DDL statement that has written to a table on this node whose rows the origin did not send to replace those writes.
 func (t *applyTxn) checkWrites() error {
 	e := t.replay.ending
 	if e.report == nil || !e.report.RunsCode {
@@ -156,10 +158,10 @@ func (t *applyTxn) checkWrites() error {
 			differences = append(differences, "it wrote to table "+postgres.QuoteIdent(name.Schema, name.Name)+" here only")
 		}
 	}
-	return t.differs(e.report, differences)
+	return t.refuseIfDifferent(e.report, differences)
 }
 
-// checkEffect compares the definitions with the report, once.
+// checkEffect ends the replay of a DDL statement, and compares the resulting definitions with the origin's report. A second call does nothing.
 func (t *applyTxn) checkEffect() error {
 	e, restore := t.replay.ending, t.replay.restore
 	t.replay.ending, t.replay.restore = nil, ""
@@ -176,12 +178,12 @@ func (t *applyTxn) checkEffect() error {
 	if err != nil {
 		return err
 	}
-	return t.differs(e.report, differences)
+	return t.refuseIfDifferent(e.report, differences)
 }
 
-// differs refuses the transaction if there are differences. One that is being recovered is committed elsewhere: to refuse it would only
-// keep this node out of the cluster.
-func (t *applyTxn) differs(report *ddl.Report, differences []string) error {
+// refuseIfDifferent returns an error if replayed DDL had a different effect here than on its origin. During recovery it only logs the differences:
+// the transaction is committed elsewhere, and refusing it would only keep this node out of the cluster.
+func (t *applyTxn) refuseIfDifferent(report *ddl.Report, differences []string) error {
 	if len(differences) == 0 {
 		return nil
 	}

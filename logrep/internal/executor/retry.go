@@ -12,12 +12,12 @@ import (
 
 const CodeDeadlock = "40P01" // deadlock_detected
 
-// Curable prepares s for another try, if one may succeed where err came from. news: something was learned of a table,
-// which can happen only so often. s may be nil.
+// Curable reports in again whether a transaction that failed with err may succeed if it is retried, and prepares s for the retry. news is true if
+// the session has adopted a new workaround, which can happen only a limited number of times. s may be nil.
 func (s *Session) Curable(err error) (again, news bool) {
 	var broken *BrokenError
 	if errors.As(err, &broken) {
-		return true, false // connection lost before PREPARE, or PREPARE certainly undone
+		return true, false // The connection was lost before PREPARE, or the transaction is known not to be prepared.
 	}
 	if s != nil && (s.mayBeRenumbered(err) || s.mayLackParent(err)) {
 		return true, true
@@ -28,10 +28,11 @@ func (s *Session) Curable(err error) (again, news bool) {
 	}
 	switch st.err.Code {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
-		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
+		// A cancel meant for another job, a GID that is already prepared (see Applier.attempt), or a deadlock within this node is worth a retry.
+		return true, false
 	}
 	if st.err.Routine == "CheckCmdReplicaIdentity" && st.rel != nil && st.rel.facts != nil && st.rel.facts.Virtual {
-		return true, false // the table was reloaded after mtm.allow_changes
+		return true, false // PostgreSQL reloaded the table, which undid mtm.allow_changes.
 	}
 	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {
 		return true, true
@@ -46,7 +47,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 		return true, true
 	}
 	switch st.err.Code[:2] {
-	case "42", "0A", "26", "22": // a statement prepared before the table changed?
+	case "42", "0A", "26", "22": // These errors may come from a statement that was prepared before its table changed.
 		if s.stale {
 			s.stale = false
 			return s.forget() == nil, false
@@ -56,7 +57,8 @@ func (s *Session) Curable(err error) (again, news bool) {
 	return again, again
 }
 
-// learnFrom notes what an error says of its table, and reports whether that was news.
+// learnFrom adopts the workaround that the error st calls for: comparing the table's key as text, setting a search_path, or reading privileges
+// again. It reports whether the workaround is new, so that a retry may succeed.
 func (s *Session) learnFrom(st *stmtError) bool {
 	switch {
 	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
@@ -67,18 +69,18 @@ func (s *Session) learnFrom(st *stmtError) bool {
 	return s.revoked(st)
 }
 
-// NeedsPath reports whether a function did not find what it names without a schema: a function, table, type, text search configuration, or a schema of
-// search_path.
+// NeedsPath reports whether err comes from a function that failed for lack of a search_path. The function did not find a function, table, type or
+// text search configuration by an unqualified name, or found no schema in search_path.
 func NeedsPath(err error) bool {
 	var pg *pgconn.PgError
 	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
 
-// keyTypeTrouble are the errors of "key = $1" when PostgreSQL infers a type for the parameter that cannot read what the
-// key's own type wrote: record for a composite, oid for regclass; and of a key type without "=".
+// keyTypeTrouble has the SQLSTATEs with which "key = $1" fails if the key's type has no "=" operator, or if PostgreSQL infers a parameter type that
+// cannot parse the key's text: record for a composite, or oid for regclass.
 var keyTypeTrouble = map[string]bool{mtm.CodeNotSupported: true, "22P02": true, "42883": true, "42725": true}
 
-// oddKey reports whether the key has a type other than the usual ones.
+// oddKey reports whether a column of rel's key has a type outside the common built-in types of sameAsText.
 func (rel *applyRel) oddKey() bool {
 	for _, c := range rel.Columns {
 		if c.Key && !sameAsText[c.Type] {
@@ -88,7 +90,7 @@ func (rel *applyRel) oddKey() bool {
 	return false
 }
 
-// learn notes what a table needs, and reports whether that was news.
+// learn records that table rel needs the workaround q, and reports whether that is new. If so, it drops the session's prepared statements.
 func (s *Session) learn(rel *applyRel, q quirk) bool {
 	if s.quirks[rel.name]&q != 0 {
 		return false

@@ -13,39 +13,41 @@ import (
 )
 
 // This file decides with whose rights a statement on a table runs. A worker is a superuser, so it never plans, reads or writes a table that an
-// ordinary role controls: it only parses the statement, and that role's runner executes it (runners.go). What code the table has does not
-// matter. sql/schema/rights.sql finds the role.
+// ordinary role controls, whatever code the table has. The worker only parses the statement, and a SECURITY DEFINER procedure of that role executes
+// it (runners.go). sql/schema/rights.sql finds the role.
 
-// actor is who runs the statements on a table.
+// actor is the role, and the settings, with which the statements on a table run.
 type actor struct {
 	catalog.Rights
-	path bool // under the search_path with which its sessions begin
+	path bool // path is set if statements need the search_path with which the role's sessions begin.
 
-	enter  string // the statement that takes on a writer's settings, or empty: see derive.go
-	config string // its searchConfig
-	given  string // the generated values of the row that is being sent: see derive_values.go
-	late   bool   // fixedLate must follow each statement
+	enter  string // enter is the statement that applies the origin session's settings, or empty (see derive.go).
+	config string // config is the origin session's default_text_search_config.
+	given  string // given has the origin's generated values for the row that is being sent (see derive_values.go).
+	late   bool   // late is set if each statement changes lateSettings, so that fixedLate must restore them.
 }
 
-// contained reports whether statements go through mtm.run_all. The worker's own search_path stays empty.
+// contained reports whether statements must run inside mtm.run_all, because they need another role, a search_path or other settings. The worker's
+// own search_path stays empty.
 func (a actor) contained() bool { return a.Role != 0 || a.path || a.enter != "" }
 
-// Privileges that statements need, as catalog.Rights.Granted spells them.
+// These are the privileges needed to insert, lock and change rows, in the ACL letters that catalog.Rights.Granted uses.
 const (
 	toInsert = "a"
 	toLock   = "rw"
 	toChange = "arwd"
 )
 
-// may reports whether a can use the table itself, without a view.
+// may reports whether a has all of privileges on the table, and so needs no view to access it.
 func (a actor) may(privileges string) bool {
 	return a.Role == 0 || !strings.ContainsFunc(privileges, func(p rune) bool { return !strings.ContainsRune(a.Granted, p) })
 }
 
-// guarded reports whether the statements on rel go through mtm.run_all.
+// guarded reports whether statements on rel run inside mtm.run_all, with another role's rights or other settings than the worker's.
 func (t *applyTxn) guarded(rel *applyRel) bool { return rel.as.contained() }
 
-// actorFor is who acts on a table with these rights. path: its functions name things without a schema, which gives more roles control.
+// actorFor returns the actor for statements on table, given the rights on it. path means that the table's functions use unqualified names, which can
+// give an ordinary role control over a table that otherwise only superusers control.
 func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (actor, error) {
 	if path && rights.Role == 0 {
 		key := table + " with path"
@@ -66,27 +68,28 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 	return actor{Rights: rights, path: path}, nil
 }
 
-// learnActor sets who acts on rel, whose facts are known.
+// learnActor chooses the role and settings for statements on rel, for rows of the current origin session. rel.facts must be loaded.
 func (t *applyTxn) learnActor(rel *applyRel) error { return t.learnActorFor(rel, t.writer) }
 
-// learnActorFor is learnActor for rows that w wrote.
+// learnActorFor chooses the role and settings (rel.as) for statements on rel that apply rows written by the origin session w.
 func (t *applyTxn) learnActorFor(rel *applyRel, w *writer) (err error) {
 	if rel.derived.state != t.state {
 		rel.derived = derivation{state: t.state}
 	}
 	rel.as, err = t.actorFor(rel.name, rel.facts.Rights, rel.quirk&quirkPath != 0)
-	rel.as.Plain = rel.as.Plain && rel.byCopy() // only a NULL can be given to a pg_node_tree, and only as a constant
+	// Tables with a pg_node_tree column cannot use EXECUTE, because that type accepts only NULL, and only as a constant.
+	rel.as.Plain = rel.as.Plain && rel.byCopy()
 	if err == nil {
 		err = t.learnSettings(rel, w)
 	}
 	if rel.derived.writer = w; err != nil {
-		rel.state = nil // the actor is incomplete
+		rel.state = nil // The actor is incomplete, so force the table's facts to be loaded again.
 	}
 	return err
 }
 
-// through is rel, or a view of it if its actor lacks privileges: an owner may have revoked its own, row security may bind it, or it owns only
-// a type or a function of the table. Still it changes what somebody changed elsewhere.
+// through returns rel, or a temporary view of rel if its actor lacks privileges. An owner may have revoked its own privileges, be subject to row
+// security, or own only a type or function that the table uses. The replicated change must be applied all the same.
 func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	if rel.as.may(privileges) {
 		return rel
@@ -102,7 +105,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) { // sent rows add the generated columns
+	// The columns can change, because rows sent by DDL or a repair add the generated ones.
+	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) {
 		v = newApplyRel(rel.Relation, rel.quirk)
 		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
 		t.viewRels[rel] = v
@@ -110,11 +114,11 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	return v
 }
 
-// lentView is a view that exists for a part of one transaction.
+// lentView identifies a view that gives role access to the rows of query, and that is dropped before the transaction ends.
 type lentView struct{ query, role string }
 
-// view is the name of a view of query that a may use, made if it is not there. It allows what its owner may do, a superuser; but the
-// functions that a statement calls have the rights of who runs it. Errors are about rel.
+// view returns the name of a view of query that a may read and write, and creates the view if needed. The view accesses its table with the rights of
+// its owner, a superuser, but functions still run with the rights of the calling role. Errors are attributed to rel.
 func (t *applyTxn) view(query string, a actor, rel *applyRel) string {
 	key := lentView{query, a.Name}
 	if name, made := t.views[key]; made {
@@ -131,7 +135,7 @@ func (t *applyTxn) view(query string, a actor, rel *applyRel) string {
 	return name
 }
 
-// dropViews takes back what view and suspend have done: DDL is not to meet it.
+// dropViews drops the transaction's helper views, and restores suspended triggers and constraints, so that DDL or the commit does not see them.
 func (t *applyTxn) dropViews() {
 	t.resume()
 	for _, name := range t.views {
@@ -140,29 +144,33 @@ func (t *applyTxn) dropViews() {
 	t.views, t.viewRels = nil, nil
 }
 
-// sendRow sends a statement on note.rel, which it names as through does.
+// sendRow queues a statement on the table note.rel, to run with that table's role and settings. The statement must use the name that
+// through returns.
 func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error {
 	return t.sendAs(note.rel.as, st, params, note)
 }
 
-// parentActor is who locks the parents of a foreign key of child: who controls the parent, as in PostgreSQL. If that is a superuser and the
-// comparison needs a cast from a type of the child's, it is the child's actor.
+// parentActor returns the actor that locks the parent rows of child's foreign key fk. As in PostgreSQL, that is the role that controls the parent.
+// If that is a superuser, and the comparison casts from a user-defined type of the child, it is the child's actor instead.
 func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, error) {
 	a, err := t.actorFor(fk.Table, fk.Rights, child.as.path)
 	if a.Role == 0 && fk.Casts && child.as.Role != 0 {
 		a = child.as
 		a.Granted = ""
 	}
-	a.Plain = a.Plain && !fk.Casts && (child.as.Plain || !t.job.Payload.Has(mtm.PayloadEarly)) // then it may read the child too
+	// With PayloadEarly the check may read the child too, so the child must also be Plain.
+	a.Plain = a.Plain && !fk.Casts && (child.as.Plain || !t.job.Payload.Has(mtm.PayloadEarly))
 	return a, err
 }
 
-// reachesParent reports whether one statement can use both child and the parent of fk.
+// reachesParent reports whether the child table's role also controls the parent of fk and has the privileges on both, so that one
+// statement can use both tables.
 func reachesParent(child actor, fk *catalog.ForeignKey) bool {
 	return child.Role == fk.Rights.Role && child.may(toChange) && actor{Rights: fk.Rights}.may(toLock)
 }
 
-// parentCheck is fk with the statements by which the returned actor locks its parents.
+// parentCheck returns the actor that locks the parent rows of fk, and fk with statements that this actor can run, through a view if it
+// lacks privileges.
 func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalog.ForeignKey, actor, error) {
 	a, err := t.parentActor(child, fk)
 	if err != nil || a.Role == fk.Rights.Role && a.may(toLock) {
@@ -180,15 +188,16 @@ func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalo
 	return &own, a, nil
 }
 
-// checkDeferred runs the deferred checks of what roles control, if a role's code may have left any: the end of the transaction would run
-// them with the worker's rights.
+// checkDeferred queues the deferred constraint checks of tables that ordinary roles control, if such a role's code has run in the transaction.
+// COMMIT or PREPARE would otherwise run those checks with the worker's superuser rights.
 func (s *Session) checkDeferred() {
 	if s.runners.called || s.tainted {
 		s.queue(s.statement("SELECT mtm.check_deferred($1, false)"), [][]byte{s.serverPath}, sentStmt{})
 	}
 }
 
-// learnServerPath reads what mtm.usual_path falls back on, outside a transaction.
+// learnServerPath reads and caches the search_path of the server's configuration, which mtm.usual_path uses as a default. It must be
+// called outside a transaction.
 func (s *Session) learnServerPath() error {
 	if s.serverPath != nil {
 		return nil

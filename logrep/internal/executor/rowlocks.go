@@ -14,10 +14,10 @@ import (
 
 var rowLockModes = []mtm.RowLockMode{mtm.ForKeyShare, mtm.ForShare, mtm.ForNoKeyUpdate, mtm.ForUpdate}
 
-// lockRows locks the rows that the transaction had locked at its origin. They are found as the rows of an UPDATE are.
+// lockRows locks the rows that the transaction had locked on its origin. It finds them by key, as an UPDATE does.
 //
-// If the payload comes early, a transaction that inserted one of them may not be finished here, so each must be found.
-// Later, a missing row needs no lock: no transaction can have locked it here.
+// With mtm.PayloadEarly, the transaction that inserted a row may not have finished here yet, so a missing row is an error. Otherwise a missing row
+// needs no lock, because no transaction can have locked it here.
 func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 	if !slices.Contains(rowLockModes, l.Mode) || len(l.Columns) == 0 {
 		return fmt.Errorf("%w: row locks on %s", payload.ErrPayload, postgres.QuoteIdent(l.Schema, l.Name))
@@ -37,7 +37,7 @@ func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 	for _, key := range l.Keys {
 		params := make([][]byte, len(key))
 		for i, value := range key {
-			params[i] = append([]byte{}, value...) // not nil, which is NULL
+			params[i] = append([]byte{}, value...) // Copy into a non-nil slice, because nil would mean NULL instead of an empty string.
 		}
 		if err := t.sendRow(st, params, sentStmt{rel: rel}); err != nil {
 			return err
@@ -46,7 +46,7 @@ func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 	return nil
 }
 
-// locksSets reports whether one statement can find many rows of rel, which has only key columns, through an index.
+// locksSets reports whether one statement can lock many rows of rel through an index. rel must list only the key columns.
 func (t *applyTxn) locksSets(rel *applyRel) bool {
 	for i, c := range rel.Columns {
 		if rel.facts.Types[c.Name].Array == 0 || !rel.indexed(i) || strings.HasSuffix(rel.equal[c.Name].Type, "[]") {
@@ -56,7 +56,8 @@ func (t *applyTxn) locksSets(rel *applyRel) bool {
 	return !t.waived.singly[rel.name]
 }
 
-// lockSet locks the rows of l by one statement, as the parents of a bulk load need it. With required, that fails if one is missing.
+// lockSet locks all rows of l with one statement, which matters for the many foreign key parents of a bulk load. If required is set, the statement
+// fails if a row is missing.
 func (t *applyTxn) lockSet(rel *applyRel, l mtm.RowLocks, required bool) error {
 	arrays := make([][]byte, len(l.Columns), len(l.Columns)+1)
 	for _, key := range l.Keys {
@@ -81,7 +82,7 @@ func (t *applyTxn) lockSet(rel *applyRel, l mtm.RowLocks, required bool) error {
 	return t.sendRow(st, setParams(arrays, len(l.Keys)), sentStmt{rel: rel, set: keyedSet})
 }
 
-// keyRelation is the table of l, as a relation that has only the columns of its key.
+// keyRelation returns the table of the row locks l as a relation that lists only the key columns, with its facts and actor loaded.
 func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 	m := pgoutput.Relation{Schema: l.Schema, Name: l.Name}
 	for _, name := range l.Columns {
@@ -99,7 +100,8 @@ func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 	return rel, t.learnActor(rel)
 }
 
-// lockRowSQL locks the row of rel whose key is in the parameters. With required, it fails if there is none.
+// lockRowSQL returns a statement that locks the row of rel whose key is in the parameters. If required is set, the statement fails if
+// there is no such row.
 func lockRowSQL(rel *applyRel, mode mtm.RowLockMode, required bool) string {
 	how := byte(whereEqual)
 	if rel.quirk&quirkTextKey != 0 {

@@ -19,68 +19,72 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// This file runs statements in runners: the SECURITY DEFINER procedures of sql/schema/runners.sql, of which each node keeps one per role.
+// This file runs statements with an ordinary role's rights, in "runners": the SECURITY DEFINER procedures of sql/schema/runners.sql.
+// Each node keeps one runner per role.
 //
-// A call and the restoring of the session after it cost more than a statement, so consecutive statements of one role share a call.
+// Calling a runner and restoring the session afterwards costs more than a statement, so consecutive statements of one role share a call.
 //
-// To keep plans, the worker prepares a statement as usual, which evaluates nothing, and the runner runs EXECUTE with the values as literals.
-// So values are read and plans are made with the role's rights. But PostgreSQL crashes if a function deallocates a statement during those
-// two steps. So the runner gets the whole text, and plans it each time, unless the table is catalog.Rights.Plain.
+// To reuse plans, the worker prepares a statement as usual, which evaluates nothing, and the runner runs EXECUTE with the values as literals. So
+// values are parsed and plans are made with the role's rights. But PostgreSQL crashes if a function deallocates the statement during those two
+// steps. So unless the table is catalog.Rights.Plain, the runner gets the whole statement text, and plans it each time.
 
 const (
 	runAllSQL  = "SELECT mtm.run_all($1, $2)"
 	runPathSQL = "SELECT mtm.run_all($1, pg_catalog.array_prepend(mtm.enter_path($1, $3), $2))"
-	// quietly follows those two for a long statement, which each notice of a lock wait would quote. The lock monitor then finds the wait
-	// by itself, and the call's end restores the setting.
-	quietly = " FROM pg_catalog.set_config('log_lock_waits', 'off', true)"
+	// noLockNoticesSQL is appended to runAllSQL or runPathSQL for a long statement, which each notice of a lock wait would quote in full. The lock
+	// monitor then finds a wait by polling, and the end of the call restores the setting.
+	noLockNoticesSQL = " FROM pg_catalog.set_config('log_lock_waits', 'off', true)"
 
 	askSQL = "SELECT pg_catalog.to_json(mtm.run_all($1, CASE WHEN $3::pg_catalog.bool THEN ARRAY[mtm.enter_path($1, $4)] ELSE '{}' END, $2)) ->> 'answer'"
 
-	codePrepared    = "MTM02" // of mtm.restore_session: a role's code has prepared a statement
+	codePrepared    = "MTM02" // mtm.restore_session raises codePrepared if a role's code has prepared a statement.
 	codeNotPrepared = "26000" // invalid_sql_statement_name
 	codeForbidden   = "42501" // insufficient_privilege
 
 	makeRunnerLimit = 2 * time.Second
-	makeRunnerPause = time.Minute // after a failure
+	makeRunnerPause = time.Minute // makeRunnerPause is how long a session creates no runner after a failure.
 
-	// runnerStmts is how many prepared statements a session keeps that calls runners: each call looks at them all.
+	// runnerStmts is how many prepared statements a session may keep if it calls mtm.run_all, because each call inspects all of them.
 	runnerStmts = 512
 	textOID     = 25
 )
 
-// runnerState is what a session knows of runners.
+// runnerState tracks a session's use of runners, the SECURITY DEFINER procedures that run statements with an ordinary role's rights.
 type runnerState struct {
-	next   runnerCall
-	made   map[uint32]bool // roles whose runner this session has made
-	pause  time.Time       // until when no runner is made
-	called bool            // by the running transaction. If that fails, mtm.run_all may not have restored the session.
-	used   bool            // since the session was last cleansed
+	next  runnerCall
+	made  map[uint32]bool // made has the OIDs of the roles whose runner this session has created.
+	pause time.Time       // pause is the time until which the session creates no runner, after a failure.
+	// called is set if the current transaction has called a runner. After a failure, mtm.run_all may not have restored the session.
+	called bool
+	used   bool // used is set once the session has called a runner.
 }
 
-// runnerCall is a call of mtm.run_all that takes further statements until something else is sent.
+// runnerCall is a pending call of mtm.run_all. It collects consecutive statements of one role until the session sends something else.
 type runnerCall struct {
 	role   uint32
 	path   bool
 	enter  string
 	config string
 	given  string
-	array  []byte // the statements, as the elements of a text[] in binary format
+	array  []byte // array holds the statements, as the elements of a text[] in binary format.
 	notes  []sentStmt
 }
 
-// add appends an element that write completes.
+// add appends one statement to the call. write appends the statement's text to the buffer that it is given.
 func (c *runnerCall) add(note sentStmt, write func([]byte) []byte) {
 	start := len(c.array)
 	c.array = write(append(append(c.array, 0, 0, 0, 0), callMark...))
-	c.array = append(strconv.AppendInt(append(c.array, "/*"...), int64(len(c.notes)), 10), "*/"...) // see blame
+	// The trailing number lets blame find the statement that an error is about.
+	c.array = append(strconv.AppendInt(append(c.array, "/*"...), int64(len(c.notes)), 10), "*/"...)
 	binary.BigEndian.PutUint32(c.array[start:], uint32(len(c.array)-start-4))
 	c.notes = append(c.notes, note)
 }
 
-// arrayHeader is the room for what precedes the elements of a binary array: dimensions, flags, element type, length and lower bound.
+// arrayHeader is the size of the header of a binary array: dimensions, flags, element type, length and lower bound.
 const arrayHeader = 20
 
-// sendAs queues a statement for a to run. It must fail by itself if it hits the wrong number of rows.
+// sendAs queues a statement to run with the role and settings of a. Inside mtm.run_all the row count is not reported, so the statement must raise an
+// error itself if it affects the wrong number of rows.
 func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt) error {
 	if !a.contained() {
 		return s.send(st, params, note)
@@ -111,7 +115,7 @@ func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt)
 	return s.pace()
 }
 
-// askAs runs a query for a, and returns the column "answer" of its only row.
+// askAs runs a query with the rights of a, and returns the column "answer" of its only row.
 func (s *Session) askAs(a actor, st *applyStmt, params []string) (string, error) {
 	if !a.contained() {
 		rows, err := s.rows(st.sql, params...)
@@ -122,7 +126,8 @@ func (s *Session) askAs(a actor, st *applyStmt, params []string) (string, error)
 	return strings.Join(rows, ""), err
 }
 
-// textFor returns a function that appends the text by which a's runner runs st.
+// textFor returns a function that appends the SQL with which mtm.run_all runs st for a: an EXECUTE if that is safe, and otherwise the whole
+// statement with params as literals.
 func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) []byte {
 	s.runners.called, s.runners.used = true, true
 	if a.Role != 0 && !a.Kept {
@@ -132,13 +137,13 @@ func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) 
 		return func(b []byte) []byte { return appendWhole(b, st, params) }
 	}
 	if !st.parsed {
-		s.endCall() // so that an error of Parse is taken for one of the next call's first statement
+		s.endCall() // End the pending call first, so that an error from Parse is attributed to this statement, the first of the next call.
 	}
 	name := s.named(st)
 	return func(b []byte) []byte { return appendExecute(b, name, params) }
 }
 
-// appendExecute writes the EXECUTE of a prepared statement.
+// appendExecute appends an EXECUTE of the prepared statement name to b, with params as literals.
 func appendExecute(b []byte, name string, params [][]byte) []byte {
 	b = append(append(b, "EXECUTE "...), name...)
 	separator := byte('(')
@@ -151,7 +156,8 @@ func appendExecute(b []byte, name string, params [][]byte) []byte {
 	return b
 }
 
-// appendWhole writes st, whose text is ours, with params in place of $1, $2 and so on.
+// appendWhole appends the text of st to b, with params as literals in place of $1, $2 and so on. Its simple scan suffices because mtm
+// generated the text.
 func appendWhole(b []byte, st *applyStmt, params [][]byte) []byte {
 	var quote byte
 	for sql, i := st.sql, 0; i < len(sql); i++ {
@@ -181,7 +187,8 @@ func appendWhole(b []byte, st *applyStmt, params [][]byte) []byte {
 	return b
 }
 
-// appendLiteral writes a value, or NULL for nil. Dollar quotes mean the same under every setting, and double nothing.
+// appendLiteral appends value to b as a dollar-quoted literal, or NULL for nil. Dollar quotes mean the same under every setting, and
+// need no escaping.
 func appendLiteral(b, value []byte) []byte {
 	if value == nil {
 		return append(b, "NULL"...)
@@ -190,16 +197,16 @@ func appendLiteral(b, value []byte) []byte {
 	return append(append(append(append(append(b, tag...), '$'), value...), tag...), '$')
 }
 
-// quoteTag is a dollar quote, less its closing $, that value does not contain.
+// quoteTag returns a dollar-quote delimiter, without its closing $, that does not occur in value.
 func quoteTag(value []byte) []byte {
 	tag := []byte("$")
-	for bytes.Contains(value, tag) { // random, so that no value makes this take long
+	for bytes.Contains(value, tag) { // The tag is random, so that no crafted value can make this loop run long.
 		tag = strconv.AppendUint([]byte("$q"), rand.Uint64(), 36)
 	}
 	return tag
 }
 
-// endCall queues the call that has taken statements so far, if there is one.
+// endCall queues the pending call of mtm.run_all with the statements that it has collected, if there are any.
 func (s *Session) endCall() {
 	c := s.runners.next
 	if len(c.notes) == 0 {
@@ -216,16 +223,16 @@ func (s *Session) endCall() {
 	if c.path {
 		sql, params = runPathSQL, append(params, s.serverPath)
 	}
-	if len(c.array) > 2*batchBytes { // so its last statement is longer than batchBytes
-		sql += quietly
+	if len(c.array) > 2*batchBytes { // A call ends at batchBytes, so this size means that its last statement alone is longer than batchBytes.
+		sql += noLockNoticesSQL
 	}
 	st := s.statement(sql)
 	st.formats = []int16{0, 1, 0}[:len(params)]
 	s.queue(st, params, sentStmt{call: c.notes})
 }
 
-// A statement of a call begins with callMark and ends in its number. PostgreSQL quotes it in an error: in the context, or as the internal query if
-// the error has a position.
+// callMark begins each statement in a call of mtm.run_all, and a comment with the statement's index ends it. PostgreSQL quotes the statement in an
+// error: in the context, or as the internal query if the error has a position.
 const callMark = "/*mtm*/"
 
 var (
@@ -233,10 +240,11 @@ var (
 	inQuery   = regexp.MustCompile(`/\*(\d+)\*/$`)
 )
 
-// blameTail is how much of the end of a context or a query can hold that number.
+// blameTail is how many bytes at the end of an error's context or internal query are searched for the failed statement's index.
 const blameTail = 1024
 
-// blame finds the statement of a call that err is about, or else the first. It leaves of the context what it would be without the call.
+// blame returns the statement in a call of mtm.run_all that caused err, or the first statement if that is unknown. It also removes the call's own
+// frames from err's context.
 func blame(call []sentStmt, err *pgconn.PgError) sentStmt {
 	found := inContext.FindStringSubmatch(err.Where[max(0, len(err.Where)-blameTail):])
 	if at := strings.Index(err.Where, `SQL statement "`+callMark); at >= 0 {
@@ -253,7 +261,8 @@ func blame(call []sentStmt, err *pgconn.PgError) sentStmt {
 	return call[0]
 }
 
-// tampered reports whether st says that a role's code has changed prepared statements. The next try then relies on none.
+// tampered reports whether the error st shows that a role's code has created or deallocated prepared statements. If so, the next attempt uses no
+// named prepared statement.
 func (s *Session) tampered(st *stmtError) bool {
 	if s.waived.wary || st.err.Code != codePrepared && st.err.Code != codeNotPrepared {
 		return false
@@ -262,7 +271,8 @@ func (s *Session) tampered(st *stmtError) bool {
 	return s.forget() == nil
 }
 
-// revoked reports whether st may come from privileges that have changed without replicated DDL. The next try then reads them again.
+// revoked reports whether the error st may come from privileges that changed without replicated DDL. If so, it clears the cached table facts, so
+// that the next attempt reads the privileges again.
 func (s *Session) revoked(st *stmtError) bool {
 	if st.err.Code != codeForbidden || s.waived.reread || !s.runners.used {
 		return false
@@ -274,11 +284,12 @@ func (s *Session) revoked(st *stmtError) bool {
 
 // ddlRole is the role with whose rights a DDL statement is replayed.
 type ddlRole struct {
-	Role uint32 `json:"role"` // its OID on this node
-	Made bool   `json:"made"` // it has a runner
+	Role uint32 `json:"role"` // Role is the role's OID on this node.
+	Made bool   `json:"made"` // Made is set if this node has a runner (a SECURITY DEFINER procedure) for the role.
 }
 
-// ddlRunner is the runner for a statement that login ran as role. trusted: there is no login, or it is a superuser.
+// ddlRunner looks up, or creates, the runner for replaying a DDL statement that login ran as role. trusted is true if no runner is needed, because
+// login is empty or a superuser.
 func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err error) {
 	if login == "" {
 		return r, true, nil
@@ -294,14 +305,15 @@ func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err e
 	return r, false, nil
 }
 
-// keepRunner makes the runner of role, once.
+// keepRunner creates the permanent runner procedure of role, unless this session has already done so.
 func (s *Session) keepRunner(role uint32) {
 	if !s.runners.made[role] {
 		s.runners.made[role] = s.makeRunner(role)
 	}
 }
 
-// makeRunner reports whether role has a kept runner now. Without one all works, but slowly.
+// makeRunner tries to create the permanent runner procedure of role, and reports whether the role has one now. Without one, statements still run
+// correctly, but more slowly.
 func (s *Session) makeRunner(role uint32) bool {
 	if time.Now().Before(s.runners.pause) {
 		return false
@@ -316,7 +328,8 @@ func (s *Session) makeRunner(role uint32) bool {
 	return made
 }
 
-// makeRunner uses a connection of its own: the runner must not wait for the outcome of the transaction that needs it first.
+// makeRunner creates the runner procedure of role over a separate connection, so that the runner does not depend on the outcome of the
+// transaction that first needs it.
 func makeRunner(c *postgres.Config, role uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), makeRunnerLimit)
 	defer cancel()

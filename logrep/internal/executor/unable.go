@@ -10,37 +10,41 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// This file says which failures of an apply a healthy node can have. Any other is put to the vote of the majority (mtm.Error.Unable).
+// This file decides which apply failures can occur on a healthy node. Any other failure is marked as mtm.Error.Unable, and the majority then decides
+// whether the node or the transaction is at fault.
 
 func isUnable(err error) bool {
 	if _, is := errors.AsType[*excusedError](err); is {
 		return false
 	}
-	if own, is := errors.AsType[*mtm.Error](err); is { // 55000: an operator has ended a user's prepared transaction here by hand
+	// SQLSTATE 55000 means that an operator has manually ended a user's prepared transaction on this node.
+	if own, is := errors.AsType[*mtm.Error](err); is {
 		return own.Code != mtm.CodeSerialization && own.Code != "55000"
 	}
 	code := postgres.SQLState(err)
-	return !strings.HasPrefix(code, "40") && code != "55P03" // conflicts, and locks
+	return !strings.HasPrefix(code, "40") && code != "55P03" // Conflicts (class 40) and unavailable locks (55P03) also occur on healthy nodes.
 }
 
-// excusedError is a failure in a table that differs between healthy nodes.
+// excusedError wraps an apply failure in a table that can differ between healthy nodes, so that the failure is not blamed on this node.
 type excusedError struct{ error }
 
 func (e *excusedError) Unwrap() error { return e.error }
 
-// ofValues are the classes of SQLSTATE that a row's values cause: in a type, a constraint, a name, a size, or a user's function.
-var ofValues = []string{"22", "23", "42", "54", "P0"}
+// valueErrorClasses are the SQLSTATE classes that a row's values can cause: through a type, a constraint, a name, a size limit, or a
+// user's function.
+var valueErrorClasses = []string{"22", "23", "42", "54", "P0"}
 
 const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
 	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
 
-// Excuse marks the failure of an apply if it may come from what differs between healthy nodes. That is the OIDs behind a column of a type such
-// as regclass, and an index that is being built concurrently. The transaction must have been rolled back.
+// Excuse wraps the apply failure err so that it is not blamed on this node, if it may come from something that differs between healthy nodes: the
+// OIDs in a column of a type such as regclass, or an index that is being built concurrently. The transaction must have been rolled back.
 func (s *Session) Excuse(ctx context.Context, err error) error {
 	rel, missing := missingRow(err)
 	if !missing {
 		st, is := errors.AsType[*stmtError](err)
-		if !is || st.rel == nil || !slices.Contains(ofValues, st.err.Code[:2]) || st.err.File == "md.c" { // a file's permissions give 42501
+		// Errors from md.c are the node's fault: wrong file permissions also give 42501.
+		if !is || st.rel == nil || !slices.Contains(valueErrorClasses, st.err.Code[:2]) || st.err.File == "md.c" {
 			return err
 		}
 		rel = st.rel

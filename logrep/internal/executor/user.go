@@ -10,7 +10,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// announce prepares what the payload has held so far as the user's transaction, and begins the announcement.
+// announce replicates a client's PREPARE TRANSACTION. It prepares the changes applied so far as the user's transaction, and then begins a second
+// transaction that records the first in mtm.prepared.
 func (t *applyTxn) announce(content []byte) error {
 	var m payload.UserPrepareMessage
 	if err := payload.ParseUser(content, &m, &m.V); err != nil {
@@ -55,7 +56,8 @@ func (t *applyTxn) announce(content []byte) error {
 	return err
 }
 
-// order notes what is to become of a user's transaction. check: it must be there.
+// order replicates a client's COMMIT PREPARED or ROLLBACK PREPARED by recording the decision in mtm.prepared. If check is set, it fails unless the
+// user's transaction is prepared on this node.
 func (t *applyTxn) order(content []byte, check bool) error {
 	var m payload.UserFinishMessage
 	if err := payload.ParseUser(content, &m, &m.V); err != nil {
@@ -80,7 +82,7 @@ func (t *applyTxn) order(content []byte, check bool) error {
 	return err
 }
 
-// redo makes recovery of an announcement start afresh: an earlier try may have prepared the user's transaction.
+// redo rolls back the user's prepared transaction that an earlier attempt to recover job may have left, so that job can be applied from the start.
 func (s *RecoverSession) redo(ctx context.Context, job RecoverJob) error {
 	if !job.Payload.Has(mtm.PayloadDDL) {
 		return nil

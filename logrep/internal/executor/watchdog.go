@@ -19,52 +19,55 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// Watchdog bounds the waits of sessions for their backends. A statement may take any time, so there is no timeout: it asks PostgreSQL
-// about each backend that has been silent for a while. One that is frozen is terminated and its session fails. One that has
-// missed the grant of a lock is woken. Any other long wait is named in the log.
+// Watchdog keeps sessions from waiting forever for their backends. A statement may legitimately take any time, so there is no timeout. Instead, the
+// watchdog asks PostgreSQL about each backend that has been silent for a while. It terminates a frozen backend and fails its session, wakes a
+// backend that has missed the grant of a lock, and logs any other long wait.
 //
-// A frozen process handles the signal when it runs again, before it reads another statement. Until then it keeps its locks and its
-// replication origin.
+// A frozen process handles the termination signal when it resumes, before it reads another statement. Until then it keeps its locks
+// and its replication origin.
 type Watchdog struct {
 	cfg     postgres.Config
-	watcher *lockwait.Watcher // open only while there is something to ask
+	watcher *lockwait.Watcher // watcher is connected only while some backend is silent.
 
 	mu       sync.Mutex
 	backends map[*WatchedBackend]bool
 }
 
 const (
-	watchEvery   = 500 * time.Millisecond
-	stoppedLooks = 3                // in a row that find the process stopped by a signal or a debugger
-	deafLooks    = 10               // in a row that find it waiting for us while we wait for it
-	longWait     = 30 * time.Second // between two log lines about one wait
-	OpenTimeout  = 20 * time.Second // to connect and take a replication origin
+	watchEvery = 500 * time.Millisecond
+	// stoppedChecks is how many checks in a row must find a process stopped by a signal or a debugger before it counts as frozen.
+	stoppedChecks = 3
+	// mutualWaitChecks is how many checks in a row must find a backend and its session waiting for each other before it counts as frozen.
+	mutualWaitChecks = 10
+	longWait         = 30 * time.Second // longWait is the time between two log lines about the same wait.
+	OpenTimeout      = 20 * time.Second // OpenTimeout limits the time to connect and take a replication origin.
 )
 
-// WatchedBackend is the backend of one session.
+// WatchedBackend is the Watchdog's record of one session's PostgreSQL process.
 type WatchedBackend struct {
 	dog    *Watchdog
 	conn   *pgconn.PgConn
 	wire   *duplex
 	app    string
-	behind func(*FrozenError) // it waits for a lock of a frozen process; may be nil
+	behind func(*FrozenError) // behind, if not nil, is called when this backend waits for a lock of a frozen process.
 	frozen atomic.Pointer[FrozenError]
 
-	wait backendWait // only the watchdog's goroutine looks
+	wait backendWait // wait describes the session's current read or write. Only the watchdog's goroutine uses it.
 }
 
-// backendWait is what is known of one call of a session that has not returned.
+// backendWait is what the watchdog has observed about one read or write of a session that has not returned yet.
 type backendWait struct {
-	call                   uint64
-	since, logged          time.Time
-	stopped, deaf, blocked int // consecutive looks
+	call          uint64
+	since, logged time.Time
+	// These count the consecutive checks that found the backend stopped, waiting for its client, or blocked by a stopped process.
+	stopped, deaf, blocked int
 }
 
-// FrozenError says that a PostgreSQL process does not run.
+// FrozenError means that a PostgreSQL process has stopped running, for example because of SIGSTOP or a debugger.
 type FrozenError struct {
 	PID   uint32
-	Wrote bool   // its transaction has an id, so it may hold row locks
-	Query string // the last that it began
+	Wrote bool   // Wrote is set if the process's transaction has an ID, and so may hold row locks.
+	Query string // Query is the last statement that the process began.
 }
 
 func (e *FrozenError) Error() string {
@@ -75,7 +78,7 @@ func NewWatchdog(cfg postgres.Config) *Watchdog {
 	return &Watchdog{cfg: cfg, watcher: lockwait.NewWatcher(cfg, nil), backends: map[*WatchedBackend]bool{}}
 }
 
-// Watch looks after s until it is closed.
+// Watch monitors the backend of s until s is closed. behind, if not nil, is called when that backend waits for a lock of a frozen process.
 func (d *Watchdog) Watch(s *Session, app string, behind func(*FrozenError)) *WatchedBackend {
 	s.Backend = &WatchedBackend{dog: d, conn: s.Conn, wire: s.wire, app: app, behind: behind}
 	d.mu.Lock()
@@ -84,7 +87,7 @@ func (d *Watchdog) Watch(s *Session, app string, behind func(*FrozenError)) *Wat
 	return s.Backend
 }
 
-// release ends the watch. b may be nil.
+// release makes the watchdog stop monitoring b. b may be nil.
 func (b *WatchedBackend) release() {
 	if b == nil {
 		return
@@ -94,7 +97,7 @@ func (b *WatchedBackend) release() {
 	delete(b.dog.backends, b)
 }
 
-// Freeze is why the watchdog gave b up, or nil. b may be nil.
+// Freeze returns the error that describes the frozen backend if the watchdog has terminated b, and otherwise nil. b may be nil.
 func (b *WatchedBackend) Freeze() *FrozenError {
 	if b == nil {
 		return nil
@@ -102,7 +105,7 @@ func (b *WatchedBackend) Freeze() *FrozenError {
 	return b.frozen.Load()
 }
 
-// Run watches until ctx ends.
+// Run checks the silent backends every watchEvery, until ctx ends.
 func (d *Watchdog) Run(ctx context.Context) error {
 	defer d.watcher.Close()
 	return retry.Every(ctx, watchEvery, func() {
@@ -120,7 +123,7 @@ func (d *Watchdog) Run(ctx context.Context) error {
 	})
 }
 
-// silent lists the backends whose sessions have been in the same call for two ticks or more.
+// silent returns the backends whose sessions have made no progress in a read or write for two ticks or more.
 func (d *Watchdog) silent() []*WatchedBackend {
 	d.mu.Lock()
 	all := slices.Collect(maps.Keys(d.backends))
@@ -134,8 +137,8 @@ func (d *Watchdog) silent() []*WatchedBackend {
 	})
 }
 
-// backendSQL tells of process $1 what it waits for, whether it is stopped, and which stopped process has a lock that it needs. Only
-// Linux has /proc: elsewhere a backend is found frozen if it stopped while it waited for its client.
+// backendSQL selects the wait event of process $1, whether the process is stopped, a stopped process that blocks it, and all its blockers. It reads
+// /proc, which only Linux has. Elsewhere a backend is found frozen only if it stopped while waiting for its client.
 const backendSQL = `
 WITH stopped AS MATERIALIZED (
   SELECT pid FROM unnest($1::int4 || pg_blocking_pids($1::int4)) pid
@@ -145,25 +148,27 @@ SELECT coalesce(wait_event_type || ' ' || wait_event, 'running'), pid IN (SELECT
   (SELECT min(s.pid) FROM stopped s WHERE s.pid <> a.pid), pg_blocking_pids(pid)
 FROM pg_stat_activity a WHERE pid = $1::int4`
 
-// wakeSQL wakes process $1, which sleeps for a lock that nobody keeps from it. PostgreSQL loses the signal of a grant that comes while the
-// notice of the wait is blocked in the socket. This function sends another signal, and a session that tells of its waits logs nothing.
+// wakeSQL wakes process $1, which still sleeps on a lock that nobody holds against it. PostgreSQL loses the wakeup if the lock is granted while the
+// notice about the wait is blocked in the socket. pg_log_backend_memory_contexts sends another signal, and logs nothing in a session that is set up
+// to report its lock waits.
 const wakeSQL = "SELECT pg_log_backend_memory_contexts($1::int4)"
 
-// examine takes one look at a silent backend.
+// examine checks a silent backend once. It terminates a frozen backend, reports a frozen blocker, wakes a backend that missed a lock
+// grant, and logs a long wait.
 func (d *Watchdog) examine(ctx context.Context, conn *pgconn.PgConn, b *WatchedBackend) error {
 	rows, err := postgres.Query(ctx, conn, backendSQL, strconv.Itoa(int(b.conn.PID())))
 	if err != nil || len(rows) == 0 || b.wire.pending() != b.wait.call {
 		return err
 	}
 	w, event := &b.wait, string(rows[0][0])
-	blocker, _ := strconv.ParseUint(string(rows[0][2]), 10, 32) // NULL: none
+	blocker, _ := strconv.ParseUint(string(rows[0][2]), 10, 32) // NULL parses as 0, which means that no stopped process blocks the backend.
 	w.stopped = streak(w.stopped, string(rows[0][1]) == "t")
 	w.deaf = streak(w.deaf, event == "Client ClientRead" || event == "Client ClientWrite")
 	w.blocked = streak(w.blocked, blocker != 0)
 	switch {
-	case w.stopped >= stoppedLooks || w.deaf >= deafLooks:
+	case w.stopped >= stoppedChecks || w.deaf >= mutualWaitChecks:
 		return d.giveUp(ctx, conn, b)
-	case w.blocked >= stoppedLooks && b.behind != nil:
+	case w.blocked >= stoppedChecks && b.behind != nil:
 		b.behind(&FrozenError{PID: uint32(blocker)})
 	case strings.HasPrefix(event, "Lock ") && string(rows[0][3]) == "{}":
 		if _, err := postgres.Query(ctx, conn, wakeSQL, strconv.Itoa(int(b.conn.PID()))); err != nil {
@@ -185,7 +190,8 @@ func streak(n int, holds bool) int {
 	return 0
 }
 
-// giveUp terminates b's backend and fails its session. The signal comes first: what is read after it is as far as the backend will get.
+// giveUp terminates b's frozen backend, and makes its session's pending call fail. It signals the backend before reading its state, so that the
+// backend cannot get further than that state shows.
 func (d *Watchdog) giveUp(ctx context.Context, conn *pgconn.PgConn, b *WatchedBackend) error {
 	frozen := &FrozenError{PID: b.conn.PID()}
 	pid := strconv.Itoa(int(frozen.PID))
@@ -193,13 +199,13 @@ func (d *Watchdog) giveUp(ctx context.Context, conn *pgconn.PgConn, b *WatchedBa
 		return err
 	}
 	rows, err := postgres.Query(ctx, conn, "SELECT backend_xid IS NOT NULL, query FROM pg_stat_activity WHERE pid = $1::int4", pid)
-	if err != nil || len(rows) == 0 { // if it is gone its session sees that
+	if err != nil || len(rows) == 0 { // If the backend has exited, its session notices that by itself.
 		return err
 	}
 	frozen.Wrote, frozen.Query = string(rows[0][0]) == "t", string(rows[0][1])
 	d.cfg.Log.Error("replacing an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.Error, frozen)
 	b.frozen.Store(frozen)
 	b.release()
-	_ = b.conn.Conn().SetDeadline(time.Unix(1, 0)) // fails only if it is closed
+	_ = b.conn.Conn().SetDeadline(time.Unix(1, 0)) // SetDeadline fails only if the connection is closed already.
 	return nil
 }
