@@ -13,19 +13,20 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// Estate is what an earlier life of the node's daemon left in PostgreSQL.
+// Estate is the startup state: what the daemon's previous process left in PostgreSQL.
 type Estate struct {
-	Recovered uint64    // the highest At of Recoverer.Apply that is committed; 0: there never was one
-	Prepared  []mtm.GID // under gids of mtm, of all origins, oldest first
-	SlotMade  bool      // the slot of Capture was missing
-	SlotError error     // and could not be made
+	Recovered uint64    // Recovered is the highest position passed to Recoverer.Apply that is committed, or 0 if there is none.
+	Prepared  []mtm.GID // Prepared lists the transactions of all origins that are prepared under mtm's GIDs, oldest first within each database.
+	SlotMade  bool      // SlotMade is set if Capture's replication slot was missing at startup.
+	SlotError error     // SlotError is why the missing slot could not be created, or nil.
 
-	Elsewhere map[mtm.GID]mtm.DatabaseID // those of Prepared that are not in the home database
+	Elsewhere map[mtm.GID]mtm.DatabaseID // Elsewhere maps each transaction in Prepared that is outside the main database to its database.
 }
 
-// Inherit finds that out. It first ends the sessions that an earlier process left behind, and waits for them: one of them could still be
-// preparing or committing something. It ends, too, what users prepared and an earlier process has not ended, or never announced. So call it
-// before Applier, Finisher and Recoverer run, with their Catalog. Sessions of a gateway are not its business.
+// Inherit cleans up after the daemon's previous process, and returns the startup state. It first terminates that process's apply, finish and
+// recovery sessions and waits for them, because one could still be preparing or committing. Gateway sessions are left alone. It also ends users'
+// prepared transactions whose outcome was decided, or which were never recorded in mtm.prepared. Call Inherit before Applier, Finisher and Recoverer
+// run, with the Catalog that they share.
 func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Question, nil)
@@ -36,7 +37,7 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	if err := cfg.EndOwnSessions(ctx, conn, "application_name IN ($1, $2, $3)", postgres.AppRecover, postgres.AppApply, postgres.AppFinish); err != nil {
 		return e, err
 	}
-	// The origin is taken for a moment, so that it has its place in PostgreSQL's memory before the workers take theirs.
+	// Take recovery's replication origin briefly, so that it gets its slot in shared memory before the apply workers can use them all.
 	if err := postgres.SetOrigin(ctx, conn, cfg.RecoverOrigin); err != nil {
 		return e, err
 	}
@@ -50,7 +51,7 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 		return e, err
 	}
 	e.SlotMade, e.SlotError = slots.Ensure(ctx, conn, cfg.Slot)
-	if err := startUser(ctx, conn, cfg.Catalog); err != nil {
+	if err := resolveUserTransactions(ctx, conn, cfg.Catalog); err != nil {
 		return e, err
 	}
 	if e.Prepared, err = postgres.ListPrepared(ctx, conn); err != nil {
@@ -60,9 +61,9 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	return e, err
 }
 
-// inherit adds what another database holds.
+// inherit resolves users' prepared transactions in database id, which is not the main one, and adds mtm's prepared transactions there to e.
 func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.DatabaseID, catalog *catalog.Catalog) error {
-	if err := startUser(ctx, conn, catalog); err != nil {
+	if err := resolveUserTransactions(ctx, conn, catalog); err != nil {
 		return err
 	}
 	prepared, err := postgres.ListPrepared(ctx, conn)
@@ -75,9 +76,10 @@ func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.Databa
 	return err
 }
 
-// startUser brings in order what an earlier process left: what was ordered is carried out, what was never announced is
-// rolled back. Nothing may be preparing meanwhile, but sessions of the gateway, which nobody waits for any more.
-func startUser(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
+// resolveUserTransactions cleans up the users' prepared transactions that an earlier process left. It finishes those whose outcome
+// mtm.prepared records, and rolls back those that were never recorded there. No session may be preparing meanwhile, except gateway
+// sessions that nobody waits for any more.
+func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
 	there, err := postgres.HasUserTable(ctx, conn)
 	if err != nil || !there {
 		return err
@@ -105,7 +107,7 @@ func startUser(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalo
 	}
 	found, err := postgres.ListPrepared(ctx, conn)
 	for _, gid := range found {
-		catalog.Announces(gid) // it may
+		catalog.Announces(gid) // Any transaction that is still prepared may be about a user's prepared transaction.
 	}
 	return err
 }

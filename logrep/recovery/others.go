@@ -16,19 +16,20 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// A batch may span databases, and only their home has a position. So the part of each other database is prepared, the home's commit with
-// the position decides them all, and settle completes what a failure has left. DDL is alone in its batch, so the parts do not depend on each other.
+// A recovery batch may span databases, but only the main database stores the position. So the changes to each other database are prepared first, and
+// the main database's commit, which includes the position, decides them all. After a failure, settle finishes the prepared parts. A DDL transaction
+// is alone in its batch, so the parts do not depend on each other.
 
-// groupDatabases bounds the other databases of a batch, and the sessions that are kept for them.
+// groupDatabases limits how many databases besides the main one a recovery batch may span, and how many sessions are kept open for them.
 const groupDatabases = 16
 
-// part is what a batch does in one database.
+// part holds those transactions of a recovery batch that belong to one database.
 type part struct {
 	database mtm.DatabaseID
 	jobs     []executor.RecoverJob
 }
 
-// split gives the part of the home, and those of the other databases.
+// split divides a recovery batch into the transactions of the main database, and one part for each other database.
 func split(group []executor.RecoverJob) (home []executor.RecoverJob, others []part) {
 	for _, job := range group {
 		id := job.Payload.Database
@@ -45,10 +46,10 @@ func split(group []executor.RecoverJob) (home []executor.RecoverJob, others []pa
 	return home, others
 }
 
-// sessions are those of one goroutine, by database.
+// sessions holds recovery's open session for each database. Only one goroutine uses it.
 type sessions map[mtm.DatabaseID]*executor.RecoverSession
 
-// keep closes those of other databases than the home, but for the ones that parts need.
+// keep closes all sessions except that of the main database and those that parts need.
 func (all sessions) keep(parts []part) {
 	for id, s := range all {
 		if id != mtm.HomeDatabase && !slices.ContainsFunc(parts, func(p part) bool { return p.database == id }) {
@@ -58,7 +59,7 @@ func (all sessions) keep(parts []part) {
 	}
 }
 
-// groupLimit is how many transactions the next batch may have.
+// groupLimit returns how many transactions the next recovery batch may have. The limit is lower if a database has a user's logical slot.
 func (all sessions) groupLimit() int {
 	for _, s := range all {
 		if s.Feeds() {
@@ -68,14 +69,14 @@ func (all sessions) groupLimit() int {
 	return groupTxns
 }
 
-// attempt is how far a batch has come.
+// attempt records how far one attempt to commit a recovery batch has come.
 type attempt struct {
-	session  *executor.RecoverSession // that was used last
-	gathered bool                     // … and whether it gathered its changes
+	session  *executor.RecoverSession // session is the session that was used last, and so the one in which an error occurred.
+	gathered bool                     // gathered is set if that session batched and merged its row changes.
 	rows     uint64
 }
 
-// commit commits group, or fails in the session that the result names.
+// commit applies and commits a recovery batch in all of its databases. On an error, the returned attempt names the session that failed.
 func (r *Recoverer) commit(ctx context.Context, all sessions, group []executor.RecoverJob) (a attempt, err error) {
 	home, at := all[mtm.HomeDatabase], group[len(group)-1].At
 	own, others := split(group)
@@ -112,7 +113,8 @@ func (r *Recoverer) commit(ctx context.Context, all sessions, group []executor.R
 	return a, nil
 }
 
-// use makes s the session whose waits are looked at.
+// use makes s the session whose lock waits are monitored, and records it in a. It returns the buffer for the row changes of jobs, or nil if they are
+// not to be batched together.
 func (r *Recoverer) use(s *executor.RecoverSession, jobs []executor.RecoverJob, a *attempt) *executor.Gather {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,7 +151,8 @@ func releaseOrigin(ctx context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// settle commits the prepared parts that the position at covers, and rolls back the others. conn is in the home, and no session of recovery is at work.
+// settle finishes the transactions that an interrupted recovery batch left prepared in other databases. It commits those up to the committed
+// position at, and rolls back the rest. conn must be in the main database, and no recovery session may be active.
 func settle(ctx context.Context, cfg postgres.Config, conn *pgconn.PgConn, at uint64) error {
 	if !cfg.Several() {
 		return nil
@@ -177,7 +180,8 @@ func inDatabase(ctx context.Context, cfg postgres.Config, id mtm.DatabaseID, do 
 	return do(conn)
 }
 
-// eachWithPrepared runs do in each other database that holds a prepared transaction. None of them is locked by an order.
+// eachWithPrepared calls do with a connection to each replicated database, other than the main one, that has a prepared transaction. No order to
+// rename or drop a database can be holding a lock on such a database.
 func eachWithPrepared(ctx context.Context, cfg postgres.Config, home *pgconn.PgConn, do func(mtm.DatabaseID, *pgconn.PgConn) error) error {
 	if !cfg.Several() {
 		return nil

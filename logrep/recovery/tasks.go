@@ -4,7 +4,7 @@ import (
 	"mtm/internal/base/retry"
 )
 
-// What this package retries until it succeeds.
+// These tasks give the log message and hint for each operation that this package retries until it succeeds.
 var (
 	taskConnect = retry.Task{Failure: "recovery lost its connection", Hint: retry.SeePostgres, Slow: true}
 	taskAdvance = retry.Task{

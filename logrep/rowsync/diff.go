@@ -8,19 +8,19 @@ import (
 	"mtm/internal/base/rowdigest"
 )
 
-// A batch ends at either limit. A single row may be larger.
+// A batch of differing rows ends when it reaches either of these limits. A single row may exceed batchBytes.
 const (
 	batchRows  = 1000
 	batchBytes = 8 << 20
 )
 
-// difference is a row that only this node has, one that only the source has, or one of each with the same key.
+// difference is a row that only this node has, a row that only the source node has, or two different rows with the same key.
 type difference struct {
 	local, source *Fingerprint
-	row           []byte // the source's, once it is fetched
+	row           []byte // row is the source's row as the body of an Insert message, or nil until it is fetched.
 }
 
-// Counts says how many rows are mended in which way.
+// Counts is how many rows a repair has inserted, updated and deleted.
 type Counts struct{ Inserted, Updated, Deleted int64 }
 
 func (c *Counts) add(batch []difference) {
@@ -36,10 +36,10 @@ func (c *Counts) add(batch []difference) {
 	}
 }
 
-// comparison is two snapshots of a table that hold the same commits.
+// comparison holds a local and a source snapshot of one table, which contain the same commits.
 type comparison struct {
 	local, source Reader
-	buckets       []int32 // that differ
+	buckets       []int32 // buckets lists the hash buckets whose digests differ between the snapshots.
 }
 
 func compare(ctx context.Context, local, source Reader) (*comparison, error) {
@@ -87,7 +87,7 @@ func (c *comparison) eachBatch(ctx context.Context, do func([]difference) error)
 	}
 }
 
-// fetch reads the source's rows of a batch.
+// fetch reads from the source node the rows that batch must insert, and stores them in batch.
 func (c *comparison) fetch(ctx context.Context, batch []difference) error {
 	var ctids []string
 	for _, d := range batch {
@@ -110,7 +110,7 @@ func (c *comparison) fetch(ctx context.Context, batch []difference) error {
 	return nil
 }
 
-// nextDifference merges two scans up to their next difference. It returns the zero value at their end.
+// nextDifference advances two sorted scans to their next difference, and returns it. It returns the zero value when both scans have ended.
 func nextDifference(ctx context.Context, local, source *scan) (difference, error) {
 	for {
 		here, err := local.peek(ctx)
@@ -132,14 +132,14 @@ func nextDifference(ctx context.Context, local, source *scan) (difference, error
 	}
 }
 
-// scan reads fingerprints one at a time.
+// scan iterates over the row fingerprints of a Reader, one at a time.
 type scan struct {
 	reader Reader
 	rest   []Fingerprint
 	ended  bool
 }
 
-// peek returns nil at the end.
+// peek returns the next fingerprint without consuming it, or nil at the end of the scan.
 func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
 	if len(s.rest) == 0 && !s.ended {
 		s.rest, err = s.reader.Next(ctx)
@@ -151,7 +151,7 @@ func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
 	return &s.rest[0], nil
 }
 
-// take returns a copy, so that a batch does not keep every list alive that it has a row from.
+// take consumes the next fingerprint. It returns a copy, so that a batch does not keep the whole fetched slice in memory.
 func (s *scan) take() *Fingerprint {
 	first := s.rest[0]
 	s.rest = s.rest[1:]

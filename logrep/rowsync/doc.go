@@ -1,18 +1,18 @@
 // Package rowsync makes the rows of one table on this node equal to those on another node, the source, while clients write on all nodes.
 //
-// It locks the table here against writes for a moment. No transaction commits unless every member has prepared it, so none that writes
-// the table can commit meanwhile, and both nodes take snapshots that hold the same commits (Source.Align). Whatever differs between
-// those snapshots is a true difference.
+// A repair briefly locks the local table against writes. No transaction commits unless every member has prepared it, so no write to
+// the table can commit meanwhile, and both nodes take snapshots that contain the same commits (Source.Align). Any difference between
+// those snapshots is therefore real.
 //
-// The differences are mended in batches, each a local transaction under the same lock. A later commit of a client is never undone:
+// The differences are repaired in batches, each a local transaction under the same lock. A client's later commit is never undone:
 //
-//   - It changes a row on the source only if it finds that row here too. A row here that has a new version since the snapshot is left
-//     to the next round, and so is the source's row with the same key.
-//   - It cannot change a row that is missing here, nor insert a key that only one of the nodes has.
-//   - It cannot truncate or alter the table, because the snapshot's session keeps its lock.
+//   - A commit changes a row on the source only if it finds that row here too. A local row that has a new version since the snapshot is left to the
+//     next round, and so is the source's row with the same key.
+//   - A commit cannot change a row that is missing here, or insert a key that only one of the nodes has.
+//   - A commit cannot truncate or alter the table, because the snapshot's session keeps its lock.
 //
-// If rounds make no progress, because rows keep changing or need each other's unique values, one transaction compares and mends
-// the rest without releasing the lock.
+// If rounds make no progress, because rows keep changing or need each other's unique values, one transaction compares and repairs the
+// rest without releasing the lock.
 //
-// Memory is bounded by one batch. An interrupted repair leaves whole batches, and can be repeated.
+// Memory use is bounded by one batch. An interrupted repair keeps its committed batches, and can be repeated.
 package rowsync

@@ -9,13 +9,13 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Large objects are repaired as two tables. Their pages are rows like any others. Each transaction that changes large objects locks both
-// tables before it is prepared (sql/schema/largeobjects.sql), so the argument of the package comment holds.
+// Large objects are repaired as two tables, of objects and of pages. Pages are handled like any other rows. Each transaction that changes large
+// objects locks both tables before it is prepared (sql/schema/largeobjects.sql), so locking a table keeps such commits out, as for ordinary tables.
 
-// isObjects reports whether s reads rowdigest.ObjectsTable.
+// isObjects reports whether s reads the catalog that lists large objects (rowdigest.ObjectsTable).
 func (s *Snapshot) isObjects() bool { return s.table.Schema+"."+s.table.Name == rowdigest.ObjectsTable }
 
-// takeObjects is Take for that table.
+// takeObjects takes the snapshot, like Take, for the catalog that lists large objects, whose compared columns are fixed.
 func (s *Snapshot) takeObjects(ctx context.Context) (description string, err error) {
 	for i, c := range rowdigest.ObjectColumns {
 		s.table.Columns, s.values = append(s.table.Columns, pgoutput.Column{Name: c.Name, Key: i == 0}), append(s.values, c.Value)
@@ -25,7 +25,7 @@ func (s *Snapshot) takeObjects(ctx context.Context) (description string, err err
 	return description, postgres.Run(ctx, s.conn, "SELECT")
 }
 
-// mendObjects is mend for that table.
+// mendObjects deletes the rows at ctids from the catalog that lists large objects, and inserts rows, through mtm.mend_large_objects.
 func (w *writer) mendObjects(ctx context.Context, ctids []string, rows [][]byte) error {
 	objects := make([]map[string]string, len(rows))
 	for i, row := range rows {

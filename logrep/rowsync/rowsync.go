@@ -10,38 +10,38 @@ import (
 )
 
 const (
-	maxRounds  = 6  // of batches, before one transaction mends the rest
-	subBatches = 16 // that a batch is cut into after a collision, so that most of it goes through
+	maxRounds  = 6  // maxRounds is how many rounds of batches a repair tries before it fixes the remaining rows in one transaction.
+	subBatches = 16 // subBatches is how many pieces a batch is split into after a unique or exclusion violation, so that most of it succeeds.
 )
 
-// Node is the local PostgreSQL.
+// Node reads and repairs tables in this node's PostgreSQL.
 type Node struct{ cfg postgres.Config }
 
-// New prepares to read and repair tables. It connects to nothing yet.
+// New returns a Node for the PostgreSQL in cfg. It opens no connection yet.
 func New(cfg postgres.Config) *Node {
-	cfg.Catalog = catalog.NewCatalog() // its own, because it is emptied for each transaction
+	cfg.Catalog = catalog.NewCatalog() // A repair needs its own Catalog, because it clears the cache for each transaction.
 	return &Node{cfg: cfg.WithDefaults()}
 }
 
-// Source is the table on the node whose rows are right.
+// Source reads the table on the node that has the correct rows.
 type Source interface {
 	Reader
-	// Align takes a snapshot that has exactly the commits to the table that this node has, and returns what Snapshot.Take does.
-	// The table is locked against writes on this node meanwhile.
+	// Align takes a snapshot on the source that contains exactly the commits to the table that this node has. It returns the table's description,
+	// like Snapshot.Take. The caller keeps the local table locked against writes meanwhile.
 	Align(ctx context.Context) (description string, err error)
 	// Close ends the snapshot.
 	Close()
 }
 
-// Job is the repair of one table.
+// Job describes the repair of one table.
 type Job struct {
-	Table    string // named as in SQL
-	DryRun   bool   // only count
+	Table    string // Table is the table's name as written in SQL.
+	DryRun   bool   // DryRun makes the repair only count the differences, without changing rows.
 	Open     func(context.Context) (Source, error)
-	Progress func(Counts) // after each batch
+	Progress func(Counts) // Progress is called after each batch, with the totals so far.
 }
 
-// repair is a Job that runs.
+// repair is the state of a running Job.
 type repair struct {
 	Job
 	node   *Node
@@ -49,7 +49,8 @@ type repair struct {
 	done   Counts
 }
 
-// Repair makes a table equal to the source's, and returns what it has changed, also with an error. The caller must not run two at once.
+// Repair makes a local table equal to the source's. It returns the counts of changed rows even with an error. The caller must not run
+// two repairs at once.
 func (n *Node) Repair(ctx context.Context, job Job) (Counts, error) {
 	w, err := n.openWriter(ctx)
 	if err != nil {
@@ -67,20 +68,20 @@ func (n *Node) Repair(ctx context.Context, job Job) (Counts, error) {
 			break
 		}
 	}
-	err = repeat(func() (bool, error) { return r.atOnce(ctx) })
+	err = repeat(func() (bool, error) { return r.inOneTransaction(ctx) })
 	return r.done, err
 }
 
-// repeat runs a transaction again while its failures teach the executor something.
-func repeat(try func() (lesson bool, err error)) error {
+// repeat calls try again as long as try reports that a retry may succeed, up to maxRetries times, and returns the last error.
+func repeat(try func() (retry bool, err error)) error {
 	for n := 0; ; n++ {
-		if lesson, err := try(); !lesson || n == maxLessons {
+		if retry, err := try(); !retry || n == maxRetries {
 			return err
 		}
 	}
 }
 
-// round is a table that is open on both nodes.
+// round holds the local and the source reader of a table, for one pass of comparing and repairing.
 type round struct {
 	local  *Snapshot
 	source Source
@@ -103,7 +104,7 @@ func (o round) close() {
 	o.local.Close()
 }
 
-// align takes both snapshots. The table must be locked.
+// align takes matching snapshots on the source and on this node, and fails if their columns differ. The local table must be locked against writes.
 func (o round) align(ctx context.Context) error {
 	there, err := o.source.Align(ctx)
 	if err != nil {
@@ -116,7 +117,7 @@ func (o round) align(ctx context.Context) error {
 	return err
 }
 
-// inBatches is one round. It returns how many differences it has left.
+// inBatches compares the table once, and repairs the differences in one transaction per batch. It returns how many differences it had to skip.
 func (r *repair) inBatches(ctx context.Context) (left int, err error) {
 	o, err := r.open(ctx)
 	if err != nil {
@@ -146,7 +147,8 @@ func (r *repair) inBatches(ctx context.Context) (left int, err error) {
 	return left, err
 }
 
-// mendApart mends a batch, or after a collision those parts of it that have none.
+// mendApart repairs a batch, and returns how many differences it fixed. After a unique or exclusion violation, it splits the batch, and skips the
+// pieces that fail in the same way.
 func (r *repair) mendApart(ctx context.Context, local *Snapshot, batch []difference) (mended int, err error) {
 	if mended, err = r.mend(ctx, local, batch); !collides(err) {
 		return mended, err
@@ -160,7 +162,7 @@ func (r *repair) mendApart(ctx context.Context, local *Snapshot, batch []differe
 	return mended, nil
 }
 
-// mend commits those differences of a batch that no client has overtaken, and returns how many they are.
+// mend repairs, in one transaction, the differences in batch whose local row no client has changed since the snapshot. It returns their number.
 func (r *repair) mend(ctx context.Context, local *Snapshot, batch []difference) (int, error) {
 	var kept []difference
 	err := repeat(func() (bool, error) {
@@ -179,15 +181,16 @@ func (r *repair) mend(ctx context.Context, local *Snapshot, batch []difference) 
 	return len(kept), nil
 }
 
-// atOnce compares and mends in one transaction. All deletions come first, so no row collides with one that is to go.
-func (r *repair) atOnce(ctx context.Context) (lesson bool, err error) {
+// inOneTransaction compares and repairs the whole table without releasing its lock. All deletes come first, so that no inserted row conflicts with
+// one that is about to be deleted.
+func (r *repair) inOneTransaction(ctx context.Context) (retry bool, err error) {
 	o, err := r.open(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer o.close()
 	done := r.done
-	lesson, err = r.writer.locked(ctx, o.local.name, func(ctx context.Context) error {
+	retry, err = r.writer.locked(ctx, o.local.name, func(ctx context.Context) error {
 		if err := o.align(ctx); err != nil {
 			return err
 		}
@@ -214,5 +217,5 @@ func (r *repair) atOnce(ctx context.Context) (lesson bool, err error) {
 	if err == nil {
 		r.done = done
 	}
-	return lesson, err
+	return retry, err
 }

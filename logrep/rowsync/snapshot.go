@@ -19,25 +19,25 @@ import (
 )
 
 const (
-	buckets   = 1 << 14 // that the keys of a table are hashed into
-	fetchSize = 5000    // fingerprints at a time
+	buckets   = 1 << 14 // buckets is the number of buckets into which a table's keys are hashed.
+	fetchSize = 5000    // fetchSize is how many fingerprints one FETCH reads.
 )
 
-// Fingerprint stands for one row of a snapshot.
+// Fingerprint summarizes one row of a snapshot, so that nodes can compare rows without sending them.
 type Fingerprint struct {
-	Key, Row int64  // hashes; in a table without a key they are equal
-	Size     int64  // of the row's text, in bytes
-	CTID     string // where it is
-	Xmin     string // tells it from a later row in the same place
+	Key, Row int64  // Key and Row are hashes of the key and of the whole row. They are equal in a table without a key.
+	Size     int64  // Size is the length of the row's text, in bytes.
+	CTID     string // CTID is the row's physical location.
+	Xmin     string // Xmin distinguishes the row from a later one at the same CTID.
 }
 
 // Reader reads a table in one snapshot.
 type Reader interface {
-	// Digests sums up the rows of each bucket that has any.
+	// Digests returns a digest of the rows in each non-empty hash bucket.
 	Digests(ctx context.Context) (map[int32]string, error)
-	// Scan starts to list the rows of these buckets, ordered by Key and Row.
+	// Scan starts to list the fingerprints of the rows in buckets, ordered by Key and Row. Next returns them.
 	Scan(ctx context.Context, buckets []int32) error
-	// Next continues the list. It returns nothing at the end.
+	// Next returns the next fingerprints of the list that Scan started, or none at its end.
 	Next(ctx context.Context) ([]Fingerprint, error)
 	// Rows returns the rows at ctids as bodies of pgoutput's Insert messages, in the same order.
 	Rows(ctx context.Context, ctids []string) ([][]byte, error)
@@ -46,10 +46,10 @@ type Reader interface {
 // Snapshot is the Reader of a table in the local PostgreSQL. It keeps the table from being altered until Close.
 type Snapshot struct {
 	conn   *pgconn.PgConn
-	name   string // quoted
+	name   string // name is the quoted name of the table.
 	table  pgoutput.Relation
-	values []string     // of its columns, for a query that calls it t
-	naming map[int]bool // columns of regclass and the like, or of arrays of them
+	values []string     // values has the SQL expression for each column, with the table aliased as t.
+	naming map[int]bool // naming has the indexes of the columns of regclass or a similar type, or of arrays of those.
 	keyed  bool
 }
 
@@ -58,7 +58,7 @@ var _ Reader = (*Snapshot)(nil)
 // ErrMaterialized is the error for a materialized view, whose rows cannot be written.
 var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIALIZED VIEW through a gateway")
 
-// Open prepares to read a table, which is named as in SQL. Take must come next.
+// Open connects and locks a table against DDL, in order to read it. table is the name as written in SQL. The caller must call Take next.
 func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	conn, err := n.cfg.Connect(ctx, pgpool.Compare, map[string]string{
 		"lock_timeout": postgres.Milliseconds(holdLimit), "jit": "off", "client_connection_check_interval": "1s",
@@ -93,12 +93,13 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 	}
 	s.table.Schema, s.table.Name = string(found[0][0]), string(found[0][1])
 	s.name = postgres.QuoteIdent(s.table.Schema, s.table.Name)
-	// LOCK takes no snapshot. The transaction is never committed, but mtm.read_as may have to write.
+	// LOCK takes no snapshot, so Take can do that later. The transaction is never committed, but is not read-only, because mtm.read_as
+	// may have to write.
 	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
 }
 
-// columnsSQL lists the columns but for generated ones that no setting changes. The key is that by which appliers find rows, or else the primary key;
-// one with a generated column does not count.
+// columnsSQL lists the columns of table $1 that a repair compares: all except generated columns that do not depend on settings. It marks the key,
+// which is the replica identity or else the primary key. An index with a generated column does not count as a key.
 const columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
 	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]'
 FROM pg_attribute a LEFT JOIN (
@@ -141,7 +142,8 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 // Close ends the snapshot.
 func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
 
-// columns lists the table's columns, or those of its key, as they are compared: a dropped object has another number on each node.
+// columns returns the SQL expressions by which the table's columns, or only its key columns, are compared. In regclass and similar columns, the OID
+// of a dropped object is replaced with 0, because it differs on each node.
 func (s *Snapshot) columns(onlyKey bool) []string {
 	var list []string
 	for i, c := range s.table.Columns {
@@ -156,7 +158,7 @@ func (s *Snapshot) columns(onlyKey bool) []string {
 	return list
 }
 
-// rows describes the table's rows, for a query that calls it t.
+// rows returns the expressions that hash the table's rows and keys, for a query that aliases the table as t.
 func (s *Snapshot) rows() rowdigest.Rows {
 	r := rowdigest.Rows{Row: rowdigest.TextOf(s.columns(false)...), Buckets: buckets}
 	if s.keyed {
@@ -165,8 +167,9 @@ func (s *Snapshot) rows() rowdigest.Rows {
 	return r
 }
 
-// readAs is a query for rows of a user's table, which are read with the rights of the role that controls it. from ends the query that gives
-// values, and calls the table t. Both must qualify all names: the functions of the table's indexes may need the usual search_path.
+// readAs returns a query that reads values from a user's table with the rights of the role that controls it. from is the rest of the
+// query after the select list, and calls the table t. values and from must qualify all names, because the query may run under the
+// search_path that the table's index functions need.
 func readAs(table string, values []string, from string) string {
 	texts := make([]string, len(values))
 	for i, v := range values {
@@ -176,7 +179,7 @@ func readAs(table string, values []string, from string) string {
 	return "SELECT * FROM mtm.read_as(" + mtm.QuoteLiteral(table) + ", " + mtm.QuoteLiteral(query) + ")"
 }
 
-// fetch runs a query of readAs, or a FETCH from one, and returns the values of its rows. NULL is nil.
+// fetch runs a query built by readAs, or a FETCH from its cursor, and returns the column values of each row. NULL becomes nil.
 func fetch(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, error) {
 	rows, err := postgres.Query(ctx, conn, query)
 	if err != nil {
@@ -197,7 +200,7 @@ func fetch(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, 
 	return rows, nil
 }
 
-// atPlaces is the end of a query for the rows at ctids.
+// atPlaces returns the FROM and WHERE clauses of a readAs query for the rows at ctids.
 func atPlaces(ctids []string) string {
 	list := mtm.QuoteLiteral(`{"` + strings.Join(ctids, `","`) + `"}`)
 	return "FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (" + list + "::pg_catalog.tid[])"

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// lockWait is how long writers of the table queue behind one request for its lock. It is below PostgreSQL's default deadlock_timeout,
-	// so that no client is the victim of a deadlock. The pause after a failed request is as long.
+	// lockWait is how long a repair waits for the table's lock in one attempt, while writers queue behind it. It is below PostgreSQL's default
+	// deadlock_timeout, so that no client becomes the victim of a deadlock. The pause between attempts is equally long.
 	lockWait  = 500 * time.Millisecond
 	lockTries = 30
-	// holdLimit bounds how long the lock is held.
+	// holdLimit is the longest that a repair may hold the table's lock, which blocks all writers.
 	holdLimit = 30 * time.Second
-	// maxLessons bounds how often a transaction is repeated because the executor has learned what the table needs.
-	maxLessons = 8
+	// maxRetries bounds how often a repair transaction is retried because the executor has found a workaround that the table needs.
+	maxRetries = 8
 )
 
 var (
@@ -27,14 +27,14 @@ var (
 	errHeldTooLong = fmt.Errorf("gave up after blocking the table's writers for %v: repeat the command, or give the node a fresh copy with mtmctl reinit", holdLimit)
 )
 
-// writer is the session that locks and changes the table.
+// writer is the PostgreSQL session in which a repair locks the table and changes its rows.
 type writer struct {
 	cfg     *postgres.Config
 	session *executor.Session
 }
 
 func (n *Node) openWriter(ctx context.Context) (*writer, error) {
-	limit := postgres.Milliseconds(holdLimit) // for PostgreSQL too, in case this process freezes
+	limit := postgres.Milliseconds(holdLimit) // PostgreSQL enforces holdLimit too, in case this process freezes.
 	session, err := executor.NewSession(ctx, &n.cfg, pgpool.Repair, map[string]string{
 		"lock_timeout": postgres.Milliseconds(lockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
 		"client_connection_check_interval": "1s", "enable_seqscan": "off", "jit": "off", "lc_messages": "C",
@@ -42,8 +42,8 @@ func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 	return &writer{cfg: &n.cfg, session: session}, err
 }
 
-// lock begins a transaction in which nobody else writes the table or locks its rows. A statement that waits for it gets its snapshot
-// afterwards, so it does not miss a row that was deleted and inserted again.
+// lock begins a transaction that holds an EXCLUSIVE lock on table, so that nobody else can write or lock its rows. A statement that waits for this
+// lock takes its snapshot afterwards, and so does not miss a row that the repair deleted and inserted again.
 func (w *writer) lock(ctx context.Context, table string) error {
 	for range lockTries {
 		err := postgres.Run(ctx, w.session.Conn, "BEGIN; LOCK TABLE ONLY "+table+" IN EXCLUSIVE MODE")
@@ -62,15 +62,15 @@ func (w *writer) lock(ctx context.Context, table string) error {
 	return errBusy
 }
 
-// locked runs do under the table's lock, and commits. lesson reports that it failed, but may succeed if it is repeated.
-func (w *writer) locked(ctx context.Context, table string, do func(context.Context) error) (lesson bool, err error) {
+// locked runs do in a transaction that holds the table's lock, and commits. retry is true if the transaction failed, but may succeed if repeated.
+func (w *writer) locked(ctx context.Context, table string, do func(context.Context) error) (retry bool, err error) {
 	if err := w.lock(ctx, table); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, holdLimit, errHeldTooLong)
 	defer cancel()
 	defer postgres.Interruptible(ctx, w.session.Conn)()
-	w.cfg.Catalog.Changed() // a trigger or an index may have been added
+	w.cfg.Catalog.Changed() // Clear the cached table facts, because a trigger or an index may have been added.
 	if err = do(ctx); err == nil {
 		err = w.session.CommitMended()
 	}
@@ -80,16 +80,16 @@ func (w *writer) locked(ctx context.Context, table string, do func(context.Conte
 	case ctx.Err() != nil:
 		return false, context.Cause(ctx)
 	}
-	lesson, broken := w.session.MendAgain(err)
+	retry, broken := w.session.MendAgain(err)
 	if broken != nil {
 		return false, fmt.Errorf("%v, and then: %w", err, broken) //nolint:errorlint // the first error must not be taken for one that left the session usable
 	}
-	return lesson, err
+	return retry, err
 }
 
-// unchanged returns the differences whose local row is still as in the snapshot.
+// unchanged returns the differences in batch whose local row is absent or has not changed since the snapshot.
 func (w *writer) unchanged(ctx context.Context, local *Snapshot, batch []difference) ([]difference, error) {
-	// While the snapshot's session lives, it has its lock, and the table was neither truncated nor rewritten.
+	// As long as the snapshot's session is alive, it holds its lock, so the table has been neither truncated nor rewritten.
 	if err := local.conn.Ping(ctx); err != nil {
 		return nil, fmt.Errorf("the snapshot was lost, perhaps to DDL on the table: repeat the command: %w", err)
 	}
@@ -114,7 +114,7 @@ func (w *writer) unchanged(ctx context.Context, local *Snapshot, batch []differe
 	return kept, nil
 }
 
-// mend deletes and inserts rows, under the lock.
+// mend deletes the rows at ctids and inserts rows, without replicating the change. The table's lock must be held.
 func (w *writer) mend(ctx context.Context, local *Snapshot, ctids []string, rows [][]byte) error {
 	if len(ctids)+len(rows) == 0 {
 		return nil
@@ -128,7 +128,7 @@ func (w *writer) mend(ctx context.Context, local *Snapshot, ctids []string, rows
 	return w.session.Mend(local.table, ctids, rows)
 }
 
-// split returns what a batch deletes, and the rows that were fetched for it.
+// split returns the ctids of the local rows that batch deletes, and the fetched source rows that it inserts.
 func split(batch []difference) (ctids []string, rows [][]byte) {
 	for _, d := range batch {
 		if d.local != nil {
@@ -141,7 +141,7 @@ func split(batch []difference) (ctids []string, rows [][]byte) {
 	return ctids, rows
 }
 
-// collides reports whether a row was refused because of another row: by a unique or an exclusion constraint.
+// collides reports whether err is a violation of a unique or an exclusion constraint, which another row has caused.
 func collides(err error) bool {
 	code := postgres.SQLState(err)
 	return code == "23505" || code == "23P01"
