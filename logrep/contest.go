@@ -2,8 +2,9 @@ package logrep
 
 import "mtm/logrep/apply"
 
-// Contest is a transaction that is being applied, and a client's session that blocks it. See Applier.SetArbiter.
+// Contest describes a lock conflict between a remote transaction that is being applied and the local client session that blocks it.
+// See Applier.SetArbiter.
 type Contest = apply.Contest
 
-// Verdict is the outcome of a Contest.
+// Verdict decides a Contest: the remote transaction is refused, the local session is aborted, or both continue for now.
 type Verdict = apply.Verdict

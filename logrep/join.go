@@ -5,11 +5,11 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// Joiner makes the payloads of groups. It implements coordinator.Joiner.
+// Joiner merges the payloads of small transactions, so that other nodes can apply them as one (a group). It implements coordinator.Joiner.
 type Joiner struct{}
 
-// Joinable reports whether p is small, and holds row changes and row locks only.
+// Joinable reports whether p may be merged with other payloads: it must be small, and hold only row changes and row locks.
 func (Joiner) Joinable(p mtm.Payload) bool { return payload.Joinable(p) }
 
-// Join is one payload with the changes of all parts, which are Joinable.
+// Join returns one payload with the changes of all parts, each of which must be Joinable.
 func (Joiner) Join(parts []mtm.Payload) mtm.Payload { return payload.Join(parts) }

@@ -19,7 +19,7 @@ import (
 
 // The types of this package are defined here, not aliased, so that what the inner packages export to each other is no part of its API.
 
-// Capture delivers the transactions that this node prepared.
+// Capture decodes the transactions that clients prepared on this node from the logical slot, and delivers them as payloads.
 type Capture struct{ *capture.Capture }
 
 // Applier runs and prepares the transactions of other nodes.
@@ -28,7 +28,7 @@ type Applier struct{ *apply.Applier }
 // Finisher commits and rolls back prepared transactions.
 type Finisher struct{ *apply.Finisher }
 
-// Recoverer commits the transactions that a donor sent.
+// Recoverer commits the transactions that this node missed, as another node (the donor) sends them.
 type Recoverer struct{ *recovery.Recoverer }
 
 // CaptureSink receives the results of a Capture.

@@ -1,4 +1,5 @@
-// Package conninfo keeps connection strings out of errors. It is apart from logrep so that mtm-referee can read settings without linking that.
+// Package conninfo edits PostgreSQL connection strings, and keeps them out of error messages. It is a separate package so that mtm-referee
+// can read its settings without linking logrep.
 package conninfo
 
 import (
@@ -17,7 +18,7 @@ func Hide(err error) error {
 	hidden := *parse
 	hidden.ConnString = ""
 	text := strings.TrimPrefix(hidden.Error(), "cannot parse ``: ")
-	if strings.HasPrefix(text, "failed to parse") { // the reason may quote a piece of a password
+	if strings.HasPrefix(text, "failed to parse") { // The reason in parentheses may quote part of a password.
 		text, _, _ = strings.Cut(text, " (")
 		text += " (a value with spaces needs quotes; in a URL special characters are percent-encoded)"
 	}

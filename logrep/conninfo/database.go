@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// WithDatabase changes the database of an address, in URL or keyword form.
+// WithDatabase returns the connection string address, in URL or keyword form, changed to name database. An empty database changes nothing.
 func WithDatabase(address, database string) (string, error) {
 	if _, err := pgx.ParseConfig(address); err != nil {
 		return "", Hide(err)
@@ -25,7 +25,7 @@ func WithDatabase(address, database string) (string, error) {
 	return u.String(), nil
 }
 
-// Quote quotes a value for the keyword form of an address, if it needs that.
+// Quote returns value quoted for a keyword=value connection string, or unchanged if it needs no quotes.
 func Quote(value string) string {
 	if value != "" && !strings.ContainsAny(value, " \t\n\r\v\f'\\") {
 		return value

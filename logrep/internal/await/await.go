@@ -15,13 +15,13 @@ func Signal(c chan struct{}) {
 	}
 }
 
-// Revival wakes those who wait to try PostgreSQL again.
+// Revival wakes the goroutines that are waiting to retry a connection, as soon as PostgreSQL is available again.
 type Revival struct {
 	mu   sync.Mutex
-	back chan struct{} // closed when PostgreSQL is back; nil: nobody waits
+	back chan struct{} // back is closed when PostgreSQL is available again. It is nil until a goroutine waits.
 }
 
-// Tell says that PostgreSQL is back.
+// Tell reports that PostgreSQL is available again, and wakes every goroutine in Wait.
 func (r *Revival) Tell() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -31,7 +31,7 @@ func (r *Revival) Tell() {
 	}
 }
 
-// Wait waits for d, or until PostgreSQL is back, or ctx ends: then it returns its error.
+// Wait sleeps for d, or until Tell reports that PostgreSQL is available again. If ctx ends first, Wait returns ctx's error.
 func (r *Revival) Wait(ctx context.Context, d time.Duration) error {
 	r.mu.Lock()
 	if r.back == nil {
@@ -50,10 +50,10 @@ func (r *Revival) Wait(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// Backoff waits before attempt n (from 1) of something that PostgreSQL refuses for now.
+// Backoff sleeps before retry n, counted from 1, of an operation that PostgreSQL has refused temporarily.
 func Backoff(ctx context.Context, n int) error { return Sleep(ctx, PauseBefore(n)) }
 
-// PauseBefore attempt n is 50 ms doubling to 2 s.
+// PauseBefore returns the delay before retry n, which starts at 50 ms and doubles up to 2 s.
 func PauseBefore(n int) time.Duration {
 	return mtm.Backoff(50*time.Millisecond, 2*time.Second, n)
 }
@@ -61,7 +61,7 @@ func PauseBefore(n int) time.Duration {
 // Sleep waits for d or until ctx ends.
 func Sleep(ctx context.Context, d time.Duration) error { return new(Revival).Wait(ctx, d) }
 
-// Until returns when holds is true, or with the error of ctx. It polls, so it is for what is seldom waited for.
+// Until waits until holds returns true, or returns ctx's error if ctx ends first. It polls, so use it only for rare waits.
 func Until(ctx context.Context, holds func() bool) error {
 	for n := 1; !holds(); n++ {
 		if err := Sleep(ctx, mtm.Backoff(time.Millisecond, 8*time.Millisecond, n)); err != nil {

@@ -8,46 +8,48 @@ import (
 	"mtm/logrep/internal/await"
 )
 
-// Backlog lets a large apply, or a large transaction of a client, wait for this node's walsender. That reads all WAL in order, more slowly than a bulk load writes it, and every
-// commit of a local client waits for what it has left. Capture measures; the zero value is not behind.
+// Backlog records whether this node's walsender lags, so that a large apply or a client's large transaction can slow down for it. The walsender
+// reads all WAL in order, more slowly than a bulk load writes it, and every local commit waits until it has caught up. Capture measures the lag. The
+// zero value reports no lag.
 type Backlog struct {
 	behind atomic.Bool
 	once   sync.Once
 	wanted chan struct{}
 }
 
-// Wanted gets a value whenever a large apply needs to know whether the walsender is behind.
+// Wanted returns a channel that is signaled whenever a large transaction needs a new measurement of the walsender's lag.
 func (b *Backlog) Wanted() chan struct{} {
 	b.once.Do(func() { b.wanted = make(chan struct{}, 1) })
 	return b.wanted
 }
 
-// SetBehind says whether the walsender has much WAL left to read.
+// SetBehind records whether the walsender has much WAL left to read.
 func (b *Backlog) SetBehind(behind bool) { b.behind.Store(behind) }
 
-// Behind is what SetBehind said last.
+// Behind reports whether the walsender had much WAL left to read at the last measurement.
 func (b *Backlog) Behind() bool { return b.behind.Load() }
 
 const (
-	paceAfter = 1 << 20                // bytes of payload that are never paced
-	paceEvery = 64 << 10               // bytes between two looks at the backlog
-	paceRatio = 2                      // of a wait to the work before it
-	paceLeast = 20 * time.Millisecond  // that may be waited: rows that only go into a socket's buffer seem to be no work
-	paceLimit = 200 * time.Millisecond // for each paceEvery
+	paceAfter = 1 << 20  // paceAfter is how many bytes a transaction may write before it is throttled.
+	paceEvery = 64 << 10 // paceEvery is the number of bytes between two checks of the walsender's lag.
+	paceRatio = 2        // paceRatio is how many times as long as the preceding work a pause may last.
+	// paceLeast is the pause that is always allowed, because rows that only go into a socket's buffer seem to take no time.
+	paceLeast = 20 * time.Millisecond
+	paceLimit = 200 * time.Millisecond // paceLimit is the longest pause for each paceEvery bytes.
 	paceMost  = time.Second
 	pacePoll  = 5 * time.Millisecond
 )
 
-// Pacer paces one apply. The zero value is at its start.
+// Pacer throttles one large transaction while the walsender lags. The zero value is ready to use.
 type Pacer struct {
-	Hurried func() bool // ends a wait; may be nil
+	Hurried func() bool // Hurried, if not nil, ends a pause early by returning true.
 
 	bytes int
-	since time.Time // of the last look
+	since time.Time // since is when the last check of the walsender's lag ended.
 }
 
-// Step counts n bytes of payload, and now and then waits while the walsender is behind. Each wait is bounded,
-// so an apply ends even if the walsender waits for one of its locks, or never catches up.
+// Step counts n more bytes of the transaction, and periodically sleeps while the walsender lags. Each pause is bounded, so the transaction completes
+// even if the walsender waits for one of its locks, or never catches up.
 func (p *Pacer) Step(b *Backlog, n int) {
 	if p.bytes += n; p.bytes < paceAfter {
 		return
@@ -62,7 +64,7 @@ func (p *Pacer) Step(b *Backlog, n int) {
 	p.since = time.Now()
 }
 
-// allowance is how long an apply may wait after it has worked so long, and its last step had n bytes.
+// allowance returns the longest pause for a transaction that has run for worked since the last check, and whose last step had n bytes.
 func allowance(worked time.Duration, n int) time.Duration {
 	return min(max(paceRatio*worked, paceLeast), paceLimit*time.Duration(max(n/paceEvery, 1)), paceMost)
 }

@@ -8,22 +8,23 @@ import (
 	"mtm"
 )
 
-// keptChanges is how many Changes are remembered at least. A CREATE TABLE has about fifty.
+// keptChanges is the least number of recent catalog changes that Changes keeps. A CREATE TABLE makes about fifty.
 const keptChanges = 1 << 17
 
-// readers counts the calls of Begin in this process. It is the upper part of a mark, so that a mark of another reader is never taken for a recent one.
+// readers counts the calls of Changes.Begin in this process. The count forms the upper bits of a CatalogMark, so that a mark from an earlier WAL
+// reader is never mistaken for a recent one.
 var readers atomic.Uint64
 
 const readerShift = 40
 
-// Changes has the objects that committed transactions have changed lately, as capture has read them from the write-ahead log.
+// Changes is a bounded log of the catalog objects that recently committed transactions have changed, as capture has read them from the WAL.
 type Changes struct {
 	mu   sync.Mutex
 	last []mtm.CatalogChange
-	end  atomic.Uint64 // the mark behind last
+	end  atomic.Uint64 // end is the mark just after the newest entry of last.
 }
 
-// Begin is for a new reader of the log, which may have skipped some. The result takes what that finds.
+// Begin clears the log for a new WAL reader, which may have skipped some changes. It returns the function through which that reader adds changes.
 func (c *Changes) Begin() func([]mtm.CatalogChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -41,10 +42,10 @@ func (c *Changes) add(changes []mtm.CatalogChange) {
 	c.end.Add(uint64(len(changes)))
 }
 
-// Mark is behind the last change.
+// Mark returns the position just after the newest catalog change, for a later call of Since.
 func (c *Changes) Mark() mtm.CatalogMark { return mtm.CatalogMark(c.end.Load()) }
 
-// Since gives the changes behind a mark, and the mark behind them. If whole is false, earlier ones are missing.
+// Since returns the catalog changes after mark, and the mark for the next call. whole is false if some changes after mark are no longer known.
 func (c *Changes) Since(mark mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,96 +1,101 @@
 package catalog
 
-// TableFacts is what is to be checked of a table's rows.
+// TableFacts describes what an apply worker must know about a local table in order to write and check its rows.
 type TableFacts struct {
 	ForeignKeys []*ForeignKey `json:"fks"`
-	Deferrable  bool          `json:"deferrable"` // it has a key that is checked at the end
+	Deferrable  bool          `json:"deferrable"` // Deferrable is set if the table has a deferrable unique or exclusion constraint.
 	Rights      Rights        `json:"rights"`
-	Calls       bool          `json:"calls"` // an index or a generated column calls a user's function, which may look at other rows
+	Calls       bool          `json:"calls"` // Calls is set if an index or generated column calls a user's function, which may read other rows.
 
-	Fires bool                  `json:"fires"` // it has triggers that fire in a session that replicates
-	Types map[string]ColumnType `json:"types"` // by column
+	Fires bool                  `json:"fires"` // Fires is set if the table has ENABLE ALWAYS or REPLICA triggers.
+	Types map[string]ColumnType `json:"types"` // Types has the type of each column, by column name.
 
-	Key        []string `json:"key"`        // columns of the replica identity's index, or else of the primary key, in the index's order
-	Referenced bool     `json:"referenced"` // by a foreign key
+	Key        []string `json:"key"`        // Key lists the columns of the replica identity's index, or else of the primary key, in index order.
+	Referenced bool     `json:"referenced"` // Referenced is set if a foreign key refers to the table.
 
-	Generated []string `json:"generated"` // columns
-	Identity  []string `json:"identity"`  // columns that are GENERATED ALWAYS AS IDENTITY
-	Virtual   bool     `json:"virtual"`   // its rows can be changed only after mtm.allow_changes
+	Generated []string `json:"generated"` // Generated lists the generated columns.
+	Identity  []string `json:"identity"`  // Identity lists the columns that are GENERATED ALWAYS AS IDENTITY.
+	// Virtual is set if the table has a virtual generated column and REPLICA IDENTITY FULL. PostgreSQL then allows updates and deletes
+	// only after mtm.allow_changes.
+	Virtual bool `json:"virtual"`
 
-	Equal   map[string]IndexEquality `json:"equal"` // by column
+	Equal   map[string]IndexEquality `json:"equal"` // Equal has the comparison that can use an index, by column name.
 	Checks  CheckKind                `json:"checks"`
-	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
+	Replays bool                     `json:"replays"` // Replays is set if a user's trigger or rule would fire again during apply.
 
-	Derives  bool                  `json:"derives"`  // an index, a generated column or its partition key may depend on settings
-	Stored   map[string]int        `json:"stored"`   // the numbers of its stored generated columns
-	Rechecks string                `json:"rechecks"` // its deferrable exclusion constraints, as SET CONSTRAINTS names them
-	Aliases  map[string][]TypePath `json:"aliases"`  // by column: where it holds regclass or another OID alias type
+	// Derives is set if an index, a generated column or the partition key may depend on session settings.
+	Derives  bool           `json:"derives"`
+	Stored   map[string]int `json:"stored"`   // Stored maps the name of each stored generated column to its attnum.
+	Rechecks string         `json:"rechecks"` // Rechecks lists the deferrable exclusion constraints, in the syntax of SET CONSTRAINTS.
+	// Aliases maps a column's name to the places in its values that hold regclass or another OID alias type.
+	Aliases map[string][]TypePath `json:"aliases"`
 }
 
-// TypePath leads from a value to parts of it. A step is a field's number, from 1, or 0 for all elements of an array.
+// TypePath locates nested parts of an array or composite value. Each step is a field's number, from 1, or 0 for all elements of an array.
 type TypePath []int
 
-// Rights says with whose rights a table is planned, read and written. The zero value is for one that only superusers control.
+// Rights names the ordinary role with whose rights a table is planned, read and written. The zero value means that only superusers
+// control the table.
 type Rights struct {
-	Role    uint32 `json:"role"` // its OID on this node
+	Role    uint32 `json:"role"` // Role is the role's OID on this node.
 	Name    string `json:"name"`
-	Granted string `json:"granted"` // what the role may do with all rows, in the letters of an ACL
-	Kept    bool   `json:"kept"`    // the node keeps a runner for it
-	Plain   bool   `json:"plain"`   // it has no domain, and only functions in C
+	Granted string `json:"granted"` // Granted has the role's privileges on all rows of the table, as ACL letters.
+	Kept    bool   `json:"kept"`    // Kept is set if the node has a permanent runner (SECURITY DEFINER procedure) for the role.
+	Plain   bool   `json:"plain"`   // Plain is set if the table uses no domain, and only functions written in C.
 }
 
 // ColumnType is the type of a column on this node.
 type ColumnType struct {
-	Name  string `json:"name"` // quoted, without modifiers
+	Name  string `json:"name"` // Name is the quoted type name, without modifiers.
 	OID   uint32 `json:"oid"`
-	Array uint32 `json:"array"` // OID of its array type; 0: it has none whose elements commas separate
+	Array uint32 `json:"array"` // Array is the OID of the array type, or 0 if there is none with a comma as delimiter.
 }
 
-// ForeignKey is one that a table's rows must fulfil.
+// ForeignKey describes a foreign key constraint of a table, with the statements that lock and check its parent rows.
 type ForeignKey struct {
 	Name    string     `json:"name"`
-	Parent  string     `json:"parent"` // quoted; with ONLY, as PostgreSQL's own check
+	Parent  string     `json:"parent"` // Parent is the quoted parent table, with ONLY unless it is partitioned, as in PostgreSQL's own check.
 	Columns []FKColumn `json:"columns"`
 
-	Table  string `json:"table"`  // Parent without ONLY
-	Rights Rights `json:"rights"` // on the parent
-	Casts  bool   `json:"casts"`  // a column that refers has a user's type, and not the parent's
+	Table  string `json:"table"`  // Table is the quoted parent table, without ONLY.
+	Rights Rights `json:"rights"` // Rights names the role that controls the parent table.
+	Casts  bool   `json:"casts"`  // Casts is set if a referencing column has a user-defined type that differs from the parent column's.
 
-	One, Many string `json:"-"` // SQL: one row's parent, many rows' parents
-	Lock      string `json:"-"` // SQL: one row's parent, if there is one
-	LockMany  string `json:"-"` // SQL: many rows' parents, where there are any
+	One, Many string `json:"-"` // One and Many are statements that lock the parents of one row and of many rows, and detect any missing parent.
+	Lock      string `json:"-"` // Lock is a statement that locks one row's parent, if that parent exists.
+	LockMany  string `json:"-"` // LockMany is a statement that locks those parents of many rows that exist.
 }
 
 type FKColumn struct {
 	Name   string `json:"name"`
-	Parent string `json:"parent"` // quoted
-	Type   string `json:"type"`   // of the column that refers
-	Equal  string `json:"equal"`  // the operator, parent = child
-	Left   string `json:"left"`   // a cast to the type of its left operand, or empty
-	Right  string `json:"right"`  // the same for the right one
+	Parent string `json:"parent"` // Parent is the quoted name of the referenced column.
+	Type   string `json:"type"`   // Type is the type of the referencing column.
+	Equal  string `json:"equal"`  // Equal is the operator that compares the parent's value (left) with the child's (right).
+	Left   string `json:"left"`   // Left is a cast to the operator's left operand type, or empty if none is needed.
+	Right  string `json:"right"`  // Right is a cast to the operator's right operand type, or empty if none is needed.
 }
 
-// Matches is the condition that row p of the parent has value. SQL names an operator but cannot pick it, and anybody who may write
-// its schema could add a closer match. The casts leave no closer one.
+// Matches returns the SQL condition that the parent row p has value in this column. SQL selects an operator by name, so anybody who may write to its
+// schema could add a closer match. Casting to the exact operand types rules that out.
 func (c FKColumn) Matches(value string) string {
 	return "p." + c.Parent + c.Left + " " + c.Equal + " " + value + "::" + c.Type + c.Right
 }
 
-// IndexEquality is how a column is compared so that its index is used. A plain "=" is looked up in search_path, which is empty here:
-// for a type of an extension it finds nothing, or PostgreSQL's own operator behind a cast.
+// IndexEquality describes how to compare a column so that its index is used. A plain "=" is looked up in search_path, which is empty in a worker.
+// For an extension's type it would find no operator, or a built-in one through a cast.
 type IndexEquality struct {
-	Unique   bool   `json:"unique"`   // the index is
-	Operator string `json:"operator"` // OPERATOR(schema.name)
-	Type     string `json:"type"`     // of the column, without domains and modifiers
-	Collate  string `json:"collate"`  // the clause, with a leading space, if the index has a collation of its own
+	Unique   bool   `json:"unique"`   // Unique is set if the index is unique.
+	Operator string `json:"operator"` // Operator is the index's equality operator, written as OPERATOR(schema.name).
+	Type     string `json:"type"`     // Type is the type to which both operands are cast, without domains and modifiers.
+	Collate  string `json:"collate"`  // Collate is a COLLATE clause with a leading space, if the index has its own collation.
 }
 
-// CheckKind says how far the CHECK constraints of a table can be relied on to do here what they did at the origin.
+// CheckKind classifies how reliably a table's CHECK constraints give the same result on this node as on the origin.
 type CheckKind int
 
 const (
 	checksNone      CheckKind = iota
-	ChecksImmutable           // a failure means that the nodes' definitions differ
-	ChecksUnstable            // one is NOT VALID, or uses more than PostgreSQL's own immutable functions
-	ChecksVolatile            // one may write
+	ChecksImmutable           // ChecksImmutable means that a check fails only if the nodes' definitions differ.
+	ChecksUnstable            // ChecksUnstable means that a check is NOT VALID, or uses more than built-in immutable functions.
+	ChecksVolatile            // ChecksVolatile means that a check may write.
 )

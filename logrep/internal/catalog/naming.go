@@ -8,10 +8,10 @@ import (
 	"mtm"
 )
 
-// Naming keeps DDL from overtaking a transaction of this node that has written a name which the DDL takes away: another node would read
-// the name with its new meaning.
+// Naming keeps DDL from overtaking a local transaction that has written an object's name (such as a regclass or enum value) which the DDL renames or
+// drops. Another node would otherwise resolve the name with its new meaning.
 //
-// Such a transaction enters before capture checks its names, and DDL looks here after it is prepared. So one of the two sees the other.
+// Such a transaction calls Enter before capture checks its names, and DDL calls Await after it is prepared. So at least one of them sees the other.
 type Naming struct {
 	mu       sync.Mutex
 	inFlight map[mtm.GID]Named
@@ -19,14 +19,14 @@ type Naming struct {
 	looks    uint64
 }
 
-// Named is a transaction that has written names.
+// Named is a transaction in flight whose rows contain the names of objects, such as regclass or enum values.
 type Named interface {
-	// Outdated reports whether one of them may be taken away by what is prepared now.
+	// Outdated reports whether DDL that is prepared now may rename or drop an object that the transaction's rows name.
 	Outdated(ctx context.Context) bool
 }
 
-// Enter lasts until Leave. A nil t is always outdated.
-// The result changes with each call of Await: the caller must then read the log to its end.
+// Enter registers transaction gid, whose rows name objects, until Leave is called. A nil t always counts as outdated. Enter returns the number of
+// Await calls so far. If that has changed, DDL may have missed gid, and the caller must read the WAL to its end.
 func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -37,7 +37,7 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	return n.looks
 }
 
-// Leave says that gid is finished here, or refused.
+// Leave unregisters gid, which has finished on this node or was refused. A pinned transaction stays, and counts as outdated until Unpin.
 func (n *Naming) Leave(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,8 +48,9 @@ func (n *Naming) Leave(gid mtm.GID) {
 	}
 }
 
-// Pin is for a held-open transaction that may be accepted. If its session is lost, its payload is applied here too, and the log no longer
-// knows it. So between Leave and Unpin it counts as outdated.
+// Pin keeps gid registered after Leave, until Unpin, and makes it count as outdated during that time. It is for a held-open
+// transaction (one that PostgreSQL cannot prepare) that may be committed. If its session is lost, its payload is applied on this node
+// too, and the WAL reader no longer tracks it.
 func (n *Naming) Pin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -58,7 +59,7 @@ func (n *Naming) Pin(gid mtm.GID) {
 	}
 }
 
-// Unpin says that gid is finished everywhere.
+// Unpin unregisters gid, even if it is pinned, once the transaction has finished on all nodes.
 func (n *Naming) Unpin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -73,21 +74,22 @@ func (n *Naming) find(gid mtm.GID) (t Named, inFlight bool) {
 	return t, inFlight
 }
 
-func (n *Naming) stands(gid mtm.GID, outdated func(Named) bool) bool {
+func (n *Naming) blocksDDL(gid mtm.GID, outdated func(Named) bool) bool {
 	t, _ := n.find(gid)
 	was := t != nil && outdated(t)
 	t, inFlight := n.find(gid)
 	return inFlight && (was || t == nil)
 }
 
-// Await is for DDL that is prepared. It calls wait for as long as an outdated transaction is in flight, or until that fails.
+// Await holds back the prepared DDL transaction ddl while an earlier transaction in flight names an object that the DDL may rename or drop. It calls
+// wait repeatedly with that transaction's GID, and returns the first error of wait.
 func (n *Naming) Await(ddl mtm.GID, outdated func(Named) bool, wait func(mtm.GID) error) error {
 	n.mu.Lock()
 	n.looks++
 	earlier := maps.Clone(n.inFlight)
 	n.mu.Unlock()
 	for gid := range earlier {
-		for gid != ddl && n.stands(gid, outdated) {
+		for gid != ddl && n.blocksDDL(gid, outdated) {
 			if err := wait(gid); err != nil {
 				return err
 			}

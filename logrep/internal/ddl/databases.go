@@ -7,7 +7,7 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// OwnedDatabase is the database of ALTER DATABASE … OWNER TO, SET or RESET.
+// OwnedDatabase returns the database name if s is an ALTER DATABASE with OWNER TO, SET or RESET.
 func (s Text) OwnedDatabase() (name string, is bool) {
 	if s.word(0) != "alter" || s.word(1) != "database" || s.word(3) != "owner" && s.word(3) != "set" && s.word(3) != "reset" {
 		return "", false
@@ -27,21 +27,22 @@ func (s Text) nameAt(i int) string {
 	return sqltoken.Fold(name)
 }
 
-// databaseList is the token at which a statement's list of databases begins; 0: it has none.
+// databaseList returns the index of the token at which the statement's list of database names begins, or 0 if there is no such list.
 func (s Text) databaseList() int {
 	if s.word(0) == "alter" && (s.word(1) == "role" || s.word(1) == "user") && s.word(3) == "in" && s.word(4) == "database" {
 		return 5
 	}
 	on := s.find("on")
 	if !slices.Contains([]string{"grant", "revoke", "security"}, s.word(0)) || on < 0 || s.word(on+1) != "database" ||
-		slices.Contains([]string{"to", "from", ",", "."}, s.word(on+2)) { // a table of that name
+		// In these cases "database" is the name of a table or schema, not the keyword.
+		slices.Contains([]string{"to", "from", ",", "."}, s.word(on+2)) {
 		return 0
 	}
 	return on + 2
 }
 
-// NamedDatabases are those of GRANT, REVOKE or SECURITY LABEL … ON DATABASE, and of ALTER ROLE … IN DATABASE. It gives none if a name is
-// written with escapes.
+// NamedDatabases returns the database names in a GRANT, REVOKE or SECURITY LABEL with ON DATABASE, or in an ALTER ROLE with IN DATABASE. It returns
+// nil if a name is written with Unicode escapes.
 func (s Text) NamedDatabases() (names []string) {
 	for i := s.databaseList(); i > 0 && i < len(s.tokens); i += 2 {
 		if strings.HasPrefix(strings.ToLower(s.text[s.tokens[i].Start:s.tokens[i].End]), `u&"`) {
@@ -54,7 +55,7 @@ func (s Text) NamedDatabases() (names []string) {
 	return names
 }
 
-// WithDatabases is the text with another list in the place of NamedDatabases.
+// WithDatabases returns the statement's text with list in place of its list of database names (see NamedDatabases).
 func (s Text) WithDatabases(list string) string {
 	first := s.databaseList()
 	return s.Edited([]Edit{{First: first, Last: first + 2*(len(s.NamedDatabases())-1), Text: list}})

@@ -12,8 +12,8 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// RunningStatement cuts the text of an "mtm.ddl" message down to the statement that runs. PostgreSQL's error context, from which the
-// text of DDL in a function is taken, has the whole string of an EXECUTE and the whole body of an SQL function.
+// RunningStatement returns the content of an "mtm.ddl" message with its text cut down to the one statement that ran. The text of DDL in a function
+// comes from PostgreSQL's error context, which has the whole string of an EXECUTE, or the whole body of an SQL function.
 func RunningStatement(content []byte) []byte {
 	var d Message
 	if json.Unmarshal(content, &d) != nil || d.Nth == 0 || !strings.Contains(d.Text, ";") {
@@ -34,13 +34,14 @@ func RunningStatement(content []byte) []byte {
 	return one
 }
 
-// Text is a run of tokens, without comments, and the text that they are of.
+// Text is a sequence of SQL tokens, without comments, together with the source text that they point into.
 type Text struct {
 	text   string
 	tokens []sqltoken.Token
 }
 
-// ScanText reads PostgreSQL's tokens; it has none if the lexer refuses the text. For escapes see WithoutRows.
+// ScanText splits text into PostgreSQL's tokens. The result has no tokens if the lexer rejects the text. escapes means that a backslash is an escape
+// in plain strings (standard_conforming_strings = off).
 func ScanText(text string, escapes bool) Text {
 	read := text
 	if escapes {
@@ -49,7 +50,7 @@ func ScanText(text string, escapes bool) Text {
 	tokens, _ := sqltoken.Scan(read)
 	for i := 1; i < len(tokens); i++ {
 		if tokens[i-1].Code == '.' && tokens[i].Code != '*' && tokens[i].Code != pg_query.Token_UIDENT {
-			tokens[i].Code = pg_query.Token_IDENT // even a reserved word is a name there
+			tokens[i].Code = pg_query.Token_IDENT // After a dot, even a reserved word is an identifier.
 		}
 	}
 	return Text{text, tokens}
@@ -57,10 +58,10 @@ func ScanText(text string, escapes bool) Text {
 
 func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.text, s.tokens) }
 
-// String is the text from the first token to the last.
+// String returns the source text from the first token to the last.
 func (s Text) String() string { return s.text[s.tokens[0].Start:s.tokens[len(s.tokens)-1].End] }
 
-// Constants are its string constants that are read as values: not a routine's body, a comment, or the like behind AS or IS.
+// Constants returns the values of the string constants in s. It omits strings after AS or IS, such as a routine's body or a comment.
 func (s Text) Constants() (all []string) {
 	for i, tok := range s.tokens {
 		if (tok.Code == pg_query.Token_SCONST || tok.Code == pg_query.Token_USCONST) && s.word(i-1) != "as" && s.word(i-1) != "is" {
@@ -71,7 +72,7 @@ func (s Text) Constants() (all []string) {
 	return all
 }
 
-// Names are its tokens that may be names or operators, with escapes resolved.
+// Names returns the tokens of s that may be identifiers or operators, with Unicode escapes resolved.
 func (s Text) Names() (all []string) {
 	for i, tok := range s.tokens {
 		if tok.Code == pg_query.Token_UIDENT {
@@ -84,7 +85,7 @@ func (s Text) Names() (all []string) {
 	return all
 }
 
-// word is token i in lower case, or "" beyond the ends.
+// word returns token i in lower case, or "" if i is out of range.
 func (s Text) word(i int) string {
 	if i < 0 || i >= len(s.tokens) {
 		return ""
@@ -99,7 +100,8 @@ func splitStatements(text string, escapes bool) (all []Text) {
 	return all
 }
 
-// FiresEventTriggers reports whether mtm.nested_ddl counts the statement (PostgreSQL manual, "Event Trigger Firing Matrix").
+// FiresEventTriggers reports whether the statement fires event triggers and is counted by mtm.nested_ddl (PostgreSQL manual, "Event
+// Trigger Firing Matrix").
 func (s Text) FiresEventTriggers() bool {
 	switch s.word(0) {
 	case "create", "alter", "drop":
@@ -118,7 +120,7 @@ func (s Text) FiresEventTriggers() bool {
 	return false
 }
 
-// namesUncounted reports whether token i begins a kind of object that has no event triggers, or that is each node's own.
+// namesUncounted reports whether token i begins an object type, such as ROLE or DATABASE, that fires no event triggers or is not replicated.
 func (s Text) namesUncounted(i int) bool {
 	switch s.word(i) {
 	case "role", "group", "database", "tablespace", "parameter", "system", "subscription":
@@ -131,7 +133,7 @@ func (s Text) namesUncounted(i int) bool {
 	return false
 }
 
-// find is the first token outside of parentheses that is this keyword, or -1.
+// find returns the index of the first token outside parentheses that is the keyword word, or -1.
 func (s Text) find(word string) int {
 	depth := 0
 	for i := range s.tokens {

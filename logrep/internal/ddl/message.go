@@ -11,29 +11,30 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// Message is the content of a logical message "mtm.ddl": a statement and the surroundings in which it ran. Between
-// it and "mtm.ddlend" come the row changes that PostgreSQL made for it; running the text makes them here, so they are
-// left out, but for statements whose text runs without its rows (see WithoutRows).
+// Message is the content of an "mtm.ddl" logical message: a DDL statement, and the role and settings with which it ran. The row changes that the
+// statement made follow, up to "mtm.ddlend". Other nodes skip those rows, because replaying the text makes them again, unless the statement is
+// replayed without its data (see WithoutRows).
 type Message struct {
-	V           int               `json:"v"` // 1
+	V           int               `json:"v"` // V is the version of the format, which is 1.
 	Text        string            `json:"text"`
-	Role        string            `json:"role"`         // current_user; empty: as session_user
-	SessionUser string            `json:"session_user"` // empty: ours
+	Role        string            `json:"role"`         // Role is the origin's current_user, or empty if it equals SessionUser.
+	SessionUser string            `json:"session_user"` // SessionUser is the origin's session_user, or empty to run as mtm's own user.
 	SearchPath  string            `json:"search_path"`
 	Settings    map[string]string `json:"settings"`
-	// Of CREATE TABLE … AS EXECUTE: the name of the prepared statement, and the PREPARE that makes it.
+	// For CREATE TABLE AS EXECUTE, Prepared is the name of the prepared statement, and Prepare is the PREPARE that creates it.
 	Prepared string `json:"prepared,omitempty"`
 	Prepare  string `json:"prepare,omitempty"`
-	// The origin's database; the start of the transaction, in the session's time zone; and the settings that the text names.
+	// Database is the name of the origin's database. Now is the transaction's start time, in the session's time zone. NamedSettings has the values
+	// of the settings that Text names.
 	Database      string            `json:"database,omitempty"`
 	Now           string            `json:"now,omitempty"`
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
-	// The origin's databases that are not replicated, if the text may name one.
+	// LocalDatabases lists the origin's databases that are not replicated. It is set only if Text may name one.
 	LocalDatabases []string `json:"local_databases,omitempty"`
-	// Of a statement that may run an extension's script: the search_path with which the session began.
+	// StartPath is the search_path with which the origin's session began. It is set only if the statement may run an extension's script.
 	StartPath *string `json:"start_path,omitempty"`
-	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
-	// those count that fire event triggers, unless CountsAll.
+	// For DDL in a function, Text may hold several statements until capture cuts it down. Nth is the one that ran, counting from 1 and wrapping
+	// around. Only statements that fire event triggers are counted, unless CountsAll is set.
 	Nth       int  `json:"nth,omitempty"`
 	CountsAll bool `json:"counts_all,omitempty"`
 }
@@ -41,8 +42,8 @@ type Message struct {
 // Escapes reports whether a backslash is an escape in the plain strings of Text.
 func (d *Message) Escapes() bool { return d.Settings["standard_conforming_strings"] == "off" }
 
-// These belong to the worker, whatever the client had.
-var keptSettings = map[string]bool{
+// workerSettings lists the settings that keep the apply worker's values during a DDL replay, whatever the client's session had.
+var workerSettings = map[string]bool{
 	"session_replication_role": true, "client_encoding": true, "role": true, "session_authorization": true,
 	"application_name": true, "client_min_messages": true, "statement_timeout": true, "lock_timeout": true,
 	"idle_in_transaction_session_timeout": true, "idle_session_timeout": true, "transaction_timeout": true,
@@ -50,19 +51,21 @@ var keptSettings = map[string]bool{
 	"transaction_deferrable": true, "default_transaction_isolation": true, "search_path": true, "is_superuser": true,
 }
 
-// lockRoles makes transactions about roles meet, in one order on all nodes. PostgreSQL's own locks let GRANT, REVOKE and DROP OWNED pass a DROP ROLE of the
-// role that they name; whoever recovers such transactions one after the other could then find the role gone, and never get on. At its origin each writes to one of
-// these tables, mostly, and so holds a lock that this one waits for. Nobody who reads them, as every login does, waits for either.
+// lockRoles serializes transactions that change roles, so that they have the same order on all nodes. PostgreSQL's own locks let GRANT, REVOKE and
+// DROP OWNED run concurrently with a DROP ROLE of the role that they name. A node that recovers them one by one could then find the role gone, and
+// be stuck forever. On its origin, such a statement usually writes to one of these catalogs, and so holds a conflicting lock. Readers of the
+// catalogs, such as logins, wait for neither lock.
 const lockRoles = "LOCK TABLE pg_catalog.pg_authid, pg_catalog.pg_auth_members IN SHARE ROW EXCLUSIVE MODE"
 
-// lockOne and lockMany make what GRANT ON ALL TABLES IN SCHEMA and ALTER DEFAULT PRIVILEGES come to the same on all nodes: a transaction that makes an object
-// is before such a one everywhere, or behind it. Where they run, schema mtm's event trigger takes the same locks.
+// lockOne and lockMany give GRANT ON ALL TABLES IN SCHEMA and ALTER DEFAULT PRIVILEGES the same effect on all nodes. Those statements
+// take lockMany, and all other DDL takes lockOne, so an object is created either before them on every node, or after them. On the
+// origin, mtm's event trigger takes the same locks.
 const (
 	lockOne  = "LOCK TABLE pg_catalog.pg_default_acl IN ROW EXCLUSIVE MODE"
 	lockMany = "LOCK TABLE pg_catalog.pg_default_acl IN SHARE ROW EXCLUSIVE MODE"
 )
 
-// Locks is what must be locked before the statement runs, so that it is in the same order with others on all nodes.
+// Locks returns the LOCK TABLE statements to run before the replay, so that the DDL has the same order relative to other DDL on all nodes.
 func (d *Message) Locks() string {
 	s, sql := ScanText(d.Text, d.Escapes()), lockOne
 	if s.clauses()&sqltoken.Many != 0 {
@@ -74,19 +77,19 @@ func (d *Message) Locks() string {
 	return sql
 }
 
-// aboutRoles reports whether the statement names roles without a lock on them.
+// aboutRoles reports whether the statement changes roles, their memberships or what they own. PostgreSQL takes no lock on the roles that it names.
 func (s Text) aboutRoles() bool {
 	switch s.word(0) {
 	case "create", "alter", "drop", "reassign":
 		return slices.Contains([]string{"role", "user", "group", "owned"}, s.word(1))
 	case "grant", "revoke":
-		return s.find("on") < 0 // of membership
+		return s.find("on") < 0 // A GRANT or REVOKE without ON changes role membership.
 	}
 	return false
 }
 
-// AddSettings adds those that the replay of s needs: the clauses for the event triggers, and what SET … FROM CURRENT has stored at the
-// origin. r may be nil.
+// AddSettings adds to d.NamedSettings the settings that the replay of s needs: the statement's clauses, for mtm's event triggers, and the values
+// that SET FROM CURRENT stored on the origin. r may be nil.
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)
@@ -107,7 +110,7 @@ func (d *Message) AddSettings(s Text, r *Report) {
 func (d *Message) names() []string {
 	names := []string{"search_path"}
 	for name := range d.Settings {
-		if !keptSettings[strings.ToLower(name)] {
+		if !workerSettings[strings.ToLower(name)] {
 			names = append(names, name)
 		}
 	}
@@ -115,8 +118,8 @@ func (d *Message) names() []string {
 	return names
 }
 
-// Enter sets everything as the client had it, until leave or the end of the transaction. What this version of PostgreSQL
-// does not have is passed over. Planning is for whatever the text does, not for finding rows by key.
+// Enter returns SQL that applies the client's settings and session user, until Leave or the end of the transaction. Settings that this version of
+// PostgreSQL lacks are skipped. It also enables sequential scans, which a worker otherwise disables because it finds rows by key.
 func (d *Message) Enter() string {
 	var b strings.Builder
 	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on'), ('event_triggers', 'on')")
@@ -125,7 +128,7 @@ func (d *Message) Enter() string {
 		switch name {
 		case "search_path":
 			value = d.SearchPath
-		case "check_function_bodies": // the origin has, and a body may name its temporary tables
+		case "check_function_bodies": // The origin has checked the bodies already, and a body may name temporary tables that exist only there.
 			value = "off"
 		}
 		fmt.Fprintf(&b, ", (%s, %s)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
@@ -138,15 +141,15 @@ func (d *Message) Enter() string {
 	return b.String()
 }
 
-// EnterNamed sets what the text names. It runs as the session's user, who could set these at the origin: here one may be a module's, and
-// for superusers.
+// EnterNamed returns SQL that applies the settings that the statement's text names. It must run as the client's session user: a setting that the
+// user could set on the origin may belong to a module here, and be reserved for superusers.
 func (d *Message) EnterNamed() string { return d.setNamed(mtm.QuoteLiteral) }
 
-// setNamed gives each named setting, but those of the worker, the value that spell makes of the origin's.
+// setNamed returns SQL that sets each of d.NamedSettings, except workerSettings, to the expression that spell makes of the origin's value.
 func (d *Message) setNamed(spell func(string) string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
-		if !keptSettings[name] {
+		if !workerSettings[name] {
 			fmt.Fprintf(&b, "SELECT pg_catalog.set_config(%s, %s, true);", mtm.QuoteLiteral(name), spell(d.NamedSettings[name]))
 		}
 	}
@@ -160,21 +163,24 @@ func (d *Message) EnterRole() string {
 	return "SET LOCAL ROLE " + postgres.QuoteIdent(d.Role)
 }
 
-// Deallocate forgets the client's prepared statement, if there is one: a transaction that failed may have left it.
+// Deallocate returns SQL that drops the client's prepared statement d.Prepared if it exists. A failed transaction may have left it in the session.
 func (d *Message) Deallocate() string {
 	return "DO " + mtm.QuoteLiteral("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE name = "+
 		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+postgres.QuoteIdent(d.Prepared)+"; END IF; END")
 }
 
-// Leave undoes Enter, and a SET search_path of the statement itself: NULL stands for what the worker's connection started with. Neither reads pg_settings, which takes a millisecond.
+// Leave returns SQL that undoes Enter, and any SET search_path in the replayed statement. Setting a value to NULL restores the one with which the
+// worker connected. Neither Enter nor Leave reads pg_settings, which takes a millisecond.
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		if !strings.Contains(name, ".") && name != "search_path" { // mtm.sequence_mode also holds for what completes the statement
+		// Custom settings stay, because mtm.sequence_mode must also apply to the work that completes the statement.
+		if !strings.Contains(name, ".") && name != "search_path" {
 			quoted = append(quoted, mtm.QuoteLiteral(name))
 		}
 	}
-	return "SET search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
+	// Empty search_path first, because the client's path could resolve "=" to the client's own operator.
+	return "SET search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" +
 		d.setNamed(func(string) string { return "NULL" }) +
 		"SELECT pg_catalog.set_config(n, NULL, true) FROM pg_catalog.unnest(ARRAY[" + strings.Join(quoted, ", ") +
 		"]) n WHERE pg_catalog.current_setting(n, true) IS NOT NULL"

@@ -13,16 +13,16 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// This file changes the text of a replayed statement where it would mean something else here than at the origin. It goes by tokens, so
-// it can be wrong: the comparison with the report then refuses the transaction.
+// This file edits the text of a replayed DDL statement where the text would mean something else on this node than on the origin. The edits work on
+// tokens, so they can be wrong. In that case the comparison with the origin's report refuses the transaction.
 
-// Edit puts text in the place of the tokens from first to last.
+// Edit replaces the tokens from First to Last, inclusive, with Text.
 type Edit struct {
 	First, Last int
 	Text        string
 }
 
-// Edited is the text with the edits made; of two that overlap, the one that begins first.
+// Edited returns the text of s with edits applied. Of two edits that overlap, only the one that begins first is applied.
 func (s Text) Edited(edits []Edit) string {
 	slices.SortStableFunc(edits, func(a, b Edit) int { return cmp.Compare(a.First, b.First) })
 	var b strings.Builder
@@ -36,7 +36,8 @@ func (s Text) Edited(edits []Edit) string {
 	return b.String() + s.text[at:]
 }
 
-// Edits are those that the report calls for. r may be nil. emptied: the tables have no rows to compute values for.
+// Edits returns the changes that statement s needs in order to have the same effect as in the origin's report r, which may be nil. now is the start
+// time of the origin's transaction. emptied means that the tables were emptied, so no values need to be computed for their rows.
 func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 	var edits []Edit
 	if emptied {
@@ -45,10 +46,10 @@ func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 	if r != nil && len(r.Validated) > 0 {
 		edits = append(edits, s.withoutValidating()...)
 	}
-	return append(edits, s.frozenMoments(now, r)...)
+	return append(edits, s.timeLiteralEdits(now, r)...)
 }
 
-// subcommands are the first and last tokens of the parts of an ALTER, between its commas.
+// subcommands returns the indexes of the first and last token of each comma-separated part of an ALTER statement.
 func (s Text) subcommands() (all [][2]int) {
 	depth, first := 0, 0
 	for i := range s.tokens {
@@ -59,7 +60,7 @@ func (s Text) subcommands() (all [][2]int) {
 	return append(all, [2]int{first, len(s.tokens) - 1})
 }
 
-// findIn is find, within a subcommand.
+// findIn returns the index of the first keyword word outside parentheses within the token range sub, or -1.
 func (s Text) findIn(sub [2]int, word string) int {
 	if i := (Text{s.text, s.tokens[sub[0] : sub[1]+1]}).find(word); i >= 0 {
 		return sub[0] + i
@@ -67,7 +68,7 @@ func (s Text) findIn(sub [2]int, word string) int {
 	return -1
 }
 
-// closing is the parenthesis that closes the one at token i, or -1.
+// closing returns the index of the parenthesis that closes the one at token i, or -1.
 func (s Text) closing(i int) int {
 	for depth := 0; i < len(s.tokens); i++ {
 		if depth += s.tokens[i].Nesting(); depth == 0 {
@@ -77,8 +78,8 @@ func (s Text) closing(i int) int {
 	return -1
 }
 
-// withoutComputing takes out of an ALTER TABLE what only computes values of rows, and may call what only the origin's session has: the
-// USING of a new type, and calls of temporary functions.
+// withoutComputing returns edits that replace with NULL the parts of an ALTER TABLE that only compute row values: the USING expression of a type
+// change, and calls of temporary functions. Those may call functions that only the origin's session has.
 func (s Text) withoutComputing() (edits []Edit) {
 	for _, sub := range s.subcommands() {
 		using, newType := s.findIn(sub, "using"), s.findIn(sub, "type")
@@ -94,7 +95,7 @@ func (s Text) withoutComputing() (edits []Edit) {
 	return edits
 }
 
-// withoutValidating adds NOT VALID to each ADD [CONSTRAINT name] CHECK.
+// withoutValidating returns edits that add NOT VALID to each ADD [CONSTRAINT name] CHECK, so that this node does not validate the constraint.
 func (s Text) withoutValidating() (edits []Edit) {
 	for _, sub := range s.subcommands() {
 		check := s.findIn(sub, "check")
@@ -109,15 +110,15 @@ func (s Text) withoutValidating() (edits []Edit) {
 }
 
 var (
-	// momentWord is a word of a date or time that PostgreSQL resolves when it parses the constant.
+	// momentWord matches the relative dates and times, such as 'now', that PostgreSQL resolves when it parses a constant.
 	momentWord = regexp.MustCompile(`(?i)\b(now|today|tomorrow|yesterday)\b`)
-	// momentType is the name of a type whose constants may have one.
+	// momentType matches the names of the date and time types whose constants may contain a word such as 'now'.
 	momentType = regexp.MustCompile(`^(date|time|timetz|timestamp|timestamptz|(date|ts|tstz)(multi)?range)$`)
 )
 
-// frozenMoments writes out constants such as 'now' and 'today' as the origin resolved them. A string is such a constant if its place says
-// so, or if the origin's definitions have dates and do not have the string. r may be nil.
-func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
+// timeLiteralEdits returns edits that replace constants such as 'now' and 'today' with the values that they had on the origin. A string counts as
+// such a constant if its context shows a date or time type, or if the origin's definitions contain dates but not the string. r may be nil.
+func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 	day, err := time.Parse(time.DateOnly, now[:min(len(now), len(time.DateOnly))])
 	if err != nil || r != nil && !r.hasMoments(day) {
 		return nil
@@ -138,7 +139,8 @@ func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 	return edits
 }
 
-// hasMoments reports whether the origin's definitions have a constant time, or a date that such a word can give on that day, in any zone.
+// hasMoments reports whether the origin's definitions contain a time constant, or a date that 'today', 'tomorrow' or 'yesterday' could
+// mean on day in any time zone.
 func (r *Report) hasMoments(day time.Time) bool {
 	signs := []string{"'::time ", "'::time("}
 	for days := -2; days <= 2; days++ {
@@ -149,8 +151,8 @@ func (r *Report) hasMoments(day time.Time) bool {
 	})
 }
 
-// keeps reports whether the origin's definitions still have the words of a string constant. They may be quoted, spaced and ordered in
-// another way, as arrays and JSON are.
+// keeps reports whether the origin's definitions still contain the words of the string constant value, which means that PostgreSQL did not resolve
+// it as a time. The words may be quoted, spaced and ordered differently, as in arrays and JSON.
 func (r *Report) keeps(value string) bool {
 	want := wordsOf(value)
 	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
@@ -160,25 +162,26 @@ func (r *Report) keeps(value string) bool {
 				return true
 			}
 		}
-		return strings.Contains(p.Shape, "="+value) // an option or a setting
+		return strings.Contains(p.Shape, "="+value) // The string may be the value of an option or a setting.
 	})
 }
 
-// constant is the value of token i if that is a string constant, and else empty.
+// constant returns the value of token i if it is a string constant, and otherwise "".
 func (s Text) constant(i int) string {
 	tok := s.tokens[i]
 	if tok.Code != pg_query.Token_SCONST && tok.Code != pg_query.Token_USCONST || s.word(i+1) == "uescape" {
 		return ""
 	}
 	literal := s.text[tok.Start:tok.End]
-	if strings.HasPrefix(literal, "'") && strings.Contains(literal, `\`) { // it may have been lexed with escapes, and be several tokens without
+	// A string with a backslash may have been scanned with escapes, and could be several tokens without them.
+	if strings.HasPrefix(literal, "'") && strings.Contains(literal, `\`) {
 		return ""
 	}
 	value, _ := sqltoken.Unquote(literal)
 	return value
 }
 
-// wordsOf is the sorted set of the words in a text.
+// wordsOf returns the distinct words of text, in lower case and sorted.
 func wordsOf(text string) []string {
 	words := strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return c < 'a' || c > 'z' })
 	slices.Sort(words)

@@ -1,6 +1,6 @@
 package logkey
 
-// Names of log attributes.
+// These are the keys of the slog attributes that logrep's packages share.
 const (
 	Error = "err"
 	GID   = "gid"

@@ -17,7 +17,7 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// Config is [mtm/logrep.Config], which documents the fields, with the types of the inner packages.
+// Config mirrors [mtm/logrep.Config], which documents the fields, but uses the types of logrep's internal packages.
 type Config struct {
 	DSN    string
 	Node   mtm.NodeID
@@ -58,7 +58,7 @@ type Config struct {
 	Finishable func(context.Context, mtm.DatabaseID) error
 }
 
-// processors is read at the start: the daemon lowers GOMAXPROCS while its load is light.
+// processors is GOMAXPROCS at startup. It is read only once, because the daemon lowers GOMAXPROCS while its load is light.
 var processors = runtime.GOMAXPROCS(0)
 
 func (c Config) WithDefaults() Config {
@@ -91,7 +91,7 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Severity is how bad a failure is to the log: that PostgreSQL is away, or starts, is told once, by who watches it.
+// Severity returns the level at which to log err. It is DEBUG if PostgreSQL is down or starting, which its monitor reports once, and otherwise WARN.
 func Severity(err error) slog.Level {
 	var dial *pgconn.ConnectError
 	if errors.As(err, &dial) && (SQLState(err) == mtm.CodeCannotConnect || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)) {
@@ -100,7 +100,7 @@ func Severity(err error) slog.Level {
 	return slog.LevelWarn
 }
 
-// Backoff is that before attempt n to reach a PostgreSQL that may be away.
+// Backoff sleeps before attempt n to reach a PostgreSQL that may be down. It returns early when PostgreSQL is reported to be back, or ctx ends.
 func (c Config) Backoff(ctx context.Context, n int) error {
 	return c.Revival.Wait(ctx, await.PauseBefore(n))
 }

@@ -12,26 +12,28 @@ import (
 	"mtm"
 )
 
-// Databases knows the replicated databases beside the one of Config.DSN, which is their home.
+// Databases manages the replicated databases other than the main database, which Config.DSN names.
 type Databases interface {
-	// Any reports, cheaply, whether there may be one.
+	// Any reports, cheaply, whether there may be a replicated database besides the main one.
 	Any() bool
-	// Locate points conf at a database, and makes a connection to any other fail. ErrNoDatabase: it is not there.
+	// Locate changes conf to connect to database id, and makes the connection fail if it reaches another one. It returns ErrNoDatabase
+	// if the database does not exist.
 	Locate(ctx context.Context, id mtm.DatabaseID, conf *pgconn.Config) error
-	// Since is where in the WAL its replication began.
+	// Since returns the WAL position at which the replication of database id began.
 	Since(ctx context.Context, id mtm.DatabaseID) (mtm.LSN, error)
-	// Refusal says, cheaply, why no transaction may be applied to it now; nil: one may.
+	// Refusal returns the reason why no transaction may be applied to database id now, or nil if one may. It is cheap.
 	Refusal(id mtm.DatabaseID) *mtm.Error
-	// Arrange does the part of an order that no transaction can contain. It may be repeated. done follows the attempt to apply the rest.
+	// Arrange does the part of an order to create, rename or drop a database that cannot run in a transaction. It may be repeated. The caller must
+	// call done after it has tried to apply the transactional part.
 	Arrange(ctx context.Context, gid mtm.GID, order string) (done func(), err error)
-	// Undisturbed fails if what Arrange has done is outdated by the time at which the rest has its locks.
+	// Undisturbed fails if the work that Arrange did for order is outdated by the time that the order's transaction holds its locks.
 	Undisturbed(order string) error
 }
 
-// ErrNoDatabase is in the error of a connection to a database that was dropped, or is not created yet.
+// ErrNoDatabase is wrapped in the error for a connection to a replicated database that was dropped, or is not created yet.
 var ErrNoDatabase = errors.New("no such replicated database")
 
-// In is c for another database of the node. c has its defaults.
+// In returns a copy of c for the node's database id. WithDefaults must have been applied to c.
 func (c Config) In(id mtm.DatabaseID) Config {
 	c.Database, c.Catalog = id, c.Catalog.In(id)
 	return c
@@ -50,15 +52,15 @@ func (c Config) locate(ctx context.Context, conf *pgconn.Config) error {
 	return c.Databases.Locate(ctx, c.Database, conf)
 }
 
-// recoveredPrefix begins a RecoveredName.
+// recoveredPrefix begins the names of the transactions that recovery prepares (see RecoveredName).
 const recoveredPrefix = "mtm-recovered-"
 
-// RecoveredName is that under which recovery prepares the part of a database in the batch that ends with position at.
+// RecoveredName returns the name under which recovery prepares the changes to database id, for the batch that ends at position at.
 func RecoveredName(at uint64, id mtm.DatabaseID) string {
 	return fmt.Sprintf("%s%d-%d", recoveredPrefix, at, id)
 }
 
-// ParseRecoveredName reads what RecoveredName wrote.
+// ParseRecoveredName extracts the batch position and the database from a name that RecoveredName returned. ok is false for any other name.
 func ParseRecoveredName(name string) (at uint64, id mtm.DatabaseID, ok bool) {
 	first, second, _ := strings.Cut(strings.TrimPrefix(name, recoveredPrefix), "-")
 	at, _ = strconv.ParseUint(first, 10, 64)
@@ -67,5 +69,5 @@ func ParseRecoveredName(name string) (at uint64, id mtm.DatabaseID, ok bool) {
 	return at, id, name == RecoveredName(at, id)
 }
 
-// OthersOrigin is the replication origin that recovery uses in the other databases, in one at a time.
+// OthersOrigin returns the name of the replication origin that recovery uses outside the main database, in one database at a time.
 func (c Config) OthersOrigin() string { return c.RecoverOrigin + "_others" }

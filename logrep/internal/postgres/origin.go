@@ -16,8 +16,8 @@ func OriginPrefix(app string) string {
 	return "mtm_w"
 }
 
-// SetOrigin marks what conn writes as replicated, so that nobody replicates it on. One origin is for one session at a time:
-// one that a dead process's backend still holds is waited for.
+// SetOrigin makes conn write under the replication origin name, which it creates if needed, so that those writes are not replicated again. Only one
+// session can use an origin at a time, so SetOrigin waits a while if the backend of a dead process still holds it.
 func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
 	const create = "SELECT pg_replication_origin_create($1) WHERE pg_replication_origin_oid($1) IS NULL"
 	if _, err := Query(ctx, conn, create, name); err != nil && SQLState(err) != "23505" {

@@ -12,7 +12,7 @@ import (
 	"mtm/logrep/internal/await"
 )
 
-// Application names of our sessions in PostgreSQL.
+// These are the application_name values of mtm's own PostgreSQL sessions.
 var (
 	AppApply   = pgpool.Apply.App
 	AppRows    = pgpool.Rows.App
@@ -35,16 +35,16 @@ func ListPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {
 	return found, nil
 }
 
-// EndTimeout is how long a terminated session may take to end.
+// EndTimeout is how long EndSessions waits for terminated sessions to exit.
 const EndTimeout = 30 * time.Second
 
-// EndSessions terminates the sessions of this database and role that cond (with args from $1) selects, and waits until
-// they are gone, for EndTimeout at most.
+// EndSessions terminates the other sessions of conn's database and user that match cond, a condition on pg_stat_activity with args as parameters. It
+// waits up to EndTimeout until they have exited.
 func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
 	return endSessions(ctx, conn, "datname = current_database() AND "+cond, args...)
 }
 
-// EndOwnSessions is EndSessions for all databases that the node replicates. conn is in their home.
+// EndOwnSessions is like EndSessions, but covers all databases if the node replicates several. conn must be connected to the main database.
 func (c Config) EndOwnSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
 	if c.Several() {
 		return endSessions(ctx, conn, cond, args...)
@@ -73,7 +73,7 @@ func endSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...
 	}
 }
 
-// IsPrepared reports whether PostgreSQL holds gid.
+// IsPrepared reports whether gid is a prepared transaction in conn's database.
 func IsPrepared(ctx context.Context, conn *pgconn.PgConn, gid mtm.GID) (bool, error) {
 	rows, err := Query(ctx, conn,
 		"SELECT 1 FROM pg_prepared_xacts WHERE gid = $1 AND database = current_database()", gid.String())

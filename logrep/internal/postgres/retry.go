@@ -5,7 +5,7 @@ import (
 	"mtm/logrep/internal/logkey"
 )
 
-// Retrying reports that an attempt at task has failed, and that another will follow.
+// Retrying logs that an attempt at task has failed with err, and that another attempt will follow.
 func (c Config) Retrying(task retry.Task, err error, attrs ...any) {
 	task.FailedAs(c.Log, Severity(err), logkey.Error, err, attrs...)
 }

@@ -10,13 +10,13 @@ import (
 	"mtm/logrep/internal/catalog"
 )
 
-// HasUserTable reports whether mtm.prepared is there.
+// HasUserTable reports whether the table mtm.prepared, which lists users' own prepared transactions, exists in conn's database.
 func HasUserTable(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
 	rows, err := Query(ctx, conn, "SELECT 1 WHERE pg_catalog.to_regclass('mtm.prepared') IS NOT NULL")
 	return len(rows) == 1, err
 }
 
-// CarryOut ends what was ordered to end, and forgets it.
+// CarryOut commits or rolls back each user's prepared transaction for which mtm.prepared records a decision, and then deletes its row there.
 func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
 	rows, err := Query(ctx, conn, "SELECT gid, commits FROM mtm.prepared WHERE commits IS NOT NULL")
 	for _, row := range rows {
@@ -35,7 +35,7 @@ func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog
 	return nil
 }
 
-// EndUser ends one. What is not there was ended before.
+// EndUser runs COMMIT PREPARED or ROLLBACK PREPARED for gid. A missing transaction is no error, because it must have been ended before.
 func EndUser(ctx context.Context, conn *pgconn.PgConn, gid string, commit bool) error {
 	verb := "ROLLBACK PREPARED "
 	if commit {

@@ -6,7 +6,8 @@ import (
 	"mtm"
 )
 
-// FlushWAL makes durable what was committed before. A commit waits for the disk if it has written something itself.
+// FlushWAL is a query that makes all earlier commits durable. It emits a logical message (EmitFlush), because a commit waits for the WAL flush only
+// if its own transaction has written something.
 const (
 	FlushWAL  = "SELECT " + EmitFlush
 	EmitFlush = "pg_logical_emit_message(true, 'mtm.flush', '')"
