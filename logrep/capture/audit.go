@@ -12,10 +12,10 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Every transaction of the gateway that writes a catalog is audited before it commits: by addUndecoded if it goes to the other nodes,
+// Every transaction of the gateway that writes a catalog is audited before it commits: by addUndecoded if it is replicated to the other nodes,
 // and by Audit if it would commit on this node alone.
 
-// auditWait bounds how long Audit waits. Capture may be without a stream meanwhile.
+// auditWait bounds how long Audit and similar requests wait for their result. Capture may have no replication stream to serve them meanwhile.
 const auditWait = 30 * time.Second
 
 var (
@@ -29,19 +29,19 @@ var (
 	}
 )
 
-// auditRequest is work for the session that flushes the log. It is called once that is flushed, or with the error that kept it from that.
+// auditRequest is work for the goroutine that flushes the WAL. It is called after the next flush, or with the error that prevented the flush.
 type auditRequest func(ctx context.Context, a *auditing, err error)
 
-// auditing is what a request may use.
+// auditing holds the resources that an auditRequest may use while it runs.
 type auditing struct {
 	stream  *captureStream
-	conn    *pgconn.PgConn // has passed wal.Prepare
+	conn    *pgconn.PgConn // a session on which wal.Prepare has been called
 	auditor *audit.Auditor
-	end     mtm.LSN // of the log
+	end     mtm.LSN // the end of the WAL that was just flushed
 }
 
-// errand has do run as an auditRequest, and waits for its result. If not nil, the error is an *mtm.Error.
-func errand[T any](ctx context.Context, c *Capture, do func(context.Context, *auditing) (T, error)) (T, error) {
+// afterWALFlush has the goroutine that flushes the WAL call do after its next flush, and waits for the result. Any error is an *mtm.Error.
+func afterWALFlush[T any](ctx context.Context, c *Capture, do func(context.Context, *auditing) (T, error)) (T, error) {
 	type answer struct {
 		value T
 		err   error
@@ -60,29 +60,29 @@ func errand[T any](ctx context.Context, c *Capture, do func(context.Context, *au
 		select {
 		case offer <- request:
 		case a := <-answered:
-			return a.value, unaudited(a.err)
+			return a.value, asAuditRefusal(a.err)
 		case <-ctx.Done():
 			var none T
-			return none, unaudited(ctx.Err())
+			return none, asAuditRefusal(ctx.Err())
 		}
 	}
 }
 
-// Audit checks the catalog writes of the open transaction xid, which has made its last change. sends: it cannot commit on this node
-// alone, and is audited again on its way to the others. If not nil, the error is an *mtm.Error, and the transaction must be rolled back.
+// Audit checks the catalog writes of the open transaction xid, which has made its last change. sends is true if the transaction cannot commit on
+// this node alone; it is then audited again when it is captured. Any error is an *mtm.Error, and the transaction must be rolled back.
 func (c *Capture) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
-	return errand(ctx, c, func(ctx context.Context, a *auditing) (bool, error) {
+	return afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (bool, error) {
 		verdict, _, err := a.check(ctx, xid)
 		return verdict.Sends, err
 	})
 }
 
-// ReadLog returns when the write-ahead log has been read to its present end. Without a stream it fails at once.
+// ReadLog returns when the write-ahead log has been read to its present end. It fails at once if no replication stream is running.
 func (c *Capture) ReadLog(ctx context.Context) error {
 	if c.walsender.Load() == 0 {
 		return errNoHome
 	}
-	_, err := errand(ctx, c, func(ctx context.Context, a *auditing) (struct{}, error) {
+	_, err := afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (struct{}, error) {
 		a.stream.logMu.Lock()
 		defer a.stream.logMu.Unlock()
 		return struct{}{}, a.stream.log.CatchUpOn(ctx, a.conn, a.end)
@@ -90,8 +90,8 @@ func (c *Capture) ReadLog(ctx context.Context) error {
 	return err
 }
 
-// unaudited is err as a refusal.
-func unaudited(err error) error {
+// asAuditRefusal wraps err in errNoAudit, which refuses the transaction. It returns nil and an *mtm.Error unchanged.
+func asAuditRefusal(err error) error {
 	var refusal *mtm.Error
 	if err == nil || errors.As(err, &refusal) {
 		return err
@@ -101,7 +101,7 @@ func unaudited(err error) error {
 	return &e
 }
 
-// waitingAudits adds the requests that wait now, so that one flush serves them all.
+// waitingAudits appends all audit requests that are already waiting, so that one WAL flush serves them all.
 func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	for {
 		select {
@@ -113,8 +113,8 @@ func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	}
 }
 
-// check audits the open transaction xid. It also gives the IDs under which that has written pages of large objects.
-func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict, pagers []uint32, err error) {
+// check audits the open transaction xid. It also returns the IDs of the (sub)transactions in which xid has written pages of large objects.
+func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict, pageWriters []uint32, err error) {
 	s := a.stream
 	s.logMu.Lock()
 	err = s.log.CatchUpOn(ctx, a.conn, a.end)
@@ -128,14 +128,14 @@ func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict
 	}
 	for _, e := range entries {
 		if e.Op == wal.Paged {
-			pagers = append(pagers, e.XID())
+			pageWriters = append(pageWriters, e.XID())
 		}
 	}
 	verdict, err = a.auditor.Check(ctx, a.conn, xid, entries)
-	return verdict, pagers, err
+	return verdict, pageWriters, err
 }
 
-// catalogLog is what xid has done to definitions; nothing if it has ended. The caller holds logMu.
+// catalogLog returns the catalog writes that the WAL has for transaction xid, or nothing if it has ended. The caller holds logMu.
 func (s *captureStream) catalogLog(xid uint32) ([]wal.CatalogEntry, error) {
 	txn := s.log.Transaction(xid)
 	if txn == nil {
@@ -148,8 +148,8 @@ func (s *captureStream) catalogLog(xid uint32) ([]wal.CatalogEntry, error) {
 	return entries, nil
 }
 
-// auditCatalogs is addUndecoded's audit. The announcements of an earlier process cannot be verified; what it had not journaled is
-// rolled back anyway.
+// auditCatalogs audits the catalog writes of a decoded transaction before it is delivered. It skips a transaction from before this process
+// started, whose DDL announcements cannot be verified. Such a transaction is rolled back anyway, unless it was journaled already.
 func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
 	if end <= s.began {
 		return nil
@@ -165,5 +165,5 @@ func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid u
 	if err == nil && s.log.Transaction(xid) != nil {
 		err = s.checkLarge(t, verdict.Large)
 	}
-	return unaudited(err)
+	return asAuditRefusal(err)
 }

@@ -14,17 +14,20 @@ import (
 )
 
 const (
-	backlogBytes = 1 << 20               // of WAL left to read, from which large applies wait: some 50 ms of the walsender's work
-	backlogEvery = 20 * time.Millisecond // between two measurements
-	backlogIdle  = time.Second           // without a large apply: measuring ends. Also the pause after a failure
+	// backlogBytes is the amount of undecoded WAL at which large applies pause. It is some 50 ms of the walsender's work.
+	backlogBytes = 1 << 20
+	// backlogEvery is the time between two measurements of the walsender's backlog.
+	backlogEvery = 20 * time.Millisecond
+	// backlogIdle is how long measuring continues without a large apply. It is also the pause after a failed measurement.
+	backlogIdle = time.Second
 )
 
-// behindSQL gives a row if one of the walsenders $1 has more than $2 bytes left, and says whether half as many are not flushed. Those count
-// too, or a writer would get far ahead during a slow sync. It reads no table.
+// behindSQL returns a row if one of the walsenders $1 has more than $2 bytes of WAL left to read. The row says whether more than half of $2
+// bytes are unflushed. Unflushed WAL counts as backlog, or a writer would get far ahead during a slow sync. The query reads no table.
 const behindSQL = `SELECT pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn() > $2::int8 / 2
 	FROM pg_stat_get_wal_senders() WHERE pid = ANY ($1::int4[]) AND pg_current_wal_insert_lsn() - sent_lsn > $2::int8`
 
-// watchBacklog tells large applies whether the walsender is behind, until ctx ends. It has a connection only while there are any.
+// watchBacklog reports to large applies whether the walsender is behind, until ctx ends. It holds a connection only while such applies run.
 func (c *Capture) watchBacklog(ctx context.Context) {
 	for {
 		select {
@@ -39,7 +42,7 @@ func (c *Capture) watchBacklog(ctx context.Context) {
 	}
 }
 
-// measureBacklog measures until nobody has asked for backlogIdle. What is not known counts as not behind.
+// measureBacklog measures the walsender's backlog until no apply has asked for it for backlogIdle. An unknown backlog counts as not behind.
 func (c *Capture) measureBacklog(ctx context.Context) error {
 	backlog := &c.cfg.Catalog.Backlog
 	defer backlog.SetBehind(false)
@@ -64,7 +67,8 @@ func (c *Capture) measureBacklog(ctx context.Context) error {
 	return nil
 }
 
-// noteBacklog says whether waiting for the walsender would serve this node's commits. During a rest there are none.
+// noteBacklog measures the backlog once, and records whether large applies should pause for the sake of this node's commits. While reading of
+// the slot is suspended (Capture.Rest), the node has no commits, so nothing needs to pause.
 func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
 	backlog := &c.cfg.Catalog.Backlog
 	if c.resting.Load() != nil {
@@ -75,13 +79,14 @@ func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
 	defer cancel()
 	rows, err := postgres.Query(ctx, conn, behindSQL, c.awaitedSenders(), strconv.Itoa(backlogBytes))
 	backlog.SetBehind(len(rows) > 0)
-	if len(rows) > 0 && string(rows[0][0]) == "t" { // or writer and walsender would both wait for the WAL writer's next round
+	// Flush now, or the writer and the walsender would both wait for the WAL writer's next round.
+	if len(rows) > 0 && string(rows[0][0]) == "t" {
 		return postgres.Run(ctx, conn, postgres.FlushWAL)
 	}
 	return err
 }
 
-// awaitedSenders is an array of the home's walsender, and those of the followers for which a commit waits.
+// awaitedSenders returns an SQL array of walsender PIDs: the home database's, and those of other databases in which a commit waits for decoding.
 func (c *Capture) awaitedSenders() string {
 	pids := strconv.FormatUint(uint64(c.walsender.Load()), 10)
 	c.others.mu.Lock()

@@ -13,35 +13,35 @@ import (
 	"mtm/logrep/internal/await"
 )
 
-// A walsender sends each row, and each begin and end of a transaction, by itself. Waking up for each costs more than all else that capture
-// does, and slows the walsender down. So the stream is read in batches. Only a commit of this node is in a hurry, and Expect tells of it.
+// A walsender sends each row, and each begin and end of a transaction, as a separate message. Waking up for each costs more than all else that
+// capture does, and slows the walsender down. So the stream is read in batches. Only a commit of this node is urgent, and Expect announces it.
 
 const (
-	largeRows    = 256                   // a transaction with more is read in batches, whoever waits
-	busyMessages = 64                    // after a batch of more, a long pause could fill the socket
-	idlePause    = 20 * time.Millisecond // between batches while nothing is expected
+	largeRows    = 256                   // a transaction with more rows is read in batches even if a commit waits
+	busyMessages = 64                    // after a batch of more messages, a long pause could fill the socket
+	idlePause    = 20 * time.Millisecond // the pause between batches while no commit waits for decoding
 )
 
-// batching decides when the reader pauses.
+// batching holds the state that decides when the reader of the replication stream pauses between batches.
 type batching struct {
-	on        atomic.Bool   // the stream has started: all before is questions and answers
+	on        atomic.Bool   // replication has started; before that, the connection runs queries and must not pause
 	large     atomic.Bool   // the walsender is sending a large transaction
-	streaming atomic.Bool   // another chunk of one may follow any moment
-	late      atomic.Int64  // see gathered
-	hurry     chan struct{} // something is expected
-	overdue   *time.Timer   // has the writer of status updates look at what is expected; most is decoded before
+	streaming atomic.Bool   // a streamed transaction is open, so its next chunk may come at any moment
+	late      atomic.Int64  // the moving average, in nanoseconds, of how late short pauses end
+	hurry     chan struct{} // ends a long pause when a commit starts to wait for decoding
+	overdue   *time.Timer   // wakes the sender of status updates to check on waiting commits; most are decoded before it fires
 }
 
-// pause is how the reader goes on when it has read all that had arrived.
+// pause is how the reader of the replication stream waits after it has read all messages that had arrived.
 type pause int
 
 const (
-	pauseNone  pause = iota // it takes the next message as it comes
-	pauseShort              // see socket.Pause.Gather
-	pauseLong               // for up to idlePause, or until something is expected
+	pauseNone  pause = iota // read the next message as soon as it arrives
+	pauseShort              // let a few messages accumulate; see socket.Pause.Gather
+	pauseLong               // sleep for up to idlePause, or until a commit waits for decoding
 )
 
-// pauseAfter chooses the pause after a batch of so many messages.
+// pauseAfter chooses how the reader pauses after a batch with the given number of messages.
 func (c *Capture) pauseAfter(messages uint64) pause {
 	switch {
 	case !c.batch.on.Load():
@@ -56,7 +56,7 @@ func (c *Capture) pauseAfter(messages uint64) pause {
 	return pauseLong
 }
 
-// inBatches makes the connections that dial opens pause between batches.
+// inBatches wraps dial, so that reads on its connections pause between batches.
 func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
@@ -66,14 +66,14 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 		timer, before := time.NewTimer(idlePause), c.heard.Load()
 		return socket.Quiet(conn, func(p socket.Pause) {
 			select {
-			case <-c.batch.hurry: // pauseAfter sees what it was for
+			case <-c.batch.hurry: // drop a stale signal: pauseAfter checks for waiting commits itself
 			default:
 			}
 			heard := c.heard.Load()
 			switch c.pauseAfter(heard - before) {
 			case pauseNone:
 			case pauseShort:
-				c.batch.gathered(p.Gather())
+				c.batch.recordPauseOverrun(p.Gather())
 			case pauseLong:
 				p.Mute()
 				timer.Reset(retry.Until(idlePause))
@@ -88,13 +88,13 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 	}
 }
 
-// expect is for the first transaction that is expected. It ends a long pause.
+// expect is called when a commit starts to wait for decoding, and no other commit does. It starts the overdue timer, and ends a long pause.
 func (b *batching) expect() {
 	b.overdue.Reset(expectFirst)
 	await.Signal(b.hurry)
 }
 
-// follow notes where the stream is, after a message.
+// follow updates the flags large and streaming from the state of stream s. It is called after each message.
 func (b *batching) follow(s *captureStream) {
 	t := s.current()
 	setIfChanged(&b.large, t != nil && t.rows > largeRows)

@@ -15,9 +15,10 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// This file is about where and how transactions ended.
+// This file tracks where in the WAL transactions end, and how mtm's prepared transactions have ended.
 
-// observe takes each message that begins or ends a transaction or a chunk, before it is handled.
+// observe is called before each message that begins or ends a transaction or a chunk. It sets s.ending to the transaction's end position if m
+// commits or prepares it, and to 0 otherwise.
 func (s *captureStream) observe(m pgoutput.Message) {
 	var end uint64
 	switch m := m.(type) {
@@ -33,10 +34,11 @@ func (s *captureStream) observe(m pgoutput.Message) {
 	s.ending = mtm.LSN(end)
 }
 
-// incident reports the transaction that is ending.
+// incident reports an unreplicated write by the transaction whose last message is being handled.
 func (s *captureStream) incident(text string) { s.incidentAt(s.ending, text) }
 
-// incidentAt reports the transaction that ends at end, unless that was done: PostgreSQL sends again what was not confirmed. 0: not known.
+// incidentAt reports an unreplicated write by the transaction that ends at position end, which is 0 if unknown. It reports a known position only
+// once, although PostgreSQL sends unconfirmed transactions again.
 func (c *Capture) incidentAt(end mtm.LSN, text string) {
 	if end == 0 || c.cfg.ReportOnce == nil {
 		c.incident(text)
@@ -45,17 +47,17 @@ func (c *Capture) incidentAt(end mtm.LSN, text string) {
 	c.cfg.ReportOnce(end, func() { c.incident(text) })
 }
 
-// Decoded is a position up to which Config.Ended has been told all that it will be.
+// Decoded returns a WAL position up to which Config.Ended has received all the calls that it will get.
 func (c *Capture) Decoded() mtm.LSN {
 	seen, _ := c.positions()
 	return min(seen, c.others.searched())
 }
 
-// peekLimit bounds PeekEnds: the slot may be far behind.
+// peekLimit bounds the duration of PeekEnds, because the slot may be far behind.
 const peekLimit = 3 * time.Second
 
-// PeekEnds lists the ends of mtm's prepared transactions that the slot has not confirmed, oldest first. That includes all that happened
-// while no Capture ran. It consumes nothing, and fails after a few seconds.
+// PeekEnds lists the commits and rollbacks of mtm's prepared transactions after the slot's confirmed position, oldest first. That includes all
+// that happened while no Capture ran. It does not advance the slot, and fails after a few seconds.
 func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
@@ -83,10 +85,11 @@ func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 			err = log.CatchUp(ctx, end)
 		}
 	}
-	if err != nil { // a part would mislead: a rollback may be that of an earlier try
+	if err != nil { // a partial list would mislead: a rollback in it may be that of an earlier attempt
 		return nil, err
 	}
-	slices.SortFunc(ends, func(a, b mtm.Ended) int { return cmp.Compare(a.LSN, b.LSN) }) // while a slot is replaced there are two
+	// While the slot is being replaced there are two slots, whose lists overlap.
+	slices.SortFunc(ends, func(a, b mtm.Ended) int { return cmp.Compare(a.LSN, b.LSN) })
 	return slices.Compact(ends), nil
 }
 

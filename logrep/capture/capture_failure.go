@@ -18,35 +18,40 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// A slot delivers in order, so a transaction that PostgreSQL cannot decode stops all that follow it, at every attempt. Capture refuses
-// it and starts the stream again behind its last record. Nothing else is skipped: all that ended earlier has been delivered, or is
-// refused too. Refusing is safe because no other node hears of a transaction before capture has delivered it.
+// A slot delivers in order, so a transaction that PostgreSQL cannot decode blocks all that follow it, at every attempt. Capture refuses that
+// transaction, and restarts the stream after its last record. Nothing else is skipped: all that ended earlier has been delivered, or is refused
+// too. Refusing is safe because no other node learns of a transaction before capture has delivered it.
 //
 // A streamed transaction has no last record yet. Its session is aborted, and the slot is read without streaming until the transaction
 // has ended; if it was prepared or committed first, it fails once more, now with a known end.
 
-// errRestart ends a stream that is to be started again at once, as Capture.resume says.
+// errRestart ends a replication stream that must restart at once, with the options in Capture.resume.
 var errRestart = errors.New("the replication stream is restarting")
 
-// decoding is the transaction that a stream is in the middle of; the zero value is none.
+// decoding identifies the transaction that the replication stream is in the middle of. The zero value means that there is none.
 type decoding struct {
 	xid uint32
-	gid string  // if it is prepared
-	end mtm.LSN // a stream that starts here skips it; 0: it is being streamed
+	gid string  // the transaction's name, if it is prepared
+	end mtm.LSN // a stream that starts here skips the transaction; 0 while the transaction is being streamed
 	txn *capturedTxn
 }
 
-// resumption is how the next stream starts.
+// resumption holds the options with which the next replication stream starts.
 type resumption struct {
-	at       mtm.LSN    // transactions that ended before are not sent; 0: where the slot was confirmed
-	streamed uint32     // a streamed transaction that cannot be decoded: no streaming until it has ended; 0: none
-	cause    *mtm.Error // for its client; nil: it is left running, and streaming is off only up to the present end of WAL
-	failed   uint32     // the transaction in which the last stream failed
+	// at is the start position: transactions that ended before it are not sent. 0 means the slot's confirmed position.
+	at mtm.LSN
+	// streamed is the ID of a streamed transaction that cannot be decoded, or 0. Streaming stays off until that transaction has ended.
+	streamed uint32
+	// cause is the error for the client of the transaction streamed. If cause is nil, the transaction is left running, and streaming is off only
+	// up to the present end of WAL.
+	cause *mtm.Error
+	// failed is the ID of the transaction in which the last stream failed.
+	failed uint32
 
-	allOrigins bool // a client has used a replication origin: see checkOrigins
+	allOrigins bool // a client has used a replication origin, so the stream must not filter by origin (checkOrigins)
 }
 
-// The SQLSTATEs that capture tells apart.
+// The SQLSTATEs that capture distinguishes.
 const (
 	codeLockTimeout   = "55P03"
 	codeUndefined     = "42704"
@@ -55,7 +60,8 @@ const (
 	codeInternal      = "XX000"
 )
 
-// streamFailed deals with the error that ended a stream in transaction at. It returns errRestart if the next stream avoids it.
+// streamFailed handles the error that ended a stream while it decoded the transaction at. It returns errRestart if the next stream can avoid the
+// error, for example by skipping the transaction.
 func (c *Capture) streamFailed(at decoding, err error) error {
 	switch {
 	case errors.Is(err, errRestart), errors.Is(err, errRenewed), errors.Is(err, context.Canceled):
@@ -73,7 +79,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 	}
 	repeated := c.resume.failed == at.xid
 	c.resume.failed = at.xid
-	if !repeated && !certain(err) {
+	if !repeated && !failsPermanently(err) {
 		return err
 	}
 	cause := c.undecodable(err)
@@ -86,8 +92,8 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 	return errRestart
 }
 
-// certain reports whether a second attempt to decode the transaction is not worth making.
-func certain(err error) bool {
+// failsPermanently reports whether the decoding error err makes a second attempt to decode the transaction pointless.
+func failsPermanently(err error) bool {
 	code := postgres.SQLState(err)
 	_, refusal := errors.AsType[*mtm.Error](err)
 	return refusal || code == codeLockTimeout || strings.HasPrefix(code, "22") || strings.HasPrefix(code, "54") || strings.HasPrefix(code, "XX")
@@ -124,7 +130,8 @@ func tooLarge(pg *pgconn.PgError) bool {
 	return pg.Code == codeLimitExceeded || strings.Contains(pg.Message, "invalid memory alloc request size")
 }
 
-// skip makes the next stream start behind a transaction that has ended, and refuses it if it is this node's.
+// skip makes the next stream start after an undecodable transaction that has ended. It refuses the transaction if this node's gateway ran it,
+// and reports an incident if a direct connection did.
 func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	c.resume.at = max(c.resume.at, at.end)
 	if c.resume.streamed == at.xid {
@@ -141,7 +148,8 @@ func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	}
 }
 
-// parsePreparedName gives the transaction of the cluster that a prepared transaction is, or that announces it.
+// parsePreparedName returns the GID in the name of a prepared transaction. For a transaction that a user has prepared, that is the GID of the
+// transaction which announces it to the other nodes. The result is false if the name is not mtm's.
 func parsePreparedName(name string) (mtm.GID, bool) {
 	if gid, ours := mtm.ParseGID(name); ours {
 		return gid, true
@@ -149,7 +157,7 @@ func parsePreparedName(name string) (mtm.GID, bool) {
 	return mtm.ParseUserName(name)
 }
 
-// deliverOnce notes that the sink gets the transaction that ends at lsn; false: it has got it before.
+// deliverOnce records that the transaction which ends at lsn is delivered to the sink. It returns false if that has happened before.
 func (c *Capture) deliverOnce(lsn mtm.LSN) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,10 +169,11 @@ func (c *Capture) deliverOnce(lsn mtm.LSN) bool {
 // abortPause is the time between two attempts to end a streamed transaction that cannot be decoded.
 const abortPause = 100 * time.Millisecond
 
-// sessionOfSQL finds the session that runs transaction $1, and whether it is one that applies what other nodes committed.
+// sessionOfSQL finds the session that runs transaction $1, and whether it is a session that applies other nodes' transactions.
 const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
-// outlast ends the streamed transaction xid, if there is a cause, and returns once the stream has passed the end of WAL: with where that is.
+// outlast aborts the streamed transaction xid if cause is not nil. It then waits until the stream has passed the present end of WAL, and returns
+// that position.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
 	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {
@@ -186,7 +195,7 @@ func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mt
 	return end, err
 }
 
-// abortSession makes one attempt to end transaction xid; true: no session runs it any more. An apply worker is left to finish.
+// abortSession makes one attempt to abort transaction xid, and returns true if no session runs it any more. An apply worker is left to finish.
 func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uint32, cause *mtm.Error) (bool, error) {
 	id := strconv.FormatUint(uint64(xid), 10)
 	rows, err := postgres.Query(ctx, conn, sessionOfSQL, id, postgres.AppApply, postgres.AppRecover)
@@ -207,9 +216,9 @@ func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uin
 	return false, await.Sleep(ctx, abortPause)
 }
 
-// flushedWAL flushes all WAL that has been written, and gives its end.
+// flushedWAL flushes all WAL that has been written, and returns its end position.
 func flushedWAL(ctx context.Context, conn *pgconn.PgConn) (mtm.LSN, error) {
-	// The end of a record, which a stream reports when it has got there; the flush position may lie inside one.
+	// Use the end of a record, which a stream reports when it gets there. The flush position may lie inside a record.
 	rows, err := postgres.Query(ctx, conn, "SELECT set_config('synchronous_commit', 'local', true), "+postgres.EmitFlush)
 	if err != nil {
 		return 0, err

@@ -141,7 +141,7 @@ func TestATooLargeValueIsNamed(t *testing.T) {
 	for _, pg := range []*pgconn.PgError{
 		{Code: "XX000", Message: "invalid memory alloc request size 1080000003"}, {Code: "54000", Message: "out of memory"},
 	} {
-		require.True(t, certain(pg))
+		require.True(t, failsPermanently(pg))
 		e := c.undecodable(pg)
 		require.Equal(t, "54000", e.Code)
 		require.Contains(t, e.Hint, "under 1 GB")

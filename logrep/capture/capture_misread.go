@@ -10,12 +10,13 @@ import (
 // catalog row and was rolled back, and a later command changes that row again, PostgreSQL takes the row for deleted in between, until it
 // has read the later command's record. Decoding then fails with an internal error, though nothing is wrong with the transaction.
 //
-// So capture reads without streaming up to the present end of WAL, which is behind that record, and starts streaming again there.
+// So after such an error, capture reads without streaming up to the present end of WAL, which is past that record, and then streams again.
 
-// maxMisreads bounds how often that is done in a row for one transaction: each later DDL statement of it can cause another.
+// maxMisreads bounds how often in a row one streamed transaction is decoded again after an internal error. Each of its later DDL statements can
+// cause another such error.
 const maxMisreads = 20
 
-// misreads counts such failures of one transaction.
+// misreads counts how often the streaming of one transaction has failed with an internal error of PostgreSQL.
 type misreads struct {
 	xid   uint32
 	count int

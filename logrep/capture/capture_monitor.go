@@ -18,18 +18,24 @@ import (
 
 // captureLimits bound the waits of capture.
 type captureLimits struct {
-	tick    time.Duration // between two checks; a transaction that is not decoded by the second is looked for
-	lock    time.Duration // for a lock that decoding needs: then the transaction that is being decoded is refused
-	frozen  time.Duration // for an answer of a walsender that says it is idle: then the stream starts again
-	silence time.Duration // for any message of a walsender: the same
-	stall   time.Duration // for a stream that gets no further: then what waits for it is refused
+	// tick is the time between two checks of the monitor. If a transaction has waited for longer, the monitor finds out how far the stream must
+	// get to deliver it.
+	tick time.Duration
+	// lock bounds the wait for a lock that decoding needs. The transaction that is being decoded is then refused.
+	lock time.Duration
+	// frozen bounds the wait for a reply from a walsender that claims to be idle. The stream is then restarted.
+	frozen time.Duration
+	// silence bounds the wait for any message from a walsender. The stream is then restarted.
+	silence time.Duration
+	// stall bounds the time in which the stream makes no progress. All transactions that wait for decoding are then refused.
+	stall time.Duration
 }
 
 var defaultCaptureLimits = captureLimits{
 	tick: 500 * time.Millisecond, lock: 5 * time.Second, frozen: 5 * time.Second, silence: 30 * time.Second, stall: time.Minute,
 }
 
-// questionLimit bounds a question of the monitor, with its connection.
+// questionLimit bounds one monitoring query, including the time to connect.
 const questionLimit = 3 * time.Second
 
 var (
@@ -39,15 +45,15 @@ var (
 		"its stream was restarted, or the session uses one of mtm's replication origins.")
 )
 
-// captureMonitor notices a stream that stands still and transactions that it will never deliver. It counts its own ticks, not the
-// clock: this process may have stood still itself.
+// captureMonitor detects a stalled replication stream, and transactions that the stream will never deliver. It measures time in its own ticks
+// and not by the clock, because this process may have been suspended itself.
 type captureMonitor struct {
 	*Capture
 	heardBefore, movedBefore uint64
 	silent, stalled          time.Duration
 }
 
-// run checks until ctx ends. It has no connection while all is well.
+// run checks the stream at each tick until ctx ends. It opens no connection while the stream is healthy.
 func (m *captureMonitor) run(ctx context.Context) {
 	for retry.Pause(ctx, m.limits.tick) == nil {
 		m.checkSilence(ctx)
@@ -80,7 +86,7 @@ func (m *captureMonitor) walsenderIdle(ctx context.Context) (idle bool) {
 	return idle
 }
 
-// ask runs a question over a connection of its own. One that fails is asked again at a later tick.
+// ask runs a monitoring query on a new connection. A failure is only logged, since a later tick repeats the query.
 func (m *captureMonitor) ask(ctx context.Context, question func(context.Context, *pgconn.PgConn) error) {
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
@@ -94,7 +100,8 @@ func (m *captureMonitor) ask(ctx context.Context, question func(context.Context,
 	}
 }
 
-// checkExpected refuses what the stream has passed over, and what has waited too long for a stream that gets no further.
+// checkExpected refuses the waiting transactions that the stream has skipped, and all waiting transactions if the stream has stalled for too
+// long.
 func (m *captureMonitor) checkExpected(ctx context.Context) {
 	if moved := m.moved.Load(); moved != m.movedBefore || !m.awaited() {
 		m.movedBefore, m.stalled = moved, 0
@@ -106,7 +113,7 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 		m.refuseExpected(cause, func(*expectation) bool { return true })
 	}
 	m.refuseExpected(errPassedOver, func(e *expectation) bool { return e.before != 0 && min(m.idle, m.others.searched()) >= e.before })
-	if late := m.unlocated(); len(late) > 0 {
+	if late := m.lateWithoutPosition(); len(late) > 0 {
 		m.ask(ctx, func(ctx context.Context, conn *pgconn.PgConn) (err error) {
 			end, err := flushedWAL(ctx, conn)
 			for _, e := range late {
@@ -117,8 +124,9 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 	}
 }
 
-// unlocated lists what is late, and of which it is not known yet how far the stream has to get for it.
-func (m *captureMonitor) unlocated() (late []*expectation) {
+// lateWithoutPosition lists the transactions that have waited for decoding for over a tick, and for which no bound of their WAL position is
+// known yet.
+func (m *captureMonitor) lateWithoutPosition() (late []*expectation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range m.expected {
@@ -129,7 +137,7 @@ func (m *captureMonitor) unlocated() (late []*expectation) {
 	return late
 }
 
-// refuseExpected refuses the expected transactions that lost, called with mu held, is true of.
+// refuseExpected refuses, with cause, each transaction that waits for decoding and for which lost returns true. lost is called with c.mu held.
 func (c *Capture) refuseExpected(cause *mtm.Error, lost func(*expectation) bool) {
 	var refused []mtm.GID
 	c.mu.Lock()

@@ -7,8 +7,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// ownOrigin reports whether a replication origin is that of one of this node's sessions that apply what other nodes committed. A client
-// may set an origin of its own, as loaders and change-capture appliers do, and what it writes is replicated like anything else.
+// ownOrigin reports whether the replication origin name belongs to one of this node's sessions that apply other nodes' transactions. A client
+// may set an origin of its own, as loaders and change-capture appliers do, and its writes are replicated like any others.
 func ownOrigin(c *postgres.Config, name string) bool {
 	for _, app := range []string{postgres.AppApply, postgres.AppFinish} {
 		if n, is := strings.CutPrefix(name, postgres.OriginPrefix(app)); is && n != "" && strings.Trim(n, "0123456789") == "" {
@@ -21,7 +21,8 @@ func ownOrigin(c *postgres.Config, name string) bool {
 // firstWithOrigins is the first version of PostgreSQL that can leave out all changes that have an origin.
 const firstWithOrigins = 16
 
-// chooseOrigins sets skipsApplied. A server with assertions fails one if it leaves out the commit of a transaction that it has streamed.
+// chooseOrigins sets skipsApplied if the stream can leave out changes that have a replication origin. It does not on a server built with
+// assertions, which fails one when it leaves out the commit of a transaction that it has streamed.
 func (s *captureStream) chooseOrigins(ctx context.Context) error {
 	if postgres.ServerVersion(s.conn) < firstWithOrigins || s.resume.allOrigins {
 		return nil
@@ -31,8 +32,9 @@ func (s *captureStream) chooseOrigins(ctx context.Context) error {
 	return err
 }
 
-// checkOrigins has a stream that leaves those out start again with all, once the log shows that a client has used an origin. It is called
-// before anything up to the reader's position is delivered or confirmed, so that transaction comes again, whole. The caller holds logMu.
+// checkOrigins returns errRestart if the stream filters by replication origin, and the WAL shows that a client has used an origin. The next
+// stream is unfiltered. checkOrigins is called before anything up to the WAL reader's position is delivered or confirmed, so the client's
+// transaction is sent again in full. The caller holds logMu.
 func (s *captureStream) checkOrigins() error {
 	if !s.skipsApplied || !s.log.ClientOrigin() {
 		return nil

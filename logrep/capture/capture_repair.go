@@ -17,14 +17,14 @@ import (
 // (Config.SlotLost), the node stops serving and aborts what was not captured, and Renew makes a new slot. A new publication needs a
 // new slot too: PostgreSQL decodes each change by the catalog as it was when the change was made.
 
-// slotHealth is what is known against the slot that is being read.
+// slotHealth records the signs that the current replication slot must be replaced.
 type slotHealth struct {
-	failures    int     // of streams in a row, outside any transaction
-	at          mtm.LSN // how far they got
+	failures    int     // how many streams in a row have failed outside any transaction
+	at          mtm.LSN // the position that those streams reached
 	unpublished bool    // the publication was found missing or altered since the slot was made
 }
 
-// failuresUnreadable is how many streams must fail at one place before the slot is replaced.
+// failuresUnreadable is how many streams must fail at the same WAL position before the slot is replaced.
 const failuresUnreadable = 2
 
 var (
@@ -32,7 +32,7 @@ var (
 	errUnreadable  = mtm.Conflict("The replication slot of this node cannot be read, and is being replaced.")
 )
 
-// noteFailure counts the failure of a stream against the slot, unless the cause is one that passes: a lock, a cancel, a shutdown.
+// noteFailure counts a stream's failure against the slot, unless the cause is transient, such as a lock, a cancellation or a shutdown.
 func (c *Capture) noteFailure(err error) {
 	code := postgres.SQLState(err)
 	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
@@ -55,7 +55,7 @@ func (c *Capture) unreadable() bool {
 	return c.from == 0 && (stuck || c.health.unpublished)
 }
 
-// refusesConnection reports whether PostgreSQL is up and turns a connection down: no walsender is free, or pg_hba.conf forbids it.
+// refusesConnection reports whether err means that PostgreSQL is up but rejects the connection: no walsender is free, or pg_hba.conf forbids it.
 func refusesConnection(err error) bool {
 	_, connecting := errors.AsType[*pgconn.ConnectError](err)
 	code := postgres.SQLState(err)
@@ -68,7 +68,7 @@ func missesPublication(err error) bool {
 	return is && (pg.Routine == "LoadPublications" || pg.Code == codeUndefined && strings.Contains(strings.ToLower(pg.Routine), "publication"))
 }
 
-// publicationFailed notes that the publication was not as it must be, which cause tells of.
+// publicationFailed records that the publication is missing or altered, and returns errPublication with the given cause.
 func (c *Capture) publicationFailed(cause error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,11 +76,12 @@ func (c *Capture) publicationFailed(cause error) error {
 	return fmt.Errorf("%w: %w", errPublication, cause)
 }
 
-// publicationSQL gives no row if publication $1 is missing; else whether it covers all tables, and all kinds of change.
+// publicationSQL returns whether publication $1 covers all tables, and whether it covers all kinds of change. It returns no row if $1 is
+// missing.
 const publicationSQL = "SELECT puballtables::text, (pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot)::text " +
 	"FROM pg_catalog.pg_publication WHERE pubname = $1"
 
-// publicationRepair gives the statements that put the publication right; none if it is.
+// publicationRepair returns the SQL that restores mtm's publication, or "" if the publication is intact.
 func publicationRepair(ctx context.Context, conn *pgconn.PgConn, publication string) (string, error) {
 	name := slotName(publication)
 	rows, err := postgres.Query(ctx, conn, publicationSQL, name)
@@ -103,8 +104,8 @@ func publicationRepair(ctx context.Context, conn *pgconn.PgConn, publication str
 	return "", nil
 }
 
-// CheckPublication reports to Config.SlotLost a publication that was dropped or altered: PostgreSQL leaves out the changes that it no
-// longer covers without an error. It is to be called about once a second; its error is conn's.
+// CheckPublication calls Config.SlotLost if the publication was dropped or altered, since PostgreSQL then leaves out changes without an error.
+// It also does so if the slot is unreadable. Call it about once a second. It returns only errors of conn.
 func (c *Capture) CheckPublication(ctx context.Context, conn *pgconn.PgConn) error {
 	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
 	if err != nil || c.cfg.SlotLost == nil {
@@ -118,8 +119,8 @@ func (c *Capture) CheckPublication(ctx context.Context, conn *pgconn.PgConn) err
 	return nil
 }
 
-// clearForSlot does what must precede a new slot in place of one that is lost. It repairs the publication, and refuses what is prepared
-// and was not delivered: it never will be, and PostgreSQL makes no slot before it has ended.
+// clearForSlot prepares for the creation of a slot in place of a lost one. It repairs the publication, and refuses this node's prepared
+// transactions that were not delivered. They never will be, and PostgreSQL creates no slot before they have ended.
 func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
 	if err != nil {
@@ -135,7 +136,7 @@ func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	for _, gid := range own {
 		c.mu.Lock()
 		_, delivered := c.recent[gid]
-		acked := max(c.acked, 1) // acknowledging it again moves nothing
+		acked := max(c.acked, 1) // an acknowledged position, so that acknowledging it again does not move the slot
 		c.mu.Unlock()
 		if !delivered {
 			c.sink.Refused(gid, acked, errUnreadable)

@@ -9,15 +9,16 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// A client's transactional logical message travels with its rows, and every node emits it in the transaction that applies them. So
-// it reaches each node's slots exactly once, by recovery too.
+// A client's transactional logical message is replicated with the transaction's rows, and every node emits it in the transaction that applies
+// them. So the message reaches each node's slots exactly once, also during recovery.
 
-// maxClientMessage bounds the content of one, in bytes: it is applied in hexadecimal, and PostgreSQL takes no parameter of 1 GB.
+// maxClientMessage bounds the content of a client's logical message, in bytes. The content is applied in hexadecimal, and PostgreSQL accepts no
+// parameter of 1 GB.
 const maxClientMessage = 500 << 20
 
-// clientMessage adds a message of the client's. An *mtm.Error refuses the transaction.
+// clientMessage adds a logical message that the client has emitted to the payload. An *mtm.Error means that the transaction is refused.
 func (t *capturedTxn) clientMessage(subxid uint32, m *pgoutput.Logical) error {
-	if t.told { // a cursor WITH HOLD emits it at COMMIT
+	if t.told { // the payload is delivered already; a cursor WITH HOLD can emit a message during COMMIT
 		t.late, t.table = true, cmp.Or(t.table, "a logical message")
 	}
 	if t.out == nil {

@@ -16,12 +16,13 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// publicationCheck is how often a follower looks at its publication.
+// publicationCheck is how often the Capture of another database than the home database checks its publication.
 const publicationCheck = time.Second
 
 var errNoHome = errors.New("the slot of the home database is not being read yet")
 
-// Follower makes the Capture of another database; c is that of the home. It is run by Follow, and has no slot to renew.
+// Follower returns a Capture for database id, which reads a temporary copy of the home database's slot. c must be the home database's Capture.
+// Start the result with Follow. It has no slot of its own to renew.
 func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	cfg := c.cfg.In(id)
 	cfg.Ended, cfg.Follow, cfg.ReportOnce, cfg.SlotLost = nil, nil, nil, nil
@@ -30,8 +31,8 @@ func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	return f
 }
 
-// Follow makes sure that a follower delivers all that is prepared from now on, if the result is run. That must be called, and not while an
-// earlier one runs. It returns when ctx ends.
+// Follow holds back the home database's slot, so that the follower c can deliver all transactions that are prepared from now on. The caller must
+// call run, but not while an earlier run is active. run captures until ctx ends, and then releases the slot.
 func (c *Capture) Follow() (run func(context.Context)) {
 	release := c.home.others.hold(c)
 	return func(ctx context.Context) {
@@ -43,7 +44,7 @@ func (c *Capture) Follow() (run func(context.Context)) {
 	}
 }
 
-// Connected returns when the slot is being read, or needless reports true, or with the error of ctx.
+// Connected waits until the slot is being read, or until needless returns true. It returns ctx's error if ctx ends first.
 func (c *Capture) Connected(ctx context.Context, needless func() bool) error {
 	return await.Until(ctx, func() bool { return c.walsender.Load() != 0 || needless() })
 }
@@ -54,7 +55,8 @@ func (c *Capture) Confirmed() mtm.LSN {
 	return confirmed
 }
 
-// copySlot gives the walsender of conn a slot that ends with it. Unlike a new slot, a copy waits for no transaction.
+// copySlot copies the home database's slot to a temporary slot for the walsender of conn, and returns its name. Unlike the creation of a slot,
+// copying waits for no transaction.
 func (c *Capture) copySlot(ctx context.Context, conn *pgconn.PgConn) (string, error) {
 	if c.began = c.home.others.start(); c.began == 0 {
 		return "", errNoHome
@@ -87,15 +89,16 @@ func (c *Capture) copySlot(ctx context.Context, conn *pgconn.PgConn) (string, er
 
 func temporarySlot(conn *pgconn.PgConn) string { return fmt.Sprintf("mtm_follower_%d", conn.PID()) }
 
-// skipTo has the next stream start at lsn, unless it starts later anyway. At its commit PostgreSQL repeats what was prepared before, and
-// that counts as delivered.
+// skipTo makes the next stream start at lsn, unless it starts later anyway. PostgreSQL sends a transaction that was prepared before lsn again at
+// its commit, so everything before lsn counts as delivered.
 func (c *Capture) skipTo(lsn mtm.LSN) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acked, c.delivered, c.idle, c.resume.at = max(c.acked, lsn), max(c.delivered, lsn), max(c.idle, lsn), max(c.resume.at, lsn)
 }
 
-// startAnew is Renew for a follower: it goes on where a new slot would, behind all transactions that are open.
+// startAnew does for a follower what Renew does for the home database. It moves the stream's start to where a new slot would begin, after the
+// end of all transactions that are open now.
 func (c *Capture) startAnew(ctx context.Context) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
 	if err != nil {
@@ -120,7 +123,8 @@ func (c *Capture) startAnew(ctx context.Context) error {
 	return c.clearForSlot(ctx, conn)
 }
 
-// watchPublication is CheckPublication for a follower, until ctx ends. It looks at once, since nobody has while the follower did not run.
+// watchPublication checks a follower's publication periodically until ctx ends, as CheckPublication does for the home database. The first check
+// is immediate, since none was made while the follower was not running.
 func (c *Capture) watchPublication(ctx context.Context) {
 	for {
 		if conn, err := c.cfg.Connect(ctx, pgpool.Lookout, nil); err == nil {

@@ -9,10 +9,10 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// LargeObjects prepares to send what the open transaction xid, which has made its last change, has done to large objects. next gives the
-// argument of each call of mtm.send_large_objects, and then the empty string. If next is nil, there is nothing to send. Errors are *mtm.Error.
+// LargeObjects prepares to send the large-object changes of the open transaction xid, which has made its last change. next returns the argument
+// for each call of mtm.send_large_objects, and then the empty string. If next is nil, there is nothing to send. Errors are *mtm.Error.
 func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error) {
-	sender, err := errand(ctx, c, func(ctx context.Context, a *auditing) (*largeobj.Sender, error) {
+	sender, err := afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (*largeobj.Sender, error) {
 		verdict, xids, err := a.check(ctx, xid)
 		if err != nil || verdict.Large == nil {
 			return nil, err
@@ -27,7 +27,7 @@ func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(conte
 		case sender.Done():
 			return "", nil
 		case sender.Reads():
-			return errand(ctx, c, func(ctx context.Context, a *auditing) (string, error) { return sender.Next(ctx, a.conn) })
+			return afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (string, error) { return sender.Next(ctx, a.conn) })
 		}
 		return sender.Next(ctx, nil)
 	}, nil
@@ -36,7 +36,7 @@ func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(conte
 // MissedLargeObjects reports whether a transaction was refused because LargeObjects had not been called for it.
 func (c *Capture) MissedLargeObjects() bool { return c.missedLarge.Load() }
 
-// largeMessage takes a message of mtm.send_large_objects. No rollback to a savepoint can follow it.
+// largeMessage adds a message of mtm.send_large_objects to the payload. No rollback to a savepoint can follow such a message.
 func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
 	if err := t.sendDDL(); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
 	})
 }
 
-// checkLarge refuses t unless it has all that the log has of large objects.
+// checkLarge refuses t unless its payload has all the changes of large objects that the WAL shows for it (logged).
 func (s *captureStream) checkLarge(t *capturedTxn, logged *audit.LargeObjects) error {
 	err := t.large.Check(logged)
 	if errors.Is(err, largeobj.ErrUnsent) {

@@ -7,12 +7,12 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// LockedRows gives the rows of replicated tables that an open transaction has locked, in their order. If whole is false, some are missing.
-// If not nil, the error is an *mtm.Error.
+// LockedRows returns the rows of replicated tables that an open transaction has locked within span, in the order of locking. If whole is false,
+// some rows are missing. Any error is an *mtm.Error.
 func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
 	var exclusive []uint32
 	listed := true
-	locks, err := errand(ctx, c, func(ctx context.Context, a *auditing) (locks []wal.TakenLock, err error) {
+	locks, err := afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (locks []wal.TakenLock, err error) {
 		s := a.stream
 		s.logMu.Lock()
 		defer s.logMu.Unlock()
@@ -26,7 +26,7 @@ func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm
 		return locks, nil
 	})
 	if err != nil {
-		return nil, false, unlisted(err)
+		return nil, false, rowLockRefusal(err)
 	}
 	if len(locks) == 0 {
 		return nil, true, nil
@@ -34,29 +34,29 @@ func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
 	if rows, whole, err = c.namer.Name(ctx, locks, exclusive); err != nil {
-		return nil, false, unlisted(err)
+		return nil, false, rowLockRefusal(err)
 	}
 	return rows, whole && listed, nil
 }
 
-// SearchRows is rowclaim.Namer.Search.
+// SearchRows finds the rows with the given ids within pages of the row near. It is rowclaim.Namer.Search with a time limit.
 func (c *Capture) SearchRows(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
 	return c.namer.Search(ctx, near, pages, ids)
 }
 
-// OccupyRows is rowclaim.Occupier.Occupy.
+// OccupyRows locks rows that are held on other nodes against backend pid, until leave is called. See rowclaim.Occupier.Occupy.
 func (c *Capture) OccupyRows(ctx context.Context, pid uint32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
 	if leave, err = c.occupier.Occupy(ctx, pid, rows); err != nil {
-		return nil, unlisted(err)
+		return nil, rowLockRefusal(err)
 	}
 	return leave, nil
 }
 
-func unlisted(cause error) *mtm.Error {
+func rowLockRefusal(cause error) *mtm.Error {
 	return &mtm.Error{
 		Code: mtm.CodeSerialization, Msg: "could not lock the rows on all nodes", Detail: "This node could not read its write-ahead log, or the keys of the rows.",
 		Hint: "The transaction might succeed if retried. See mtmctl status.", Err: cause,

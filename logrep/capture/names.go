@@ -12,29 +12,29 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Decoding spells an enum or a regclass by the name that it had when its row was written. If another transaction has taken that name away
-// since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs such names.
+// Decoding prints an enum or a regclass value by the name that it had when its row was written. If another transaction has renamed or dropped
+// the object since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs the names that DDL removes.
 
 // The OIDs of the OID alias types and their arrays.
 var (
-	roleAliases   = []uint32{1033, 1034, 4096, 4097} // and aclitem
+	roleAliases   = []uint32{1033, 1034, 4096, 4097} // regrole and aclitem
 	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
 )
 
-// rowValue matches the start of a row, also in an array or a range.
+// rowValue matches the start of a composite value in text form, also inside an array or a range.
 var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 
 const (
 	firstUserOID = 16384
-	maxName      = 63    // bytes, at which PostgreSQL cuts a name
-	noWord       = "?"   // stands for a name without any
-	maxNameWords = 20000 // of one transaction; one with more may have any
+	maxName      = 63    // the length in bytes at which PostgreSQL truncates a name
+	noWord       = "?"   // stands in a wordSet for a name that has no ASCII letter, digit or underscore
+	maxNameWords = 20000 // the limit of a wordSet; a full set is assumed to contain any name
 )
 
-// namingColumns are those of a table whose values may have names in them.
+// namingColumns describes the columns of a table whose values may contain names of objects, roles or enum labels.
 type namingColumns struct {
-	aliases []int    // the places of those with one of objectAliases
-	types   []uint32 // of the others
+	aliases []int    // the indexes of the columns whose type is in objectAliases
+	types   []uint32 // the types of the other such columns: user-defined types and roleAliases
 }
 
 func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
@@ -48,19 +48,19 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 	return n
 }
 
-// writtenNames is what a transaction has in such columns.
+// writtenNames sums up the names that a transaction may have used in its values and DDL, and that concurrent DDL could invalidate.
 type writtenNames struct {
-	words   wordSet // of its values of objectAliases, and of the constants in its DDL
-	named   wordSet // of the names in its DDL
-	schemas wordSet // of those, and of the schemas in which they were looked for
+	words   wordSet // the words of its values of objectAliases, and of the constants in its DDL
+	named   wordSet // the words of the identifiers in its DDL
+	schemas wordSet // the words of those identifiers, and of the schemas in which they were looked up
 	uses    wordSet // the OIDs of what the objects of its DDL depend on
 	types   []uint32
-	labels  bool // its DDL has a constant, which may be of any enum
-	rows    bool // … or of any row type
-	derives bool // it may have generated values, whose columns decoding leaves out
+	labels  bool // the transaction's DDL has a constant, which may be a label of any enum
+	rows    bool // the transaction's DDL has a constant that may be a value of any row type
+	derives bool // the transaction may have written generated columns, which decoding leaves out
 }
 
-// add takes a row change.
+// add records the types and names that an insert, update or delete has written to the given columns.
 func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte, body []byte) error {
 	for _, oid := range columns.types {
 		w.addType(oid)
@@ -81,11 +81,11 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 	return err
 }
 
-// addDDL takes a statement.
+// addDDL records the identifiers and constants of a DDL statement. message is a ddl.Message in JSON.
 func (w *writtenNames) addDDL(message []byte) {
 	var d ddl.Message
 	if json.Unmarshal(message, &d) != nil {
-		return // no node will run it
+		return // no node can run a malformed statement message
 	}
 	text := ddl.ScanText(d.Text, d.Escapes())
 	for _, name := range text.Names() {
@@ -99,14 +99,14 @@ func (w *writtenNames) addDDL(message []byte) {
 	}
 }
 
-// addComputed takes the values that a statement has computed: a message of payload.PrefixRows or PrefixMissing.
+// addComputed records the types of the values that a DDL statement has computed, from a message with payload.PrefixRows or PrefixMissing.
 func (w *writtenNames) addComputed(message []byte) {
 	var m struct {
 		Head struct{ Columns, Generated []struct{ Type uint32 } }
 		Type uint32
 	}
 	if json.Unmarshal(message, &m) != nil {
-		return // no node will store them
+		return // no node can store the values of a malformed message
 	}
 	for _, c := range slices.Concat(m.Head.Columns, m.Head.Generated) {
 		w.addType(c.Type)
@@ -114,7 +114,7 @@ func (w *writtenNames) addComputed(message []byte) {
 	w.addType(m.Type)
 }
 
-// addReport takes a message of payload.PrefixReport.
+// addReport records the objects on which a DDL statement's results depend, from a message with payload.PrefixReport.
 func (w *writtenNames) addReport(message []byte) {
 	var report struct{ Uses string }
 	if json.Unmarshal(message, &report) == nil {
@@ -122,7 +122,8 @@ func (w *writtenNames) addReport(message []byte) {
 	}
 }
 
-// mayResolve reports whether its DDL may have looked up a name. One without a schema may be a schema's own, which search_path supplies.
+// mayResolve reports whether the transaction's DDL may have looked up the name that consists of words, in schema. If schema is empty, the name
+// may be that of a schema, which search_path can supply without the DDL naming it.
 func (w *writtenNames) mayResolve(words string, known bool, schema string) bool {
 	if schema == "" {
 		return w.named != nil && w.schemas.mayName(words, known)
@@ -144,7 +145,7 @@ func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 	}
 }
 
-// wordSet has the words of some texts, as mtm.words gives them; nil: there was no text.
+// wordSet holds the lower-case words of some texts, split as the SQL function mtm.words splits them. It is nil until a text is added.
 type wordSet map[string]bool
 
 func (s *wordSet) add(text []byte) {
@@ -164,7 +165,7 @@ func (s *wordSet) add(text []byte) {
 	}
 }
 
-// mayName reports whether a text may have the name that consists of these words, or any name if that is not known.
+// mayName reports whether the texts in s may contain the name that consists of words. If known is false, any text may contain the name.
 func (s wordSet) mayName(words string, known bool) bool {
 	lacks := func(word string) bool { return !s[word] }
 	return s != nil && (!known || len(s) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks))

@@ -23,19 +23,19 @@ var (
 )
 
 const (
-	writersWait = 500 * time.Millisecond // of local DDL for transactions in flight; the stream waits with it
+	writersWait = 500 * time.Millisecond // bounds how long local DDL, and the stream with it, waits for writers of names that it removes
 	writersPoll = 5 * time.Millisecond
 	recheckWait = 2 * time.Second
 )
 
-// heldTypesSQL lists the types $1, those of the generated columns of the tables $2, and all that are in them. There is at least one row.
-// Each has the files of mtm.said and pg_authid.
+// heldTypesSQL lists the types $1, the types of the generated columns of the tables $2, and all types that those contain. It returns at least
+// one row, and each row also has the filenodes of mtm.said and pg_authid.
 const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 0::oid || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($2::oid[]) AND attgenerated = 's'))
 	UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
 		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
 	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
 
-// namedTxn is a transaction of this node that has written names.
+// namedTxn is a transaction of this node whose values or DDL contain names that concurrent DDL could rename or drop.
 type namedTxn struct {
 	capture *Capture
 	gid     mtm.GID
@@ -44,16 +44,16 @@ type namedTxn struct {
 	tables  []uint32
 }
 
-// checkNames refuses t if it may have written a name that is no longer valid. The caller holds logMu.
-// One that an earlier process has seen is journaled already, or is rolled back anyway.
+// checkNames refuses t if it may have written a name that concurrent DDL has renamed or dropped. It skips a transaction from before this process
+// started, which is either journaled already or rolled back anyway. The caller holds logMu.
 func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	if w := &t.names; end <= s.began || w.words == nil && w.named == nil && w.types == nil && !w.derives || s.log.Transaction(xid) == nil {
 		return nil
 	}
 	named := &namedTxn{capture: s.Capture, gid: gid, xid: xid, names: t.names, tables: slices.Collect(maps.Keys(t.wrote))}
-	t.names = writtenNames{} // other goroutines read them now
+	t.names = writtenNames{} // hand the names over to named, which other goroutines will read
 	if looks := s.cfg.Catalog.Naming.Enter(gid, named); looks != s.looks {
-		if err := s.searchAll(ctx); err != nil {
+		if err := s.readFlushedWAL(ctx); err != nil {
 			return err
 		}
 		s.looks = looks
@@ -66,12 +66,13 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.
 	return err
 }
 
-// awaitWriters keeps a transaction that takes names away behind those in flight that may have written them. The caller holds logMu.
+// awaitWriters delays a transaction that renames or drops objects until the in-flight transactions that may have written their names are
+// finished. It returns errNameInUse after writersWait. The caller holds logMu, which is released during the wait.
 func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint32) error {
 	if !s.log.Transaction(xid).Retires() {
 		return nil
 	}
-	s.logMu.Unlock() // the stream of another database may be asking this one
+	s.logMu.Unlock() // the stream of another database may need this stream's WAL reader meanwhile
 	defer s.logMu.Lock()
 	deadline := time.Now().Add(writersWait)
 	return s.cfg.Catalog.Naming.Await(gid, func(t catalog.Named) bool {
@@ -95,7 +96,7 @@ func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint3
 func (t *namedTxn) Outdated(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, recheckWait)
 	defer cancel()
-	outdated, err := errand(ctx, t.capture, func(ctx context.Context, a *auditing) (bool, error) {
+	outdated, err := afterWALFlush(ctx, t.capture, func(ctx context.Context, a *auditing) (bool, error) {
 		a.stream.logMu.Lock()
 		defer a.stream.logMu.Unlock()
 		if err := a.stream.log.CatchUpOn(ctx, a.conn, a.end); err != nil {
@@ -106,9 +107,9 @@ func (t *namedTxn) Outdated(ctx context.Context) bool {
 	return outdated || err != nil
 }
 
-// outdatedIn is Outdated as far as the log was read.
+// outdatedIn reports whether t may have written a name that another transaction has renamed or dropped, as far as log has read the WAL.
 func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn.PgConn) (bool, error) {
-	if log.Transaction(t.xid) == nil { // it may have ended before it entered
+	if log.Transaction(t.xid) == nil { // the transaction may have ended before Naming.Enter was called for it
 		t.capture.cfg.Catalog.Naming.Leave(t.gid)
 	}
 	retired, whole := log.RetiredBeside(t.xid)

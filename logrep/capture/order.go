@@ -8,22 +8,22 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// orderFlags are those of a transaction that ends what a user has prepared.
+// orderFlags are the payload flags of an order: a transaction that commits or rolls back a user's prepared transaction.
 const orderFlags = mtm.PayloadDDL | mtm.PayloadBound | mtm.PayloadUsersRows
 
-// orderFrame is the logical message that tells the other nodes of an order.
+// orderFrame encodes the logical message that makes the other nodes commit or roll back a user's prepared transaction, as o says.
 func orderFrame(o mtm.Order) ([]byte, error) {
 	content, err := json.Marshal(payload.UserFinishMessage{V: 1, GID: o.Of, Commits: o.Commit})
 	return logicalBody(&pgoutput.Logical{Transactional: true, Prefix: payload.PrefixUserFinish, Content: content}), err
 }
 
-// Ordered delivers gid, which a session has prepared and which does nothing but give that order, without decoding it. So a node that has no
-// slot can end the users' prepared transactions that keep PostgreSQL from making one.
+// Ordered delivers the prepared transaction gid without decoding it. The transaction must do nothing but issue o, the order to commit or roll
+// back a user's prepared transaction. So a node without a slot can end the prepared transactions that keep PostgreSQL from creating one.
 func (c *Capture) Ordered(gid mtm.GID, o mtm.Order) {
 	c.cfg.Catalog.Announces(gid)
 	c.decoded(gid)
 	c.mu.Lock()
-	acked := max(c.acked, 1) // acknowledging it again moves nothing
+	acked := max(c.acked, 1) // an acknowledged position, so that acknowledging it again does not move the slot
 	c.mu.Unlock()
 	if p, err := c.orderPayload(o); err != nil {
 		c.sink.Refused(gid, acked, mtm.Conflict(err.Error()))

@@ -8,27 +8,27 @@ import (
 	"mtm"
 )
 
-// Only the home database has a slot that lasts. A follower captures another database from a temporary copy of that slot, and runs only
-// while it is needed. So the home's slot is confirmed no further than any follower may have to start:
+// Only the home database has a permanent slot. A follower captures another database from a temporary copy of that slot, and runs only while it
+// is needed. So the home database's slot is not confirmed beyond any position at which a follower may have to start:
 //
-//   - than a running one has confirmed;
-//   - than the first transaction in another database that none has decoded.
+//   - the position that a running follower has confirmed;
+//   - the first transaction in another database that no follower has decoded.
 //
-// No capture confirms further than it has searched the log.
+// No Capture confirms a position beyond the point to which it has read the WAL itself.
 
-// others is what the capture of the home database knows of the rest. It implements wal.Others.
+// others is the state that the home database's Capture keeps about the other databases. It implements wal.Others.
 type others struct {
 	home     *Capture
-	passedAt atomic.Uint64 // see searched; only the reader of the stream changes it
+	passedAt atomic.Uint64 // the value of searched; only the reader of the stream changes it
 
-	mu        sync.Mutex      // before the mu of any Capture
-	began     mtm.LSN         // Capture.began
-	confirmed mtm.LSN         // of the home's slot
-	unseen    map[uint32]span // by the database's OID
+	mu        sync.Mutex      // is locked before the mu of any Capture
+	began     mtm.LSN         // a copy of Capture.began
+	confirmed mtm.LSN         // the confirmed position of the home database's slot
+	unseen    map[uint32]span // the WAL that may have undecoded transactions, by the database's OID
 	running   map[*Capture]int
 }
 
-// span reaches from the start of one record to the end of the same or a later one.
+// span is a range of the WAL, from the start of one record to the end of the same or a later one.
 type span struct{ from, to mtm.LSN }
 
 // Wrote implements wal.Others.
@@ -52,14 +52,14 @@ func (o *others) Ended(e mtm.Ended) {
 	}
 }
 
-// start is where the WAL ended as this process began; 0: not known yet.
+// start returns the position at which the WAL ended when this process started, or 0 if that is not known yet.
 func (o *others) start() mtm.LSN {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.began
 }
 
-// opened takes the position at which the home's slot was confirmed when a stream began.
+// opened is called when a stream starts. It records the end of the WAL at this process's start (began), and the slot's confirmed position.
 func (o *others) opened(began, confirmed mtm.LSN) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -69,10 +69,11 @@ func (o *others) opened(began, confirmed mtm.LSN) {
 
 func (o *others) passed(at mtm.LSN) { o.passedAt.Store(uint64(max(o.searched(), at))) }
 
-// searched is up to where all that only the log tells has been dealt with.
+// searched returns the position up to which the WAL reader's findings, which logical decoding does not show, have been handled.
 func (o *others) searched() mtm.LSN { return mtm.LSN(o.passedAt.Load()) }
 
-// confirm is how much of what the home could confirm it does.
+// confirm returns the position to confirm for the home database's slot: lsn, or less if another database still needs earlier WAL. The result
+// never decreases.
 func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -88,7 +89,7 @@ func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 	return o.confirmed
 }
 
-// hold keeps the home's slot where follower can start from it.
+// hold keeps the home database's slot from advancing beyond the position that follower has confirmed, until release is called.
 func (o *others) hold(follower *Capture) (release func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -102,8 +103,8 @@ func (o *others) hold(follower *Capture) (release func()) {
 	}
 }
 
-// Unseen gives the other databases, by OID, in which a transaction may have to be decoded, and where the last one ends. The slot keeps
-// the WAL until Seen.
+// Unseen maps the OID of each other database that may have undecoded transactions to the end position of the last of them. The slot retains
+// their WAL until Seen is called.
 func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	c.others.mu.Lock()
 	unseen := maps.Clone(c.others.unseen)
@@ -115,7 +116,7 @@ func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	return ends
 }
 
-// Seen says that nothing of a database needs decoding up to lsn.
+// Seen records that the database with the given OID has nothing more to decode up to lsn, so that the slot may advance.
 func (c *Capture) Seen(database uint32, lsn mtm.LSN) {
 	c.others.mu.Lock()
 	defer c.others.mu.Unlock()

@@ -17,7 +17,7 @@ var errOtherKey = &mtm.Error{
 	Hint: "The transaction might succeed if retried.",
 }
 
-// unseal decrypts a row of mtm.said in place, unless it is in clear text, as all are that an older release wrote. It reports false if
+// unseal decrypts a row of mtm.said in place. It leaves a row in clear text alone, such as any that an older release wrote. It returns false if
 // the row was not encrypted with the database's present key.
 func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, error) {
 	prefix, encrypted := strings.CutPrefix(m.Prefix, sealed.Prefix)
@@ -35,7 +35,8 @@ func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, 
 	return ok, nil
 }
 
-// readSaidKey finds none while the transaction that makes it is being streamed.
+// readSaidKey loads the key that encrypts the rows of mtm.said into s.saidKey. It finds no key while the transaction that creates the key is
+// still being streamed.
 func (s *captureStream) readSaidKey(ctx context.Context) error {
 	rows, err := postgres.Query(ctx, s.lists, "SELECT 1 WHERE pg_catalog.to_regproc('mtm.said_key') IS NOT NULL")
 	if err != nil || len(rows) == 0 {

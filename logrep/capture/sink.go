@@ -2,17 +2,18 @@ package capture
 
 import "mtm"
 
-// CaptureSink receives what Capture found. Its methods may block: capture waits then.
+// CaptureSink receives the transactions and events that a Capture finds. Its methods may block, which makes the Capture wait.
 type CaptureSink interface {
-	// Captured: a transaction prepared here under a gid of this node. It may come again after a reconnect. With
-	// PayloadStreamed it is one that a session holds open, and lsn is its transaction id.
+	// Captured delivers a transaction that was prepared here under a GID of this node. It may be repeated after a reconnect. If p has
+	// PayloadStreamed, a session holds the transaction open instead, and lsn is its transaction ID.
 	Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload)
-	// Refused comes instead of Captured if the transaction must not be committed, and aborts it; lsn is 0 if a session holds it open.
+	// Refused is called instead of Captured if the transaction must not commit, and aborts it. lsn is 0 if a session holds the transaction open.
 	Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error)
-	// Blocked: see ApplySink; one of the two was captured just now.
+	// Blocked reports that transaction waiter conflicts with holder, as in ApplySink. One of the two was captured just now.
 	Blocked(waiter, holder mtm.GID)
-	// Stalled: decoding waits for a lock of a prepared transaction, gid, or of session pid. true: the sink ends it, or leaves it be.
+	// Stalled reports that decoding waits for a lock of the prepared transaction gid, or of session pid. It returns true if the sink deals with
+	// the holder, by ending it or by letting it run. Otherwise the Capture terminates the session.
 	Stalled(gid mtm.GID, pid uint32) bool
-	// Incident: a replicated table was written and committed without us. At most about one a second.
+	// Incident reports that a write to a replicated table was committed without mtm. It is called at most about once a second.
 	Incident(text string)
 }

@@ -15,19 +15,19 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// PostgreSQL streams the changes of a subtransaction before its outcome is known, and does not always send its abort: not, for one, if it
-// read them back from disk in several batches. So a StreamAbort is only an early hint. Before a streamed transaction counts, the commit
-// log says which of its subtransactions survived. A transaction that is decoded in one piece needs none of this.
+// PostgreSQL streams the changes of a subtransaction before its outcome is known, and does not always send its abort, for example if it read the
+// changes back from disk in several batches. So a StreamAbort is only an early hint. Before capture delivers a streamed transaction, it asks the
+// commit log which subtransactions survived. A transaction that is decoded in one piece needs no such check.
 
-// subxacts are the subtransactions of a streamed transaction that have sent a change, and no abort.
+// subxacts tracks the subtransactions of a streamed transaction for which PostgreSQL has sent a change, and no abort.
 type subxacts struct {
 	top        uint32
-	open       map[uint32]bool // true: it steers how later changes are captured, as DDL does
-	last       uint32          // that sent a change
-	rolledBack bool            // all of the transaction was, before capture could ask
+	open       map[uint32]bool // the value is true if the subtransaction affects how later changes are captured, as DDL does
+	last       uint32          // the subtransaction of the latest change
+	rolledBack bool            // the whole transaction was rolled back before capture could check its subtransactions
 }
 
-// change notes a change in subxid.
+// change records that subtransaction subxid has made a change.
 func (x *subxacts) change(subxid uint32) {
 	if subxid == x.last || subxid == x.top {
 		return
@@ -38,7 +38,7 @@ func (x *subxacts) change(subxid uint32) {
 	}
 }
 
-// steers notes that what follows subxid is captured differently because of it.
+// steers records that subxid affects how later changes are captured. If it aborts, dropping its own changes is therefore not enough.
 func (x *subxacts) steers(subxid uint32) {
 	if _, known := x.open[subxid]; known {
 		x.open[subxid] = true
@@ -47,9 +47,9 @@ func (x *subxacts) steers(subxid uint32) {
 
 var errRolledBackEarly = mtm.Conflict("The transaction was rolled back on its own node before it was decoded.")
 
-// dropAborted takes the aborted subtransactions out of t, which is streamed and has made its last change before end. If that cannot be
-// done in place, it drops t and returns errRestart: a stream that starts at end gets t without them, because PostgreSQL streams nothing
-// before the start.
+// dropAborted removes the aborted subtransactions from t, which is streamed and has made its last change before end. If that cannot be done in
+// place, it drops t and returns errRestart. A stream that starts at end gets t without the aborted subtransactions, because PostgreSQL streams
+// nothing before its start position.
 func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm.LSN) error {
 	if t == nil || t.origin || t.out == nil || end != 0 && end <= s.resume.at {
 		return nil
@@ -74,7 +74,8 @@ func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm
 
 var errNoEnd = errors.New("a transaction that is held open lacks the gateway's note")
 
-// askAborted asks PostgreSQL, and marks the aborted subtransactions in t. It reports whether t is exact now.
+// askAborted asks PostgreSQL which subtransactions of t were aborted, and discards their changes. exact is false if t may still contain effects
+// of an aborted subtransaction, and so must be decoded again.
 func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact bool, err error) {
 	if len(t.subxacts.open) == 0 && !t.messages.unproven {
 		return !t.messages.doubtful, nil
@@ -83,8 +84,8 @@ func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact b
 	if err != nil {
 		return false, err
 	}
-	// A released subtransaction is in progress until its transaction ends, and aborted if that is rolled back. So the top-level
-	// transaction is asked last: if it is not aborted then, the earlier answers are about savepoints.
+	// A released subtransaction is in progress until its transaction ends, and is aborted if the transaction is rolled back. So the top-level
+	// transaction is checked last: if it is not aborted by then, any abort found earlier was a rollback to a savepoint.
 	top := t.subxacts.top
 	aborted, err := log.aborted(ctx, append(slices.Sorted(maps.Keys(t.subxacts.open)), top))
 	if err != nil {
@@ -108,16 +109,16 @@ func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact b
 // commitLog reads the outcomes of recent transactions.
 type commitLog struct {
 	conn *pgconn.PgConn
-	next uint64 // with its epoch; no transaction from this one on had ended when the log was opened
+	next uint64 // an ID with its epoch; no transaction from this ID on had ended when openCommitLog ran
 }
 
 const (
-	statusBatch = 10_000  // transactions in one question
-	maxSurvey   = 100_000 // transactions that noneAbortedAfter asks about
+	statusBatch = 10_000  // how many transactions one query checks
+	maxSurvey   = 100_000 // the most transactions that noneAbortedAfter checks
 
 	nextXIDSQL = "SELECT pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())"
 	statusSQL  = "SELECT pg_catalog.pg_xact_status(x) FROM pg_catalog.unnest($1::pg_catalog.xid8[]) x"
-	firstXID   = 3 // the lower ones of each epoch are never assigned
+	firstXID   = 3 // lower IDs are never assigned, in any epoch
 )
 
 func openCommitLog(ctx context.Context, conn *pgconn.PgConn) (commitLog, error) {
@@ -129,12 +130,12 @@ func openCommitLog(ctx context.Context, conn *pgconn.PgConn) (commitLog, error) 
 	return commitLog{conn: conn, next: next}, err
 }
 
-// withEpoch widens xid, which is less than 2^31 away from the next one, on either side.
+// withEpoch widens xid to 64 bits by adding its epoch. xid must be less than 2^31 away from l.next, on either side.
 func (l commitLog) withEpoch(xid uint32) uint64 {
 	return l.next + uint64(int64(int32(xid-uint32(l.next))))
 }
 
-// aborted returns those of xids that are aborted. It asks in their order.
+// aborted returns those of xids that are aborted. It checks them in the given order.
 func (l commitLog) aborted(ctx context.Context, xids []uint32) ([]uint32, error) {
 	var aborted []uint32
 	for batch := range slices.Chunk(xids, statusBatch) {
@@ -159,7 +160,7 @@ func (l commitLog) aborted(ctx context.Context, xids []uint32) ([]uint32, error)
 	return aborted, nil
 }
 
-// noneAbortedAfter reports whether no transaction or subtransaction younger than xid is aborted; false if they are too many to ask.
+// noneAbortedAfter reports whether no transaction or subtransaction younger than xid is aborted. It returns false if there are over maxSurvey.
 func (l commitLog) noneAbortedAfter(ctx context.Context, xid uint32) (bool, error) {
 	var younger []uint32
 	for id := l.withEpoch(xid) + 1; id < l.next; id++ {

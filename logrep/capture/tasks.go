@@ -6,7 +6,7 @@ import (
 	"mtm/internal/base/retry"
 )
 
-// What this package retries until it succeeds.
+// These tasks describe, for the log, the operations that this package retries until they succeed.
 var (
 	taskStream = retry.Task{
 		Failure: "capture lost its replication stream",

@@ -11,7 +11,7 @@ import (
 
 // Logical decoding leaves out row locks and writes to catalogs. Capture reads those from the write-ahead log itself.
 
-// openLog starts reading the log where the slot does.
+// openLog creates the stream's WAL reader at the slot's restart_lsn, and registers the watchers of its findings.
 func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
 	if err != nil {
@@ -26,14 +26,15 @@ func (s *captureStream) openLog(ctx context.Context) (err error) {
 	return nil
 }
 
-// progress tells the monitor that the stream is not stuck, although no message is taken from it.
+// progress shows the monitor that the stream is making progress, during work in which no message is read from the walsender.
 func (s *captureStream) progress() {
 	s.heard.Add(1)
 	s.moved.Add(1)
 }
 
-// followLog keeps the reader near the stream's position, between transactions. So no commit waits for much of the log, and the slot is
-// never confirmed beyond a segment that the reader needs. fully: somebody waits for it.
+// followLog keeps the WAL reader near the stream's position at, between transactions. So no commit waits for much WAL to be read, and the slot
+// is never confirmed beyond a segment that the reader needs. If fully is set, somebody is waiting, and the reader catches up however small its
+// lag.
 func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
@@ -44,28 +45,29 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	if fully || s.log.Behind(at) {
 		needed = at
 	}
-	if err := s.searchTo(ctx, needed); err != nil {
+	if err := s.readWALTo(ctx, needed); err != nil {
 		return err
 	}
 	s.others.passed(s.log.Passed())
 	for _, end := range s.log.Unsent(at) {
-		if s.home == nil || end > s.resume.at { // a follower has reported what precedes its start
+		if s.home == nil || end > s.resume.at { // a follower has already reported the transactions before its start position
 			s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
 		}
 	}
 	return nil
 }
 
-// searchTo precedes passing end in any way. The caller holds logMu.
-func (s *captureStream) searchTo(ctx context.Context, end mtm.LSN) error {
+// readWALTo reads the WAL up to end, and restarts the stream if it must stop filtering by origin. It must be called before anything up to end is
+// delivered, skipped or confirmed. The caller holds logMu.
+func (s *captureStream) readWALTo(ctx context.Context, end mtm.LSN) error {
 	if err := s.log.CatchUp(ctx, end); err != nil {
 		return err
 	}
 	return s.checkOrigins()
 }
 
-// searchAll is searchTo the end of what is flushed.
-func (s *captureStream) searchAll(ctx context.Context) error {
+// readFlushedWAL calls readWALTo with the current flush position of the WAL. The caller holds logMu.
+func (s *captureStream) readFlushedWAL(ctx context.Context) error {
 	rows, err := postgres.Query(ctx, s.lists, "SELECT pg_current_wal_flush_lsn()")
 	if err != nil {
 		return fmt.Errorf("find the end of the write-ahead log: %w", err)
@@ -74,22 +76,22 @@ func (s *captureStream) searchAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.searchTo(ctx, end)
+	return s.readWALTo(ctx, end)
 }
 
-// mayPass is searchTo for a caller that does not.
+// mayPass calls readWALTo for a caller that does not hold logMu.
 func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	return s.searchTo(ctx, end)
+	return s.readWALTo(ctx, end)
 }
 
-// addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
-// An *mtm.Error refuses it.
+// addUndecoded checks t against what only the WAL shows (catalog writes and removed names), and adds its row locks. t is a transaction of this
+// node's gateway that has made its last change before end. An *mtm.Error means that the transaction is refused.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	if err := s.searchTo(ctx, end); err != nil {
+	if err := s.readWALTo(ctx, end); err != nil {
 		return err
 	}
 	if t.unreadable {

@@ -6,25 +6,31 @@ import (
 	"mtm"
 )
 
-// Nothing can slow down a client's large statement other than COPY, so its node's commits are prompt only if the walsender keeps up with it. Where
-// processors are short it does not: a Unix socket holds a millisecond of its output, and it stands still whenever mtmd gets no turn.
-// Sending the transaction ahead to the other nodes competes for those turns, and can wait. So it yields while commits are late.
+// Nothing can slow down a client's large statement other than COPY, so the node's commits are prompt only if the walsender keeps up with it.
+// When CPU time is short it does not: a Unix socket holds a millisecond of its output, and it blocks whenever mtmd is not scheduled. Sending the
+// transaction ahead to the other nodes competes for that CPU time, and is not urgent. So that transfer is throttled while commits are late.
 
 const (
-	lateCommit   = 100 * time.Millisecond // that a commit has waited for the stream
-	lateReader   = 300 * time.Microsecond // that the reader returns from a short pause, on average: processors are short
-	yieldFor     = 250 * time.Millisecond // after a commit was last seen to be late
-	yieldTrickle = 16                     // of so many steps of growth one is told all the same, lest the early start end as idle
-	catchUpSteps = 2                      // told for each new one afterwards
+	// lateCommit is how long a commit must have waited for decoding to count as late.
+	lateCommit = 100 * time.Millisecond
+	// lateReader is the average overrun of the reader's short pauses above which CPU time counts as short.
+	lateReader = 300 * time.Microsecond
+	// yieldFor is how long throttling lasts after a commit was last seen to be late.
+	yieldFor = 250 * time.Millisecond
+	// yieldTrickle is the slowdown while throttled: one growth step in this many is still reported, so that the peers' early start does not end
+	// as idle.
+	yieldTrickle = 16
+	// catchUpSteps is how many growth steps are reported for each new one while there is no throttling.
+	catchUpSteps = 2
 )
 
-// gathered notes that a short pause has ended so much later than it should.
-func (b *batching) gathered(late time.Duration) {
+// recordPauseOverrun adds late, the time by which a short pause has overrun, to the moving average b.late.
+func (b *batching) recordPauseOverrun(late time.Duration) {
 	average := b.late.Load()
 	b.late.Store(average + (int64(late)-average)/16)
 }
 
-// commitsAreLate reports whether a commit has waited long for the stream.
+// commitsAreLate reports whether a commit has waited for decoding for longer than lateCommit.
 func (c *Capture) commitsAreLate() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -36,7 +42,8 @@ func (c *Capture) commitsAreLate() bool {
 	return false
 }
 
-// follow begins to send a spill file ahead, as Config.Follow does; nil if nobody follows it.
+// follow starts to send a spill file ahead through Config.Follow, and returns y as a throttle in front of it. It returns nil if the file is not
+// sent.
 func (y *yielding) follow(spill string) mtm.Follower {
 	if begin := y.capture.cfg.Follow; begin != nil {
 		y.to = begin(spill)
@@ -47,58 +54,60 @@ func (y *yielding) follow(spill string) mtm.Follower {
 	return y
 }
 
-// settle tells all of a file that has stopped growing. Each keepalive calls it, so about once a second at least.
+// settle reports all withheld growth of a spill file that has stopped growing. Each keepalive calls it, so it runs at least about once a second.
 func (y *yielding) settle() {
 	if time.Since(y.grown) > yieldFor {
-		y.tell(len(y.untold))
+		y.reportGrowth(len(y.unreportedSizes))
 	}
 }
 
-// yielding is a follower that may tell of growth later. The order of what it tells stays.
+// yielding is an mtm.Follower that throttles the early transfer of a spill file, by delaying the reports of its growth while local commits are
+// late. It keeps the order of the events.
 type yielding struct {
-	capture *Capture
-	to      mtm.Follower
-	untold  []int64 // sizes
-	steps   int
-	grown   time.Time // last
-	until   time.Time // it yields
+	capture         *Capture
+	to              mtm.Follower
+	unreportedSizes []int64 // the file's sizes that have not been reported yet, oldest first
+	steps           int
+	grown           time.Time // when the file last grew
+	until           time.Time // when the throttling ends
 }
 
 // Grew implements mtm.Follower.
 func (y *yielding) Grew(size int64) {
-	y.untold = append(y.untold, size)
+	y.unreportedSizes = append(y.unreportedSizes, size)
 	now := time.Now()
 	y.grown = now
-	short := time.Duration(y.capture.batch.late.Load()) > lateReader || now.Before(y.until) // yielding hides the shortage
+	// While throttling lasts it hides the shortage of CPU time, so assume that the shortage persists.
+	short := time.Duration(y.capture.batch.late.Load()) > lateReader || now.Before(y.until)
 	if short && y.capture.commitsAreLate() {
 		y.until = now.Add(yieldFor)
 	}
 	if !now.Before(y.until) {
-		y.tell(catchUpSteps)
+		y.reportGrowth(catchUpSteps)
 	} else if y.steps++; y.steps%yieldTrickle == 0 {
-		y.tell(1)
+		y.reportGrowth(1)
 	}
 }
 
 // RolledBack implements mtm.Follower.
 func (y *yielding) RolledBack(subxid uint32) {
-	y.tell(len(y.untold))
+	y.reportGrowth(len(y.unreportedSizes))
 	y.to.RolledBack(subxid)
 }
 
 // Ended implements mtm.Follower.
 func (y *yielding) Ended(complete bool) {
 	if complete {
-		y.tell(len(y.untold))
+		y.reportGrowth(len(y.unreportedSizes))
 	}
-	y.untold = nil
+	y.unreportedSizes = nil
 	y.to.Ended(complete)
 }
 
-// tell tells of the next steps of growth, as far as there are any.
-func (y *yielding) tell(steps int) {
-	if steps = min(steps, len(y.untold)); steps > 0 {
-		y.to.Grew(y.untold[steps-1])
-		y.untold = y.untold[steps:]
+// reportGrowth reports up to steps withheld growth steps of the spill file to the follower, in one call.
+func (y *yielding) reportGrowth(steps int) {
+	if steps = min(steps, len(y.unreportedSizes)); steps > 0 {
+		y.to.Grew(y.unreportedSizes[steps-1])
+		y.unreportedSizes = y.unreportedSizes[steps:]
 	}
 }

@@ -42,7 +42,7 @@ func TestSendingAheadYieldsToLateCommits(t *testing.T) {
 		gid := late(1)
 		require.Zero(t, grow(5), "there are processors enough")
 		c.decoded(gid)
-		c.batch.gathered(time.Second)
+		c.batch.recordPauseOverrun(time.Second)
 		require.Zero(t, grow(5), "no commit waits")
 
 		gid = late(2)
