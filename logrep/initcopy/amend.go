@@ -10,16 +10,16 @@ import (
 	"mtm"
 )
 
-// This file gives the copy what a dump leaves to the server that restores it.
+// This file carries over to the copy what a dump leaves to the restoring server: names of NOT NULL constraints, shell operators and tablespaces.
 
-// NotNull is the name of a NOT NULL constraint, which PostgreSQL 18 has. A dump omits a name that looks generated, and the server that
-// restores it chooses another if that name is taken in the schema, as after CREATE TABLE ... LIKE.
+// NotNull holds the name of a NOT NULL constraint, which has one from PostgreSQL 18 on. A dump omits a name that looks generated, and the
+// restoring server chooses another if that name is taken in the schema, as after CREATE TABLE ... LIKE.
 type NotNull struct {
 	Table        string // quoted, with its schema
 	Column, Name string // not quoted
 }
 
-// Placement is the tablespace of a table or an index that is not in its database's.
+// Placement names the tablespace of a table or an index that is not in its database's default tablespace.
 type Placement struct {
 	Relation   string // quoted, with its schema
 	Tablespace string // not quoted
@@ -28,7 +28,7 @@ type Placement struct {
 // Shell is an operator that has no function yet: another operator has named it as its commutator or negator. A dump omits it.
 type Shell struct {
 	Name, Owner string // quoted; the name has its schema
-	Left, Right string // the types; Left is empty for a prefix operator
+	Left, Right string // the operand types; Left is empty for a prefix operator
 }
 
 const (
@@ -58,20 +58,21 @@ func readAmendments(ctx context.Context, conn *pgx.Conn, d *Description) (err er
 	return err
 }
 
-// recordsOf is a FROM item x with a row for each element of a list, and these text columns.
+// recordsOf returns an SQL FROM item named x, which has a row for each element of list, and the given column definitions.
 func recordsOf[T NotNull | Placement](list []T, columns string) string {
-	data, _ := json.Marshal(append([]T{}, list...)) // strings cannot fail
+	data, _ := json.Marshal(append([]T{}, list...)) // marshaling structs of strings cannot fail
 	return fmt.Sprintf("json_to_recordset(%s) x (%s)", mtm.QuoteLiteral(string(data)), columns)
 }
 
-// renameSQL gives the constraints that exist by now the donor's names.
+// renameSQL returns the statement that renames the copy's NOT NULL constraints, as far as they exist yet, to their names on the donor.
 func renameSQL(d Description) string {
 	return `UPDATE pg_constraint SET conname = x."Name" FROM ` + recordsOf(d.NotNulls, `"Table" text, "Column" text, "Name" text`) + `
 		JOIN pg_attribute ON (attrelid, attname) = (to_regclass(x."Table"), x."Column"::name)
 		WHERE contype = 'n' AND (conrelid, conkey[1]) = (attrelid, attnum) AND conname <> x."Name"`
 }
 
-// sql makes the shell if it is missing. SQL has no statement for that, so a scaffold names it as its negator, and is dropped again.
+// sql returns the statements that create the shell operator if it is missing, and set its owner. SQL cannot create a shell directly, so a helper
+// operator names it as its negator, and is dropped again.
 func (s Shell) sql() []string {
 	left, leftArg, arguments := "NONE", "", s.Right
 	if s.Left != "" {
@@ -86,7 +87,7 @@ func (s Shell) sql() []string {
 	}
 }
 
-// place moves the relations that exist by now into the donor's tablespaces, where this server has one of that name.
+// place moves the relations that exist so far into the tablespaces that they have on the donor, if this server has a tablespace of that name.
 func place(ctx context.Context, conn *pgx.Conn, d Description) error {
 	moves, err := names(ctx, conn, `SELECT format('ALTER TABLE %s SET TABLESPACE %I', c.oid::regclass, spcname) FROM `+
 		recordsOf(d.Placements, `"Relation" text, "Tablespace" text`)+` JOIN pg_tablespace s ON spcname = x."Tablespace"

@@ -1,9 +1,11 @@
 package initcopy
 
-// A row that passed a CHECK when it was written need not pass it now, or here: the check may depend on the time, the session or another
-// table. So the checks of the filled database accept every row from Mark to Unmark. Nobody else uses that database meanwhile.
+// A row that passed a CHECK when it was written need not pass it now, or on this server: the check may depend on the time, the session or
+// another table. So from Target.Mark to Target.Unmark, the checks of the database that is being filled accept every row. Nobody else uses that
+// database meanwhile.
 
-// waiveChecksSQL notes the checks of tables and domains in the schema copying, and replaces them by NULL.
+// waiveChecksSQL saves the CHECK expressions of tables and domains in the schema mtm_copying, and replaces them by NULL, which accepts every
+// row. It also saves and clears the NOT NULL of domains.
 const waiveChecksSQL = `
 CREATE FUNCTION ` + copying + `.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal STRICT AS 'textin';
 CREATE TABLE ` + copying + `.checks AS SELECT oid AS id, conbin::text AS tree FROM pg_constraint WHERE contype = 'c' AND oid >= 16384;
@@ -13,7 +15,8 @@ UPDATE pg_constraint SET conbin = ` + copying + `.node_tree(
 	FROM ` + copying + `.checks WHERE oid = id;
 UPDATE pg_type SET typnotnull = false FROM ` + copying + `.not_null WHERE oid = id`
 
-// restoreChecksSQL undoes it. Sessions that are opened afterwards see that. A copy that an older mtmd began has noted nothing.
+// restoreChecksSQL restores the checks that waiveChecksSQL has disabled, for sessions that are opened afterwards. It does nothing in a copy that
+// an older mtmd began, which has saved no checks.
 const restoreChecksSQL = `DO $$ BEGIN
 	IF to_regclass('` + copying + `.checks') IS NOT NULL THEN
 		UPDATE pg_constraint SET conbin = ` + copying + `.node_tree(textout(tree)) FROM ` + copying + `.checks WHERE oid = id;

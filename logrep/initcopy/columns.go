@@ -11,14 +11,14 @@ import (
 	"mtm"
 )
 
-// The order of a table's columns gives INSERT without a list of columns, SELECT * and the text of a row their meaning. pg_dump keeps it, except
-// in a table that inherits: there the parents' columns come first, whenever they were added. Such a table is created with one more parent
-// before the others, which has all its columns in the donor's order, and is dropped at once.
+// The order of a table's columns determines the meaning of INSERT without a column list, of SELECT * and of a row's text form. pg_dump keeps the
+// order, except in a table that inherits: there the parents' columns come first, whenever they were added. So such a table is created with an
+// extra first parent, which has all of the table's columns in the donor's order, and is dropped at once.
 
 const columnsSQL = `coalesce((SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
 	WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped), '')`
 
-// allColumns gives the columns of each table of the session's database, both quoted.
+// allColumns maps the quoted name of each table in the session's database to the comma-separated list of its quoted column names.
 func allColumns(ctx context.Context, conn *pgx.Conn) (map[string]string, error) {
 	all := map[string]string{}
 	err := each(ctx, conn, `SELECT c.oid::regclass::text, `+columnsSQL+` FROM pg_class c WHERE relkind IN ('r', 'p', 'f') AND `+relations,
@@ -31,7 +31,7 @@ func allColumns(ctx context.Context, conn *pgx.Conn) (map[string]string, error) 
 	return all, err
 }
 
-// readColumns follows readTables.
+// readColumns sets d.Columns to the column lists of the tables whose pieces do not already list all columns. It must run after readTables.
 func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
 	d.Columns, err = allColumns(ctx, conn)
 	for _, p := range d.Pieces {
@@ -42,14 +42,14 @@ func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error
 	return err
 }
 
-// A restored column inherits how its parent's is stored, and two parents must agree on that. So a table that inherits is created while all
-// columns are stored in the default way, and Description.Storage gives them their own back.
+// A restored column inherits its parent's storage settings, and two parents must agree on those. So a table that inherits is created while all
+// columns have the default storage settings. The statements in Description.Storage restore the columns' own settings afterwards.
 const (
 	ownStorage      = `attrelid = c.oid AND relkind IN ('r', 'f') AND t.oid = atttypid AND (attstorage <> typstorage OR attcompression <> '') AND ` + relations
 	plainStorageSQL = `UPDATE pg_attribute SET attstorage = typstorage, attcompression = '' FROM pg_class c, pg_type t WHERE ` + ownStorage
 )
 
-// storageSQL gives Description.Storage.
+// storageSQL returns the statements for Description.Storage, which restore the storage and compression settings of columns.
 const storageSQL = `SELECT format('ALTER TABLE ONLY %s ALTER %I SET STORAGE %s' || CASE relkind WHEN 'r' THEN ', ALTER %2$I SET COMPRESSION %4$s' ELSE '' END,
 		c.oid::regclass, attname, CASE attstorage WHEN 'p' THEN 'PLAIN' WHEN 'e' THEN 'EXTERNAL' WHEN 'm' THEN 'MAIN' ELSE 'EXTENDED' END,
 		CASE attcompression WHEN 'p' THEN 'pglz' WHEN 'l' THEN 'lz4' ELSE 'DEFAULT' END)
@@ -60,10 +60,11 @@ func readStorage(ctx context.Context, conn *pgx.Conn, d *Description) (err error
 	return err
 }
 
-// columnOrders are the names of the donor's columns, by the canonical name of their table. An older release tells only those that it sends rows of.
+// columnOrders maps the canonical name of each table to its column names in the donor's order. A donor of an older release reports only the
+// columns whose values it sends.
 type columnOrders map[string][]string
 
-// canonical quotes each part of a name: which of them need it depends on the server's version.
+// canonical quotes every part of a qualified name, so that names can be compared. Which parts need quotes depends on the server's version.
 func canonical(name string) string { return ident(lex(name).names()...) }
 
 func (d *Description) columnOrders() columnOrders {
@@ -81,8 +82,9 @@ func (d *Description) columnOrders() columnOrders {
 
 const firstParent = contained + ".first_parent"
 
-// firstParentSQL gives the statements that create that parent for table %[1]s, with the columns %[2]s. Parents must agree on how a column is
-// stored and whether it is generated. Before PostgreSQL 16 a child cannot define a column that a parent generates; since then, only such a one.
+// firstParentSQL returns the statements that create the extra first parent which fixes the column order of table %[1]s, with the columns %[2]s.
+// Parents must agree on how a column is stored and whether it is generated. Before PostgreSQL 16, a child cannot define a column that a parent
+// generates. From 16 on, a child can generate only such a column.
 const firstParentSQL = `SELECT format('CREATE TABLE ` + firstParent + ` (%%s); %%s',
 	string_agg(format('%%I %%s', a.attname, format_type(a.atttypid, a.atttypmod))
 		|| coalesce(' COLLATE ' || nullif(a.attcollation, 0)::regcollation, ''), ', ' ORDER BY w.n),
@@ -94,7 +96,8 @@ FROM unnest(%[2]s) WITH ORDINALITY w (name, n) JOIN pg_attribute a ON a.attrelid
 LEFT JOIN LATERAL (SELECT attstorage, attgenerated FROM pg_inherits JOIN pg_attribute ON attrelid = inhparent AND attname = a.attname
 	WHERE inhrelid = a.attrelid LIMIT 1) p ON true`
 
-// restore follows create. If o has made a table that inherits, with its columns in another order than the donor's, it makes that anew.
+// restore runs after the dump entry o was created. If o has made a table that inherits, and its column order differs from the donor's, restore
+// creates the table again with the donor's order.
 func (orders columnOrders) restore(ctx context.Context, conn *pgx.Conn, o object) error {
 	inherits, kind := o.find(")", "INHERITS", "("), o.find("TABLE")
 	if inherits < 0 {
@@ -128,12 +131,13 @@ func (orders columnOrders) restore(ctx context.Context, conn *pgx.Conn, o object
 		return err
 	}
 	return run(ctx, conn, "ALTER TABLE "+table+" NO INHERIT "+firstParent+"; DROP TABLE "+firstParent,
-		// In two steps, because the numbers are unique after each row.
+		// Renumber the parents in two steps, because inhseqno must be unique after each updated row.
 		"UPDATE pg_inherits SET inhseqno = 1 - inhseqno WHERE inhrelid = "+literal+"::regclass; "+
 			"UPDATE pg_inherits SET inhseqno = -inhseqno WHERE inhrelid = "+literal+"::regclass")
 }
 
-// check compares the catalog with the donor's, by the columns that both name: another version of an extension may have others.
+// check returns an error if a table's column order in the copy differs from the donor's. It compares only the columns that both sides have,
+// since another version of an extension may have others.
 func (orders columnOrders) check(ctx context.Context, conn *pgx.Conn) error {
 	all, err := allColumns(ctx, conn)
 	if err != nil {

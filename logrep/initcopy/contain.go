@@ -12,8 +12,8 @@ import (
 	"mtm/logrep"
 )
 
-// A superuser fills the database, and much of that evaluates what ordinary roles wrote: COPY, the validation of foreign keys and partitions,
-// even a constant in a definition. Nobody else uses the database meanwhile, so its catalog can be changed instead of each statement:
+// A superuser fills the copy, and much of that work evaluates code that ordinary roles wrote: COPY, the validation of foreign keys and
+// partitions, even a constant in a definition. Nobody else uses the database meanwhile, so its catalog is changed to contain that code:
 //
 //   - Every function of an ordinary role is SECURITY DEFINER. It has that role's rights whoever calls it, and cannot change its role.
 //   - An event trigger refuses DDL of such a role, by which it could undo that, or create another function.
@@ -21,10 +21,10 @@ import (
 //
 // All other expressions that a copy evaluates must be immutable.
 
-// contained is the schema that notes what was changed.
+// contained is the schema that records which functions and checks containSQL has changed, so that releaseSQL can restore them.
 const contained = "mtm_contained"
 
-// containSQL begins that state, unless it has begun.
+// containSQL restricts the code of ordinary roles to their own rights while the copy is filled. It may be run repeatedly.
 const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained + `') IS NULL THEN
 	CREATE SCHEMA ` + contained + ` CREATE TABLE functions (id oid PRIMARY KEY) CREATE TABLE checks (id oid PRIMARY KEY, tree text);
 	CREATE FUNCTION ` + contained + `.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal STRICT AS 'textin';
@@ -37,7 +37,8 @@ const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained +
 	ALTER EVENT TRIGGER ` + contained + ` ENABLE ALWAYS;
 END IF; END $do$;` + containNewSQL
 
-// containNewSQL extends it to the objects that were created since.
+// containNewSQL makes the functions of ordinary roles SECURITY DEFINER, and disables the checks of domains, for objects created since its last
+// run.
 const containNewSQL = `
 WITH changed AS (UPDATE pg_catalog.pg_proc SET prosecdef = true
 	WHERE oid >= 16384 AND NOT prosecdef AND proowner IN (SELECT oid FROM pg_catalog.pg_authid WHERE NOT rolsuper) RETURNING oid)
@@ -48,7 +49,8 @@ UPDATE pg_catalog.pg_constraint SET conbin = ` + contained + `.node_tree(
 	'{CONST :consttype 16 :consttypmod -1 :constcollid 0 :constlen 1 :constbyval true :constisnull true :location -1 :constvalue <>}')
 FROM noted WHERE oid = id`
 
-// releaseSQL ends it. The schema goes first, because a user's event trigger may fire for that. A copy that an older mtmd began has none.
+// releaseSQL undoes containSQL. It drops the schema before it restores the functions, because a user's event trigger may fire for the DROP. It
+// does nothing in a copy that an older mtmd began, which lacks the schema.
 const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` + contained + `') IS NOT NULL THEN
 	UPDATE pg_constraint SET conbin = ` + contained + `.node_tree(textout(tree)) FROM ` + contained + `.checks WHERE oid = id;
 	functions := ARRAY(SELECT id FROM ` + contained + `.functions);
@@ -59,7 +61,7 @@ END IF; END $$`
 // resetSQL undoes the settings that a role's function may have made.
 const resetSQL = "RESET ALL; " + pgpool.EventTriggersOn + "; " + emptyPath
 
-// contain runs f in a session with the database that is filled, where the code of ordinary roles has only their own rights.
+// contain runs f in a session on the database that is being filled, in which the code of ordinary roles has only those roles' rights.
 func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 	err := t.inside(ctx, func(conn *pgx.Conn) error {
 		if err := run(ctx, conn, containSQL); err != nil {
@@ -70,8 +72,8 @@ func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 	return errors.Join(err, t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, releaseSQL) }))
 }
 
-// grantEarly runs those of the entries that set privileges on objects that exist by now, and empties them. A dump has them at its end, but
-// a role's function that runs before may need them.
+// grantEarly runs the dump entries that set privileges on objects which already exist, and empties those entries. A dump has them at its end,
+// but a role's function that runs earlier may need the privileges.
 func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	for i, e := range entries {
 		if e.grants() && run(ctx, conn, e.sql) == nil {
@@ -80,7 +82,8 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	}
 }
 
-// create runs an entry of a dump. rest are those that follow it.
+// create runs the dump entry e. If e fails for lack of a search_path or a privilege, create supplies that and retries. rest holds the later
+// entries, whose grants may be run early.
 func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
 	var pathSet, granted, widened bool
 	for {
@@ -97,7 +100,7 @@ func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error 
 		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)): // search_path skips a schema without USAGE
 			granted = true
 			grantEarly(ctx, conn, rest)
-		case !widened && logrep.NeedsPath(err): // the application may set its path in each session
+		case !widened && logrep.NeedsPath(err): // the application may set its own search_path in each session
 			widened = true
 			if err := run(ctx, conn, e.ownPath()); err != nil {
 				return err

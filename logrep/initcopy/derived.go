@@ -17,22 +17,24 @@ import (
 )
 
 // What PostgreSQL derives from a row may depend on the settings of the session that wrote it. So a copy computes as little as it can: generated
-// values are copied, and a row stays in its partition. An index has to be built, and gets the settings under which the donor's finds its rows.
+// values are copied, and a row stays in its partition. An index has to be built, so it is built with the settings under which the donor's index
+// finds its rows.
 
-// Index says under which settings one that has expressions is built.
+// Index holds the settings under which the copy builds an index that has expressions.
 type Index struct {
 	Name     string
 	Settings map[string]string
-	Doubtful bool // the donor's is not known to find its rows under these
+	Doubtful bool // it could not be verified that the donor's index finds its rows under Settings
 }
 
-// Settings are tried on the first fitRows of each table, for fitPatience in all.
+// Candidate settings for an index are tested on the first fitRows rows of its table. fitPatience bounds the time for all indexes together.
 const (
 	fitRows     = 50000
 	fitPatience = 10 * time.Second
 )
 
-// readIndexes has a session of its own, which has the settings of the server. It needs no snapshot.
+// readIndexes finds the settings with which to build each index that has expressions. It opens its own session, in order to start from the
+// server's default settings, and needs no snapshot.
 func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 	conn, err := connectWith(ctx, s.dsn, "", nil)
 	if err != nil {
@@ -59,7 +61,8 @@ func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 	return fitAll(ctx, prober, subjects, usual), ctx.Err()
 }
 
-// fitAll tries the usual settings on all indexes before it searches for any, which may use up the time. What a search finds is tried on the rest.
+// fitAll chooses the settings for each index. It first tries the usual settings on all indexes, because a search for other settings may use up
+// the time. Settings that a search finds are tried on the remaining indexes too.
 func fitAll(ctx context.Context, prober *indexprobe.Prober, subjects []indexprobe.Subject, usual map[uint32][]indexprobe.Settings) []Index {
 	ctx, cancel := context.WithTimeout(ctx, fitPatience)
 	defer cancel()
@@ -83,7 +86,8 @@ func fitAll(ctx context.Context, prober *indexprobe.Prober, subjects []indexprob
 	return all
 }
 
-// analyze gathers statistics. That computes the keys of indexes, which may fail without the application's settings: such a table gets none.
+// analyze runs ANALYZE on the copy. ANALYZE computes index expressions, which may fail without the application's settings. A table for which
+// that happens gets no statistics.
 func analyze(ctx context.Context, conn *pgx.Conn, d Description) error {
 	err := run(ctx, conn, usualPath, "ANALYZE")
 	if err == nil || conn.IsClosed() {
@@ -97,8 +101,8 @@ func analyze(ctx context.Context, conn *pgx.Conn, d Description) error {
 	return run(ctx, conn, resetSQL)
 }
 
-// indexSettings gives the statements that set them, by the canonical name of the index. A locale that this server lacks is left out: few
-// indexes depend on one, and no client could use it here.
+// indexSettings maps the canonical name of each index to the statements that set the settings for its build. A locale that this server lacks is
+// left out: few indexes depend on one, and no client could use it here.
 func (d *Description) indexSettings(ctx context.Context, conn *pgx.Conn) map[string]string {
 	all := map[string]string{}
 	for _, x := range d.Indexes {
@@ -111,7 +115,7 @@ func (d *Description) indexSettings(ctx context.Context, conn *pgx.Conn) map[str
 	return all
 }
 
-// index is the canonical name of the index or constraint that the object creates, or empty.
+// index returns the canonical name of the index or constraint that the dump entry creates, or "" if it creates neither.
 func (o object) index() string {
 	if at := o.find("INDEX"); o.has(0, "CREATE") && at > 0 && o.has(at+2, "ON") {
 		return ident(o.name(at+3), o.name(at+1))
@@ -122,7 +126,8 @@ func (o object) index() string {
 	return ""
 }
 
-// rebuildEarly builds those indexes anew that may have been there before their rows: of materialized views, and of extensions' tables.
+// rebuildEarly rebuilds, with their proper settings, the indexes that may have existed before their rows were loaded: those of materialized
+// views and of extensions' tables.
 func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	early, err := names(ctx, conn, `SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class c ON c.oid = indrelid
 		WHERE relkind = 'm' OR EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))`)
@@ -140,8 +145,8 @@ func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	return nil
 }
 
-// valuesSQL gives Generated and Values of the tables that have either. A regclass or the like whose object was dropped prints as a number, which
-// may be another object's in the copy. So it gets its highest bit set, as when it is replicated.
+// valuesSQL returns Piece.Generated and Piece.Values for the tables that need either. A regclass or similar value whose object was dropped
+// prints as a number, which may be another object's OID in the copy. So the select list sets the number's highest bit, as replication does.
 const valuesSQL = `WITH RECURSIVE naming (type, depth) AS (
 	SELECT oid, 0 FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 	UNION SELECT t.oid, depth + (type <> typbasetype)::int FROM pg_type t JOIN naming ON type IN (typbasetype, typelem)
@@ -155,7 +160,7 @@ FROM pg_attribute LEFT JOIN naming ON type = atttypid,
 	(VALUES ('CASE WHEN %1$I::text = %1$I::oid::text AND %1$I::oid::int8 >= 16384 THEN (%1$I::oid::int8 | 2147483648)::text ELSE %1$I::text END')) f (one)
 WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped AND attgenerated IN ('', 's') GROUP BY attrelid HAVING count(type) > 0 OR bool_or(attgenerated = 's')`
 
-// readValues follows readTables.
+// readValues sets Generated and Values in each of d.Pieces. It must run after readTables.
 func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	special := map[string]Piece{}
 	err := each(ctx, conn, valuesSQL, func(rows pgx.Rows) error {
@@ -170,10 +175,10 @@ func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	return err
 }
 
-// values is the select list for allColumns.
+// values returns the select list that reads the values of p.allColumns on the donor.
 func (p Piece) values() string { return cmp.Or(p.Values, p.allColumns()) }
 
-// allColumns are those whose values travel.
+// allColumns returns the list of the columns whose values are copied: the ordinary columns, and then the stored generated ones.
 func (p Piece) allColumns() string {
 	if p.Columns == "" || p.Generated == "" {
 		return p.Columns + p.Generated
@@ -181,8 +186,9 @@ func (p Piece) allColumns() string {
 	return p.Columns + ", " + p.Generated
 }
 
-// waiveDerivedSQL makes plain columns of the generated ones that the donor sends, and plain tables of the partitions whose key has an
-// expression. Keys stay checked if one may depend on OIDs: the copy would not find such rows.
+// waiveDerivedSQL returns SQL that turns the generated columns whose values the donor sends into plain columns, and the partitions whose key has
+// an expression into plain tables. Partitions stay checked if any definition may depend on OIDs, because the copy might not find a row in the
+// partition that it had on the donor.
 func waiveDerivedSQL(d Description) string {
 	var tables []string
 	for _, p := range d.Pieces {
@@ -199,7 +205,8 @@ func waiveDerivedSQL(d Description) string {
 	UPDATE pg_class SET relispartition = false FROM ` + copying + `.partitions WHERE oid = rel`
 }
 
-// restoreDerivedSQL undoes it. A copy that an older mtmd began has noted nothing.
+// restoreDerivedSQL restores the generated columns and partitions that waiveDerivedSQL has changed. It does nothing in a copy that an older mtmd
+// began, which has recorded none.
 const restoreDerivedSQL = `DO $$ BEGIN
 	IF to_regclass('` + copying + `.generated') IS NOT NULL THEN
 		UPDATE pg_attribute SET attgenerated = 's' FROM ` + copying + `.generated WHERE (attrelid, attnum) = (rel, num);

@@ -12,7 +12,7 @@ import (
 // This file replaces a node's old copy by an empty database, in two steps: PrepareBlank destroys nothing, and Discard does nothing
 // unless PrepareBlank has run on this server.
 
-// blank is the database that takes the place of an old copy.
+// blank is the name of the empty database that PrepareBlank creates, and that Discard puts in the place of a node's old copy.
 const blank = "mtm_blank"
 
 // Locale is how a database stores and compares text.
@@ -21,23 +21,23 @@ type Locale struct {
 	Provider string // libc, icu or builtin
 	Collate  string
 	Ctype    string
-	Locale   string // of icu and builtin
+	Locale   string // the locale of the providers icu and builtin
 }
 
-// Presence is what a target's server holds under the name of the database.
+// Presence describes what the target's server currently has under the name of the target's database.
 type Presence struct {
 	SystemIdentifier string // of the server
 	Database         string
-	Exists           bool // and is not half dropped
+	Exists           bool // the database exists, and no DROP DATABASE of it was interrupted
 	Bytes            int64
-	ActiveSlots      []string // users' logical slots in use, which keep it from being dropped
+	ActiveSlots      []string // users' logical slots that are in use, and keep the database from being dropped
 	OtherCopies      []string // other databases with a slot of mtm
 }
 
 // ourSlot is the condition that a row of pg_replication_slots is mtm's.
 const ourSlot = `slot_name ~ '^mtm(_.*)?$'`
 
-// Presence looks at the database from outside, so it need not exist.
+// Presence inspects the target's database from a session on another database, so the target's database need not exist.
 func (t *Target) Presence(ctx context.Context) (p Presence, err error) {
 	p.Database = t.database
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
@@ -50,7 +50,7 @@ func (t *Target) Presence(ctx context.Context) (p Presence, err error) {
 	return p, err
 }
 
-// Visit runs f in a session with the database if p says that it exists, else with another database of the server.
+// Visit runs f in a session on the target's database if p says that it exists, and otherwise on another database of the same server.
 func (t *Target) Visit(ctx context.Context, p Presence, f func(*pgx.Conn) error) error {
 	if p.Exists {
 		return session(ctx, t.dsn, "", f)
@@ -77,7 +77,7 @@ func (t *Target) PrepareBlank(ctx context.Context, l Locale) error {
 	})
 }
 
-// createSQL makes an empty database.
+// createSQL returns the statement that creates an empty database with the given name and the locale l.
 func (l Locale) createSQL(name string) string {
 	sql := fmt.Sprintf("CREATE DATABASE %s TEMPLATE template0 ENCODING %s LOCALE_PROVIDER %s LC_COLLATE %s LC_CTYPE %s", ident(name),
 		mtm.QuoteLiteral(l.Encoding), mtm.QuoteLiteral(l.Provider), mtm.QuoteLiteral(l.Collate), mtm.QuoteLiteral(l.Ctype))
@@ -90,11 +90,12 @@ func (l Locale) createSQL(name string) string {
 	return sql
 }
 
-// durable makes a session wait for the disk: the caller records elsewhere that the work is done.
+// durable makes a session's commits wait for the disk. That is needed because the caller records outside PostgreSQL that the work is done.
 const durable = "SET synchronous_commit = local"
 
-// Discard destroys the database with its prepared transactions, slots and mtm's replication origins, and gives its name to the one of
-// PrepareBlank. last may read the database when no transaction holds a lock there any more. Discard may be repeated.
+// Discard destroys the target's database with its prepared transactions, its slots and mtm's replication origins, and renames the database of
+// PrepareBlank to take its place. Before that it calls last, which can read the old database when no transaction holds a lock there any more.
+// Discard may be repeated.
 func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error {
 	return t.DiscardAll(ctx, func(id mtm.DatabaseID, conn *pgx.Conn) error {
 		if id != mtm.HomeDatabase {
@@ -104,7 +105,7 @@ func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error 
 	})
 }
 
-// DiscardAll is Discard, but last also reads the other replicated databases, which go with their home.
+// DiscardAll is like Discard, but also calls last for each of the other replicated databases, which are dropped together with the home database.
 func (t *Target) DiscardAll(ctx context.Context, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		ready, err := names(ctx, conn, "SELECT datname::text FROM pg_database WHERE datname = "+mtm.QuoteLiteral(blank))
@@ -127,7 +128,8 @@ func (t *Target) DiscardAll(ctx context.Context, last func(mtm.DatabaseID, *pgx.
 	})
 }
 
-// empty vacates the database, if it exists, and destroys the others that it lists.
+// empty ends the sessions and prepared transactions of the target's database, if it exists, and calls last on it. It then destroys the other
+// replicated databases that the database lists.
 func (t *Target) empty(ctx context.Context, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	p, err := t.Presence(ctx)
 	if err != nil || !p.Exists {

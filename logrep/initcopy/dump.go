@@ -9,8 +9,8 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// This file reads the script that pg_dump writes. Names, comments and the bodies of functions may contain any text, also that of a dump, and
-// pg_dump does not quote the names in its headings. So only tokens decide, and a heading is used for messages alone.
+// This file parses the script that pg_dump writes. Names, comments and function bodies may contain any text, even that of a dump, and pg_dump
+// does not quote the names in its headings. So all decisions rest on tokens, and the text of a heading is used only in messages.
 
 // lexed is SQL with its tokens.
 type lexed struct {
@@ -18,13 +18,14 @@ type lexed struct {
 	tokens []sqltoken.Token
 }
 
-// lex gives no tokens for what the lexer refuses. PostgreSQL refuses that too.
+// lex splits sql into tokens. It returns no tokens for text that the lexer rejects, which PostgreSQL rejects too.
 func lex(sql string) lexed {
 	tokens, _ := sqltoken.Scan(sql)
 	return lexed{sql, tokens}
 }
 
-// word is token i as it is spelt, or empty. pg_dump writes keywords in upper case, and quotes each name that has such a letter.
+// word returns the text of token i, or "" if there is no such token. A keyword cannot be confused with a name: pg_dump writes keywords in upper
+// case, and quotes each name that has an upper-case letter.
 func (l lexed) word(i int) string {
 	if i < 0 || i >= len(l.tokens) {
 		return ""
@@ -32,7 +33,7 @@ func (l lexed) word(i int) string {
 	return l.sql[l.tokens[i].Start:l.tokens[i].End]
 }
 
-// name is token i as a name, without quotes.
+// name returns token i as an identifier, without quotes.
 func (l lexed) name(i int) string {
 	if word := l.word(i); len(word) > 1 && word[0] == '"' {
 		return strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
@@ -40,7 +41,7 @@ func (l lexed) name(i int) string {
 	return l.word(i)
 }
 
-// names are the parts of a qualified name, or the items of a list of names.
+// names returns the unquoted parts of a qualified name, or the items of a comma-separated list of names.
 func (l lexed) names() (all []string) {
 	for i := 0; i < len(l.tokens); i += 2 {
 		all = append(all, l.name(i))
@@ -58,7 +59,7 @@ func (l lexed) has(i int, words ...string) bool {
 	return true
 }
 
-// find gives the first token at which has is true, or -1.
+// find returns the index of the first token at which the sequence words begins, or -1.
 func (l lexed) find(words ...string) int {
 	for i := range l.tokens {
 		if l.has(i, words...) {
@@ -68,12 +69,12 @@ func (l lexed) find(words ...string) int {
 	return -1
 }
 
-// insert puts text before token i.
+// insert returns the SQL with text inserted before token i.
 func (l lexed) insert(i int, text string) string {
 	return l.sql[:l.tokens[i].Start] + text + l.sql[l.tokens[i].Start:]
 }
 
-// without leaves out the tokens from first to last, if there are such.
+// without returns the SQL without the tokens from first to last, inclusive. It returns the SQL unchanged if that range is invalid.
 func (l lexed) without(first, last int) string {
 	if first < 0 || last < first || last >= len(l.tokens) {
 		return l.sql
@@ -81,7 +82,7 @@ func (l lexed) without(first, last int) string {
 	return l.sql[:l.tokens[first].Start] + l.sql[l.tokens[last].End:]
 }
 
-// part is the tokens from first on, and before end.
+// part returns the SQL and the tokens from index first up to, but not including, end.
 func (l lexed) part(first, end int) lexed {
 	offset := l.tokens[first].Start
 	p := lexed{l.sql[offset:l.tokens[end-1].End], slices.Clone(l.tokens[first:end])}
@@ -92,23 +93,24 @@ func (l lexed) part(first, end int) lexed {
 	return p
 }
 
-// object is one entry of the script: the statements that follow a heading.
+// object is one entry of pg_dump's script: the statements that follow a "-- Name:" heading.
 type object struct {
 	lexed
 	heading  string
-	settings string // statements that run before it
+	settings string // SET statements to run before the entry's own statements
 }
 
 var errUnreadable = errors.New("the output of pg_dump on the donor cannot be read as SQL with standard strings: upgrade mtm there, or choose another donor")
 
-// split finds the users' objects. The settings before the first are what connect sets, and left out.
+// split cuts pg_dump's script into entries, and omits those of mtm's own objects. It also omits the settings before the first entry, because
+// connect sets those.
 func split(script string) (all []object, err error) {
 	l := lexed{sql: withoutPsql(script)}
 	var ok bool
 	if l.tokens, ok = sqltoken.Scan(l.sql); !ok || l.find(";", "SET", "standard_conforming_strings", "=", "off") >= 0 {
 		return nil, errUnreadable
 	}
-	var method string // pg_dump sets it before the heading of the first table that has it
+	var method string // the latest SET default_table_access_method, which precedes the heading of the first table that uses it
 	for first, end := 0, 1; first < len(l.tokens); end++ {
 		if end < len(l.tokens) && l.heading(end) == "" {
 			continue
@@ -127,7 +129,8 @@ func split(script string) (all []object, err error) {
 	return all, nil
 }
 
-// heading is the comment with which pg_dump begins an object at token i, or empty. Between two tokens there is no text of a user but that.
+// heading returns the "-- Name:" comment with which pg_dump begins an entry at token i, or "" if there is none. A heading is the only place
+// between two tokens that can contain a user's text.
 func (l lexed) heading(i int) string {
 	const mark = "\n-- Name: "
 	gap := l.sql[:l.tokens[i].Start]
@@ -145,7 +148,7 @@ func (l lexed) heading(i int) string {
 	return line
 }
 
-// withoutPsql removes \restrict, which comes before all SQL, and \unrestrict, which is the last line.
+// withoutPsql removes psql's meta-commands from a dump: \restrict, which comes before all SQL, and \unrestrict, which is the last line.
 func withoutPsql(script string) string {
 	rest := script
 	for line := range strings.Lines(script) {
@@ -160,9 +163,9 @@ func withoutPsql(script string) string {
 	return script
 }
 
-// ours reports whether the object belongs to mtm itself, which installs it anew.
+// ours reports whether the dump entry is about one of mtm's own objects, which mtm installs anew in the copy.
 func (o object) ours() bool {
-	kind := 1 // behind CREATE or ALTER
+	kind := 1 // the token with the object's kind, after CREATE or ALTER
 	if o.has(0, "COMMENT", "ON") {
 		kind = 2
 	}
@@ -172,7 +175,7 @@ func (o object) ours() bool {
 	return o.has(kind, "PUBLICATION") && o.name(kind+1) == "mtm"
 }
 
-// ownPath is the statement that puts the schemas which it names on the search_path, before the others.
+// ownPath returns a statement that puts the schemas which the dump entry names at the front of search_path.
 func (o object) ownPath() string {
 	var schemas strings.Builder
 	for i := range o.tokens {
@@ -196,12 +199,12 @@ func (o object) uncompressed() object {
 	return o
 }
 
-// grants reports whether it sets the privileges on an object.
+// grants reports whether the dump entry sets the privileges on an object.
 func (o object) grants() bool {
 	return o.has(0, "GRANT") || o.has(0, "REVOKE") || o.has(0, "SET", "SESSION", "AUTHORIZATION")
 }
 
-// extension is the one that it creates, or empty.
+// extension returns the name of the extension that the dump entry creates, or "" if it creates none.
 func (o object) extension() string {
 	if !o.has(0, "CREATE", "EXTENSION", "IF", "NOT", "EXISTS") {
 		return ""
@@ -209,7 +212,8 @@ func (o object) extension() string {
 	return o.name(5)
 }
 
-// unvalidated is its SQL. A table's CHECK that comes behind the rows is taken for valid, as it is at the source: any query can hide in one.
+// unvalidated returns the entry's SQL, changed so that a CHECK which is added after the table's rows is marked valid without being evaluated.
+// The check is valid at the source, and evaluating it could run any query.
 func (o object) unvalidated() string {
 	add, end := o.find("ADD", "CONSTRAINT"), o.find(";")
 	if !o.has(0, "ALTER", "TABLE") || add < 0 || !o.has(add+3, "CHECK") || !o.has(end-1, ")") && !o.has(end-2, "NO", "INHERIT") {
@@ -219,7 +223,7 @@ func (o object) unvalidated() string {
 		"WHERE contype = 'c' AND NOT convalidated AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid")
 }
 
-// withoutNumbers is its SQL without the parameters of a sequence, which are each node's own.
+// withoutNumbers returns the entry's SQL without a sequence's parameters from START WITH to CACHE, which differ between the nodes.
 func (o object) withoutNumbers() string {
 	return o.without(o.find("START", "WITH"), o.find("CACHE")+1)
 }

@@ -10,14 +10,14 @@ import (
 	"mtm"
 )
 
-// Extension says who owns one, and its version. A dump leaves both out: whoever restores it would own the default version.
+// Extension holds the owner and the version of an extension. A dump omits both, so the restoring role would own the default version.
 type Extension struct {
 	Name, Owner string   // not quoted
-	Version     string   `json:",omitempty"` // an older release does not tell it
-	Members     []string // ALTER … OWNER TO …, for those of its objects that another role owns
+	Version     string   `json:",omitempty"` // empty if the donor runs an older release
+	Members     []string // ALTER ... OWNER TO statements for the member objects that another role owns
 }
 
-// extensionsSQL has tables first, since their sequences and row types follow them.
+// extensionsSQL reads the fields of each Extension. Tables come first in Members, because their sequences and row types change owner with them.
 const extensionsSQL = `WITH owned (class, id, owner, word) AS (
 	SELECT tableoid, oid, relowner, CASE relkind WHEN 'c' THEN 'TYPE' ELSE 'TABLE' END FROM pg_class WHERE relkind NOT IN ('i', 'I', 't')
 	UNION ALL SELECT tableoid, oid, typowner, 'TYPE' FROM pg_type t WHERE NOT EXISTS (SELECT FROM pg_type e WHERE e.oid = t.typelem AND e.typarray = t.oid)
@@ -45,8 +45,9 @@ func readExtensions(ctx context.Context, conn *pgx.Conn, d *Description) (err er
 	return err
 }
 
-// asOwner wraps the statement that creates x. The owner may be no superuser, or no longer one, so it is one until that has run. Nobody sees that,
-// and no code of an ordinary role exists yet. The target may have another version of the extension, which lacks some members.
+// asOwner wraps the statement create, so that x's owner creates the extension and the members get their owners. An owner that is no superuser is
+// made one until the statement has run. No other session sees that, and no code of an ordinary role exists yet. Missing members are skipped,
+// because the target may have another version of the extension.
 func (x Extension) asOwner(create string, isSuperuser bool) string {
 	owner := ident(x.Owner)
 	sql := fmt.Sprintf("SET LOCAL ROLE %s; %s; RESET ROLE;", owner, create)
@@ -61,8 +62,8 @@ func (x Extension) asOwner(create string, isSuperuser bool) string {
 	return sql + " DO " + mtm.QuoteLiteral("BEGIN "+steps.String()+" END")
 }
 
-// withOwner is e, changed so that an extension that it creates gets the version and the owners that it has in d.
-// A server of another major version may lack that version, and then installs its default one.
+// withOwner returns the dump entry e, changed so that an extension which it creates gets the version and the owners that it has in d. A server
+// of another major version may lack that version of the extension, and then installs its default one.
 func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (object, error) {
 	for _, x := range d.Extensions {
 		if e.extension() != x.Name {

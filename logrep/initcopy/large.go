@@ -12,18 +12,19 @@ import (
 
 // Large objects are copied as rows of their catalogs, so that each node has the same pages. After a lost snapshot they are copied anew.
 
-// largeTablesSQL is tablesSQL for them. It gives nothing if there are none.
+// largeTablesSQL returns rows like those of tablesSQL for the two catalogs of large objects. It returns none if the database has no large
+// objects.
 const largeTablesSQL = `SELECT name, false, false, columns, pg_relation_size(name), pg_table_size(name)
 	FROM (VALUES ('` + rowdigest.PagesTable + `', 'loid, pageno, data'), ('` + rowdigest.ObjectsTable + `', '')) c (name, columns)
 	WHERE EXISTS (SELECT FROM pg_largeobject_metadata) OR EXISTS (SELECT FROM pg_largeobject)`
 
-// isLarge reports whether p is of large objects.
+// isLarge reports whether p is a piece of one of the catalogs of large objects.
 func (p Piece) isLarge() bool {
 	return p.Table == rowdigest.PagesTable || p.Table == rowdigest.ObjectsTable
 }
 
-// putObjectsSQL moves the objects out of a temporary table. PostgreSQL records no dependency on the roles below 12000, and takes
-// no empty list of privileges that a cast has made.
+// putObjectsSQL inserts the large objects from the temporary table objects into the catalogs, with their dependencies, comments and labels.
+// PostgreSQL records no dependency on roles with OIDs below 12000, and rejects an empty list of privileges that a cast has made.
 const putObjectsSQL = `
 WITH made AS (INSERT INTO pg_largeobject_metadata SELECT oid, quote_ident(owner)::regrole,
 	CASE acl WHEN '{}' THEN acldefault('c', 10) ELSE acl::aclitem[] END FROM pg_temp.objects RETURNING *)
@@ -34,7 +35,7 @@ WITH notes AS (SELECT oid, n.* FROM pg_temp.objects, jsonb_to_recordset(notes::j
 	comments AS (INSERT INTO pg_description SELECT oid, 'pg_largeobject'::regclass, 0, note FROM notes WHERE provider IS NULL)
 INSERT INTO pg_seclabel SELECT oid, 'pg_largeobject'::regclass, 0, provider, note FROM notes WHERE provider IS NOT NULL`
 
-// copyObjects is copyIn for a piece of rowdigest.ObjectsTable.
+// copyObjects loads a piece of rowdigest.ObjectsTable, which has the metadata of large objects, as copyIn does for an ordinary table.
 func copyObjects(ctx context.Context, conn *pgx.Conn, r io.Reader) error {
 	if err := run(ctx, conn, "CREATE TEMPORARY TABLE objects (oid oid, owner text, acl text, notes text) ON COMMIT DROP"); err != nil {
 		return err

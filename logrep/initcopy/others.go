@@ -11,16 +11,16 @@ import (
 	"mtm/internal/base/hidden"
 )
 
-// A database beside the home is filled under a hidden name, and replaces nothing before its node says so.
+// A replicated database other than the home database is filled under a hidden name, and replaces no database until the node decides so.
 
-// Properties are what CREATE DATABASE decides.
+// Properties holds the options of a database that CREATE DATABASE sets.
 type Properties struct {
 	Locale
 	Template        bool
 	ConnectionLimit int
 }
 
-// Properties reads those of the source.
+// Properties reads the options of the source's database.
 func (s *Source) Properties(ctx context.Context) (p Properties, err error) {
 	err = s.view.QueryRow(ctx, `SELECT pg_encoding_to_char(encoding)::text, CASE datlocprovider WHEN 'c' THEN 'libc' WHEN 'i' THEN 'icu' ELSE 'builtin' END,
 			datcollate, datctype, coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', ''), datistemplate, datconnlimit
@@ -28,14 +28,15 @@ func (s *Source) Properties(ctx context.Context) (p Properties, err error) {
 	return p, err
 }
 
-// Beside is the Target that fills a database of that hidden name. Its CreateAnew takes the place of Create, and nothing is swapped.
+// Beside returns a Target that fills a further database, under the given hidden name. Call CreateAnew on it instead of Create. The filled
+// database is not swapped with an existing one.
 func (t *Target) Beside(name string) *Target {
 	other := *t
 	other.filling, other.maintenance = name, t.database
 	return &other
 }
 
-// CreateAnew makes the database that is filled, in place of an earlier one.
+// CreateAnew creates the database that is to be filled, after dropping any earlier one of the same name.
 func (t *Target) CreateAnew(ctx context.Context, d Description, p Properties) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		if err := hidden.Drop(ctx, conn, t.filling); err != nil {
@@ -49,13 +50,13 @@ func (t *Target) CreateAnew(ctx context.Context, d Description, p Properties) er
 	})
 }
 
-// Other is a replicated database beside the home.
+// Other identifies a replicated database other than the home database.
 type Other struct {
 	ID   mtm.DatabaseID
 	Name string
 }
 
-// VisitOthers runs f in each that the session's database lists, unless it is half dropped.
+// VisitOthers runs f in a session on each other replicated database that the home database lists, except those whose drop was interrupted.
 func (t *Target) VisitOthers(ctx context.Context, home *pgx.Conn, f func(Other, *pgx.Conn) error) error {
 	all, err := othersOf(ctx, home)
 	for _, o := range all {
@@ -75,7 +76,8 @@ func othersOf(ctx context.Context, home *pgx.Conn) ([]Other, error) {
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Other])
 }
 
-// discardOthers destroys those that the session's database lists. Each gets a hidden name first, so that an interrupted drop is completed.
+// discardOthers destroys the other replicated databases that the home database lists. Each is first renamed to a hidden name, so that an
+// interrupted drop is completed later.
 func (t *Target) discardOthers(ctx context.Context, home *pgx.Conn, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	all, err := othersOf(ctx, home)
 	if err != nil {
@@ -102,7 +104,7 @@ func (t *Target) discardOthers(ctx context.Context, home *pgx.Conn, last func(mt
 	return hidden.DropAll(ctx, home)
 }
 
-// In are the positions of one database, of those that have a PositionKey.
+// In returns the sequence positions of database id. The keys of p must come from PositionKey.
 func (p Positions) In(id mtm.DatabaseID) Positions {
 	if id == mtm.HomeDatabase {
 		return p
@@ -116,7 +118,7 @@ func (p Positions) In(id mtm.DatabaseID) Positions {
 	return some
 }
 
-// PositionKey lets the Positions of several databases share a map.
+// PositionKey returns the key for a sequence of database id, so that the Positions of several databases can share a map.
 func PositionKey(id mtm.DatabaseID, sequence string) string {
 	if id == mtm.HomeDatabase {
 		return sequence

@@ -13,11 +13,12 @@ type ParameterGrant struct {
 	Grant
 }
 
-// parameterGrants leaves out the privileges that the first superuser has anyway.
+// parameterGrants is the FROM and WHERE of a query for the privileges on parameters. It omits those of the bootstrap superuser, who has them
+// anyway.
 const parameterGrants = `pg_parameter_acl, aclexplode(paracl), LATERAL (SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) g (name)
 	WHERE grantee <> 10`
 
-// revokeParametersSQL gives the statements that take them all back.
+// revokeParametersSQL returns the statements that revoke all privileges on parameters.
 const revokeParametersSQL = `SELECT DISTINCT format('REVOKE ALL ON PARAMETER %I FROM %s CASCADE', parname, g.name) FROM ` + parameterGrants
 
 func readParameterGrants(ctx context.Context, conn *pgx.Conn, d *Description) error {
@@ -30,10 +31,10 @@ func readParameterGrants(ctx context.Context, conn *pgx.Conn, d *Description) er
 	})
 }
 
-// parameterGrantsSQL gives the statements that make those of the server what they are at the source. It leaves out a parameter that this
-// version of PostgreSQL does not have.
+// parameterGrantsSQL returns the statements that make this server's privileges on parameters equal to the source's. It leaves out a parameter
+// that this version of PostgreSQL does not have.
 func parameterGrantsSQL(ctx context.Context, conn *pgx.Conn, d Description) ([]string, error) {
-	if d.ParameterGrants == nil { // an older release does not tell
+	if d.ParameterGrants == nil { // a donor of an older release does not report these grants
 		return nil, nil
 	}
 	sql, err := names(ctx, conn, revokeParametersSQL)

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// keywordPair is one keyword of a connection string with its value, as libpq reads them.
+// keywordPair matches one keyword=value pair of a connection string, as libpq reads it.
 var keywordPair = regexp.MustCompile(`(?s)([^\s\v=]+)[\s\v]*=[\s\v]*(?:'(?:[^'\\]|\\.)*'|(?:[^\s\v\\]|\\.?)*)`)
 
-// withoutPassword is a valid connection string without its password: for a command line, which others can see.
+// withoutPassword removes the password from a valid connection string, for use on a command line, which other users can see.
 func withoutPassword(dsn string) string {
 	for _, scheme := range []string{"postgres://", "postgresql://"} {
 		if rest, found := strings.CutPrefix(dsn, scheme); found {
@@ -25,7 +25,8 @@ func withoutPassword(dsn string) string {
 	})
 }
 
-// urlWithoutPassword takes what follows the scheme. Not by url.Parse: libpq allows several hosts, and "#" and "?" in a password.
+// urlWithoutPassword removes the password from the part of a connection URL after the scheme. It cannot use url.Parse, because libpq allows
+// several hosts, and "#" and "?" in a password.
 func urlWithoutPassword(rest string) string {
 	user := ""
 	if at := strings.IndexAny(rest, "@/"); at >= 0 && rest[at] == '@' {

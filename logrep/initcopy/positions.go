@@ -10,13 +10,13 @@ import (
 	"mtm/internal/base/seqcolumn"
 )
 
-// A node that replaces another with its number draws the same class of values from each sequence. The donor's sequences do not show how
-// far the former node had counted, so this file moves them past all that is known of it.
+// A node that takes over another node's number generates the same residue class of values from each sequence. The donor's sequences do not show
+// how far the former node had counted, so this file advances them past all values that it is known to have used.
 
 // Positions are the last values that a node's sequences have issued, by quoted name with schema.
 type Positions map[string]int64
 
-// ReadPositions reads those of the session's database. Sequences that have issued nothing are left out.
+// ReadPositions reads the last value of each sequence in the session's database. Sequences that have issued nothing are left out.
 func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	all := Positions{}
 	err := each(ctx, conn, `SELECT pg_catalog.format('%I.%I', schemaname, sequencename), last_value FROM pg_catalog.pg_sequences
@@ -30,8 +30,8 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	return all, err
 }
 
-// Advance moves the named sequences of the filled database past their former positions, and past the values of the integer columns
-// that use them in a default without owning them. Complete has done that for the owners. Cycling sequences stay as they are.
+// Advance moves the named sequences of the filled database past their former positions, and past the values of the integer columns that use them
+// in a default without owning them. Complete has already done so for the columns that own a sequence. Cycling sequences stay as they are.
 func (t *Target) Advance(ctx context.Context, sequences []string, former Positions) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
 		for _, name := range sequences {
@@ -52,7 +52,8 @@ func (t *Target) Advance(ctx context.Context, sequences []string, former Positio
 	})
 }
 
-// extremesSQL gives a query for the furthest value of each column that uses a sequence without owning it.
+// extremesSQL returns, for each column that uses a sequence without owning it, a query for the column's furthest value in the sequence's
+// direction.
 const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s WHERE %%2$I <> %%4$s', CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname,
 		attrelid::regclass, CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END)
 	FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid AND link = 'default' AND plain
@@ -60,7 +61,7 @@ const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s WHERE 
 	WHERE seqrelid = %s::regclass AND relkind = 'r' AND atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 		AND NOT EXISTS (SELECT FROM ` + seqcolumn.Links + ` WHERE (sequence_id, table_id, column_number, link) = (seqrelid, attrelid, attnum, 'owner'))`
 
-// advanceSQL sets a sequence to the value of a query, unless that is behind it or outside its range.
+// advanceSQL sets a sequence to the result of a query, unless the sequence is already past that value or the value is outside its range.
 const advanceSQL = `SELECT setval(seqrelid, v, true) FROM pg_sequence, %[2]s s, (%[3]s) x (v)
 	WHERE seqrelid = %[1]s::regclass AND NOT seqcycle AND v BETWEEN seqmin AND seqmax
 		AND CASE WHEN seqincrement > 0 THEN v >= s.last_value ELSE v <= s.last_value END`

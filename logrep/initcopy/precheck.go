@@ -16,13 +16,13 @@ import (
 
 // This file finds out what a copy would fail on, without changing anything.
 
-// Needs is what a database uses of its server's installation, which a copy cannot bring along.
+// Needs lists the extensions and collations that a database requires of its server's installation, and that a copy cannot bring along.
 type Needs struct {
 	Extensions []string `json:"extensions"`
-	Collations []string `json:"collations"` // those that initdb took from the operating system
+	Collations []string `json:"collations"` // only those that initdb imported from the operating system
 }
 
-// ReadNeeds reads them of the database of dsn.
+// ReadNeeds reads which extensions and system collations the database of dsn uses.
 func ReadNeeds(ctx context.Context, dsn string) (n Needs, err error) {
 	err = session(ctx, dsn, "", func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT ARRAY(SELECT extname::text FROM pg_extension ORDER BY 1),
@@ -33,7 +33,7 @@ func ReadNeeds(ctx context.Context, dsn string) (n Needs, err error) {
 	return n, err
 }
 
-// Missing gives what the server of dsn lacks of them, as "extension postgis".
+// Missing returns the items of n that the server of dsn lacks, in a form such as "extension postgis".
 func (n Needs) Missing(ctx context.Context, dsn string) (missing []string, err error) {
 	err = session(ctx, dsn, "", func(conn *pgx.Conn) error {
 		missing, err = names(ctx, conn, `SELECT 'extension ' || quote_ident(wanted) FROM unnest(`+textArray(n.Extensions)+`) wanted
@@ -63,20 +63,22 @@ func TryDump(ctx context.Context, dsn string) error {
 	return s.dump(ctx, io.Discard, "--exclude-schema", "*")
 }
 
-// TryLogins opens the sessions that a target needs beside those with the database of dsn.
+// TryLogins checks that a Target can log in to the databases that it needs besides that of dsn: a maintenance database, and the one to be
+// filled.
 func TryLogins(ctx context.Context, dsn string) error {
 	_, err := NewTarget(ctx, dsn)
 	if err != nil {
 		return err
 	}
 	err = session(ctx, dsn, filling, func(*pgx.Conn) error { return nil })
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "3D000" { // PostgreSQL looks for the database after authentication
+	// The database does not exist yet, but PostgreSQL reports that only after successful authentication.
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "3D000" {
 		return nil
 	}
 	return err
 }
 
-// NamesTaken gives the databases of the server of dsn whose names a target uses for its own.
+// NamesTaken returns the existing databases on the server of dsn that have one of the names which a Target uses during a copy.
 func NamesTaken(ctx context.Context, dsn string) (taken []string, err error) {
 	err = session(ctx, dsn, "", func(conn *pgx.Conn) error {
 		taken, err = names(ctx, conn, "SELECT datname::text FROM pg_database WHERE datname = ANY ("+textArray([]string{filling, before})+") ORDER BY 1")
@@ -85,7 +87,7 @@ func NamesTaken(ctx context.Context, dsn string) (taken []string, err error) {
 	return taken, err
 }
 
-// findMaintenance chooses the database from which the others are created, renamed and dropped: the first that lets us in.
+// findMaintenance chooses the database from which the others are created, renamed and dropped: template1, or postgres if that login fails.
 func (t *Target) findMaintenance(ctx context.Context) error {
 	var failed error
 	for _, t.maintenance = range slices.DeleteFunc([]string{"template1", "postgres"}, func(name string) bool { return name == t.database }) {
@@ -102,7 +104,7 @@ func (t *Target) findMaintenance(ctx context.Context) error {
 	return failed
 }
 
-// session runs f in a session with a database; empty: that of dsn.
+// session runs f in a new session on the given database, or on the database of dsn if the name is empty.
 func session(ctx context.Context, dsn, database string, f func(*pgx.Conn) error) error {
 	conn, err := connect(ctx, dsn, database)
 	if err != nil {

@@ -8,13 +8,14 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// tableQuery is SELECT columns FROM ONLY table, and then rest.
+// tableQuery stands for the query "SELECT columns FROM ONLY table", followed by the text in rest.
 type tableQuery struct {
 	table, columns, rest string
-	whole                bool // all rows of plain columns of a table: COPY needs no plan for that, and so evaluates nothing
+	// whole is true if the query reads plain columns of all rows of a table. COPY needs no plan for that, and so evaluates no expression.
+	whole bool
 }
 
-// direct is the COPY that has the session's own rights.
+// direct returns a COPY statement that runs the query with the session's own rights.
 func (q tableQuery) direct() string {
 	if q.whole {
 		return "COPY " + q.table + " (" + q.columns + ") TO STDOUT" + rawBytes
@@ -22,7 +23,8 @@ func (q tableQuery) direct() string {
 	return "COPY (SELECT " + q.columns + " FROM ONLY " + q.table + q.rest + ") TO STDOUT" + rawBytes
 }
 
-// lent writes the same, with the rights of the role that controls the table. Each row passes as an array of texts.
+// lent returns a COPY statement that runs the query with the rights of the role that controls the table, and has the same output as direct. Each
+// row passes through mtm.read_as as an array of texts.
 func (q tableQuery) lent() string {
 	n := countColumns(q.columns)
 	names, texts, values := make([]string, n), make([]string, n), make([]string, n)
@@ -40,7 +42,7 @@ func (q tableQuery) lent() string {
 
 // countColumns counts the items of a select list.
 func countColumns(list string) int {
-	tokens, _ := sqltoken.Scan(list) // what the lexer refuses, PostgreSQL refuses too
+	tokens, _ := sqltoken.Scan(list) // PostgreSQL also rejects any list that the lexer rejects
 	n, depth := min(len(tokens), 1), 0
 	for _, t := range tokens {
 		if depth += t.Nesting(); depth == 0 && t.Code == ',' {
