@@ -12,34 +12,35 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Auditor audits transactions of one database. The zero value is ready. One goroutine may use it.
+// Auditor checks whether the catalog writes of transactions in one database can be replicated. The zero value is ready to use. An Auditor is not
+// safe for concurrent use.
 type Auditor struct {
-	installed bool // schema mtm writes marks
+	installed bool // schema mtm has the function mtm.mark, and so writes marks
 	files     map[wal.File]relation
 }
 
-// relation is what a file belongs to.
+// relation describes the table or catalog to which a data file belongs.
 type relation struct {
 	name   catalog
-	common bool // a catalog that must be equal on all nodes
-	marks  bool // mtm.said
+	common bool // the relation is a catalog that must be equal on all nodes
+	marks  bool // the relation is mtm.said, which holds the marks
 }
 
 // maxFiles bounds Auditor.files between transactions. A catalog gets a new file with each VACUUM FULL.
 const maxFiles = 1000
 
-// Verdict is the result for a transaction that passes.
+// Verdict is the audit's result for a transaction that is not refused.
 type Verdict struct {
-	Sends   bool // it has something for the other nodes, so it cannot commit on this node alone
-	Defines bool // it has written a common catalog
+	Sends   bool // the transaction has changes for the other nodes, so it cannot commit on this node alone
+	Defines bool // the transaction has written a catalog that must be equal on all nodes
 
-	Large *LargeObjects // must be sent; nil: nothing
+	Large *LargeObjects // the changes of large objects that must be sent to the other nodes, or nil if there are none
 }
 
-// Check audits transaction xid, which is open or prepared and has done what log says. An *mtm.Error refuses it.
-// conn is a superuser's session with an empty search_path.
+// Check audits the open or prepared transaction xid, whose catalog writes are listed in log. An *mtm.Error means that the transaction is
+// refused. conn must be a superuser's session with an empty search_path.
 //
-// A schema mtm that is not upgraded yet writes no marks, and refuses such transactions by itself: then everything passes.
+// A schema mtm that is not upgraded yet writes no marks, and refuses unreplicable catalog writes by itself. Every transaction then passes.
 func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, log []wal.CatalogEntry) (Verdict, error) {
 	if len(log) == 0 {
 		return Verdict{}, nil
@@ -75,7 +76,7 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 	return verdict, checkLoose(ctx, conn, xid, k)
 }
 
-// checkLoose refuses the writes that no mark accounts for, unless they concern this node alone.
+// checkLoose refuses the transaction if it has a catalog write that no mark accounts for, unless the write concerns this node alone.
 func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (err error) {
 	m := maintenance{rewrites: rewrites(k.loose), statistics: k.statistics, newFiles: slices.ContainsFunc(k.loose, func(w *write) bool { return w.newFile })}
 	left := slices.DeleteFunc(k.loose, plainlyLocal)
@@ -86,7 +87,7 @@ func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (
 		return err
 	}
 	left = slices.DeleteFunc(left, m.local)
-	for _, w := range k.withRoles { // mtm.tell_roles does not compare all that UPDATE can change
+	for _, w := range k.withRoles { // mtm.tell_roles does not compare every column that a direct UPDATE can change
 		if m.direct[w.catalog] && !m.local(w) {
 			left = append(left, w)
 		}
@@ -99,7 +100,8 @@ func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (
 
 const fileSQL = `SELECT relname, oid = ANY (mtm.common_catalogs()), oid = 'mtm.said'::regclass FROM pg_class WHERE oid = pg_filenode_relation($1::oid, $2::oid)`
 
-// nameFiles makes a.files know the files that log writes to, but for those that the transaction has made.
+// nameFiles looks up the relation of each file that log writes to, and caches it in a.files. It skips the files that the transaction has
+// created.
 func (a *Auditor) nameFiles(ctx context.Context, conn *pgconn.PgConn, log []wal.CatalogEntry) error {
 	if a.files == nil || len(a.files) > maxFiles {
 		a.files = map[wal.File]relation{}
@@ -119,7 +121,7 @@ func (a *Auditor) nameFiles(ctx context.Context, conn *pgconn.PgConn, log []wal.
 	return nil
 }
 
-// relationOf fails if f belongs to no relation any more.
+// relationOf looks up the relation that is stored in file f. It returns errRewritten if f no longer belongs to any relation.
 func relationOf(ctx context.Context, conn *pgconn.PgConn, f wal.File) (relation, error) {
 	rows, err := postgres.Query(ctx, conn, fileSQL, strconv.FormatUint(uint64(f.Tablespace), 10), strconv.FormatUint(uint64(f.Node), 10))
 	if err != nil {

@@ -1,10 +1,10 @@
-// Package audit decides whether a transaction's writes to catalogs leave the nodes equal. Logical decoding does not see those writes; the
+// Package audit decides whether a transaction's writes to catalogs leave the nodes equal. Logical decoding does not see those writes, but the
 // write-ahead log has every one. A write passes only if something accounts for it:
 //
-//   - It lies in a statement that the other nodes replay, or in a command about temporary objects. Schema mtm says so by marks in the
-//     log (sql/schema/bypass.sql).
-//   - Facts show that it concerns this node alone, as the new file of a TRUNCATE does (local.go).
-//   - It changes a large object, whose rows are sent (large.go). The caller must check that they were.
+//   - The write lies in a statement that the other nodes replay, or in a command about temporary objects. Schema mtm shows that by marks,
+//     which are rows that it writes to mtm.said before and after the statement (sql/schema/bypass.sql).
+//   - The transaction's writes and locks show that the write concerns this node alone, as the new file of a TRUNCATE does (local.go).
+//   - The write changes a large object, whose rows are sent (large.go). The caller must check that they were.
 //
 // Marks depend on settings that any role can change. So each mark has a digest of them, and a change between two marks refuses the transaction.
 //

@@ -26,7 +26,7 @@ func errChanged(setting string) *mtm.Error {
 		"That setting is mtm's own. Run RESET "+setting+", and no RESET ALL in a function that DDL calls.")
 }
 
-// refusal names the likeliest cause of writes that nothing accounts for.
+// refusal builds the error for catalog writes that nothing accounts for. The error names their likeliest cause.
 func refusal(writes []*write, f facts) *mtm.Error {
 	find := func(is func(*write) bool) catalog {
 		if i := slices.IndexFunc(writes, is); i >= 0 {
@@ -50,7 +50,7 @@ func refusal(writes []*write, f facts) *mtm.Error {
 		return refuse("a change of an event trigger in a function or DO cannot be replicated", "Run the statement by itself.")
 	}
 	if c := find(func(w *write) bool {
-		return f.direct[w.catalog] || f.writing[w.catalog] && !w.catalog.ofRoles() && !w.catalog.aboutAny() || w.catalog == "pg_parameter_acl"
+		return f.direct[w.catalog] || f.writing[w.catalog] && !w.catalog.ofRoles() && !w.catalog.describesAnyObject() || w.catalog == "pg_parameter_acl"
 	}); c != "" {
 		return direct(c)
 	}

@@ -11,33 +11,33 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// facts is what PostgreSQL shows another session of an open or prepared transaction: its locks, and the rows that it has replaced.
+// facts is what another session can see of an open or prepared transaction: its locks, and the catalog rows that it has replaced.
 type facts struct {
-	writing map[catalog]bool // it has a write lock on the catalog
-	direct  map[catalog]bool // … and on one of its indexes, as UPDATE and DELETE leave
+	writing map[catalog]bool // the catalogs on which the transaction holds RowExclusiveLock
+	direct  map[catalog]bool // the catalogs with that lock on one of their indexes, which a direct UPDATE or DELETE leaves
 	old     map[place]oldRow
 
-	createsTemporary   bool // it has locked a temporary schema to create something in it
-	discards           bool // … to empty it
-	analyzesNew        bool // it has the lock of ANALYZE on a relation that it created
-	counted            bool // … and PostgreSQL has counted an ANALYZE of it, which may have found no statistics to write
-	restoresStatistics bool // the server has functions that do so
+	createsTemporary   bool // the transaction has locked a temporary schema to create an object in it
+	discards           bool // the transaction has locked a temporary schema to empty it
+	analyzesNew        bool // the transaction holds the lock of ANALYZE on a relation that it has created
+	counted            bool // PostgreSQL has counted an ANALYZE of such a new relation, even if it wrote no statistics
+	restoresStatistics bool // the server has functions that restore statistics, such as pg_restore_relation_stats
 }
 
 type oldRow struct {
 	local    bool
-	common   bool // of pg_database: all of it is replicated
-	analyzed bool // of pg_class: the transaction has the lock of ANALYZE on the relation, or on its table
+	common   bool // the row is in pg_database, and describes a replicated database
+	analyzed bool // the row is in pg_class, and the transaction holds the lock of ANALYZE on the relation or on its table
 }
 
-// locksSQL is the locks of transaction $1. Those of a prepared one have no process.
+// locksSQL is a WITH clause that selects the locks of transaction $1. The locks of a prepared transaction have no pid.
 const locksSQL = `WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted), held AS MATERIALIZED (
 	SELECT l.* FROM locks x JOIN locks l ON l.virtualtransaction = x.virtualtransaction AND l.pid IS NOT DISTINCT FROM x.pid
 	WHERE x.transactionid = $1::xid AND x.mode = 'ExclusiveLock'
 ), analyzed AS (SELECT relation FROM held WHERE mode = 'ShareUpdateExclusiveLock' AND locktype = 'relation') `
 
-// factsSQL gives rows of a kind, a catalog and a TID. $2 to $5 are the TIDs of old rows. No schema but a temporary one is
-// locked while it is invisible and no write to pg_namespace is left unaccounted for.
+// factsSQL returns one row for each fact: its kind, a catalog and a TID. $2 to $5 are the TIDs of rows that the transaction has replaced. A
+// locked schema that is invisible counts as temporary: any other new schema would leave a write to pg_namespace unaccounted for.
 const factsSQL = locksSQL + `
 SELECT CASE WHEN i.indrelid IS NULL THEN 'writing' ELSE 'direct' END, c.relname::text, ''
 FROM held l LEFT JOIN pg_index i ON i.indexrelid = l.relation JOIN pg_class c ON c.oid = coalesce(i.indrelid, l.relation)

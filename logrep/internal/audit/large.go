@@ -9,63 +9,63 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Large objects travel as the rows that the transaction leaves of them: package largeobj has them sent before the commit. Only DROP OWNED and
-// REASSIGN OWNED are replayed instead, and a transaction must do one or the other.
+// Large objects are replicated as the catalog rows that the transaction leaves, which package largeobj sends before the commit. Only DROP OWNED
+// and REASSIGN OWNED are replayed as statements instead. One transaction cannot use both methods.
 
-// LargeObjects is what a transaction has done to large objects, and no replayed statement repeats.
+// LargeObjects lists a transaction's changes of large objects, except those that the other nodes repeat by replaying a statement.
 type LargeObjects struct {
-	Writes            int64     // in all; it grows with each further write
-	Objects           []Version // of pg_largeobject_metadata
-	Comments, Labels  []Version // of pg_description and pg_seclabel
-	Inserted, Deleted wal.Rows  // of pg_largeobject; their blocks are disjoint
+	Writes            int64     // the total number of catalog writes, which grows with each further write
+	Objects           []Version // the changed rows of pg_largeobject_metadata
+	Comments, Labels  []Version // the changed rows of pg_description and pg_seclabel
+	Inserted, Deleted wal.Rows  // the changed rows of pg_largeobject; the block ranges within each list are disjoint
 
-	files map[wal.File]bool // in which all those places are
+	files map[wal.File]bool // the data files that contain all of the listed rows
 }
 
-// Version says where a row was before the transaction, and where it is now. Each is a TID, or empty for nowhere.
+// Version holds the TID of a catalog row before the transaction (Old) and now (New). A TID is empty if the row did not or does not exist.
 type Version struct{ Old, New string }
 
 // ofLargeObject reports whether w writes a large object, or something that belongs to one.
-func (w *write) ofLargeObject() bool { return w.catalog.ofLargeObjects() || w.attends }
+func (w *write) ofLargeObject() bool { return w.catalog.ofLargeObjects() || w.belongsToLarge }
 
-// attendsOn reports whether w belongs to the same change of a large object as before. PostgreSQL writes an object's dependencies, and
-// deletes its comment, right after the object itself. Any other command begins with another catalog, or with a mark.
-func (w *write) attendsOn(before *write) bool {
+// continuesLargeChange reports whether w belongs to the same change of a large object as the preceding write, before. PostgreSQL writes an object's
+// dependencies, and deletes its comment, right after the object itself. Any other command begins with another catalog, or with a mark.
+func (w *write) continuesLargeChange(before *write) bool {
 	if before == nil || before.position != w.position-1 || !before.ofLargeObject() {
 		return false
 	}
-	return w.catalog == pgShdepend || w.catalog.aboutAny() && w.op == wal.Deleted
+	return w.catalog == pgShdepend || w.catalog.describesAnyObject() && w.op == wal.Deleted
 }
 
 // ofObjectItself reports whether w creates or removes a large object, or changes its owner or its privileges.
 func (w *write) ofObjectItself() bool { return w.catalog == pgLargeobjectMetadata }
 
-// commandOnLarge takes wordLarge.
+// commandOnLarge handles the mark wordLarge: it flags the writes of the innermost span as ones that are sent as rows, and not replayed.
 func (k *walk) commandOnLarge() {
 	if len(k.spans) == 0 {
 		k.broken = true
 		return
 	}
 	for _, w := range k.loose[min(k.innermost().from, len(k.loose)):] {
-		w.attends = w.attends || w.catalog.in(pgDescription, pgSeclabel)
+		w.belongsToLarge = w.belongsToLarge || w.catalog.in(pgDescription, pgSeclabel)
 		w.sent = true
 	}
 }
 
-// endLarge is endSpan for a write that is ofLargeObject. It reports whether the other nodes repeat it.
+// endLarge does the work of endSpan for a write to a large object. It reports whether the other nodes repeat the write by replaying span s.
 func (k *walk) endLarge(s span, end word, w *write) (replayed bool) {
 	switch {
 	case w.sent || w.hidden:
 	case end != wordLocal && (s.kind == wordOwned && !w.adds() || s.kind == wordCommand && w.reassigns()):
 		k.replaysLarge = k.replaysLarge || w.catalog.ofLargeObjects()
 		return true
-	default: // by a function that the command has called
+	default: // a function that the command called has made the write
 		w.hidden = true
 	}
 	return false
 }
 
-// adds reports whether w makes an object, or writes into one.
+// adds reports whether w creates a large object, or writes data into one.
 func (w *write) adds() bool {
 	return w.ofObjectItself() && w.inserts() || w.pages != nil && w.pages.Inserted.Count > 0
 }
@@ -75,7 +75,7 @@ func (w *write) reassigns() bool {
 	return w.ofObjectItself() && w.updates() || w.catalog == pgShdepend
 }
 
-// takeLarge removes from the loose writes those that are to be sent as rows. It returns nil if there are none.
+// takeLarge removes the writes to large objects that must be sent as rows from k.loose, and returns them. It returns nil if there are none.
 func (k *walk) takeLarge() *LargeObjects {
 	l := LargeObjects{files: map[wal.File]bool{}}
 	listed := map[*row]bool{}
@@ -94,7 +94,7 @@ func (k *walk) takeLarge() *LargeObjects {
 	return &l
 }
 
-// add takes w. first: it is the first write of its row.
+// add adds the write w to l. first is true if w is the transaction's first write of its row.
 func (l *LargeObjects) add(w *write, first bool) {
 	if w.pages != nil {
 		l.Writes += w.pages.Inserted.Count + w.pages.Deleted.Count
@@ -115,8 +115,8 @@ func (l *LargeObjects) add(w *write, first bool) {
 	}
 }
 
-// checkFiles refuses the transaction if VACUUM FULL has moved rows that it wrote: PostgreSQL does not keep its locks on these catalogs.
-// From mtm.large_object_writer on, the transaction does.
+// checkFiles refuses the transaction if VACUUM FULL has moved rows that it wrote. That can happen because PostgreSQL releases its locks on the
+// catalogs of large objects early. The transaction holds such locks only after it has called mtm.large_object_writer.
 func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) error {
 	for f := range l.files {
 		if _, err := relationOf(ctx, conn, f); err != nil {
@@ -126,7 +126,8 @@ func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) erro
 	return nil
 }
 
-// dropsRole takes the deletion of a role. The other nodes replay it while they still have the objects that named the role.
+// dropsRole handles the deletion of a row of pg_authid. The other nodes would replay DROP ROLE while their large objects still name the role, so
+// an earlier change of an existing large object sets replaysLarge.
 func (k *walk) dropsRole() {
 	k.replaysLarge = k.replaysLarge || slices.ContainsFunc(k.loose, func(w *write) bool { return w.ofObjectItself() && w.row.origin != "" })
 }

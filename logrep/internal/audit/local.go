@@ -6,18 +6,18 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Some commands have no event triggers, and write common catalogs without changing what is common. The rules here know them by what
-// PostgreSQL did. A direct INSERT, UPDATE or DELETE keeps its lock on the catalog, which those commands do not.
+// Some commands fire no event triggers, and write replicated catalogs without changing anything that the nodes share. The rules in this file
+// recognize them by their writes and locks. A direct INSERT, UPDATE or DELETE keeps its lock on the catalog, which those commands do not.
 
-// plainlyLocal reports whether the log alone shows that w is harmless.
+// plainlyLocal reports whether the WAL alone shows that the catalog write w concerns only this node.
 func plainlyLocal(w *write) bool {
 	return w.row.local || w.row.transient() || w.catalog == pgClass && w.updates() && w.newFile // TRUNCATE, REINDEX
 }
 
-// rewrite is the part of a CLUSTER in which its second table exists.
+// rewrite is the range of positions in a transaction's catalog log during which the transient table of a CLUSTER exists.
 type rewrite struct{ from, to int }
 
-// rewrites finds them among the loose writes.
+// rewrites finds the table rewrites among the unaccounted writes: each has a row of pg_class that was inserted and deleted again.
 func rewrites(loose []*write) (all []rewrite) {
 	for _, w := range loose {
 		if w.catalog == pgClass && w.op == wal.Deleted && w.row.transient() {
@@ -27,7 +27,7 @@ func rewrites(loose []*write) (all []rewrite) {
 	return all
 }
 
-// maintenance is what is known of a transaction beyond a single write.
+// maintenance holds the facts about a whole transaction by which its single writes are recognized as local maintenance, such as ANALYZE.
 type maintenance struct {
 	facts
 	rewrites   []rewrite
@@ -39,30 +39,33 @@ func (m *maintenance) inRewrite(position int) bool {
 	return slices.ContainsFunc(m.rewrites, func(r rewrite) bool { return r.from <= position && position <= r.to })
 }
 
-// local reports whether w is harmless.
+// local reports whether the catalog write w concerns only this node, and so need not be replicated.
 func (m *maintenance) local(w *write) bool {
 	old := m.old[place{string(w.catalog), w.row.origin}]
 	switch {
-	case old.local: // of a temporary object, a local database, or a database's settings
+	case old.local: // the row is of a temporary object, or of an unreplicated database or its settings
 		return true
 	case old.common:
 		return false
-	case w.catalog == pgDatabase: // ALTER DATABASE keeps a lock on the table alone, GRANT none; a new owner shows in pg_shdepend
+	case w.catalog == pgDatabase:
+		// ALTER DATABASE keeps a lock on pg_database but not on its indexes, and GRANT keeps none. A new owner shows in pg_shdepend.
 		return m.writing[pgDatabase] && !m.direct[pgDatabase] && !w.hidden
 	case w.catalog.eventless(), w.makesTable():
 		return false
 	case w.catalog.in(pgClass, pgAttribute, pgIndex, pgDepend) && (m.inRewrite(w.position) || w.row.origin == "" && m.inRewrite(w.row.born)):
 		return true
 	case w.catalog == pgClass && w.updates() && w.row.origin == "" && m.analyzesNew && (m.statistics || m.counted || m.restoresStatistics):
-		return true // ANALYZE in one transaction with its table, for which mtm may have written pg_class
+		// The transaction has created the table and analyzed it. mtm itself may have written pg_class, so a lock on that catalog is no
+		// objection.
+		return true
 	case m.writing[w.catalog]:
 		return false
 	}
-	return m.byPostgres(w, old)
+	return m.localByBuiltinCommand(w, old)
 }
 
-// byPostgres is local for a write that one of PostgreSQL's own commands has made.
-func (m *maintenance) byPostgres(w *write, old oldRow) bool {
+// localByBuiltinCommand reports whether w concerns only this node, given that a built-in command made the write, and not direct DML on the catalog.
+func (m *maintenance) localByBuiltinCommand(w *write, old oldRow) bool {
 	switch {
 	case w.op == wal.Deleted:
 		return m.discards
@@ -71,9 +74,9 @@ func (m *maintenance) byPostgres(w *write, old oldRow) bool {
 		return w.row.local
 	case w.catalog == pgClass: // ANALYZE, and the functions that restore statistics
 		return w.row.local || old.analyzed || w.row.origin == "" && m.analyzesNew
-	case w.catalog == pgIndex: // REINDEX makes an index valid, and CLUSTER notes its index
+	case w.catalog == pgIndex: // REINDEX makes an index valid, and CLUSTER flags the index that it used
 		return m.newFiles || len(m.rewrites) > 0
-	case w.catalog == pgAttribute: // CLUSTER forgets the values of added columns; a default goes with its temporary sequence
+	case w.catalog == pgAttribute: // CLUSTER clears attmissingval; dropping a temporary sequence drops the defaults that use it
 		return len(m.rewrites) > 0 && m.rewrites[0].to < w.position || m.discards
 	}
 	return false

@@ -5,61 +5,63 @@ import (
 	"strings"
 )
 
-// word is one of the words with which a mark begins. A bar and the state follow them.
+// word is a keyword of a mark, which is a row that mtm's SQL code writes to mtm.said between catalog writes. A mark consists of words, a "|",
+// and the state: a digest of the settings that mtm's event triggers use.
 type word string
 
 const (
-	wordEnter word = "enter" // code of schema mtm starts; the state must be as it was left
-	wordReset word = "reset" // the same, but it is about to set all of the state
-	wordLeave word = "leave" // it ends, and leaves this state
+	wordEnter word = "enter" // code of schema mtm starts; the state must be as such code last left it
+	wordReset word = "reset" // code of schema mtm starts, and is about to set all of the state
+	wordLeave word = "leave" // code of schema mtm ends, and leaves the state that this mark has
 
 	wordCommand word = "command" // a span begins: a statement of the gateway, or a command with event triggers
-	wordCode    word = "code"    // … one that may call functions, which can do something else on other nodes
-	wordQuery   word = "query"   // … one whose query the other nodes do not run, such as CREATE TABLE AS
-	wordOwned   word = "owned"   // … DROP OWNED
-	wordLarge   word = "large"   // the innermost span has been a command about large objects
+	wordCode    word = "code"    // a span begins that may call functions, which can behave differently on other nodes
+	wordQuery   word = "query"   // a span begins whose query the other nodes do not run, such as CREATE TABLE AS
+	wordOwned   word = "owned"   // the span of a DROP OWNED begins
+	wordLarge   word = "large"   // the innermost span is a command about large objects
 
 	wordSent      word = "sent"      // the innermost span ends, and the other nodes replay it
-	wordUnwatched word = "unwatched" // … but it ran with event_triggers = off
-	wordLocal     word = "local"     // … and was about this node's own objects
+	wordUnwatched word = "unwatched" // the innermost span ends, and ran with event_triggers = off
+	wordLocal     word = "local"     // the innermost span ends, and changed only objects that are local to this node
 
-	wordRoles      word = "roles"      // the roles are noted
-	wordTold       word = "told"       // what became of them since is sent
-	wordReassigned word = "reassigned" // … and so is a REASSIGN OWNED
+	wordRoles      word = "roles"      // mtm has recorded the roles, in order to detect changes of them
+	wordTold       word = "told"       // the changes of roles since wordRoles are sent to the other nodes
+	wordReassigned word = "reassigned" // the changes of roles since wordRoles are sent, together with a REASSIGN OWNED
 
-	wordSend word = "send" // the transaction has something for the other nodes
-	wordNext word = "next" // next:catalog, mtm itself writes the next row
-	wordRow  word = "row"  // row:catalog:tid, this new row is the node's own
+	wordSend word = "send" // the transaction has changes for the other nodes
+	wordNext word = "next" // written as next:catalog; mtm itself writes the next row of that catalog
+	wordRow  word = "row"  // written as row:catalog:tid; the new row at that TID is local to this node
 )
 
-// span is a statement or command that has begun.
+// span is a statement or command whose opening mark has been read, and whose closing mark has not.
 type span struct {
 	kind word
-	from int // where its writes begin in walk.loose
+	from int // the index in walk.loose at which the span's writes begin
 
-	// PostgreSQL takes back the settings of commands that it runs for REFRESH CONCURRENTLY. That hides nothing while all were local.
+	// restorable is true while all nested spans were local. The state may then return to its value at the span's start, as happens when
+	// PostgreSQL restores the settings after the commands that it runs for REFRESH CONCURRENTLY. started is true once state is set.
 	restorable, started bool
-	state               string // at its start
+	state               string // the digest of mtm's settings at the span's start
 }
 
-// walk follows a transaction through its marks.
+// walk is the audit's state while it reads a transaction's catalog writes and marks in order.
 type walk struct {
 	spans   []span
-	loose   []*write // the writes that nothing accounts for so far
-	trusted int      // how many parts of schema mtm are running, one inside the other
-	state   string   // as the last of them left it
-	changed string   // the first setting that somebody else changed
+	loose   []*write // the writes that no mark has accounted for so far
+	trusted int      // the nesting depth of the code of schema mtm that is running
+	state   string   // the digest of mtm's settings when code of schema mtm last ended
+	changed string   // the first of mtm's settings that other code has changed, or empty
 
 	rolesNoted bool
-	rolesFrom  int      // where the writes since then begin in loose
-	withRoles  []*write // what was accounted for as a change of roles
+	rolesFrom  int      // the index in loose of the first write after wordRoles
+	withRoles  []*write // the writes that were accounted for as changes of roles
 
-	next       string // the catalog of wordNext
+	next       string // the catalog that a pending wordNext names
 	rows       map[place]*row
 	sends      bool
-	statistics bool // it has written pg_statistic
-	broken     bool // marks do not pair
-	rewritten  bool // pg_largeobject got another file
+	statistics bool // the transaction has written pg_statistic
+	broken     bool // a mark is unknown, or opening and closing marks do not pair up
+	rewritten  bool // pg_largeobject has moved to another file
 
 	replaysLarge bool // the other nodes replay a statement that has changed large objects, or would change them there
 }
@@ -102,7 +104,7 @@ func (k *walk) enter(w word, state string) {
 	idle := len(k.spans) == 0 && !k.rolesNoted
 	switch {
 	case k.trusted > 0, state == k.state, k.changed != "":
-	case idle && (state == "" || w == wordReset): // between statements RESET ALL loses nothing
+	case idle && (state == "" || w == wordReset): // RESET ALL between statements loses no state that matters
 	case len(k.spans) > 0 && k.innermost().restorable && k.innermost().started && k.innermost().state == state:
 	default:
 		k.changed = firstDifference(k.state, state)
@@ -132,7 +134,7 @@ func firstDifference(a, b string) string {
 	return "a setting of mtm"
 }
 
-// endSpan accounts for the writes of the innermost span. What it leaves is for the spans around it.
+// endSpan closes the innermost span, and removes the writes that it accounts for from k.loose. Enclosing spans may account for the rest.
 func (k *walk) endSpan(end word) {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -161,13 +163,13 @@ func (k *walk) endSpan(end word) {
 	})
 }
 
-// covers reports whether a span that ends so accounts for w, which a function that it called may have written.
+// covers reports whether a span that closes with the word end accounts for w. A function that the span called may have made the write.
 func covers(end word, w *write) bool {
 	switch end {
 	case wordSent:
 		return true
 	case wordUnwatched:
-		return w.catalog.eventless() || w.catalog.aboutAny()
+		return w.catalog.eventless() || w.catalog.describesAnyObject()
 	}
 	return !w.catalog.eventless() && !w.makesTable() && !w.changesOwner()
 }
@@ -192,7 +194,8 @@ func (k *walk) endRoles(reassigned bool) {
 	})
 }
 
-// account removes the loose writes from index from on that are covered. The positions kept in k stay with their writes.
+// account removes the writes for which covered returns true from k.loose[from:]. It adjusts the indexes into k.loose that k holds, so that they
+// stay with their writes.
 func (k *walk) account(from int, covered func(*write) bool) {
 	move := func(position *int, was, is int) {
 		if *position == was {

@@ -29,72 +29,74 @@ const (
 
 func (c catalog) in(list ...catalog) bool { return slices.Contains(list, c) }
 
-// ofRoles reports whether mtm.tell_roles compares it.
+// ofRoles reports whether c is one of the catalogs that mtm.tell_roles compares in order to replicate changes of roles.
 func (c catalog) ofRoles() bool {
 	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, "pg_shdescription", "pg_shseclabel")
 }
 
 func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
 
-// eventless reports whether statements without event triggers write it. No temporary object has a row in such a one.
+// eventless reports whether c is written by statements that fire no event triggers. No temporary object has a row in such a catalog.
 func (c catalog) eventless() bool {
 	return c.ofRoles() || c.ofLargeObjects() || c.in(pgEventTrigger, "pg_parameter_acl")
 }
 
-// aboutAny reports whether its rows belong to objects of any kind.
-func (c catalog) aboutAny() bool { return c.in(pgDepend, pgShdepend, pgDescription, pgSeclabel) }
+// describesAnyObject reports whether the rows of c can describe objects of any kind, as dependencies and comments do.
+func (c catalog) describesAnyObject() bool {
+	return c.in(pgDepend, pgShdepend, pgDescription, pgSeclabel)
+}
 
-// place is where a row version is.
+// place identifies a version of a catalog row by its catalog and TID.
 type place struct{ catalog, tid string }
 
 // row is a row of a catalog, through all its versions in the transaction.
 type row struct {
-	origin  string // the TID of its committed version; "" if the transaction inserted it
-	born    int    // if so, the position of that write
-	now     string // the TID of its last version; "" if it is deleted
+	origin  string // the TID of the row's committed version; "" if the transaction inserted the row
+	born    int    // the position of the insert in the transaction's log, if the transaction inserted the row
+	now     string // the TID of the row's latest version; "" if the row is deleted
 	deleted bool
-	shared  bool // a span or a mark has accounted for one of its writes
-	local   bool // it concerns this node alone
+	shared  bool // a span or a mark has accounted for one of the row's writes
+	local   bool // the row concerns this node alone
 }
 
-// transient reports whether it came and went unaccounted for, so that nothing is left of it.
+// transient reports whether the transaction inserted r and deleted it again, and no mark has accounted for any of its writes.
 func (r *row) transient() bool { return r.origin == "" && r.deleted && !r.shared }
 
-// write is an insert, update or delete of a row.
+// write is an insert, update or delete of a catalog row.
 type write struct {
-	position int // in the transaction's log
+	position int // the write's index in the transaction's catalog log
 	catalog  catalog
 	op       wal.CatalogOp
 	row      *row
 	file     wal.File
-	newFile  bool // it comes with a new file of a logged or unlogged relation
-	hidden   bool // a function made it that a command called
+	newFile  bool // the write comes with a new data file of a logged or unlogged relation
+	hidden   bool // the write was made by a function that a command called
 
-	pages   *wal.Pages // of pg_largeobject: it stands for all these
-	attends bool       // its row belongs to a large object
-	sent    bool       // a command about large objects made it, which nobody replays
+	pages          *wal.Pages // for pg_largeobject, the summary of all the row changes that this write stands for
+	belongsToLarge bool       // the row belongs to a large object, as its comment or dependency does
+	sent           bool       // a command about large objects made the write; such a command is not replayed, and its rows are sent
 }
 
 func (w *write) inserts() bool { return w.op == wal.Inserted }
 func (w *write) updates() bool { return w.op == wal.Updated }
 
-// makesTable reports whether it is the first write for a table that is not temporary.
+// makesTable reports whether w is the first catalog write in the creation of a table that is not temporary.
 func (w *write) makesTable() bool { return w.newFile && w.catalog == pgType }
 
-// changesOwner reports whether it may be part of a REASSIGN OWNED.
+// changesOwner reports whether w may be part of a REASSIGN OWNED.
 func (w *write) changesOwner() bool { return w.catalog.in(pgShdepend, pgNamespace) && w.updates() }
 
 // follow walks through a transaction's log, and counts its writes to common catalogs.
 func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, writes int) {
 	k = &walk{rows: map[place]*row{}}
 	var last *write
-	created := false // the entry before made a file
+	created := false // a new data file precedes the next catalog write
 	for i, e := range log {
 		switch rel := files[e.File]; {
 		case e.Op == wal.Marked && rel.marks:
 			k.mark(e.Mark)
 		case e.Op == wal.CreatedInit && last != nil && last.position == i-1 && last.updates() && !last.newFile:
-			last.newFile = true // an unlogged index or sequence gets its file afterwards
+			last.newFile = true // an unlogged index or sequence gets its new file after the catalog update
 		case e.Op == wal.Created, e.Op == wal.CreatedInit:
 			created = true
 		case rel.name == "pg_statistic":
@@ -104,7 +106,7 @@ func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, write
 		case e.Op != wal.Marked && rel.common:
 			before := last
 			last = k.write(i, rel.name, e)
-			last.attends = last.attendsOn(before)
+			last.belongsToLarge = last.continuesLargeChange(before)
 			last.newFile, created = created, false
 			writes++
 		}

@@ -5,37 +5,37 @@ import "slices"
 // CatalogOp is the kind of a CatalogEntry.
 type CatalogOp uint8
 
-// The kinds of entries. The first three are writes to a catalog, or to a table with user_catalog_table.
+// The kinds of CatalogEntry. The first three are writes to a catalog, or to a table with user_catalog_table.
 const (
 	Inserted CatalogOp = iota
 	Updated
 	Deleted
 	Created     // File is a new file of a logged relation
-	CreatedInit // … of an unlogged one
-	Marked      // a row that looks like one of mtm.said with markPrefix; the reader must check File
-	Paged       // writes to pg_largeobject
+	CreatedInit // File is the new init fork of an unlogged relation
+	Marked      // an inserted row looks like a row of mtm.said with markPrefix; the caller must check that File is that table
+	Paged       // the entry sums up writes to pg_largeobject
 )
 
-// CatalogEntry is one step in what a transaction has done to definitions.
+// CatalogEntry is one event in a transaction's catalog log: a write to a catalog, the creation of a data file, or a mark of mtm.
 type CatalogEntry struct {
 	Op       CatalogOp
 	File     File
-	Old, New TID    // the versions of a row
-	Mark     string // the content of a marking row
-	Pages    *Pages // of Paged
-	xid      uint32 // of the subtransaction
+	Old, New TID    // the row's replaced version and its new version
+	Mark     string // the content of the row, if Op is Marked
+	Pages    *Pages // the summary of the writes, if Op is Paged
+	xid      uint32 // the transaction or subtransaction that made the entry
 }
 
-// XID is that of the transaction or subtransaction that made the entry.
+// XID returns the ID of the transaction or subtransaction that made the entry.
 func (e CatalogEntry) XID() uint32 { return e.xid }
 
-// MaxCatalogBytes bounds the entries of one transaction. That is about four million writes.
+// MaxCatalogBytes bounds the memory for the catalog entries of one transaction. It allows about four million writes.
 const (
 	MaxCatalogBytes = 256 << 20
 	entryBytes      = 64
 )
 
-// catalogLog is a transaction's entries.
+// catalogLog holds one transaction's catalog entries in WAL order, up to MaxCatalogBytes.
 type catalogLog struct {
 	entries []CatalogEntry
 	bytes   int
@@ -47,19 +47,20 @@ func (l *catalogLog) add(e CatalogEntry) {
 	}
 }
 
-// CatalogLog lists its entries, in order. If whole is false, it has exceeded MaxCatalogBytes and the later ones are missing.
+// CatalogLog returns the transaction's catalog entries in order, without those of aborted subtransactions. If whole is false, the entries have
+// exceeded MaxCatalogBytes and the later ones are missing.
 func (t *Transaction) CatalogLog() (entries []CatalogEntry, whole bool) {
 	entries = slices.DeleteFunc(slices.Clone(t.catalog.entries), func(e CatalogEntry) bool { return t.aborted[e.xid] })
-	if n := len(entries); n > 0 && entries[n-1].Op == Paged { // it may still grow
+	if n := len(entries); n > 0 && entries[n-1].Op == Paged { // the tracker may still add to the last entry's Pages
 		entries[n-1].Pages = entries[n-1].Pages.clone()
 	}
 	return entries, t.catalog.bytes <= MaxCatalogBytes
 }
 
-// noCommand is the command id of what has not happened to a row version.
+// noCommand is PostgreSQL's InvalidCommandId. As a row version's deleting command, it means that the version is not deleted.
 const noCommand = ^uint32(0)
 
-// newCID takes the record that precedes the insertion or deletion of a row version in a catalog.
+// newCID handles a NEW_CID record, which PostgreSQL writes before it inserts or deletes a row version in a catalog.
 func (k *tracker) newCID(r *record, c *cursor) {
 	c.take(8) // the top-level transaction, and the inserting command
 	deleted := c.u32() != noCommand
@@ -89,7 +90,8 @@ func (k *tracker) newCID(r *record, c *cursor) {
 	t.catalog.add(e)
 }
 
-// catalogUpdate joins the deletion and the insertion that a record of an update follows.
+// catalogUpdate handles the record of an update. If the two preceding catalog entries are that update's deletion and insertion, it merges them
+// into one Updated entry.
 func (k *tracker) catalogUpdate(r *record) {
 	l := &k.owner(r).catalog
 	n := len(l.entries)
@@ -109,8 +111,8 @@ const (
 	maxOwnerless  = 64
 )
 
-// created takes the record of a new file. It names no transaction if it is the first record of a subtransaction that had its locks
-// already, as in a second TRUNCATE. The next subtransaction that begins with a catalog update is then taken for its owner.
+// created handles the record that creates a data file. The record has no transaction ID if it is the first record of a subtransaction that
+// already had its locks, as in a second TRUNCATE. The next subtransaction that begins with a catalog update is then taken for the file's owner.
 func (k *tracker) created(r *record, c *cursor) {
 	e := CatalogEntry{Op: Created, File: c.file(), xid: r.xid}
 	if c.u32() == initFork {
@@ -125,8 +127,8 @@ func (k *tracker) created(r *record, c *cursor) {
 	}
 }
 
-// A row of mtm.said in the record of its insertion: 5 bytes of header, 1 of padding, an id of 16, and two texts. A text of up to 126
-// bytes has a length of 1 byte; a longer one is aligned, and has one of 4. A mark is too short to be compressed.
+// These constants describe a row of mtm.said in its insert record: 5 bytes of header, 1 of padding, an id of 16 bytes, and two texts. A text of
+// up to 126 bytes has a 1-byte length. A longer text is aligned, and has a 4-byte length. A mark is too short to be compressed.
 const (
 	markPrefix   = "mtm.mark"
 	prefixAt     = 5 + 1 + 16 + 1
@@ -135,7 +137,7 @@ const (
 	longTextHead = 3 + 4
 )
 
-// marked takes the record of an insertion, if the row looks like a mark or a Retirement.
+// marked handles an insert record. If the row looks like a mark or a Retirement in mtm.said, it adds the row to the transaction t.
 func (k *tracker) marked(t *Transaction, r *record) {
 	if len(r.blockData) <= contentAt {
 		return

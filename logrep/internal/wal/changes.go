@@ -2,18 +2,20 @@ package wal
 
 import "mtm"
 
-// The record of a commit has the messages by which PostgreSQL tells its own sessions which definitions to load again (storage/sinval.h).
-// So they name every relation whose triggers, rules, defaults or keys have changed, whatever statement did that.
+// A commit record has the invalidation messages that make PostgreSQL's sessions reload cached definitions (storage/sinval.h). The messages
+// therefore name every relation whose triggers, rules, defaults or keys have changed, whatever statement changed them.
 
 const (
 	invalidationSize = 16
-	relationMessage  = -2 // its second number is the OID of a relation, or 0 for all. A kind from 0 on is that of a catalog cache
+	// relationMessage is the kind of a relcache invalidation, whose second number is the relation's OID, or 0 for all relations. Kinds from 0 up
+	// identify catalog caches.
+	relationMessage = -2
 )
 
-// WatchCatalogs has the reader tell changed of the objects that each committed transaction may have changed, in any database.
+// WatchCatalogs makes the reader call changed with the objects that each committed transaction may have changed, in any database.
 func (r *Reader) WatchCatalogs(changed func([]mtm.CatalogChange)) { r.tracker.changed = changed }
 
-// invalidated takes the messages in the record that commits xid.
+// invalidated decodes the invalidation messages in the commit record of xid, and passes the objects that they name to k.changed.
 func (k *tracker) invalidated(xid uint32, messages []byte) {
 	if k.changed == nil || len(messages) == 0 {
 		return
@@ -32,8 +34,8 @@ func (k *tracker) invalidated(xid uint32, messages []byte) {
 	k.changed(changes)
 }
 
-// unhash gives the key of a message for a catalog cache, if that key is one OID, as it is for functions, types and operators. PostgreSQL
-// hashes an OID with the last step of MurmurHash3, which is one-to-one. Any other key gives a number that means nothing.
+// unhash recovers the key from the hash in a catalog cache invalidation, if the key is one OID, as it is for functions, types and operators.
+// PostgreSQL hashes an OID with the last step of MurmurHash3, which is one-to-one. For any other key the result is meaningless.
 func unhash(h uint32) uint32 {
 	h ^= h >> 16
 	h *= 0x7ed1b41d // the inverse of 0xc2b2ae35

@@ -7,7 +7,7 @@ import (
 	"mtm"
 )
 
-// format is what differs between major versions.
+// format holds the details of the WAL format that differ between PostgreSQL's major versions.
 type format struct {
 	magic     uint16 // the first field of each page
 	statsItem int    // bytes of an entry in a commit record's list of dropped statistics
@@ -15,18 +15,18 @@ type format struct {
 
 var formats = map[int]format{15: {0xd110, 12}, 16: {0xd113, 12}, 17: {0xd116, 12}, 18: {0xd118, 16}}
 
-// The header of a page; the first of a segment has the long one.
+// The sizes and flags of a WAL page's header. The first page of a segment has the long header.
 const (
 	pageHeader     = 24
 	longPageHeader = 40
 
-	pageContinues  = 0x0001 // it begins with the rest of a record
-	pageOverwrites = 0x0008 // it should, but that rest was lost in a crash
+	pageContinues  = 0x0001 // the page begins with the rest of a record from the previous page
+	pageOverwrites = 0x0008 // the page should continue a record, but the rest of that record was lost in a crash
 )
 
 const (
 	alignment  = 8
-	infoSwitch = 0x40 // of managerXLOG: the rest of the segment is unused
+	infoSwitch = 0x40 // marks a segment switch in a record of managerXLOG: the rest of the segment is unused
 
 	// keptBytes bounds what is buffered of a record, which may have 1 GB. The headers, the pages of a heap record and the start of its
 	// main data fit. A transaction's last record is kept whole, for its list of subtransactions.
@@ -35,25 +35,26 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// layout is what a server's log depends on.
+// layout holds the parameters of a server that are needed to parse its WAL pages.
 type layout struct {
 	magic                 uint16
 	pageSize, segmentSize mtm.LSN // powers of two
 }
 
-// decoder cuts the bytes of the log into records.
+// decoder splits the bytes of the WAL into records.
 type decoder struct {
 	layout
-	at mtm.LSN // of the next byte that it needs
+	at mtm.LSN // the position of the next byte that the decoder needs
 
 	// The record that is being read.
 	record      record
 	kept        []byte
-	total, seen int // its length, and how much of that has passed; both 0 between records
+	total, seen int // the record's length, and how many of its bytes were read; both are 0 between records
 	crc         uint32
 }
 
-// feed takes the bytes from d.at on, and calls each for the records that end in them. It may leave a few, which must be fed again.
+// feed consumes WAL bytes that start at d.at, and calls each for every record that ends within them. It may leave the last few bytes unconsumed.
+// The caller must then feed them again, from the new d.at.
 func (d *decoder) feed(b []byte, each func(*record) error) error {
 	for base := d.at; d.at-base < mtm.LSN(len(b)); {
 		rest := b[d.at-base:]
@@ -115,7 +116,7 @@ func (d *decoder) enterPage(b []byte) error {
 	return nil
 }
 
-// add takes the next bytes of the record. Most come in one piece, and are not copied.
+// add consumes the next bytes of the current record, and updates its checksum. Most records come in one piece, and are not copied.
 func (d *decoder) add(b []byte) {
 	if len(b) < d.total && (len(d.kept) < keptBytes || manager(d.kept[offsetManager]) == managerXact) {
 		d.kept = append(d.kept, b...)
@@ -127,7 +128,7 @@ func (d *decoder) add(b []byte) {
 	d.at += mtm.LSN(len(b))
 }
 
-// finish checks the record, of which b is what was kept, hands it on, and moves to where the next one starts.
+// finish verifies and parses the current record, whose buffered bytes are b. It advances d.at to the next record, and passes this one to each.
 func (d *decoder) finish(b []byte, each func(*record) error) error {
 	r := &d.record
 	if crc32.Update(d.crc, castagnoli, b[:offsetCRC]) != order.Uint32(b[offsetCRC:]) {

@@ -7,33 +7,35 @@ import (
 	"mtm"
 )
 
-// Logical decoding leaves out a transaction that has changed only large objects. So the reader notices those that commit without
-// mtm: they are not prepared, and do not say that they are held open, recovered or repaired.
+// Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such transactions that commit without
+// mtm: they were not prepared, and have no marker of a held-open transaction, of recovery or of a repair.
 
-// vouchPrefix begins the row of mtm.said with which recovery and repair announce themselves, and openPrefix is that of a held-open transaction's message.
+// recoveredPrefix begins the row of mtm.said that identifies a transaction of recovery or repair. openPrefix begins the logical message that
+// identifies a held-open transaction.
 const (
-	vouchPrefix = "mtm.recovered"
-	openPrefix  = mtm.OpenPrefix + "\x00"
+	recoveredPrefix = "mtm.recovered"
+	openPrefix      = mtm.OpenPrefix + "\x00"
 
-	messageHeader = 24 // of a logical message's record, before its prefix
+	messageHeader = 24 // the bytes in a logical message's record before its prefix
 	maxUnsent     = 64
 )
 
-// vouched takes a record that may be one of those.
+// vouched flags r's transaction as mtm's own work if r is the marker of a held-open transaction, of recovery or of a repair.
 func (k *tracker) vouched(r *record) {
-	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(vouchPrefix))
+	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(recoveredPrefix))
 	if t := k.owner(r); t != nil && (row || r.holdsOpen()) {
 		t.vouched = true
 	}
 }
 
-// holdsOpen reports whether r is the message of a held-open transaction.
+// holdsOpen reports whether r is the logical message that identifies a held-open transaction.
 func (r *record) holdsOpen() bool {
 	return r.manager == managerMessage && len(r.data) > messageHeader && bytes.HasPrefix(r.data[messageHeader:], []byte(openPrefix))
 }
 
-// committing takes the record of a commit that was not prepared.
-func (k *tracker) committing(r *record) {
+// noteUnsent handles the commit record of a transaction that was not prepared. If the transaction changed large objects without mtm, its end is
+// added to k.unsent.
+func (k *tracker) noteUnsent(r *record) {
 	t := k.open[r.xid]
 	if t == nil || t.vouched || r.end <= k.known || len(k.unsent) == maxUnsent {
 		return
@@ -45,7 +47,8 @@ func (k *tracker) committing(r *record) {
 	}
 }
 
-// Unsent gives the end of each transaction up to lsn that has committed a change of large objects on this node alone, once.
+// Unsent returns the end positions, up to lsn, of the transactions that have committed changes of large objects on this node alone. It returns
+// each position only once.
 func (r *Reader) Unsent(lsn mtm.LSN) (ends []mtm.LSN) {
 	k := r.tracker
 	for len(k.unsent) > 0 && k.unsent[0] <= lsn {

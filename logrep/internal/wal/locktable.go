@@ -6,7 +6,7 @@ import (
 	"mtm"
 )
 
-// Strength is that of a row lock.
+// Strength is the mode of a row lock, from FOR KEY SHARE to FOR UPDATE.
 type Strength uint8
 
 // The strengths, from the weakest to the strongest. Their values are PostgreSQL's for the members of a multixact.
@@ -17,18 +17,18 @@ const (
 	Update
 )
 
-// Mode is s as SQL names it.
+// Mode returns the SQL locking clause that corresponds to s.
 func (s Strength) Mode() mtm.RowLockMode {
 	return [...]mtm.RowLockMode{KeyShare: mtm.ForKeyShare, Share: mtm.ForShare, NoKeyUpdate: mtm.ForNoKeyUpdate, Update: mtm.ForUpdate}[s]
 }
 
 // Bounds on what is kept of one transaction. An entry takes 16 to 32 bytes.
 const (
-	// MaxRowLocks is how many row locks are listed. Beyond that, only their files are.
+	// MaxRowLocks is how many row locks of a transaction are listed. For further locks, only their files are recorded.
 	MaxRowLocks = 1_000_000
-	// maxUpdates is how many of its updates are remembered, to tell which row it means when it locks its own new version.
+	// maxUpdates is how many updates of a transaction are remembered, to trace a lock on its own new row version back to the original row.
 	maxUpdates = 100_000
-	// maxInserts is the same for inserts. Forgetting one only costs a lookup that finds nothing.
+	// maxInserts is how many inserts of a transaction are remembered. Forgetting one only costs a lookup that finds nothing.
 	maxInserts = 1000
 )
 
@@ -41,13 +41,14 @@ const (
 	markDeleted
 )
 
-// mark is one thing that a subtransaction has done to a row version. Changes are marked only on versions that their transaction has locked.
+// mark records that a subtransaction has locked, updated or deleted a row version. An update or delete is recorded only on a version that its
+// transaction has locked.
 type mark struct {
 	owner    *Transaction
 	xid      uint32
 	offset   uint16
 	kind     markKind
-	strength Strength // of markLocked
+	strength Strength // set only if kind is markLocked
 }
 
 // version is a row version that a subtransaction has written.
@@ -59,20 +60,21 @@ type version struct {
 
 // heldLocks is a transaction's part of the lockTable.
 type heldLocks struct {
-	table     *lockTable // nil before its first lock
-	pages     map[page]struct{}
-	marks     int
-	unlisted  map[File]struct{} // files with locks beyond MaxRowLocks
-	written   []version
-	forgetful bool // it has made more than maxUpdates
+	table            *lockTable // nil until the transaction takes its first row lock
+	pages            map[page]struct{}
+	marks            int
+	unlisted         map[File]struct{} // files with locks beyond MaxRowLocks
+	written          []version
+	updatesTruncated bool // the transaction has made more than maxUpdates writes, so written lacks some updates
 }
 
-// lockTable has the row locks of all open transactions, by page: an update must find those of others on its row.
+// lockTable holds the row locks of all open transactions. It is keyed by page, because an update must find other transactions' locks on its row.
 type lockTable struct {
 	marks  map[page][]mark
 	multis multiCache
 
-	// The page that last lost all its marks, and whose they were. It stays listed: a bulk update locks and frees it for each of its rows.
+	// vacant is the page that last lost all its marks, and vacatedBy is the transaction that had them. The page stays in the maps, because a
+	// bulk update locks and frees it again for each of its rows.
 	vacant    page
 	vacatedBy *Transaction
 }
@@ -87,7 +89,7 @@ const (
 	xmaxKeysUpdated = 0x10
 )
 
-// strengthOf is the lock that such bits stand for. For a multixact, that is its strongest member's.
+// strengthOf returns the lock strength that the xmax bits of a heap record stand for. For a multixact, that is the strongest member's.
 func strengthOf(bits uint8) Strength {
 	switch {
 	case bits&xmaxKeysUpdated != 0:
@@ -100,7 +102,7 @@ func strengthOf(bits uint8) Strength {
 	return NoKeyUpdate
 }
 
-// locked takes a record of a row lock.
+// locked handles the record of a row lock that transaction t has taken.
 func (l *lockTable) locked(t *Transaction, r *record, c *cursor) {
 	xmax, offset, bits := c.u32(), c.u16(), c.u8()
 	strength := strengthOf(bits)
@@ -125,7 +127,7 @@ func (l *lockTable) add(p page, m mark) {
 	l.marks[p] = append(l.marks[p], m)
 }
 
-// insertIsSpeculative is a flag of an insert that may be taken back at once, which frees its TID for another transaction's row.
+// insertIsSpeculative flags a speculative insert, which may be undone at once. That frees its TID for another transaction's row.
 const insertIsSpeculative = 0x04
 
 func (l *lockTable) inserted(t *Transaction, r *record, c *cursor) {
@@ -139,7 +141,7 @@ func (l *lockTable) deleted(t *Transaction, r *record, c *cursor) {
 	l.changed(r.pages[0], mark{owner: t, xid: r.xid, offset: c.u16(), kind: markDeleted})
 }
 
-// updated takes a record of an update. Its first page has the new version, and its last one the old.
+// updated handles the record of an update by transaction t. The record's first page has the new row version, and its last page the old one.
 func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	from, to := r.pages[len(r.pages)-1], r.pages[0]
 	c.u32() // the old xmax
@@ -149,13 +151,13 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	if len(t.locks.written) < maxUpdates {
 		t.locks.written = append(t.locks.written, version{r.xid, to.file, TID{to.block, newOffset}, TID{from.block, oldOffset}})
 	} else {
-		t.locks.forgetful = true
+		t.locks.updatesTruncated = true
 	}
 	if from != to {
 		l.dropLockOfUpdate(from, mark{owner: t, xid: r.xid, offset: oldOffset})
 	}
 	for _, m := range l.marks[from] {
-		if m.offset == oldOffset && m.owner != t && m.kind == markLocked && m.strength == KeyShare { // no other lock admits an update
+		if m.offset == oldOffset && m.owner != t && m.kind == markLocked && m.strength == KeyShare { // only KeyShare permits an update
 			m.offset = newOffset
 			l.add(to, m)
 		}
@@ -163,7 +165,8 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	l.changed(from, mark{owner: t, xid: r.xid, offset: oldOffset, kind: markUpdated})
 }
 
-// dropLockOfUpdate removes the lock that an update takes while it looks for another page. The other nodes' update takes it too.
+// dropLockOfUpdate removes the row lock that an update takes while it looks for another page for the new version. That lock need not be
+// replicated, because the update takes it on the other nodes too.
 func (l *lockTable) dropLockOfUpdate(p page, update mark) {
 	for i, m := range slices.Backward(l.marks[p]) {
 		if m.xid == update.xid && m.offset == update.offset && m.kind == markLocked {
@@ -173,10 +176,11 @@ func (l *lockTable) dropLockOfUpdate(p page, update mark) {
 	}
 }
 
-// covers reports whether a change keeps others from all that a lock does, also where it is applied.
+// covers reports whether a change of kind k blocks everything that a row lock of strength s blocks, also on the nodes that apply the change.
 func (k markKind) covers(s Strength) bool { return k == markDeleted || k == markUpdated && s < Update }
 
-// changed notes an update or a delete. It replaces the locks that it covers and that cannot outlive it, so upserts and triggers leave nothing.
+// changed records an update or a delete. It removes the same subtransaction's locks that the change covers, since they cannot outlive it. So
+// upserts and triggers leave no row locks to replicate.
 func (l *lockTable) changed(p page, change mark) {
 	t := change.owner
 	if t.locks.marks == 0 {
@@ -196,7 +200,7 @@ func (l *lockTable) changed(p page, change mark) {
 	}
 }
 
-// keep sets the marks of a page to those that are left after some of t's were removed.
+// keep replaces the marks of page p by left, which is what remains after some of t's marks were removed.
 func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	t.locks.marks -= len(l.marks[p]) - len(left)
 	if len(left) == 0 && (p != l.vacant || t != l.vacatedBy) {
@@ -206,7 +210,7 @@ func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	l.marks[p] = left
 }
 
-// forgetVacant takes the vacant page off the lists, unless it has marks again.
+// forgetVacant removes the page l.vacant from the lock table and from its transaction's pages, unless the page has marks again.
 func (l *lockTable) forgetVacant() {
 	if l.vacatedBy != nil && len(l.marks[l.vacant]) == 0 {
 		delete(l.marks, l.vacant)
@@ -223,7 +227,8 @@ func (l *lockTable) release(t *Transaction) {
 	l.forgetVacant()
 }
 
-// multiCache has the members of the latest multixacts. A lock beside others names only the multixact, which its session has just made or read.
+// multiCache holds the members of the latest multixacts. The record of a lock on a row with other lockers names only the multixact, which the
+// locking session has just created or read.
 type multiCache struct{ slots [4096]multi }
 
 type multi struct {
@@ -236,13 +241,14 @@ type member struct {
 	strength Strength
 }
 
-// statusNoKeyUpdate is the first status of a member that has changed the row; the next one is for changes of its key, and deletes.
+// statusNoKeyUpdate is the multixact status of a member that has updated the row. The next status is for a key update or a delete. All lower
+// statuses are locks.
 const statusNoKeyUpdate = 4
 
-// add takes the record that creates a multixact.
+// add handles the record that creates a multixact, and caches its members.
 func (m *multiCache) add(c *cursor) {
 	id := c.u32()
-	c.u32() // where its members are stored
+	c.u32() // the offset at which the members are stored
 	slot := &m.slots[id%uint32(len(m.slots))]
 	slot.id, slot.members = id, slot.members[:0]
 	for range c.count(8) {
@@ -254,7 +260,7 @@ func (m *multiCache) add(c *cursor) {
 	}
 }
 
-// strength is that of xid's lock in a multixact, or strongest if that is not known any more.
+// strength returns the strength of xid's lock in multixact id, or strongest if the multixact is no longer cached.
 func (m *multiCache) strength(id, xid uint32, strongest Strength) Strength {
 	slot := &m.slots[id%uint32(len(m.slots))]
 	own, found := KeyShare, false

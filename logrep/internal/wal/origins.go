@@ -2,13 +2,15 @@ package wal
 
 import "bytes"
 
-// A stream can leave out all that was written under a replication origin. That is what this node applies for others, but a client may set
-// an origin too. So the reader notices a transaction that such a stream must not miss, or would show only in part.
+// A replication stream can leave out all changes that were written under a replication origin. That is meant to skip what this node applies for
+// other nodes, but a client may set an origin too. So the WAL reader detects a transaction that such a stream would wrongly skip, or show only
+// in part.
 
-// prepareNameAt is where a PREPARE's record has the transaction's name.
+// prepareNameAt is the offset of the transaction's name in the data of a PREPARE record.
 const prepareNameAt = 72
 
-// origins takes each record, before the tracker forgets the transaction that it ends.
+// origins inspects a record for a client's use of a replication origin (see Reader.ClientOrigin). It must see each record before the tracker
+// forgets the transaction that the record ends.
 func (k *tracker) origins(r *record) {
 	if r.xid == 0 {
 		return
@@ -30,9 +32,10 @@ func (k *tracker) origins(r *record) {
 	}
 }
 
-// WatchOrigins has the reader take the prepared transactions whose names begin so for those of this node's clients. Without it, all are.
+// WatchOrigins makes the reader treat only prepared transactions whose names begin with ownPrefix as those of this node's clients. Without the
+// call, it treats all prepared transactions as the clients'.
 func (r *Reader) WatchOrigins(ownPrefix string) { r.tracker.ownPrefix = []byte(ownPrefix) }
 
-// ClientOrigin reports whether the reader has passed the end of such a transaction: a client's that has any record with an origin, or
-// another that has some with and some without.
+// ClientOrigin reports whether the reader has passed the end of a transaction that a stream with "origin = none" would wrongly skip or cut: a
+// client's transaction that has any record with a replication origin, or another that has records both with and without one.
 func (r *Reader) ClientOrigin() bool { return r.tracker.clientOrigin }

@@ -6,31 +6,33 @@ import (
 	"mtm"
 )
 
-// Logical decoding shows one database. The log has all, so the reader tells when another has something to decode.
+// Logical decoding shows only one database, but the WAL covers all. So the WAL reader reports when another database has something to decode.
 
 const (
 	xactPrepare = 0x10
 	hasGID      = 1 << 7
-	// Before the database in a PREPARE's record: a magic number, a length and the transaction.
+	// prepareDatabaseAt is the offset of the database's OID in a PREPARE record, after a magic number, a length and the transaction ID.
 	prepareDatabaseAt = 12
 )
 
-// Others is told what happens in other databases, in the order of the log, from the slot's confirmed position on.
+// Others receives events of other databases than the reader's, in WAL order, from the slot's confirmed position on.
 type Others interface {
-	// Wrote: the record between start and end commits or prepares a transaction that may have changed rows, and that this node did not apply for another.
+	// Wrote reports that the record between start and end commits or prepares a transaction that may have changed rows in database, and that
+	// this node did not apply for another node.
 	Wrote(database uint32, start, end mtm.LSN)
-	// Ended: one of mtm's prepared transactions was committed or rolled back, in any database.
+	// Ended reports that one of mtm's prepared transactions was committed or rolled back, in any database.
 	Ended(mtm.Ended)
 }
 
-// Watch has the reader tell others.
+// Watch makes the reader report the events of other databases to others.
 func (r *Reader) Watch(others Others) { r.tracker.others = others }
 
-// Passed is a position up to which Others has been told all.
+// Passed returns a WAL position up to which all events have been reported to Others.
 func (r *Reader) Passed() mtm.LSN { return max(r.tracker.passed, r.tracker.known) }
 
-// elsewhere takes each record, before the tracker forgets the transaction that it ends.
-func (k *tracker) elsewhere(r *record) {
+// reportToOthers reports a record to k.others if it prepares or ends a transaction that matters to Others. It must see each record before the tracker
+// forgets the transaction that the record ends.
+func (k *tracker) reportToOthers(r *record) {
 	if k.passed = r.end; k.others == nil {
 		return
 	}
@@ -63,7 +65,7 @@ func (k *tracker) elsewhere(r *record) {
 	}
 }
 
-// endedIn is the database of a commit or abort record; 0: it names none.
+// endedIn returns the OID of the database in a commit or abort record, or 0 if the record names none.
 func endedIn(r *record) uint32 {
 	c := cursor{b: r.data}
 	if c.take(8); r.info&xactHasInfo == 0 || c.u32()&hasDatabase == 0 {

@@ -5,15 +5,16 @@ import (
 	"slices"
 )
 
-// A large object has a row in pg_largeobject for each 2 kB. So the writes to that catalog are not listed, but summed up.
+// A large object has a row in pg_largeobject for each 2 kB. So writes to that catalog are not listed one by one, but kept as counts and block
+// ranges.
 
-// Blocks is the blocks First to Last of a file.
+// Blocks is the range of a file's blocks from First to Last, inclusive.
 type Blocks struct {
 	First uint32 `json:"first"`
 	Last  uint32 `json:"last"`
 }
 
-// maxGap is how many blocks without a write a range may enclose, so that writers who take turns do not need one for each block.
+// maxGap is how many unwritten blocks a range may enclose, so that interleaved writers do not need a separate range for each block.
 const (
 	maxGap     = 16
 	rangeBytes = 8
@@ -22,10 +23,10 @@ const (
 // Rows sums up row versions of pg_largeobject.
 type Rows struct {
 	Count  int64
-	Blocks []Blocks // that have them all; they may overlap
+	Blocks []Blocks // ranges that contain all of the versions, and may overlap
 }
 
-// add counts a version in that block, and reports whether it needed another range.
+// add counts a row version in the given block, and reports whether that needed a new range.
 func (r *Rows) add(block uint32) (grew bool) {
 	r.Count++
 	if n := len(r.Blocks); n > 0 && block >= r.Blocks[n-1].First && uint64(block) <= uint64(r.Blocks[n-1].Last)+maxGap {
@@ -36,7 +37,7 @@ func (r *Rows) add(block uint32) (grew bool) {
 	return true
 }
 
-// Pages is what a subtransaction has done to pg_largeobject between two other entries. An update counts on both sides.
+// Pages sums up a subtransaction's writes to pg_largeobject between two other catalog entries. An update counts as a delete and an insert.
 type Pages struct{ Inserted, Deleted Rows }
 
 func (p *Pages) clone() *Pages {
@@ -45,7 +46,7 @@ func (p *Pages) clone() *Pages {
 	return &c
 }
 
-// addPage takes e, an insertion or deletion in pg_largeobject.
+// addPage adds e, an insert or delete in pg_largeobject, to the log's last Paged entry, or starts a new Paged entry.
 func (l *catalogLog) addPage(e CatalogEntry) {
 	if n := len(l.entries); n == 0 || l.entries[n-1].Op != Paged || l.entries[n-1].xid != e.xid {
 		l.add(CatalogEntry{Op: Paged, File: e.File, Pages: &Pages{}, xid: e.xid})

@@ -17,9 +17,9 @@ import (
 const (
 	fetchBytes   = 1 << 20
 	fetchTimeout = 30 * time.Second
-	// slackBytes is how far a reader may stay behind: reading that much delays a commit by a fraction of a millisecond.
+	// slackBytes is how far a reader may lag behind in the WAL. Reading that much delays a commit by a fraction of a millisecond.
 	slackBytes = 128 << 10
-	// slackTime is for how long, so that Unsent is not late.
+	// slackTime is how long a reader may lag behind, so that Reader.Unsent reports a transaction soon after its commit.
 	slackTime = time.Second
 )
 
@@ -27,35 +27,35 @@ const (
 	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment, confirmed_flush_lsn, ` + historySQL + `
 		FROM pg_replication_slots, pg_control_init() c WHERE slot_name = $1 AND restart_lsn IS NOT NULL`
 
-	// fetchSQL gives up to $3 flushed bytes from position $1, which is offset $2 of its segment. At the start of a segment, versions
-	// differ in which file they name; one byte later they agree. $4 replaces the current timeline in that name.
-	// It also gives the files of large objects, which VACUUM FULL replaces.
+	// fetchSQL returns up to $3 flushed bytes of WAL from position $1, which is offset $2 in its segment. It names the file of position $1 + 1,
+	// because PostgreSQL's versions disagree on pg_walfile_name at the very start of a segment. $4 replaces the current timeline in the file's
+	// name. The query also returns the filenodes of the two catalogs of large objects, which VACUUM FULL changes.
 	fetchSQL = `SELECT CASE WHEN flushed > $1::pg_lsn THEN
 		pg_read_binary_file('pg_wal/' || overlay(pg_walfile_name($1 + 1) PLACING $4::text FROM 1), $2::int8, least(flushed - $1, $3::int8)::int8) END,
 		pg_relation_filenode('pg_largeobject'), pg_relation_filenode('pg_largeobject_metadata') FROM pg_current_wal_flush_lsn() flushed`
 )
 
-// Reader follows the transactions of one database through the log. One goroutine at a time may use it. After an error it is of no more use.
+// Reader reads the WAL, and tracks the open transactions of one database. It is not safe for concurrent use, and is unusable after an error.
 type Reader struct {
 	conn     *pgconn.PgConn
 	progress func()
 	decoder  decoder
 	history  history
 	tracker  *tracker
-	read     time.Time // of the last piece
+	read     time.Time // when the last piece of WAL was fetched
 }
 
-// fetchStatement is fetchSQL, prepared.
+// fetchStatement is the name under which fetchSQL is prepared.
 const fetchStatement = "mtm_wal"
 
-// Prepare makes conn, a superuser's session with an empty search_path, ready for readers. Call it once.
+// Prepare prepares the statement that a Reader needs on conn, a superuser's session with an empty search_path. Call it once for each session.
 func Prepare(ctx context.Context, conn *pgconn.PgConn) error {
 	_, err := conn.Prepare(ctx, fetchStatement, fetchSQL, nil)
 	return err
 }
 
-// NewReader starts at the restart_lsn of a logical slot. conn has passed Prepare, and may run other queries between the reader's calls.
-// progress is called for each piece of the log.
+// NewReader returns a Reader that starts at the restart_lsn of a logical slot. Prepare must have been called on conn, which may run other
+// queries between the reader's calls. progress is called after each piece of WAL that is fetched.
 func NewReader(ctx context.Context, conn *pgconn.PgConn, slot string, progress func()) (*Reader, error) {
 	version, known := formats[postgres.ServerVersion(conn)]
 	if !known {
@@ -90,19 +90,19 @@ func NewReader(ctx context.Context, conn *pgconn.PgConn, slot string, progress f
 	return r, err
 }
 
-// Behind reports whether the reader should catch up with lsn although nobody has a question: it is far or long behind, or PostgreSQL could
-// remove its segment once the slot has passed lsn.
+// Behind reports whether the reader should catch up with lsn although no caller needs its results: it lags by over slackBytes or slackTime, or
+// PostgreSQL could remove the reader's current segment once the slot has passed lsn.
 func (r *Reader) Behind(lsn mtm.LSN) bool {
 	at, segment := r.decoder.at, r.decoder.segmentSize
 	return lsn > at && (lsn-at > slackBytes || lsn/segment != at/segment || time.Since(r.read) > slackTime)
 }
 
-// CatchUp reads at least up to lsn, which must be flushed. It may read further.
+// CatchUp reads the WAL at least up to lsn, which must be flushed. It may read further.
 func (r *Reader) CatchUp(ctx context.Context, lsn mtm.LSN) error {
 	return r.catchUp(ctx, r.conn, lsn, r.progress)
 }
 
-// CatchUpOn is CatchUp on another session that has passed Prepare, and reports no progress. Losing that session does not harm the reader.
+// CatchUpOn is like CatchUp, but uses conn and reports no progress. Prepare must have been called on conn. Losing conn does not harm the reader.
 func (r *Reader) CatchUpOn(ctx context.Context, conn *pgconn.PgConn, lsn mtm.LSN) error {
 	return r.catchUp(ctx, conn, lsn, func() {})
 }
@@ -122,7 +122,8 @@ func (r *Reader) catchUp(ctx context.Context, conn *pgconn.PgConn, lsn mtm.LSN, 
 	return nil
 }
 
-// fetch reads one piece, which ends at the flush position or at a multiple of fetchBytes. No segment is smaller than that.
+// fetch reads and decodes one piece of WAL, which ends at the flush position or at a multiple of fetchBytes. No segment is smaller than
+// fetchBytes, so a piece lies within one file.
 func (r *Reader) fetch(ctx context.Context, conn *pgconn.PgConn) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -141,6 +142,6 @@ func (r *Reader) fetch(ctx context.Context, conn *pgconn.PgConn) error {
 	return malformed
 }
 
-// Transaction is what the top-level transaction xid has done as far as the log was read. It is nil if the transaction has been committed
-// or rolled back by then. CatchUp changes it.
+// Transaction returns what the top-level transaction xid has done as far as the WAL was read, or nil if it had committed or rolled back by then.
+// CatchUp modifies the returned value.
 func (r *Reader) Transaction(xid uint32) *Transaction { return r.tracker.open[xid] }

@@ -8,10 +8,10 @@ import (
 	"mtm"
 )
 
-// ErrFormat is wrapped by the errors about bytes that are not the expected log.
+// ErrFormat is wrapped by all errors about WAL that does not have the expected format or content.
 var ErrFormat = errors.New("unexpected content of the write-ahead log")
 
-// order is that of the server, which runs on this machine.
+// order is the byte order of the PostgreSQL server, which runs on this machine.
 var order = binary.NativeEndian
 
 // File names a relation's storage, as pg_filenode_relation takes it. Database is 0 for a shared catalog.
@@ -25,7 +25,7 @@ type TID struct {
 	Offset uint16
 }
 
-// String is PostgreSQL's notation.
+// String formats t in PostgreSQL's notation, such as "(3,14)".
 func (t TID) String() string { return fmt.Sprintf("(%d,%d)", t.Block, t.Offset) }
 
 // page is a block of a relation's main fork.
@@ -48,14 +48,14 @@ const (
 	managerMessage   manager = 21
 )
 
-// record is one record of the log. Its data is valid until the next one is read.
+// record is one parsed WAL record. Its slices are valid only until the next record is read.
 type record struct {
 	start, end mtm.LSN
-	xid        uint32 // of the transaction or subtransaction; 0: none
+	xid        uint32 // the transaction or subtransaction that wrote the record, or 0 if none did
 	top        uint32 // the top-level transaction, in the first record of a subtransaction; else 0
-	imported   bool   // its session has a replication origin
+	imported   bool   // the writing session has a replication origin
 	manager    manager
-	info       uint8  // the manager's four bits
+	info       uint8  // the four bits of xl_info that belong to the resource manager
 	pages      []page // the referenced pages of main forks, in the order of their ids
 	blockData  []byte // the data of the first block reference, without its page image; nil if it was cut off
 	data       []byte // the main data; cut short if the record is over keptBytes
@@ -70,7 +70,7 @@ const (
 	offsetCRC     = 20
 )
 
-// The ids of the headers that follow it. Lower ones refer to blocks.
+// The IDs of the variable headers that follow a record's fixed header. IDs up to maxBlockID introduce block references.
 const (
 	maxBlockID  = 32
 	idTopXID    = 252
@@ -88,7 +88,7 @@ const (
 	imageCompressed = 0x04 | 0x08 | 0x10
 )
 
-// cursor reads fields one after the other. After the end it gives zeros, and short is set.
+// cursor reads a record's fields one after the other. A read past the end returns zeros, and sets short.
 type cursor struct {
 	b     []byte
 	short bool
@@ -96,7 +96,7 @@ type cursor struct {
 
 var zeros [16]byte
 
-// take gives the next n bytes, 16 at most.
+// take consumes and returns the next n bytes. n must be at most 16.
 func (c *cursor) take(n int) []byte {
 	if len(c.b) < n {
 		c.b, c.short = nil, true
@@ -142,7 +142,7 @@ func (r *record) parse(b []byte, total int) error {
 			r.top = c.u32()
 		case id <= maxBlockID:
 			image, data := r.parseBlock(&c, &file)
-			if id == 0 { // others may follow, such as the page of the visibility map
+			if id == 0 { // more block references may follow, such as a page of the visibility map
 				firstFrom, firstTo = image, image+data
 			}
 			blockData += image + data
@@ -160,14 +160,15 @@ func (r *record) parse(b []byte, total int) error {
 	return nil
 }
 
-// parseBlock reads a block reference, and returns how many bytes of page image and of data it announces. file is that of the reference before.
+// parseBlock reads a block reference, and returns the sizes of its page image and of its data. *file holds the file of the previous reference,
+// and is updated if this reference names its own.
 func (r *record) parseBlock(c *cursor, file *File) (imageSize, dataSize int) {
 	flags, size := c.u8(), int(c.u16())
 	if flags&blockHasImage != 0 {
 		imageSize = int(c.u16())
-		c.u16() // where the hole is
+		c.u16() // the offset of the hole in the page image
 		if image := c.u8(); image&imageHasHole != 0 && image&imageCompressed != 0 {
-			c.u16() // its length
+			c.u16() // the length of the hole
 		}
 	}
 	if flags&blockSameFile == 0 {

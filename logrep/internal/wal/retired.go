@@ -2,24 +2,25 @@ package wal
 
 import "slices"
 
-// Retirement says that a transaction may have taken a name from an object. It is a row that looks like one of mtm.said with retirePrefix, or
-// a change of a shared catalog, for which no event trigger fires. The reader must check File.
+// Retirement records that a transaction may have renamed or dropped an object. It comes from an inserted row that looks like a row of mtm.said
+// with retirePrefix, or from a change of a shared catalog, for which no event trigger fires. The caller must check which table File is.
 type Retirement struct {
 	File    File
-	Message string // of mtm.retire_names; empty for a shared catalog
-	xid     uint32 // of the subtransaction
+	Message string // what mtm.retire_names has written; empty for a shared catalog
+	xid     uint32 // the transaction or subtransaction that made the change
 }
 
-// retirePrefix is as long as markPrefix.
+// retirePrefix is the prefix of the rows of mtm.said that hold a Retirement. It must be as long as markPrefix, since both are read at the same
+// offsets.
 const retirePrefix = "mtm.name"
 
-// maxRetirement is the longest message: a digit, a slash, and two names between blanks.
+// maxRetirement is the length of the longest Retirement.Message: a digit, a slash, and two names between blanks.
 const maxRetirement = 2 + 2*(1+63+1)
 
-// maxRetired is how many are remembered at least, of committed transactions together and of each open one.
+// maxRetired is the least number of Retirements that are remembered, for all committed transactions together and for each open transaction.
 const maxRetired = 1 << 16
 
-// retiredLog has the last Retirements of a series.
+// retiredLog holds the latest Retirements of a series, and counts the earlier ones that it has dropped.
 type retiredLog struct {
 	last      []Retirement
 	forgotten int
@@ -34,7 +35,7 @@ func (l *retiredLog) add(r Retirement) {
 	l.last = append(l.last, r)
 }
 
-// take adds those of t, which may be nil.
+// take appends the Retirements of t to the log, except those of aborted subtransactions. t may be nil.
 func (l *retiredLog) take(t *Transaction) {
 	if t == nil {
 		return
@@ -49,8 +50,8 @@ func (l *retiredLog) take(t *Transaction) {
 	}
 }
 
-// RetiredBeside lists the Retirements of the transactions that have committed since xid first wrote, or are about to. If whole is false, some
-// are missing.
+// RetiredBeside lists the Retirements of other transactions that have committed since xid first wrote, or are about to commit. If whole is
+// false, some Retirements are missing.
 func (r *Reader) RetiredBeside(xid uint32) (all []Retirement, whole bool) {
 	k := r.tracker
 	t := k.open[xid]

@@ -1,8 +1,8 @@
 package wal
 
-// ReusesCatalogPlace reports whether it has put a catalog row where an aborted subtransaction of its own had put one, which was pruned
-// meanwhile. Logical decoding remembers by place which command inserted a catalog row, and keeps the first answer. So it sees the later
-// row from the time of the aborted one on.
+// ReusesCatalogPlace reports whether t has written a catalog row at a TID where one of its aborted subtransactions had written one, since
+// pruned. Logical decoding remembers by TID which command inserted a catalog row, and keeps the first answer. So it sees the later row too
+// early, from the time of the aborted one.
 func (t *Transaction) ReusesCatalogPlace() bool {
 	if len(t.aborted) == 0 {
 		return false

@@ -8,9 +8,9 @@ import (
 
 // RowLock is a lock on a row version that no change by the same transaction covers.
 //
-// Other sessions see one version of each locked row that existed before the transaction, and that version is listed: a lock on the
-// transaction's own new version is given for the one that it replaces, and FOR KEY SHARE follows others' updates. The list may also
-// have versions that nobody sees. Their places may have been reused, so it may name more rows than are locked.
+// Other sessions see one version of each locked row that existed before the transaction, and that version is listed. A lock on the transaction's
+// own new version is reported on the version that it replaces, and FOR KEY SHARE follows other transactions' updates. The list may also have
+// versions that nobody sees. Their TIDs may have been reused, so the list may name more rows than are locked.
 type RowLock struct {
 	TID      TID
 	Strength Strength
@@ -19,20 +19,21 @@ type RowLock struct {
 // FileLocks is a transaction's row locks in one table or partition.
 type FileLocks struct {
 	File File
-	Rows []RowLock // by TID
-	// Partial: there were more than MaxRowLocks, so Rows lacks some.
+	Rows []RowLock // sorted by TID
+	// Partial is true if the transaction had more than MaxRowLocks locks, so that Rows lacks some.
 	Partial bool
-	// Untraced: a lock FOR UPDATE on a version that nobody else sees may be one on an existing row, which the transaction has updated.
+	// Untraced is true if the transaction made too many updates to remember. A FOR UPDATE lock on a version that no other session sees may then
+	// be a lock on an existing row, which the transaction has updated.
 	Untraced bool
 }
 
-// place is a row version in the database.
+// place identifies a row version by its file and TID.
 type place struct {
 	file File
 	tid  TID
 }
 
-// RowLocks lists its row locks, by file.
+// RowLocks lists the transaction's row locks, grouped by file.
 func (t *Transaction) RowLocks() []FileLocks {
 	if t.locks.marks == 0 && len(t.locks.unlisted) == 0 {
 		return nil
@@ -57,7 +58,7 @@ func (t *Transaction) RowLocks() []FileLocks {
 	var all []FileLocks
 	for file, rows := range files {
 		_, partial := t.locks.unlisted[file]
-		all = append(all, FileLocks{File: file, Partial: partial, Untraced: t.locks.forgetful, Rows: slices.SortedFunc(maps.Values(rows), func(a, b RowLock) int {
+		all = append(all, FileLocks{File: file, Partial: partial, Untraced: t.locks.updatesTruncated, Rows: slices.SortedFunc(maps.Values(rows), func(a, b RowLock) int {
 			return cmp.Or(cmp.Compare(a.TID.Block, b.TID.Block), cmp.Compare(a.TID.Offset, b.TID.Offset))
 		})})
 	}
@@ -65,7 +66,7 @@ func (t *Transaction) RowLocks() []FileLocks {
 	return all
 }
 
-// locksOn gives its strongest lock on each version of a page, unless its change of that version covers it.
+// locksOn returns t's strongest lock on each row version of page p, by offset. It omits a lock that t's own change of the version covers.
 func (t *Transaction) locksOn(p page) map[uint16]RowLock {
 	locks := map[uint16]RowLock{}
 	for _, m := range t.locks.table.marks[p] {
@@ -83,7 +84,8 @@ func (t *Transaction) locksOn(p page) map[uint16]RowLock {
 	return locks
 }
 
-// ownVersions maps the versions that it is known to have written to those that they replace; to the zero TID for an insert.
+// ownVersions maps each row version that t is known to have written to the version that the row had before t, or to the zero TID if t inserted
+// it.
 func (t *Transaction) ownVersions() map[place]TID {
 	replaced := make(map[place]TID, len(t.locks.written))
 	for _, v := range t.locks.written {
@@ -98,8 +100,8 @@ func (t *Transaction) ownVersions() map[place]TID {
 	return replaced
 }
 
-// onExistingRow moves a lock on the transaction's own version to the one that others see. It is not needed if they see none, or if the
-// update covers it.
+// onExistingRow moves a lock on the transaction's own row version to the version that other sessions see. needed is false if they see no version
+// of the row, or if the transaction's update covers the lock.
 func onExistingRow(lock RowLock, file File, replaced map[place]TID) (_ RowLock, needed bool) {
 	old, own := replaced[place{file, lock.TID}]
 	if !own {

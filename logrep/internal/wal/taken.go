@@ -8,18 +8,18 @@ import (
 
 // TakenLock is a record of a row lock. Unlike a RowLock, it is listed whatever the transaction has done to the row since.
 type TakenLock struct {
-	XID  uint32 // of the subtransaction
+	XID  uint32 // the transaction or subtransaction that took the lock
 	File File
 	RowLock
-	Earlier bool // than the span's Since
+	Earlier bool // the lock was taken before LockSpan.Since
 	at      mtm.LSN
 	multi   bool // the row has other locks too
 }
 
-// takenLog is the latest row locks of a transaction, oldest first: at least mtm.MaxLockedRows.
+// takenLog holds a transaction's latest row locks, oldest first. It remembers at least mtm.MaxLockedRows of them.
 type takenLog struct {
 	locks     []TakenLock
-	forgotten mtm.LSN // of the last that was dropped
+	forgotten mtm.LSN // the WAL position of the last lock that was dropped from the log
 }
 
 func (l *takenLog) add(lock TakenLock) {
@@ -30,8 +30,8 @@ func (l *takenLog) add(lock TakenLock) {
 	l.locks = append(l.locks, lock)
 }
 
-// Taken lists the row locks of a span, in their order. A version of its own is given as the one that it has replaced, which others see.
-// If whole is false, the earliest from span.Since on are missing.
+// Taken lists t's row locks within span, in WAL order. A lock on a version that t wrote is reported on the version that it replaced, which other
+// sessions see. If whole is false, the earliest locks from span.Since on are missing.
 func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 	first, _ := slices.BinarySearchFunc(t.taken.locks, span.Earlier, func(l TakenLock, at mtm.LSN) int {
 		if l.at < at {
@@ -48,7 +48,8 @@ func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 		if l.at >= span.Since {
 			return t.aborted[l.XID] && !span.Undone
 		}
-		// An update may lock its row, but leaves only FOR KEY SHARE on the new version. So a stronger lock on that has a record of its own.
+		// An update may lock its row, but carries only FOR KEY SHARE over to the new version. So a stronger lock on the new version has its own
+		// record.
 		passed := updated[place{l.File, l.TID}] && !l.multi && span.Weakest > mtm.ForKeyShare.Mode()
 		return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest || passed
 	})

@@ -7,7 +7,8 @@ import (
 	"mtm"
 )
 
-// historySQL is the history file of the server's timeline, in hex because the names of restore points have no encoding. The first timeline has none.
+// historySQL reads the history file of the server's timeline, in hex because the names of restore points have no encoding. The first timeline
+// has no history file.
 const historySQL = `encode(pg_read_binary_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) || '.history', 0, 16777216, true), 'hex')`
 
 // ancestor is a timeline that the server has left at end, by a recovery or a promotion.
@@ -33,8 +34,8 @@ func parseHistory(file string) (h history, _ error) {
 	return h, nil
 }
 
-// prefix begins the name of the segment with position at; it is empty on the current timeline. A segment in which a timeline ends
-// belongs to the next one, which starts with a copy of it.
+// prefix returns the timeline part of the name of the WAL segment that contains position at, or nothing for the current timeline. The segment in
+// which a timeline ends counts as the next timeline's, which starts with a copy of it.
 func (h history) prefix(at, segmentSize mtm.LSN) []byte {
 	for _, a := range h {
 		if at/segmentSize < a.end/segmentSize {

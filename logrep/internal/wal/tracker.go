@@ -8,7 +8,7 @@ import (
 
 // The kinds of records that matter, by resource manager.
 const (
-	opMask = 0x70 // of the managers Xact, Heap and Heap2
+	opMask = 0x70 // selects the kind from the info bits of the managers Xact, Heap and Heap2
 
 	xactCommit         = 0x00
 	xactAbort          = 0x20
@@ -44,18 +44,18 @@ const (
 type tracker struct {
 	database uint32
 	format   format
-	pages    uint32                  // the file of pg_largeobject
-	objects  uint32                  // … and of pg_largeobject_metadata
+	pages    uint32                  // the filenode of pg_largeobject
+	objects  uint32                  // the filenode of pg_largeobject_metadata
 	open     map[uint32]*Transaction // by top-level id
 	subs     map[uint32]*Transaction // by the ids of subtransactions
 	rows     lockTable
-	lastXID  uint32       // of which owner was asked last; 0: none
-	last     *Transaction // and its answer
+	lastXID  uint32       // the transaction ID that owner looked up last, or 0
+	last     *Transaction // the cached result of that lookup
 
 	ownerless []CatalogEntry // new files whose records name no transaction
-	retired   retiredLog     // of committed transactions
+	retired   retiredLog     // the Retirements of committed transactions
 
-	known  mtm.LSN   // the transactions that end later were read from their start
+	known  mtm.LSN   // the slot's confirmed position at the start; transactions that end later were read from their first record
 	unsent []mtm.LSN // see Reader.Unsent
 
 	ownPrefix    []byte // see Reader.WatchOrigins
@@ -71,9 +71,9 @@ func newTracker(database uint32, f format) *tracker {
 	return &tracker{database: database, format: f, open: map[uint32]*Transaction{}, subs: map[uint32]*Transaction{}, rows: newLockTable()}
 }
 
-// add takes the next record.
+// add processes the next WAL record, and updates the state of the transaction that wrote it.
 func (k *tracker) add(r *record) error {
-	k.elsewhere(r)
+	k.reportToOthers(r)
 	k.origins(r)
 	c := cursor{b: r.data}
 	switch r.manager {
@@ -146,11 +146,11 @@ func (k *tracker) end(xid uint32) {
 func (k *tracker) xact(r *record, c *cursor) {
 	switch r.info & opMask {
 	case xactCommit:
-		k.committing(r)
+		k.noteUnsent(r)
 		k.invalidated(r.xid, k.invalidations(r, c))
 		k.retired.take(k.open[r.xid])
 		k.end(r.xid)
-	case xactAbort: // of a transaction, or of a subtransaction with those that were released into it
+	case xactAbort: // aborts a transaction, or a subtransaction together with those that were released into it
 		k.end(r.xid)
 		k.abortSub(r.xid)
 		for range subxactCount(r, c) {
@@ -201,13 +201,13 @@ func subxactCount(r *record, c *cursor) int {
 	return c.count(4)
 }
 
-// preparedXID is the transaction that a COMMIT PREPARED or ROLLBACK PREPARED ends.
+// preparedXID reads the record of a COMMIT PREPARED or ROLLBACK PREPARED, and returns the ID of the transaction that it ends.
 func (k *tracker) preparedXID(r *record, c *cursor) uint32 {
 	k.invalidations(r, c)
 	return c.u32()
 }
 
-// invalidations reads the four optional arrays of a commit or abort record, and gives the last.
+// invalidations reads the four optional arrays of a commit or abort record, and returns the last of them, the invalidation messages.
 func (k *tracker) invalidations(r *record, c *cursor) (last []byte) {
 	flags := endFlags(r, c)
 	for _, array := range [...]struct {
@@ -224,14 +224,15 @@ func (k *tracker) invalidations(r *record, c *cursor) (last []byte) {
 
 func (k *tracker) standby(r *record, c *cursor) {
 	switch {
-	case r.info == standbyLock && r.xid != 0: // without an id, it repeats the locks of all transactions
+	case r.info == standbyLock && r.xid != 0: // a lock record without a transaction ID only repeats the locks of all transactions
 		t := k.owner(r)
 		for range c.count(12) {
 			if xid, database, relation := c.u32(), c.u32(), c.u32(); database == k.database {
 				t.exclusive = append(t.exclusive, exclusiveLock{xid, relation})
 			}
 		}
-	case r.info == standbyRunning: // a transaction that ended in a crash has no last record
+	case r.info == standbyRunning:
+		// A transaction that ended in a crash has no commit or abort record. So forget all that are older than the oldest running one.
 		c.take(16)
 		oldest := c.u32()
 		for xid := range k.open {
@@ -251,7 +252,7 @@ func (k *tracker) inDatabase(r *record) bool {
 func (k *tracker) isPages(f File) bool { return f.Database == k.database && f.Node == k.pages }
 
 func (k *tracker) heap(r *record, c *cursor) {
-	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 { // also of a shared catalog
+	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 { // this includes updates of shared catalogs
 		k.catalogUpdate(r)
 	}
 	if !k.inDatabase(r) || k.isPages(r.pages[0].file) {
