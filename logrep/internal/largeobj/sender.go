@@ -16,7 +16,8 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// The bounds of one part. Old rows are read by a session that others wait for, and a block may have a hundred of them.
+// These constants bound one call of mtm.send_large_objects. The bound on old blocks is lower, because old rows are read in a session that others
+// wait for, and a block may have a hundred rows.
 const (
 	partRows      = 1000
 	partOldBlocks = 512
@@ -25,25 +26,26 @@ const (
 
 // part is the argument of mtm.send_large_objects.
 type part struct {
-	Say      *payload.LargeObjects `json:"say,omitempty"`     // as it is
+	Say      *payload.LargeObjects `json:"say,omitempty"`     // a message that the function emits unchanged
 	Created  []string              `json:"created,omitempty"` // TIDs of pg_largeobject_metadata
 	Changed  []string              `json:"changed,omitempty"`
 	Comments []string              `json:"comments,omitempty"` // TIDs of pg_description
-	Labels   []string              `json:"labels,omitempty"`   // … and of pg_seclabel
-	Blocks   []wal.Blocks          `json:"blocks,omitempty"`   // of pg_largeobject
+	Labels   []string              `json:"labels,omitempty"`   // TIDs of pg_seclabel
+	Blocks   []wal.Blocks          `json:"blocks,omitempty"`   // the blocks of pg_largeobject that have new pages
 }
 
-// step makes one part.
+// step builds the argument for one call of mtm.send_large_objects.
 type step func(context.Context, *pgconn.PgConn) (part, error)
 
-// Sender lists the parts of one transaction, which stays open and idle meanwhile.
+// Sender produces the arguments (parts) for the calls of mtm.send_large_objects in one transaction, which stays open and idle meanwhile.
 type Sender struct {
-	writes int64 // for the first part
+	writes int64 // the number of writes in the WAL, which the first part reports
 	steps  []step
-	reads  int // how many of them, at the front, need a session
+	reads  int // how many of the leading steps need a database session
 }
 
-// NewSender is for a transaction that has done l. xids are its own, and those of the subtransactions that count.
+// NewSender returns a Sender for a transaction whose changes of large objects are l. xids are the IDs of the transaction and of its surviving
+// subtransactions.
 func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 	s := &Sender{writes: l.Writes}
 	slices.Sort(xids)
@@ -75,13 +77,14 @@ func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 		parts = append(parts, part{Labels: list})
 	}
 	for i, blocks := range cut(l.Inserted.Blocks, partNewBlocks) {
-		if i == 0 && len(parts) > 0 { // a small object needs one statement
+		if i == 0 && len(parts) > 0 { // share a part, so that a small object needs only one statement
 			parts[len(parts)-1].Blocks = blocks
 		} else {
 			parts = append(parts, part{Blocks: blocks})
 		}
 	}
-	if len(parts)+len(s.steps) == 0 { // nothing is left of its writes, but capture must hear that they were looked at
+	// The writes have cancelled out, but capture still needs a message that shows that they were examined.
+	if len(parts)+len(s.steps) == 0 {
 		parts = append(parts, part{})
 	}
 	for _, p := range parts {
@@ -91,13 +94,14 @@ func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 	return s
 }
 
-// Done reports whether all parts were given.
+// Done reports whether Next has returned all parts.
 func (s *Sender) Done() bool { return len(s.steps) == 0 }
 
-// Reads reports whether the next part needs a session.
+// Reads reports whether the next call of Next needs a database session.
 func (s *Sender) Reads() bool { return s.reads > 0 }
 
-// Next gives the next part. If Reads, conn is a superuser's session with an empty search_path.
+// Next returns the next argument for mtm.send_large_objects, in JSON. If Reads is true, conn must be a superuser's session with an empty
+// search_path.
 func (s *Sender) Next(ctx context.Context, conn *pgconn.PgConn) (string, error) {
 	p, err := s.steps[0](ctx, conn)
 	if err != nil {
@@ -114,7 +118,7 @@ func (s *Sender) Next(ctx context.Context, conn *pgconn.PgConn) (string, error) 
 	return string(text), err
 }
 
-// tids picks a side of each version, where it has that.
+// tids returns the old or the new TID of each version, as side selects, and leaves out empty ones.
 func tids(versions []audit.Version, side func(audit.Version) string) (list []string) {
 	for _, v := range versions {
 		if tid := side(v); tid != "" {
@@ -124,7 +128,7 @@ func tids(versions []audit.Version, side func(audit.Version) string) (list []str
 	return list
 }
 
-// cut spreads ranges over lists of up to size blocks.
+// cut splits block ranges into lists that cover up to size blocks each.
 func cut(ranges []wal.Blocks, size uint32) (lists [][]wal.Blocks) {
 	var room uint32
 	for _, r := range ranges {
@@ -157,7 +161,7 @@ var errNotOfObject = &mtm.Error{
 	Detail: "It was made together with a change of a large object.", Hint: "Use the DDL statement that has this effect.",
 }
 
-// remove adds the steps that name the rows at list.
+// remove adds steps that read the keys of the rows at the TIDs in list with query, and report those rows as removed.
 func (s *Sender) remove(query oldRows, list []string) {
 	for chunk := range slices.Chunk(list, partRows) {
 		s.steps = append(s.steps, func(ctx context.Context, conn *pgconn.PgConn) (part, error) {
@@ -185,12 +189,12 @@ func (s *Sender) remove(query oldRows, list []string) {
 	}
 }
 
-// oldPagesSQL gives the visible rows in the blocks $1 that somebody has deleted or replaced.
+// oldPagesSQL returns the visible rows of pg_largeobject in the blocks $1 that some transaction has deleted or replaced.
 const oldPagesSQL = `SELECT p.* FROM json_to_recordset($1::json) b (first int8, last int8), LATERAL (
 	SELECT loid, pageno, xmax FROM pg_largeobject WHERE ctid >= format('(%s,0)', first)::tid AND ctid <= format('(%s,65535)', last)::tid AND xmax <> 0 OFFSET 0) p
 	ORDER BY 1, 2`
 
-// removedPages names the pages in blocks that one of xids, which are sorted, has deleted or replaced.
+// removedPages returns a part that lists the large-object pages in blocks which one of xids has deleted or replaced. xids must be sorted.
 func removedPages(ctx context.Context, conn *pgconn.PgConn, blocks []wal.Blocks, xids []uint32) (part, error) {
 	rows, err := queryWith(ctx, conn, oldPagesSQL, blocks)
 	if err != nil {

@@ -8,17 +8,18 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// framePages bounds the rows in one frame. The messages are far larger: PostgreSQL's cost for each grows with the size of the transaction.
+// framePages bounds the pages in one frame. The logical messages that carry the pages are far larger, because PostgreSQL's cost for each message
+// grows with the size of the transaction.
 const framePages = 128
 
-// Tally counts what the messages of one transaction have said. The zero value is ready.
+// Tally counts the changes of large objects in one transaction's logical messages, for comparison with the WAL. The zero value is ready to use.
 type Tally struct {
-	writes  int64 // that they are about
-	objects int   // new, changed and removed ones
-	pages   int64 // new ones less removed ones
+	writes  int64 // the number of writes in the WAL that the messages claim to cover
+	objects int   // the number of new, changed and removed objects
+	pages   int64 // the number of new pages minus the number of removed pages
 }
 
-// Take passes on a message with payload.PrefixObjects or payload.PrefixPages as frames.
+// Take counts the changes in a message with payload.PrefixObjects or payload.PrefixPages, and passes its content to frame as one or more frames.
 func (t *Tally) Take(prefix string, content []byte, frame func(kind byte, body []byte) error) error {
 	if prefix == payload.PrefixPages {
 		return t.takePages(content, frame)
@@ -49,7 +50,7 @@ func (t *Tally) takePages(content []byte, frame func(kind byte, body []byte) err
 	return err
 }
 
-// ErrUnsent refuses a transaction of which the gateway did not know that it may have written a large object.
+// ErrUnsent refuses a transaction that has changed a large object which the gateway did not send, because it did not expect such a change.
 var ErrUnsent = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "the transaction changed a large object in a way that mtm did not foresee",
 	Detail: "From now on this node checks each transaction for such changes.", Hint: "The transaction might succeed if retried.",
@@ -60,7 +61,7 @@ var errIncomplete = &mtm.Error{
 	Detail: "It changed one after its commit had begun, or locked rows of pg_largeobject.", Hint: "Change large objects only through their functions, before COMMIT.",
 }
 
-// Check refuses the transaction unless the messages have all that the log has. logged is nil if that has nothing.
+// Check returns an error unless the counted messages have all the changes that the WAL shows. logged is nil if the WAL shows none.
 func (t *Tally) Check(logged *audit.LargeObjects) error {
 	var want Tally
 	if logged != nil {

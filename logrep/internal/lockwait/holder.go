@@ -10,17 +10,17 @@ import (
 
 // Holder describes a session that blocks another.
 type Holder struct {
-	Began   int64         // of its transaction, in microseconds since 1970; 0: it is in none, and the durations are 0
-	Elapsed time.Duration // since then
-	Worked  time.Duration // Elapsed, without the lock wait that it is in
-	Busy    time.Duration // how long its statement has been running; 0: none is
+	Began   int64         // the start of the session's transaction, in microseconds since 1970; without a transaction, all times are 0
+	Elapsed time.Duration // the time since Began
+	Worked  time.Duration // Elapsed, minus the session's current lock wait
+	Busy    time.Duration // how long the session's statement has been running, or 0 if none is
 
-	Waits     bool // it waits for a lock itself
-	TableLock bool // the wait is for a table, which it holds or awaits in a mode that DML does not take
-	Advisory  bool // the wait is for an advisory lock
+	Waits     bool // the session waits for a lock itself
+	TableLock bool // the waiter wants a table that this session holds or awaits in a mode that DML does not take
+	Advisory  bool // the waiter wants an advisory lock
 }
 
-// Holder describes the blocker of w. lasts is false if that wait is over.
+// Holder describes the session that blocks the wait w. lasts is false if the wait is over.
 func (s Session) Holder(ctx context.Context, w Wait) (h Holder, lasts bool, err error) {
 	rows, err := s.ask(ctx, askHolder, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID))
 	if err != nil || len(rows) == 0 {
@@ -39,7 +39,8 @@ func (s Session) Runs(ctx context.Context, pid, xid uint32) (bool, error) {
 	return len(rows) > 0, err
 }
 
-// Working reports whether the blocker of w may end by itself. Unless it is young, it must be seen to rewrite a table or to make an index.
+// Working reports whether the blocker of w is active, and so may finish by itself. If young is false, the blocker must also be rewriting a table
+// or building an index.
 func (s Session) Working(ctx context.Context, w Wait, young bool) (bool, error) {
 	rows, err := s.ask(ctx, askWorking, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID), strconv.FormatBool(young))
 	return err == nil && len(rows) == 1, err
@@ -51,7 +52,8 @@ var (
 	askWorking = &question{"working", workingSQL, []string{"0", "0", "true"}}
 )
 
-// holderSQL reads pg_locks only where that can matter: conflicts on hot rows are frequent, and their transactions young.
+// holderSQL describes session $1 if it still blocks session $2. It reads pg_locks only where that can matter, because conflicts on hot rows are
+// frequent, and their transactions are young.
 const holderSQL = `
 SELECT (extract(epoch FROM h.xact_start) * 1000000)::int8,
   (extract(epoch FROM now() - h.xact_start) * 1000000)::int8,
@@ -67,8 +69,8 @@ SELECT (extract(epoch FROM h.xact_start) * 1000000)::int8,
 FROM pg_stat_get_activity($1::int4) h, pg_stat_get_activity($2::int4) w
 WHERE w.wait_event_type = 'Lock' AND h.pid = ANY (pg_blocking_pids(w.pid))`
 
-// workingSQL is one row if session $1, and all that it waits for, is at work: nobody among them is a prepared transaction (0), the walsender $2,
-// or who waits for a client or in a transaction that is idle.
+// workingSQL returns one row if session $1 and all that it waits for are active: none of them is a prepared transaction (PID 0), the waiting
+// walsender $2, idle in a transaction, or waiting for its client. If $3 is false, $1 must also be rewriting a table or building an index.
 const workingSQL = `
 WITH RECURSIVE chain (pid) AS (
   SELECT $1::int4 UNION SELECT unnest(pg_blocking_pids(pid)) FROM chain WHERE pid NOT IN (0, $2::int4)

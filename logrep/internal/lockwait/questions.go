@@ -10,29 +10,30 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// question is a statement about waits.
+// question is a named SQL statement that inspects lock waits or signals a blocker.
 type question struct {
 	name, sql string
-	try       []string // parameters that do no harm
+	try       []string // harmless parameters, with which Prepare runs the statement once
 }
 
-// Questions are the statements that a Session prepares. It can ask the others too, but those are planned each time.
+// Questions is a set of statements that a Session prepares. The Session can run the other statements too, but they are planned each time.
 type Questions []*question
 
 var (
-	// Conflicts are the questions of all methods of Session but Standings.
+	// Conflicts has the statements of all methods of Session except Standings.
 	Conflicts = Questions{askBlockers, askHolder, askWorking, askRuns, askCancel, askTerminate}
-	// Standings are those of Session.Standings and Session.Cancel.
+	// Standings has the statements of Session.Standings and Session.Cancel.
 	Standings = Questions{askStanding, askCancel}
 )
 
-// Session asks over one connection, for one goroutine at a time.
+// Session inspects lock waits over one connection. It is not safe for concurrent use.
 type Session struct {
 	Conn     *pgconn.PgConn
 	prepared Questions
 }
 
-// Prepare makes the plans of questions, and uses each once: then they need few catalogs, and get past who locks those.
+// Prepare prepares questions on conn, and runs each once to fill the session's caches. The statements then read few catalogs, so they work even
+// while another session locks those.
 func Prepare(ctx context.Context, conn *pgconn.PgConn, questions Questions) (Session, error) {
 	s := Session{conn, questions}
 	if len(questions) == 0 {
@@ -60,11 +61,11 @@ func (s Session) ask(ctx context.Context, q *question, args ...string) ([][][]by
 	return res.Rows, res.Err
 }
 
-// number reads a value of an answer. NULL is 0.
+// number parses an integer column of a query result. NULL counts as 0.
 func number(value []byte) int64 {
 	n, _ := strconv.ParseInt(string(value), 10, 64)
 	return n
 }
 
-// is reads a boolean of an answer. NULL is false.
+// is parses a boolean column of a query result. NULL counts as false.
 func is(value []byte) bool { return string(value) == "t" }

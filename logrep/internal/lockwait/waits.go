@@ -12,14 +12,14 @@ import (
 // Wait is process PID's wait for the process Blocker or, if that is 0, for the prepared transaction GID.
 type Wait struct {
 	PID, Blocker   uint32
-	State, Backend string // of Blocker, as in pg_stat_activity
-	App            string // its application_name, if it is a session of this program
+	State, Backend string // Blocker's state and backend_type, as in pg_stat_activity
+	App            string // Blocker's application_name, if it is a session of this program
 
 	GID          string
-	wanted, held mtm.LockMode // 0: not a mode of table locks
+	wanted, held mtm.LockMode // the modes that PID wants and GID holds; 0 for a mode that table locks do not have
 }
 
-// Conflicts reports whether the lock that GID holds excludes the one that PID wants. Several may hold a lock on the same object.
+// Conflicts reports whether the lock that GID holds conflicts with the one that PID wants. Not every holder of a lock on the same object does.
 func (w Wait) Conflicts() bool {
 	if !w.held.Valid() { // SIReadLock
 		return !w.wanted.Valid() || w.wanted == mtm.LockAccessExclusive
@@ -27,7 +27,7 @@ func (w Wait) Conflicts() bool {
 	return w.wanted.Conflicts(w.held)
 }
 
-// Waits lists for whom these processes wait.
+// Waits lists the sessions and prepared transactions for which the processes pids wait.
 func (s Session) Waits(ctx context.Context, pids ...uint32) ([]Wait, error) {
 	rows, err := s.ask(ctx, askBlockers, postgres.Decimals(pids))
 	waits := make([]Wait, len(rows))
@@ -45,8 +45,9 @@ func (s Session) Waits(ctx context.Context, pids ...uint32) ([]Wait, error) {
 
 var askBlockers = &question{"blockers", blockersSQL, []string{"{}"}}
 
-// A prepared transaction's locks have no pid. Each of them, held for a sub-transaction too, has the virtual transaction
-// of the lock on the prepared transaction's own xid. Locks on a page or on the extension of a relation are held for an instant: no conflict.
+// blockersSQL lists the blockers of the processes $1. A prepared transaction's locks have no pid, so they are matched by virtual transaction:
+// each of them, a subtransaction's too, has that of the lock on the prepared transaction's own xid. Locks on a page or on the extension of a
+// relation are held for an instant, and do not count.
 const blockersSQL = `
 WITH waiting AS MATERIALIZED (
   SELECT pid FROM unnest($1::int4[]) p, pg_stat_get_activity(p) WHERE wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page')
@@ -70,14 +71,14 @@ JOIN locks x ON x.pid IS NULL AND x.locktype = 'transactionid' AND x.virtualtran
 JOIN pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE b.blocker = 0`
 
-// Standing is how a process takes part in waits.
+// Standing says whether a process blocks others, and whether it is blocked itself.
 type Standing struct {
 	PID     uint32
-	Blocks  bool // somebody waits for it
-	Blocked bool // it has waited for a second
+	Blocks  bool // another process waits for one of this process's locks
+	Blocked bool // this process has waited for a lock for over a second
 }
 
-// Standings has one entry for each of these processes.
+// Standings returns the Standing of each of the processes pids.
 func (s Session) Standings(ctx context.Context, pids ...uint32) ([]Standing, error) {
 	rows, err := s.ask(ctx, askStanding, postgres.Decimals(pids))
 	all := make([]Standing, len(rows))
@@ -89,9 +90,9 @@ func (s Session) Standings(ctx context.Context, pids ...uint32) ([]Standing, err
 
 var askStanding = &question{"standing", standingSQL, []string{"{}"}}
 
-// standingSQL tells of each process of $1 whether somebody waits for it, and whether it has waited for a second. Locks on a page or on the
-// extension of a relation are held for an instant, so they do not count. Reading pg_locks holds up the whole lock manager, so it is
-// skipped while no process waits for a lock.
+// standingSQL returns, for each process in $1, whether another process waits for it, and whether it has waited for a second itself. Locks on a
+// page or on the extension of a relation are held for an instant, so they do not count. Reading pg_locks holds up the whole lock manager, so it
+// is skipped while no process waits for a lock.
 const standingSQL = `
 WITH waits AS MATERIALIZED (
   SELECT pid, waitstart, pg_blocking_pids(pid) AS blockers FROM pg_locks WHERE NOT granted AND locktype NOT IN ('extend', 'page')

@@ -8,22 +8,22 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// lookTimeout bounds one look, with its connection.
+// lookTimeout bounds one call of Watcher.Look, including the time to connect.
 const lookTimeout = 5 * time.Second
 
-// Watcher keeps a Session from one look to the next. It connects on demand. One goroutine uses it.
+// Watcher keeps a Session open between checks of lock waits, and connects on demand. It is not safe for concurrent use.
 type Watcher struct {
 	cfg       postgres.Config
 	questions Questions
 	session   Session
 }
 
-// NewWatcher does not connect yet. Each of its sessions prepares questions.
+// NewWatcher returns a Watcher that is not connected yet. Each session that it opens prepares the statements in questions.
 func NewWatcher(cfg postgres.Config, questions Questions) *Watcher {
 	return &Watcher{cfg: cfg, questions: questions}
 }
 
-// Look runs look with a time limit. After an error the session is closed, and the next look has a new one.
+// Look calls look with a Session and a time limit. After an error it closes the session, so the next call opens a new one.
 func (w *Watcher) Look(ctx context.Context, look func(context.Context, Session) error) error {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
@@ -37,7 +37,7 @@ func (w *Watcher) Look(ctx context.Context, look func(context.Context, Session) 
 	return err
 }
 
-// Open connects, unless there is a session. Only a caller that allows more time for that than Look does needs it.
+// Open connects, unless a session is open. Look does so by itself, so only a caller that allows more time for connecting needs Open.
 func (w *Watcher) Open(ctx context.Context) error {
 	if w.IsOpen() {
 		return nil
@@ -52,7 +52,7 @@ func (w *Watcher) Open(ctx context.Context) error {
 	return err
 }
 
-// IsOpen reports whether a session is kept. PostgreSQL may have ended it since the last look.
+// IsOpen reports whether the Watcher has a session. PostgreSQL may have ended that session since its last use.
 func (w *Watcher) IsOpen() bool { return w.session.Conn != nil }
 
 // Close ends the session, if there is one. The Watcher can still be used.

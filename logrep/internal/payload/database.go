@@ -10,7 +10,8 @@ import (
 // PrefixDatabase is the prefix of an order to create, rename or drop a database. Only mtm.apply_database and the daemon read its content.
 const PrefixDatabase = "mtm.database"
 
-// DatabaseOrder finds one in p. It is alone in a small transaction of the home database.
+// DatabaseOrder returns the order to create, rename or drop a database that p contains, if any. Such an order is always alone in a small
+// transaction of the home database.
 func DatabaseOrder(p mtm.Payload) (order string, found bool) {
 	if !p.Has(mtm.PayloadDDL) || p.Database != mtm.HomeDatabase || !bytes.Contains(p.Data, []byte(PrefixDatabase)) {
 		return "", false
@@ -24,7 +25,7 @@ func DatabaseOrder(p mtm.Payload) (order string, found bool) {
 		if f.Kind != 'M' {
 			continue
 		}
-		m, _ := parser.Parse(f.Kind, f.Body) // what is malformed fails when it is applied
+		m, _ := parser.Parse(f.Kind, f.Body) // a malformed message fails later, when it is applied
 		if l, is := m.(*pgoutput.Logical); is && l != nil && l.Prefix == PrefixDatabase {
 			return string(l.Content), true
 		}

@@ -2,25 +2,25 @@ package payload
 
 import "mtm"
 
-// followFrom is the size of a spill file from which its growth is told. Below it there is little time to gain.
+// followFrom is the size from which a spill file's growth is reported to a follower. Sending a smaller file early would gain little time.
 const followFrom = 1 << 20
 
-// following is what a Writer knows of its follower.
+// following is a Writer's state for reporting the growth of its spill file to an mtm.Follower.
 type following struct {
-	begin      func(spill string) mtm.Follower // nil: it was called, or nobody follows
-	rolledBack []uint32                        // before that
+	begin      func(spill string) mtm.Follower // creates the follower; nil once it was called, or if none is wanted
+	rolledBack []uint32                        // the subtransactions that were rolled back before begin was called
 	to         mtm.Follower
 }
 
-// Follow has begin called once the payload is large, and tells the result how the spill file grows. begin may be nil, or return nil.
-// w may be nil.
+// Follow makes w call begin once the payload is large, and report the spill file's growth to the Follower that begin returns. begin may be nil,
+// or return nil. w may be nil.
 func (w *Writer) Follow(begin func(spill string) mtm.Follower) {
 	if w != nil {
 		w.follow.begin = begin
 	}
 }
 
-// RolledBack tells the follower that a subtransaction was rolled back. Finish must list it all the same. w may be nil.
+// RolledBack reports to w's follower that a subtransaction was rolled back. The caller must still pass subxid to Finish. w may be nil.
 func (w *Writer) RolledBack(subxid uint32) {
 	switch {
 	case w == nil:
@@ -31,7 +31,7 @@ func (w *Writer) RolledBack(subxid uint32) {
 	}
 }
 
-// grew reports that the spill file has size bytes.
+// grew reports to the follower that the spill file has size bytes. It creates the follower when the file first reaches followFrom.
 func (f *following) grew(spill string, size int64) {
 	if f.begin != nil && size >= followFrom {
 		f.to, f.begin = f.begin(spill), nil

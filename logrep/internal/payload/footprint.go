@@ -19,9 +19,10 @@ func (f Frame) hasPrefix(prefix string) bool {
 	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(prefix+"\x00"))
 }
 
-// onlyLocksRows reports whether f holds a footprint that has nothing but row locks, as those of foreign keys.
+// onlyLocksRows reports whether f holds a footprint that has nothing but row locks, such as those that foreign keys take.
 func (f Frame) onlyLocksRows() bool {
-	const content = logicalHeader + len(mtm.FootprintPrefix) + 1 + 4 // behind the prefix, its end, and the length
+	// The content starts after the prefix, its terminating zero byte, and the 4-byte length.
+	const content = logicalHeader + len(mtm.FootprintPrefix) + 1 + 4
 	if !f.IsFootprint() || len(f.Body) < content {
 		return false
 	}
@@ -29,7 +30,7 @@ func (f Frame) onlyLocksRows() bool {
 	return err == nil && len(locks.Advisory) == 0 && len(locks.Tables) == 0 && locks.Access == nil
 }
 
-// ParseFootprint reads the content of a message with the prefix mtm.FootprintPrefix. Its advisory and table locks are valid.
+// ParseFootprint parses the content of a message with the prefix mtm.FootprintPrefix, and validates its advisory and table locks.
 func ParseFootprint(content []byte) (mtm.Footprint, error) {
 	var f mtm.Footprint
 	if err := json.Unmarshal(content, &f); err != nil {

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	joinBytes = 64 << 10 // a larger payload gains nothing from company
-	emptyTail = 8        // bytes of the end of the frames, and of an empty list of sub-transactions
+	joinBytes = 64 << 10 // the largest payload to join with others; a larger one would gain nothing
+	emptyTail = 8        // the bytes of the end marker, and of an empty list of rolled-back subtransactions
 )
 
-// Joinable reports whether p is small, and holds row changes, their settings, row locks and positions of sequences only.
-// Other logical messages speak of their transaction as a whole.
+// Joinable reports whether p can be merged with other payloads: it is small, and holds only row changes, their settings, row locks and positions
+// of sequences. Other logical messages apply to their transaction as a whole.
 func Joinable(p mtm.Payload) bool {
 	if p.Spill != "" || len(p.Data) > joinBytes {
 		return false
@@ -34,7 +34,7 @@ func Joinable(p mtm.Payload) bool {
 	}
 }
 
-// Join is one payload with the frames of all parts, which are Joinable.
+// Join merges the frames of all parts into one payload. Each part must be Joinable.
 func Join(parts []mtm.Payload) mtm.Payload {
 	size := 1 + emptyTail
 	for _, p := range parts {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// The frames of large objects. They have kinds of their own, and are no messages: a release that does not know them refuses the payload,
-// where it would pass over a message.
+// The kinds of frames that carry large objects. They are not logical messages, because a release that does not know a frame's kind refuses the
+// payload, whereas it would ignore an unknown message.
 const (
 	// KindObjects is a frame with a LargeObjects in JSON.
 	KindObjects = 'L'
@@ -15,40 +15,40 @@ const (
 	KindPages = 'G'
 )
 
-// IsLarge reports whether f is of one of them.
+// IsLarge reports whether f carries changes of large objects.
 func (f Frame) IsLarge() bool { return f.Kind == KindObjects || f.Kind == KindPages }
 
-// The prefixes of the gateway's messages that become those frames.
+// The prefixes of the gateway's logical messages that capture turns into frames of KindObjects and KindPages.
 const (
 	PrefixObjects = "mtm.objects"
 	PrefixPages   = "mtm.pages"
 )
 
-// LargeObjects is what Go reads of a frame of KindObjects. mtm.apply_large_objects has the rest (sql/schema/largeobjects.sql).
+// LargeObjects is the part of a KindObjects frame that Go code reads. mtm.apply_large_objects reads the rest (sql/schema/largeobjects.sql).
 type LargeObjects struct {
-	// Writes is how many writes to large objects the log had when they were listed. Only the first frame has it.
+	// Writes is how many writes to large objects the WAL had for the transaction when they were listed. Only the first frame has it.
 	Writes int64 `json:"writes,omitempty"`
-	// Removed is what others see and the transaction has deleted or replaced. All of it precedes what the transaction has written.
+	// Removed lists the existing rows that the transaction has deleted or replaced. In the payload, all removals precede the new rows.
 	Removed Removed `json:"removed,omitzero"`
-	// Objects are the new and the changed ones.
+	// Objects has one element for each new or changed large object.
 	Objects []struct{} `json:"objects,omitempty"`
 }
 
-// Removed lists rows of catalogs by their keys.
+// Removed lists removed pages, comments, security labels and large objects by their keys.
 type Removed struct {
 	Pages   []PageRange `json:"pages,omitempty"`
 	Notes   []Note      `json:"notes,omitempty"`
 	Objects []uint32    `json:"objects,omitempty"`
 }
 
-// PageRange is the pages First to Last of an object. All of them exist.
+// PageRange is the pages First to Last of a large object. All pages in the range exist.
 type PageRange struct {
 	OID   uint32 `json:"oid"`
 	First int64  `json:"first"`
 	Last  int64  `json:"last"`
 }
 
-// Note names the security label of a provider, or without one the comment.
+// Note identifies a large object's security label from Provider, or its comment if Provider is empty.
 type Note struct {
 	OID      uint32 `json:"oid"`
 	Provider string `json:"provider,omitempty"`

@@ -5,38 +5,40 @@ import "strings"
 // PrefixLocal is the prefix of the message to the other nodes that a table becomes local; its content is the table's name, quoted.
 const PrefixLocal = "mtm.local"
 
-// The prefixes of logical messages that mean something here.
+// The prefixes of the logical messages that mtm itself writes and interprets.
 const (
 	PrefixNote   = "mtm"        // metadata of the transaction: words like "wait=off"
-	PrefixDDL    = "mtm.ddl"    // a DDL statement, see ddl.Message; what PostgreSQL changed for it follows
-	PrefixDDLEnd = "mtm.ddlend" // up to here; the content is the scope of the statement. It may come twice
-	// From the one to the other, event triggers change what the statement has not changed yet.
+	PrefixDDL    = "mtm.ddl"    // a DDL statement (ddl.Message); the rows that the statement changed follow it
+	PrefixDDLEnd = "mtm.ddlend" // ends a DDL statement's rows, and may come twice; the content is the statement's scope
+	// PrefixDDLBefore and PrefixDDLRun enclose the changes that event triggers make before the DDL statement itself has changed anything.
 	PrefixDDLBefore, PrefixDDLRun = "mtm.ddlbefore", "mtm.ddlrun"
 
-	// What the statement computed where it ran, after mtm.ddl: see rowsMessage, missingMessage.
+	// PrefixRows, PrefixMissing and PrefixBounds follow mtm.ddl with what the statement computed on its origin: whole tables, values of added
+	// columns, and partition bounds. See rowsMessage and missingMessage.
 	PrefixRows, PrefixMissing, PrefixBounds = "mtm.rows", "mtm.missing", "mtm.bounds"
 
-	// What the statement did where it ran, before mtm.ddlend: see ddl.Report.
+	// PrefixReport precedes mtm.ddlend with a report of what the statement did on its origin. See ddl.Report.
 	PrefixReport = "mtm.report"
 
-	// A client called setval(): see setvalMessage.
+	// PrefixSetval reports that a client called setval(). See setvalMessage.
 	PrefixSetval = "mtm.setval"
 
-	// Numbers of a sequence were drawn, or it began anew: see blockMessage.
+	// PrefixBlock reports that a range of a sequence was allocated, or that the sequence was restarted. See blockMessage.
 	PrefixBlock = "mtm.block"
 
-	// Nothing of it concerns other nodes.
+	// ScopeTemporary and ScopeNothing are the scopes of a DDL statement that is not replicated: it changed only temporary objects, or nothing.
 	ScopeTemporary, ScopeNothing = "temporary", "nothing"
 )
 
-// PrefixClient is the prefix of the frame that carries one. Its content is the client's prefix, a zero byte, and the client's content:
-// no prefix of a client's is ever that of a frame.
+// PrefixClient is the prefix of the frame that carries a client's logical message. The content is the client's prefix, a zero byte, and the
+// client's content. So a prefix that a client chooses never becomes the prefix of a frame.
 const PrefixClient = "mtm.message"
 
-// ReservedPrefix reports whether a prefix is mtm's. What a client emits under such a one stays on its node.
+// ReservedPrefix reports whether a logical message's prefix is reserved for mtm. A client's message with such a prefix is not replicated.
 func ReservedPrefix(prefix string) bool {
 	return prefix == PrefixNote || strings.HasPrefix(prefix, PrefixNote+".")
 }
 
-// PrefixRecovered is what each local transaction of recovery says first (mtm.say). Capture knows such a transaction by it.
+// PrefixRecovered is the prefix of the row that each transaction of recovery writes first, with mtm.say. Capture recognizes the transaction by
+// it.
 const PrefixRecovered = "mtm.recovered"

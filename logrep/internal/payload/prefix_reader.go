@@ -7,17 +7,17 @@ import (
 	"io"
 )
 
-// PrefixReader reads the rows at the start of a payload that is still being written. It stops before any frame that is no
-// relation, insert, update or delete, or their settings; Rest reads on from there when the payload is complete.
+// PrefixReader reads the rows at the start of a payload that is still being written. It stops before the first frame that is not a relation, an
+// insert, an update, a delete or a PrefixDerive message. Rest continues from there when the payload is complete.
 type PrefixReader struct {
 	file    io.Reader
 	read    int64  // bytes taken from file
-	buf     []byte // the last of them, not passed yet
+	buf     []byte // the bytes that were read from file, but not consumed yet
 	skipped map[uint32]bool
 	newest  uint32 // the youngest subtransaction of a frame that was returned; 0: none
 }
 
-// What stops a PrefixReader.
+// The errors with which a PrefixReader stops.
 var (
 	ErrIncomplete = errors.New("the next frame is not written yet")
 	ErrNoRow      = errors.New("the next frame is no row")
@@ -26,12 +26,13 @@ var (
 
 const prefixBuffer = 64 << 10
 
-// NewPrefixReader reads file, which is at its start.
+// NewPrefixReader returns a PrefixReader for a spill file, which must be positioned at its start.
 func NewPrefixReader(file io.Reader) *PrefixReader {
 	return &PrefixReader{file: file, skipped: map[uint32]bool{}}
 }
 
-// Next is the next frame that counts within the first size bytes of the file. The frame stays valid.
+// Next returns the next frame within the first size bytes of the file, and skips the frames of rolled-back subtransactions. The frame stays
+// valid after later calls.
 func (r *PrefixReader) Next(size int64) (Frame, error) {
 	if r.offset() == 0 {
 		if err := r.fill(1, size); err != nil {
@@ -73,10 +74,10 @@ func (r *PrefixReader) Next(size int64) (Frame, error) {
 	}
 }
 
-// offset is that of the next frame.
+// offset returns the file offset of the next frame.
 func (r *PrefixReader) offset() int64 { return r.read - int64(len(r.buf)) }
 
-// fill makes n bytes available. It takes a new buffer, because frames refer to the former.
+// fill makes at least n bytes available in r.buf. It allocates a new buffer, because returned frames still refer to the old one.
 func (r *PrefixReader) fill(n int, size int64) error {
 	if len(r.buf) >= n {
 		return nil
@@ -94,10 +95,11 @@ func (r *PrefixReader) fill(n int, size int64) error {
 	return nil
 }
 
-// isNew reports whether subxid is younger than every frame that was returned, and so has none of them. Transaction ids wrap around.
+// isNew reports whether subxid is younger than the subtransactions of all returned frames, so that none of its own frames was returned. The
+// comparison allows for wraparound.
 func (r *PrefixReader) isNew(subxid uint32) bool { return r.newest == 0 || int32(subxid-r.newest) > 0 }
 
-// RollBack skips the frames of a subtransaction from now on. The error is ErrTakenBack if that may be too late.
+// RollBack makes r skip the frames of a subtransaction from now on. It returns ErrTakenBack if r may already have returned one of them.
 func (r *PrefixReader) RollBack(subxid uint32) error {
 	if !r.skipped[subxid] && !r.isNew(subxid) {
 		return ErrTakenBack
@@ -106,8 +108,8 @@ func (r *PrefixReader) RollBack(subxid uint32) error {
 	return nil
 }
 
-// Rest reads the frames that r has not passed. file is r's own, complete and opened anew; on an error the caller closes it.
-// It fails unless the frames that r returned are exactly those that the payload's own list of rollbacks lets count.
+// Rest returns a Reader for the frames that r has not consumed. file must be the same spill file, now complete and opened again. After an error
+// the caller closes it. Rest fails unless the frames that r has returned and skipped agree with the payload's final list of rollbacks.
 func (r *PrefixReader) Rest(file io.ReadSeekCloser) (*Reader, error) {
 	rest, err := OpenSpill(file)
 	if err != nil {

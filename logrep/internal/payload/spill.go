@@ -2,7 +2,7 @@ package payload
 
 import "io"
 
-// Spills is where payloads too large for memory lie; the journal implements it.
+// Spills stores the payloads that are too large for memory, as spill files. The journal implements it.
 type Spills interface {
 	Create() (SpillWriter, error)
 	Open(name string) (io.ReadSeekCloser, error)
@@ -12,6 +12,6 @@ type Spills interface {
 type SpillWriter interface {
 	io.Writer
 	Name() string
-	Commit() error // durable, and kept
-	Abort() error  // gone
+	Commit() error // makes the file durable, and keeps it
+	Abort() error  // removes the file
 }

@@ -9,8 +9,9 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// The prefixes of messages about them. Capture makes them from the rows of mtm.prepared, which clients cannot write, and in their
-// sub-transactions: what was rolled back to a savepoint is no order. What a client says under these prefixes is nothing.
+// The prefixes of the messages that prepare and finish a user's prepared transaction. Capture builds the messages from the rows of mtm.prepared,
+// which clients cannot write, and in the rows' subtransactions, so that a rollback to a savepoint cancels them. A client's own message with one
+// of these prefixes is ignored.
 const (
 	PrefixUserPrepare = "mtm.prepare"
 	PrefixUserFinish  = "mtm.finish"
@@ -25,14 +26,14 @@ type UserPrepareMessage struct {
 	Prepared string `json:"prepared"`
 }
 
-// UserFinishMessage is the content of "mtm.finish": such a row that was updated.
+// UserFinishMessage is the content of "mtm.finish": a row of mtm.prepared that was updated with the decision to commit or roll back.
 type UserFinishMessage struct {
 	V       int    `json:"v"` // 1
 	GID     string `json:"gid"`
 	Commits bool   `json:"commits"`
 }
 
-// ParseUser reads the content of a message, into v; version is in it.
+// ParseUser unmarshals a UserPrepareMessage or a UserFinishMessage into v, and checks its version. version must point to the field V of v.
 func ParseUser(content []byte, v any, version *int) error {
 	if err := json.Unmarshal(content, v); err != nil {
 		return fmt.Errorf("%w: prepared transaction: %v", ErrPayload, err)
@@ -44,7 +45,7 @@ func ParseUser(content []byte, v any, version *int) error {
 	return nil
 }
 
-// OrderIn finds the order about name in a payload, if one is there.
+// OrderIn searches p for the message that commits or rolls back the user's prepared transaction called name.
 func OrderIn(p mtm.Payload, name string) (m UserFinishMessage, ok bool) {
 	if p.Spill != "" || !p.Has(mtm.PayloadDDL) {
 		return m, false

@@ -6,7 +6,7 @@ import (
 	"mtm/logrep/internal/ddl"
 )
 
-// DDL is what a gateway sends for a statement.
+// DDL returns the statements that the gateway sends for one DDL statement: the statement itself, between the messages mtm.ddl and mtm.ddlend.
 func DDL(d ddl.Message) []string {
 	d.V = 1
 	if d.SearchPath == "" {
@@ -20,7 +20,7 @@ func DDL(d ddl.Message) []string {
 	}
 }
 
-// Text is DDL for a statement with default settings.
+// Text calls DDL for the statement sql, with default settings.
 func Text(sql string) []string { return DDL(ddl.Message{Text: sql}) }
 
 // Join concatenates lists of statements.

@@ -39,10 +39,10 @@ type Sink struct {
 	Blocks    chan [2]mtm.GID
 	Conflicts chan uint32
 	Refusals  chan Applied
-	Handled   bool // what Conflict answers
+	Handled   bool // the value that Conflict returns
 
 	mu   sync.Mutex
-	Seen map[mtm.GID]int // Applied calls
+	Seen map[mtm.GID]int // how often Applied was called for each transaction
 }
 
 // Captured is one call of Sink.Captured.
@@ -94,7 +94,7 @@ func (s *Sink) Conflict(_ mtm.GID, _ uint64, pid uint32, _ func() error) bool {
 	return s.Handled
 }
 
-// Wait takes the next value, or fails.
+// Wait returns the next value from c, or fails the test after a minute.
 func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
 	select {
@@ -106,7 +106,7 @@ func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	panic("unreachable")
 }
 
-// Capturer is a pair's capture. This package cannot import package capture, whose own tests use it.
+// Capturer is the part of a Capture that a Pair uses. This package cannot import package capture, whose own tests import this package.
 type Capturer interface {
 	Run(ctx context.Context) error
 	Expect(gid mtm.GID)
@@ -126,7 +126,7 @@ func NewPair(t testing.TB, newCapture func(postgres.Config, *Sink) Capturer, set
 	p.A.Exec("CREATE PUBLICATION mtm FOR ALL TABLES")
 	_, err := slots.CreateSlot(t.Context(), p.A.Cfg)
 	require.NoError(t, err)
-	p.B.Cfg.Spills = p.A.Cfg.Spills // as if it had been sent
+	p.B.Cfg.Spills = p.A.Cfg.Spills // share the spill files, as if they had been sent to the member
 	p.source = newCapture(p.A.Cfg, p.Sink)
 	p.Applier = apply.NewApplier(p.B.Cfg, p.Sink)
 	p.FinishA = apply.NewFinisher(p.A.Cfg, p.Sink)
@@ -167,8 +167,8 @@ func (p *Pair) Prepare(sql ...string) Captured {
 	return p.Next(gid)
 }
 
-// Next asserts that gid is the next transaction to be captured. Earlier ones that were held open are passed over: those come again after
-// a reconnect, until the slot has moved past their commit.
+// Next asserts that gid is the next transaction to be captured, and returns it. It skips earlier held-open transactions, which are captured
+// again after a reconnect until the slot has moved past their commit.
 func (p *Pair) Next(gid mtm.GID) Captured {
 	p.T.Helper()
 	c := Wait(p.T, p.Sink.Captures, "Captured")
@@ -179,7 +179,7 @@ func (p *Pair) Next(gid mtm.GID) Captured {
 	return c
 }
 
-// Apply applies what was captured on the member.
+// Apply applies a captured transaction on the member, and returns the error that the applier reports, or nil.
 func (p *Pair) Apply(c Captured) *mtm.Error {
 	p.T.Helper()
 	p.Applier.Apply(c.GID, 0, c.Payload)
@@ -197,7 +197,7 @@ func (p *Pair) Finish(gid mtm.GID, commit bool) {
 	require.Equal(p.T, gid, Wait(p.T, p.Sink.Finishes, "Finished"))
 }
 
-// Commit does all of it.
+// Commit runs the statements on the origin in one transaction, applies that on the member, and commits it on both nodes.
 func (p *Pair) Commit(sql ...string) Captured {
 	p.T.Helper()
 	c := p.Prepare(sql...)
@@ -224,7 +224,7 @@ func (p *Pair) Same(tables ...string) int {
 	return n
 }
 
-// Until polls what PostgreSQL only shows.
+// Until polls ok until it returns true, and fails the test after 30 s. It is for state of PostgreSQL for which there is no event to wait on.
 func Until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)

@@ -12,7 +12,7 @@ import (
 	"mtm/logrep/recovery"
 )
 
-// RecoverSink notes how far recovery is.
+// RecoverSink records the position that recovery has reached, and counts its conflicts.
 type RecoverSink struct {
 	t       testing.TB
 	handled bool
@@ -45,7 +45,7 @@ func (s *RecoverSink) Conflict(mtm.GID, uint64, uint32, func() error) bool {
 	return s.handled
 }
 
-// Reach waits until recovery is at at.
+// Reach waits until recovery has reached position at, and fails the test if it goes further or takes over a minute.
 func (s *RecoverSink) Reach(at uint64) {
 	s.t.Helper()
 	deadline := time.After(60 * time.Second)
@@ -65,7 +65,7 @@ func (s *RecoverSink) Reach(at uint64) {
 	}
 }
 
-// Recovery is node b of a pair being recovered, instead of applying.
+// Recovery starts a Recoverer on the pair's member, for tests in which the member catches up by recovery instead of applying.
 func (p *Pair) Recovery() (*recovery.Recoverer, *RecoverSink) {
 	sink := NewRecoverSink(p.T)
 	r := recovery.NewRecoverer(p.B.Cfg, sink)
@@ -73,7 +73,7 @@ func (p *Pair) Recovery() (*recovery.Recoverer, *RecoverSink) {
 	return r, sink
 }
 
-// Committed is what the origin commits alone.
+// Committed runs the statements in one transaction, commits it on the origin alone, and returns what was captured.
 func (p *Pair) Committed(sql ...string) Captured {
 	p.T.Helper()
 	c := p.Prepare(sql...)

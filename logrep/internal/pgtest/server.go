@@ -22,7 +22,7 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// Two PostgreSQL servers, origin and member, shared by all tests of the package. Each test makes databases of its own.
+// ServerA and pgB are the PostgreSQL servers of the origin and the member. All tests of a package share them, each with its own databases.
 var ServerA, pgB = &testpg.Server{Settings: settings}, &testpg.Server{Settings: settings}
 
 var settings = []string{
@@ -33,16 +33,16 @@ var settings = []string{
 // Main starts the servers, runs a package's tests, checks for leaked goroutines and exits.
 func Main(m *testing.M) { testpg.Main(m, nil, ServerA, pgB) }
 
-// TestToken is what the gateway's messages begin with.
+// TestToken is the token that authenticates the gateway's logical messages in these tests.
 const TestToken = "mtm-token-test"
 
-// ownSchema is of package schema what these tests need.
+// ownSchema creates a minimal stand-in for the parts of schema mtm that these tests need.
 const ownSchema = "CREATE SCHEMA mtm; GRANT USAGE ON SCHEMA mtm TO PUBLIC; " +
 	"CREATE TABLE mtm.said (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), prefix text NOT NULL, content text NOT NULL); " +
 	"CREATE TABLE mtm.recovered (id bool PRIMARY KEY DEFAULT true, at bigint NOT NULL); " +
 	"CREATE FUNCTION mtm.say(prefix text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO mtm.said (prefix, content) VALUES ($1, $2)'"
 
-// Say is a message of the gateway.
+// Say returns a statement that emits a logical message with TestToken, as the gateway would.
 func Say(prefix, content string) string {
 	return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + mtm.QuoteLiteral(TestToken+" "+content) + ")"
 }
@@ -58,7 +58,7 @@ type Node struct {
 
 var dbSeq int
 
-// DatabaseOptions is what CREATE DATABASE says for the nodes that a test makes.
+// DatabaseOptions is appended to the CREATE DATABASE statement of the template from which NewNode creates its databases.
 var DatabaseOptions string
 
 // NewNode creates a database, which is dropped when the test ends.
@@ -68,7 +68,7 @@ func NewNode(t testing.TB, pg *testpg.Server, id mtm.NodeID) *Node {
 	require.NoError(t, pg.Exec("postgres", "CREATE DATABASE "+db+" STRATEGY file_copy TEMPLATE "+template(t, pg)))
 	n := &Node{t: t, PG: pg, id: id}
 	n.Cfg = postgres.Config{
-		HotWorkers: 16, // whatever this machine has
+		HotWorkers: 16, // fixed, so that tests do not depend on the machine
 		DSN:        pg.DSN(db), Node: id, StatusInterval: 50 * time.Millisecond, Slot: "mtm_" + db, RecoverOrigin: "mtm_r_" + db, Spills: NewDirSpills(t), Catalog: catalog.NewCatalog(),
 		Genuine: func(token string) bool { return token == TestToken },
 		Log:     slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
@@ -101,13 +101,14 @@ type templateKey struct {
 
 var templates = map[templateKey]string{}
 
-// template names a database with the current DatabaseOptions and what these tests need of schema mtm. The first call makes it.
+// template returns the name of a template database with the current DatabaseOptions and the needed parts of schema mtm. The first call creates
+// it.
 func template(t testing.TB, pg *testpg.Server) string {
 	key := templateKey{pg, DatabaseOptions}
 	if name, made := templates[key]; made {
 		return name
 	}
-	scripts := []string{ownSchema, "SET check_function_bodies = off"} // some routines name what these tests leave out
+	scripts := []string{ownSchema, "SET check_function_bodies = off"} // some routines refer to objects that these tests do not install
 	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "snapshot.sql", "derive.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
@@ -134,7 +135,7 @@ func moduleRoot(t testing.TB) string {
 	return dir
 }
 
-// dropOrigin: origins belong to the server, not to the database.
+// dropOrigin drops the replication origin of n's recovery. Origins belong to the server, so dropping the database would leave it behind.
 func dropOrigin(t testing.TB, n *Node) {
 	conn, err := n.Cfg.Connect(context.Background(), pgpool.Question, nil)
 	require.NoError(t, err)
@@ -150,7 +151,7 @@ func (n *Node) Exec(sql string) {
 	require.NoError(n.t, postgres.Run(context.Background(), n.Conn, sql), sql)
 }
 
-// Rows gives a query's result as text, a line per row.
+// Rows returns a query's result as text, with one string for each row.
 func (n *Node) Rows(sql string) []string {
 	n.t.Helper()
 	res, err := n.Conn.Exec(context.Background(), sql).ReadAll()
@@ -214,7 +215,7 @@ func (s *dirSpill) Abort() error {
 	return os.Remove(s.File.Name())
 }
 
-// Session is another client of n.
+// Session opens another connection to n's database, which is closed when the test ends.
 func (n *Node) Session() *pgconn.PgConn {
 	conn, err := pgconn.Connect(n.t.Context(), n.Cfg.DSN)
 	require.NoError(n.t, err)

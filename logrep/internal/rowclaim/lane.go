@@ -22,23 +22,24 @@ const (
 	keepRunnerSQL = "SELECT mtm.make_runner($1::oid) WHERE NOT mtm.has_runner($1::oid)"
 )
 
-// lane answers questions in one session, one query after the other. A query serves all who ask about a table at the same time.
+// lane looks up the keys of rows in one session, one query at a time. One query serves all concurrent requests for the same table.
 type lane struct {
 	questions chan question
 	session   session
-	runners   map[string]bool // the roles for which one is kept, by OID
+	runners   map[string]bool // the OIDs of the roles for which keepRunner has been called
 }
 
-// question is about the locks of one transaction in one file, or is a search.
+// question is a request to a lane: either for the keys of the rows that one transaction has locked in one file, or for a search by key.
 type question struct {
 	file      wal.File
 	places    []wal.TID
 	exclusive []uint32
 	search    [][]byte    // the parameters of searchSQL
-	answered  chan answer // has room for one
+	answered  chan answer // has capacity 1, so that the lane never blocks
 }
 
-// answer is about all places that were asked for in a file. It is shared, and not changed. relation is 0 if its rows need no keys.
+// answer holds the keys for all TIDs that were requested in one file. Several callers share it, so it must not be modified. relation is 0 if the
+// file's rows need no keys.
 type answer struct {
 	relation uint32
 	table    mtm.TableName
@@ -64,7 +65,7 @@ func (l *lane) ask(ctx context.Context, q question) (answer, error) {
 	}
 }
 
-// run answers until ctx ends.
+// run serves the lane's requests until ctx ends. It closes the session after idleLimit without a request.
 func (l *lane) run(ctx context.Context) {
 	defer l.session.close()
 	idle := time.NewTimer(idleLimit)
@@ -122,7 +123,7 @@ func (l *lane) answerAll(ctx context.Context, questions []question) {
 	}
 }
 
-// read also gives the role whose runner has been used, if any.
+// read runs the query for q. It also returns the OID of the role with whose rights the rows were read, if any.
 func (l *lane) read(ctx context.Context, q question) (a answer, role string) {
 	results, err := l.session.run(ctx, func(b *pgconn.Batch) {
 		b.ExecParams("BEGIN", nil, nil, nil, nil)
@@ -155,7 +156,8 @@ func (l *lane) read(ctx context.Context, q question) (a answer, role string) {
 	return a, string(row[3])
 }
 
-// keepRunner saves making a runner for each query.
+// keepRunner creates a permanent runner for role, which is the routine that runs queries with that role's rights. Otherwise each query would
+// have to create its own.
 func (l *lane) keepRunner(ctx context.Context, role string) {
 	if role == "" || role == "0" || l.runners[role] {
 		return

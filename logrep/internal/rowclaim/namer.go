@@ -12,28 +12,28 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// quickLimit bounds a query that others may be waiting behind.
+// quickLimit bounds a query in the Namer's quick session, where other requests may be queued behind it.
 const quickLimit = 250 * time.Millisecond
 
-// maxSlow bounds the tables that are known to be slow. Beyond it all are forgotten.
+// maxSlow bounds the number of tables that a Namer remembers as slow. At the limit it forgets them all.
 const maxSlow = 1000
 
 // Namer finds the keys of locked rows. It is safe for concurrent use.
 //
-// The owner of a table can make its queries slow. So those that take long, and searches, have a session apart from the rest.
+// The owner of a table can make queries on it slow. So slow tables and searches use a separate session, where they do not delay the rest.
 type Namer struct {
 	quick, slow *lane
 
 	mu        sync.Mutex
-	slowFiles map[wal.File]bool // their last query has taken long
+	slowFiles map[wal.File]bool // the files whose last query was slow
 }
 
-// NewNamer makes one that answers while Run runs.
+// NewNamer returns a Namer, which serves requests only while Run is running.
 func NewNamer(cfg postgres.Config) *Namer {
 	return &Namer{quick: newLane(cfg, quickLimit), slow: newLane(cfg, queryLimit), slowFiles: map[wal.File]bool{}}
 }
 
-// Run answers until ctx ends.
+// Run serves the requests of Name and Search until ctx ends.
 func (n *Namer) Run(ctx context.Context) {
 	var other sync.WaitGroup
 	other.Go(func() { n.slow.run(ctx) })
@@ -41,8 +41,9 @@ func (n *Namer) Run(ctx context.Context) {
 	other.Wait()
 }
 
-// Name gives the rows of locks in their order, but for a lock that adds nothing to an earlier one. It leaves out versions that only their
-// transaction sees, tables that are not replicated, and those that it has locked exclusively. whole is false if a table could not be read.
+// Name returns the rows of locks with their keys, in order, and omits a lock that is no stronger than an earlier one on the same row. It also
+// omits versions that only the locking transaction sees, tables that are not replicated, and the tables in exclusive, which the transaction has
+// locked exclusively. whole is false if a table could not be read.
 func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uint32) (rows []mtm.TakenRow, whole bool, err error) {
 	places := map[wal.File][]wal.TID{}
 	for _, l := range locks {
@@ -99,7 +100,8 @@ func (n *Namer) noteSlow(file wal.File, slow bool) {
 	}
 }
 
-// Search gives those rows with one of the ids that lie within so many pages of near, each in its mode.
+// Search returns the rows that have one of the ids, and lie within the given number of pages of the row near. Each result has the lock mode of
+// near.
 func (n *Namer) Search(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) (rows []mtm.LockedRow, err error) {
 	texts := make([]string, len(ids))
 	for i, id := range ids {
@@ -113,5 +115,5 @@ func (n *Namer) Search(ctx context.Context, near mtm.LockedRow, pages uint32, id
 	return rows, cmp.Or(err, a.err)
 }
 
-// idText is as mtm.row_id_of gives it.
+// idText formats id as the SQL function mtm.row_id_of does.
 func idText(id mtm.RowID) string { return fmt.Sprintf("%016x", id) }

@@ -22,48 +22,48 @@ const (
 	// waitersSQL lists the processes that wait for the session, for a row or for a table.
 	waitersSQL = "SELECT pid FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 
-	// While rows are occupied, waiters are looked for after firstLook, and then ever more rarely.
+	// While rows are locked, the Occupier first checks for waiters after firstLook, and then backs off to intervals of lastLook.
 	firstLook, lastLook = 2 * time.Millisecond, 20 * time.Millisecond
-	// wayFor is how long the rows stay free for those waiters.
-	wayFor = time.Millisecond
+	// releasePause is how long the Occupier leaves its rows unlocked, so that a waiter can take them.
+	releasePause = time.Millisecond
 )
 
-// opposite is the weakest lock that keeps one in a mode away.
-var opposite = map[mtm.LockMode]mtm.RowLockMode{
+// weakestConflicting maps each row lock mode to the weakest row lock that conflicts with it.
+var weakestConflicting = map[mtm.LockMode]mtm.RowLockMode{
 	mtm.ForUpdate.Mode(): mtm.ForKeyShare, mtm.ForNoKeyUpdate.Mode(): mtm.ForShare, mtm.ForShare.Mode(): mtm.ForNoKeyUpdate, mtm.ForKeyShare.Mode(): mtm.ForUpdate,
 }
 
-// Occupier locks rows on behalf of their holders on other nodes, in one transaction for all who ask. It gives way to whoever waits for
-// it, so a row may be free at any moment. It is safe for concurrent use.
+// Occupier locks rows in the local PostgreSQL on behalf of their holders on other nodes, in one transaction for all callers. It releases its
+// locks briefly whenever a session waits for them, so a row may be free at any moment. It is safe for concurrent use.
 type Occupier struct {
 	changed chan struct{} // capacity 1
 	session session
-	locked  map[mtm.LockedRow]bool // by the open transaction; nil: there is none
+	locked  map[mtm.LockedRow]bool // the rows that the open transaction has locked; nil if no transaction is open
 
-	mu    sync.Mutex
-	stays map[*stay]bool // false: its rows are not locked yet
+	mu          sync.Mutex
+	occupations map[*occupation]bool // the active requests; the value is false until the request's rows are locked
 }
 
-// stay is the rows that one client's statement is to find locked.
-type stay struct {
+// occupation is one active call of Occupy: the rows that one client's statement must find locked.
+type occupation struct {
 	pid     uint32
 	rows    []mtm.LockedRow
 	ready   chan struct{}
 	blocked atomic.Bool
 }
 
-// NewOccupier makes one that works while Run runs.
+// NewOccupier returns an Occupier, which locks rows only while Run is running.
 func NewOccupier(cfg postgres.Config) *Occupier {
-	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, stays: map[*stay]bool{}}
+	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, occupations: map[*occupation]bool{}}
 }
 
-// Occupy keeps process pid from locking the rows in their modes, as far as it can, until leave is called. That reports whether the
-// process has waited for one.
+// Occupy tries to keep process pid from locking the rows in their modes, until leave is called. leave reports whether the process has waited for
+// one of the rows.
 func (o *Occupier) Occupy(ctx context.Context, pid uint32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
-	s := &stay{pid: pid, rows: rows, ready: make(chan struct{})}
-	o.change(func() { o.stays[s] = false })
+	s := &occupation{pid: pid, rows: rows, ready: make(chan struct{})}
+	o.change(func() { o.occupations[s] = false })
 	leave = func() bool {
-		o.change(func() { delete(o.stays, s) })
+		o.change(func() { delete(o.occupations, s) })
 		return s.blocked.Load()
 	}
 	select {
@@ -82,7 +82,7 @@ func (o *Occupier) change(do func()) {
 	await.Signal(o.changed)
 }
 
-// Run works until ctx ends.
+// Run locks and releases the rows that Occupy requests, and checks for waiters, until ctx ends.
 func (o *Occupier) Run(ctx context.Context) {
 	defer o.drop()
 	timer := time.NewTimer(idleLimit)
@@ -94,7 +94,7 @@ func (o *Occupier) Run(ctx context.Context) {
 			return
 		case <-o.changed:
 			if o.follow(ctx); occupied && o.locked != nil {
-				continue // or constant changes would put the next look off
+				continue // keep the timer, or constant changes would postpone the check for waiters forever
 			}
 			looks = 0
 		case <-timer.C:
@@ -102,7 +102,7 @@ func (o *Occupier) Run(ctx context.Context) {
 				o.drop()
 				continue
 			}
-			o.giveWay(ctx)
+			o.releaseForWaiters(ctx)
 		}
 		if o.locked == nil {
 			timer.Reset(idleLimit)
@@ -117,7 +117,7 @@ func (o *Occupier) drop() {
 	o.locked = nil
 }
 
-// follow locks the rows of the present stays, and no others.
+// follow brings the session's locks in line with the active requests: it locks their rows and no others, and then wakes the new callers.
 func (o *Occupier) follow(ctx context.Context) {
 	wanted, fresh := o.wanted()
 	if !maps.Equal(wanted, o.locked) {
@@ -132,13 +132,13 @@ func (o *Occupier) follow(ctx context.Context) {
 	}
 }
 
-// wanted gives the rows of all stays, nil for none, and the stays that have not been told that theirs are locked.
-func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*stay) {
+// wanted returns the rows of all active requests, or nil if there are none. fresh has the requests whose callers still wait for their locks.
+func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*occupation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for s, told := range o.stays {
+	for s, told := range o.occupations {
 		if !told {
-			o.stays[s], fresh = true, append(fresh, s)
+			o.occupations[s], fresh = true, append(fresh, s)
 		}
 		for _, row := range s.rows {
 			if rows == nil {
@@ -150,8 +150,8 @@ func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*stay) {
 	return rows, fresh
 }
 
-// relock leads from o.locked to wanted. Only the end of the transaction releases a row. Rows that it has tried before are tried again,
-// since another session may have had them.
+// relock adds statements to b that change the locked rows from o.locked to wanted. Only the end of the transaction can release a row. Rows that
+// were tried before are tried again, since another session may have held them then.
 func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 	open := o.session.conn.TxStatus() != 'I'
 	if open && slices.ContainsFunc(slices.Collect(maps.Keys(o.locked)), func(row mtm.LockedRow) bool { return !wanted[row] }) {
@@ -171,12 +171,12 @@ func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 		places[g], ids[g] = append(places[g], row.Place), append(ids[g], idText(row.Key.Row))
 	}
 	for g := range places {
-		b.ExecPrepared(prepared, [][]byte{fmt.Append(nil, g.relation), []byte(opposite[g.mode]), array(places[g]), array(ids[g])}, nil, nil)
+		b.ExecPrepared(prepared, [][]byte{fmt.Append(nil, g.relation), []byte(weakestConflicting[g.mode]), array(places[g]), array(ids[g])}, nil, nil)
 	}
 }
 
-// giveWay frees the rows for a moment if anybody waits for one: a transaction that is being applied, or a statement that does not skip.
-func (o *Occupier) giveWay(ctx context.Context) {
+// releaseForWaiters releases the rows for a moment if a session waits for one: an apply worker, or a statement that does not skip locked rows.
+func (o *Occupier) releaseForWaiters(ctx context.Context) {
 	results, err := o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams(waitersSQL, nil, nil, nil, nil) })
 	if err == nil && len(results[0].Rows) == 0 && o.session.conn.TxStatus() == 'T' {
 		return
@@ -185,7 +185,7 @@ func (o *Occupier) giveWay(ctx context.Context) {
 		o.noteBlocked(results[0].Rows)
 		_, _ = o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams("ROLLBACK", nil, nil, nil, nil) }) // an error ends the session
 	}
-	if o.locked = nil; await.Sleep(ctx, wayFor) == nil {
+	if o.locked = nil; await.Sleep(ctx, releasePause) == nil {
 		o.follow(ctx)
 	}
 }
@@ -193,7 +193,7 @@ func (o *Occupier) giveWay(ctx context.Context) {
 func (o *Occupier) noteBlocked(pids [][][]byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for s := range o.stays {
+	for s := range o.occupations {
 		if slices.ContainsFunc(pids, func(row [][]byte) bool { return string(row[0]) == fmt.Sprint(s.pid) }) {
 			s.blocked.Store(true)
 		}

@@ -16,23 +16,23 @@ import (
 const (
 	// queryLimit bounds a query. Planning it may run a function of the table's owner.
 	queryLimit = 3 * time.Second
-	// lockLimit bounds the wait for a table. Whoever is in the way there waits for the client's transaction.
+	// lockLimit bounds the wait for a table lock. Waiting is futile, because whoever blocks it is itself waiting for the client's transaction.
 	lockLimit = 10 * time.Millisecond
 	// idleLimit is how long a session stays open without use.
 	idleLimit = 30 * time.Second
 )
 
-// session is opened on demand. A role's code may run in it, so it is closed after any error.
+// session is a connection that is opened on demand. An ordinary role's code may run in it, so it is closed after any error.
 type session struct {
 	cfg       postgres.Config
-	statement string        // is prepared in it, as prepared
-	limit     time.Duration // for a query
+	statement string        // the SQL that each new connection prepares, under the name in the constant prepared
+	limit     time.Duration // the time limit of one query
 	conn      *pgconn.PgConn
 }
 
 const prepared = "mtm_rows"
 
-// run sends a batch, and again in a new session if the old one had ended.
+// run sends the batch that fill builds. If an existing connection turns out to have ended, it sends the batch again on a new one.
 func (s *session) run(ctx context.Context, fill func(*pgconn.Batch)) ([]*pgconn.Result, error) {
 	old := s.conn != nil
 	results, err := s.try(ctx, fill)
@@ -86,7 +86,7 @@ func (s *session) close() {
 	}
 }
 
-// array is the text of an array whose elements have no quotes or backslashes.
+// array formats list as a PostgreSQL array literal. The elements must have no quotes or backslashes.
 func array[T comparable](list []T) []byte {
 	b := []byte{'{'}
 	for i, element := range list {

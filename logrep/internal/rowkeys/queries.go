@@ -23,21 +23,21 @@ type table struct {
 	mtm.TableName
 	OID              uint32
 	Tablespace, Node uint32
-	// Altered: other nodes may not find its rows by the text of their keys. They lock after the transaction's changes, which may be of
-	// its name, its file, or what that text means.
+	// Altered is true if other nodes may fail to find the table's rows by the text of their keys. They take the locks after applying the
+	// transaction, which may have changed the table's name, its file, or the meaning of that text.
 	Altered bool
-	// Keys has the columns of unique indexes, the best first. A row is found by the first in which it has no NULL.
+	// Keys lists the columns of each unique index, the preferred index first. A row is identified by the first key in which it has no NULL.
 	Keys [][]string
 }
 
-// row is the values of all columns of table.Keys, as text; nil is NULL.
+// row holds one row's values for all columns of table.Keys, as text. nil is NULL.
 type row []*string
 
 const (
-	// tablesSQL describes the replicated tables among files $1, $2. $3 has the relations that the transaction has locked ACCESS EXCLUSIVE:
-	// a file that nobody else knows may belong to one of them. $4 and $5 have the files and places of the catalog rows that it has
-	// updated, and $6 says whether it has replicated DDL. Only PostgreSQL's own types that name no object are beyond the reach of DDL.
-	// A value that contains a domain's may not be read back while a domain has a check that is NOT VALID.
+	// tablesSQL describes the replicated tables among the files with tablespaces $1 and filenodes $2. $3 has the relations that the transaction
+	// has locked ACCESS EXCLUSIVE: a file that no other session knows may belong to one of them. $4 and $5 have the filenodes and TIDs of the
+	// catalog rows that the transaction has updated, and $6 is true if it has replicated DDL. DDL can change the meaning of a key's text, unless
+	// its type is built in and names no object. A key that contains a domain's value may fail to parse while any domain has a NOT VALID check.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
 			'tablespace', a.tablespace::int8, 'node', a.node::int8,
@@ -95,7 +95,7 @@ func (f *Finder) connect(ctx context.Context) error {
 	return err
 }
 
-// begin takes a snapshot, and describes the tables. All updates that the snapshot sees are in the log before flushed.
+// begin takes a snapshot, and describes the tables in which txn has locks. All updates that the snapshot sees are in the WAL before flushed.
 func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, ddl bool) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
@@ -121,7 +121,8 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	batch.ExecPrepared(tablesStatement, [][]byte{
 		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
 	}, nil, nil)
-	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil) // whoever is in the way at a table waits for the transaction
+	// Do not wait for a table lock: whoever blocks it is itself waiting for the captured transaction.
+	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil)
 	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
 		return nil, 0, err
@@ -136,7 +137,7 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	return tables, flushed, err
 }
 
-// array is the text of an array of OIDs or TIDs.
+// array formats a list of OIDs or TIDs as a PostgreSQL array literal.
 func array[T uint32 | wal.TID](list []T) []byte {
 	b := []byte{'{'}
 	for i, element := range list {
@@ -151,12 +152,12 @@ func array[T uint32 | wal.TID](list []T) []byte {
 // inSnapshot reports whether no query has failed since begin.
 func (f *Finder) inSnapshot() bool { return !f.conn.IsClosed() && f.conn.TxStatus() == 'T' }
 
-// read gives the rows that the snapshot sees at the places of locks, by TID. It has the rights of the table's owner.
+// read returns the keys of the rows that the snapshot sees at the TIDs of locks, by TID. The query runs with the rights of the table's owner.
 func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[string]row, error) {
 	var query strings.Builder
 	query.WriteString("SELECT pg_catalog.to_json(ARRAY[pg_catalog.concat(t.ctid)")
 	columns := slices.Concat(t.Keys...)
-	for _, name := range columns { // concat calls the type's output function; a cast or to_json could call a user's
+	for _, name := range columns { // concat calls the type's output function; a cast or to_json could call a user's function
 		fmt.Fprintf(&query, ", CASE WHEN pg_catalog.num_nulls(t.%s) OPERATOR(pg_catalog.=) 0 THEN pg_catalog.concat(t.%[1]s) END", postgres.QuoteIdent(name))
 	}
 	places := make([]wal.TID, len(locks))
@@ -189,7 +190,8 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	return found, nil
 }
 
-// end releases the snapshot, and keeps runners for the tables that were read for the first time.
+// end releases the snapshot. For each table that was read for the first time, it creates a permanent runner: the routine that runs queries with
+// the rights of the table's owner.
 func (f *Finder) end(ctx context.Context) error {
 	if f.conn.IsClosed() {
 		f.Close()

@@ -1,8 +1,8 @@
-// Package rowkeys turns a transaction's row locks, which the write-ahead log gives by file and TID, into footprints: tables by name and
-// rows by key, as other nodes can lock them.
+// Package rowkeys turns a transaction's row locks, which the write-ahead log identifies by file and TID, into footprints: tables by name and
+// rows by key, so that other nodes can lock them.
 //
-// It reads the keys in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they
-// were before. Where it cannot tell a key, it locks the table: a lock may grow, but is never lost.
+// It reads the keys in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they were
+// before the transaction. Where it cannot determine a key, the footprint locks the whole table: a lock may grow, but is never lost.
 package rowkeys
 
 import (
@@ -23,19 +23,20 @@ const (
 	batchRows = 10_000
 	// queryLimit bounds a query. Planning it may run a function of the table's owner, and this node's commits wait meanwhile.
 	queryLimit = 3 * time.Second
-	// beginLimit bounds the steps that run no user's code, with connecting.
+	// beginLimit bounds the steps that run no user's code, including the time to connect.
 	beginLimit = 20 * time.Second
 )
 
-// Finder finds the keys of locked rows. One goroutine may use it. It connects on first use.
+// Finder finds the keys of locked rows. It connects on first use, and is not safe for concurrent use.
 type Finder struct {
 	cfg  postgres.Config
 	conn *pgconn.PgConn
-	// runners has the tables that were read; true: a runner is kept for the owner, which saves making one for each query.
+	// runners has the OIDs of the tables that were read. The value is true once a permanent runner (a routine with the owner's rights) was
+	// requested for the table, which saves creating one for each query.
 	runners map[uint32]bool
 }
 
-// NewFinder makes a Finder; Close ends it.
+// NewFinder returns a Finder that is not connected yet. Call Close to end its session.
 func NewFinder(cfg postgres.Config) *Finder { return &Finder{cfg: cfg} }
 
 // Close ends the session, if there is one. The Finder may be used again.
@@ -46,8 +47,9 @@ func (f *Finder) Close() {
 	}
 }
 
-// Footprints calls emit with what other nodes must lock for the row locks of transaction xid. log has passed its last record.
-// ddl: the transaction has DDL that they replay. An *mtm.Error refuses the transaction.
+// Footprints calls emit with the locks that other nodes must take for the row locks of transaction xid. log must have read past the
+// transaction's last record. ddl is true if the transaction has DDL that the other nodes replay. An *mtm.Error means that the transaction is
+// refused.
 func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, ddl bool, emit func(mtm.Footprint) error) (err error) {
 	txn := log.Transaction(xid)
 	if txn == nil {
@@ -66,7 +68,7 @@ func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, dd
 	if err != nil {
 		return err
 	}
-	// Others may update a row under FOR KEY SHARE. The log up to here has the version that the snapshot sees.
+	// Other transactions may update a row that is locked FOR KEY SHARE. The WAL up to flushed has the version that the snapshot sees.
 	if slices.ContainsFunc(locks, hasKeyShare) {
 		if err := log.CatchUp(ctx, flushed); err != nil {
 			return err
@@ -85,7 +87,7 @@ func hasKeyShare(locks wal.FileLocks) bool {
 	return slices.ContainsFunc(locks.Rows, func(l wal.RowLock) bool { return l.Strength == wal.KeyShare })
 }
 
-// lockTable emits the footprints of one table.
+// lockTable emits the footprints for the row locks in table t, or an exclusive lock on the table if the rows cannot all be identified.
 func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, emit func(mtm.Footprint) error) error {
 	whole := mtm.Footprint{Tables: []mtm.TableLock{{TableName: t.TableName, Mode: mtm.LockExclusive}}}
 	at := slices.IndexFunc(all, func(l wal.FileLocks) bool { return l.File.Node == t.Node && l.File.Tablespace == t.Tablespace })
@@ -114,8 +116,8 @@ func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, em
 	return ctx.Err()
 }
 
-// rowLocks groups locks by key and strength. found has the rows that existed before the transaction. complete: no lock is left out that
-// another node needs.
+// rowLocks groups locks by key columns and strength. found has the rows that existed before the transaction. complete is false if a lock that
+// other nodes need cannot be expressed by a key.
 func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool) (rows []mtm.RowLocks, complete bool) {
 	for _, lock := range locks {
 		values, existed := found[lock.TID.String()]
@@ -138,7 +140,7 @@ func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool
 	return rows, true
 }
 
-// keyOf is the first of the table's keys in which a row has no NULL, and its values; nil if there is none.
+// keyOf returns the columns and values of the first of the table's keys in which the row has no NULL, or nil if there is no such key.
 func (t table) keyOf(values row) (columns, key []string) {
 	for _, columns := range t.Keys {
 		own := values[:len(columns)]

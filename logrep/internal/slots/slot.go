@@ -37,7 +37,7 @@ func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, err
 	return postgres.ParseLSN(rows[0][0])
 }
 
-// DropSlot removes the slot, ending whoever reads it. A slot that does not exist is no error.
+// DropSlot drops the node's slot under both of its names, and terminates any process that reads it. A slot that does not exist is no error.
 func DropSlot(ctx context.Context, cfg postgres.Config) error {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
@@ -53,7 +53,7 @@ func DropSlot(ctx context.Context, cfg postgres.Config) error {
 	return nil
 }
 
-// Names are the names that the slot has in turn, see Capture.Renew.
+// Names returns the two names between which a node's slot alternates when it is replaced. See Capture.Renew.
 func Names(slot string) []string { return []string{slot, slot + "_2"} }
 
 func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
@@ -69,7 +69,7 @@ func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
 			return nil
 		case errors.As(err, &pg) && pg.Code == "42704":
 			return nil
-		case errors.As(err, &pg) && pg.Code == "55006" && n < 10: // somebody reads it again
+		case errors.As(err, &pg) && pg.Code == "55006" && n < 10: // another process has started to read the slot meanwhile
 			if err := await.Backoff(ctx, n); err != nil {
 				return err
 			}
@@ -79,10 +79,11 @@ func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
 	}
 }
 
-// CreateTimeout bounds one attempt to make a slot: it waits for every transaction that is open or prepared.
+// CreateTimeout bounds one attempt to create a slot, which waits for every transaction that is open or prepared.
 const CreateTimeout = 3 * time.Second
 
-// Live gives the names of the slots that can be read, and for each how many bytes of WAL its reader has not got yet, if it has one.
+// Live returns a row for each of the node's slots that can be read: its name, and how many bytes of WAL are not yet sent to its reader. The
+// second column is NULL if the slot has no reader.
 func Live(ctx context.Context, conn *pgconn.PgConn, slot string) ([][][]byte, error) {
 	names := Names(slot)
 	return postgres.Query(ctx, conn, "SELECT s.slot_name, (pg_current_wal_flush_lsn() - a.sent_lsn)::text FROM pg_replication_slots s "+
@@ -90,8 +91,8 @@ func Live(ctx context.Context, conn *pgconn.PgConn, slot string) ([][][]byte, er
 		"AND s.wal_status <> 'lost'", names[0], names[1])
 }
 
-// Ensure makes the slot if it is missing, or PostgreSQL has given it up, before anything is prepared in this life of the daemon. It is an
-// error if something is prepared already: then Capture.Renew makes one, when that has ended.
+// Ensure creates the slot if it is missing or PostgreSQL has invalidated it. It is called at the daemon's start, before the daemon prepares
+// anything. It fails if a transaction is already prepared. Capture.Renew then creates the slot after that transaction has ended.
 func Ensure(ctx context.Context, conn *pgconn.PgConn, slot string) (made bool, err error) {
 	if rows, err := Live(ctx, conn, slot); err != nil || len(rows) > 0 {
 		return false, err
