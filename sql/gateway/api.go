@@ -19,75 +19,76 @@ import (
 	"mtm/sql/gateway/internal/session"
 )
 
-// The types that the parts of the gateway share with the rest of mtm. Their fields and methods are documented in those parts.
+// These types are shared between the gateway's internal packages and the rest of mtm. Those packages document the fields and methods.
 type (
 	// Access says who may connect, and how.
 	Access = hba.Access
-	// Order is what a session does with a transaction that it holds open.
+	// Order is an instruction to a session about its held-open transaction, which is one that PostgreSQL cannot prepare.
 	Order session.Order
 
 	// Locks is the cluster's lock manager.
 	Locks advisory.Locks
-	// Reservation is the table locks that the other members hold for one transaction.
+	// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node.
 	Reservation tablelock.Reservation
-	// Rows finds the rows that a statement has locked, and holds them in the cluster.
+	// Rows finds the rows that a statement has locked in PostgreSQL, and takes cluster-wide locks on them.
 	Rows rowlock.Rows
-	// SoleLocker knows whether only this node runs statements with a locking clause. See Server.ClaimRows.
+	// SoleLocker knows whether only this node runs statements with a locking clause, such as FOR UPDATE. See Server.ClaimRows.
 	SoleLocker rowlock.SoleLocker
-	// Precedence is a locking statement of another node that goes first at a table.
+	// Precedence describes another node's locking statement that has priority on a table, because it kept losing its rows to other sessions.
 	Precedence = rowlock.Precedence
-	// Writer is what the node knows of the cluster's choice of writers.
+	// Writer says whether this node is the elected leader, and which transaction IDs its transactions may commit with.
 	Writer = drawn.Writer
-	// ClusterDefaults are the cluster's values for settings of sessions.
+	// ClusterDefaults are the cluster-wide default values of session settings.
 	ClusterDefaults = login.ClusterDefaults
 	// Certifier checks SERIALIZABLE transactions against those of other nodes.
 	Certifier serial.Certifier
-	// Channels has the other nodes tell what this node's clients LISTEN to.
+	// Channels subscribes this node to the other nodes' notifications on the channels that its clients LISTEN to.
 	Channels listen.Channels
-	// HiddenIndex is an index while it is built or dropped.
+	// HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently.
 	HiddenIndex index.HiddenIndex
 	// Reindex is a REINDEX CONCURRENTLY, which each node runs by itself.
 	Reindex index.Reindex
-	// Analyze is the ANALYZE statements of one transaction.
+	// Analyze holds the ANALYZE statements of one transaction, for the other nodes to repeat.
 	Analyze analyze.Analyze
 	// Founder creates a cluster for mtm.init_cluster().
 	Founder bootstrap.Founder
 )
 
-// The orders.
+// These are the orders for a session that keeps a transaction open during its commit, because PostgreSQL cannot prepare the transaction.
 const (
-	OrderConfirm = Order(session.OrderConfirm) // give a sign of life
+	OrderConfirm = Order(session.OrderConfirm) // confirm that the transaction is still open
 	OrderCommit  = Order(session.OrderCommit)
 	OrderAbort   = Order(session.OrderAbort)
 )
 
-// OperatorSlots is how many operators get in beyond Access.MaxClients.
+// OperatorSlots is how many operators may still connect when Access.MaxClients is reached.
 const OperatorSlots = login.OperatorSlots
 
-// CatalogLog tells which objects committed transactions have changed.
+// CatalogLog reports which catalog objects committed transactions have changed.
 type CatalogLog catalog.Log
 
-// Audit checks the catalog writes of an open transaction that is about to commit on this node alone. sends: it must go to all nodes
-// instead. An error refuses it.
+// Audit checks the catalog writes of an open transaction that is about to commit on this node alone. sends is true if the transaction must
+// commit on all nodes instead. An error refuses the commit.
 type Audit func(ctx context.Context, xid uint32) (sends bool, err error)
 
 // LargeObjects finds out what transactions have done to large objects.
 type LargeObjects interface {
-	// LargeObjects is asked about an open transaction that has made its last change. next gives the argument of each call of
-	// mtm.send_large_objects, and then the empty string. It is nil if there is nothing to send. An error refuses the transaction.
+	// LargeObjects collects the large-object changes of an open transaction that has made its last change. Each call of next returns the argument
+	// for one call of mtm.send_large_objects, and the empty string at the end. next is nil if there is nothing to send. An error refuses the
+	// transaction.
 	LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error)
-	// MissedLargeObjects reports whether it should have been asked about a transaction, and was not. It must not block.
+	// MissedLargeObjects reports whether LargeObjects was not called for some transaction that needed the call. It must not block.
 	MissedLargeObjects() bool
 }
 
 // RejectsDefinition reports whether an index build that failed with this SQLSTATE was refused for its text or its privileges.
 func RejectsDefinition(code string) bool { return index.RejectsDefinition(code) }
 
-// Indexes builds and drops hidden indexes on all members.
+// Indexes builds and drops indexes on all members for CREATE INDEX and DROP INDEX CONCURRENTLY. Such an index is hidden from users meanwhile.
 type Indexes interface {
 	// Build returns when every member has the index ready, and keeps it there until release is called. ctx bounds only the wait.
 	// After release, or a failure, each node drops the index if it is still hidden.
 	Build(ctx context.Context, x HiddenIndex) (release func(), err *mtm.Error)
-	// Drop waits until no member in reach has the hidden index, or until ctx ends.
+	// Drop waits until no reachable member has the hidden index, or until ctx ends.
 	Drop(ctx context.Context, x HiddenIndex)
 }

@@ -9,18 +9,18 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// passLock waits for an advisory lock, and does not keep it. If it is cancelled just when it gets the lock, the session is left with a shared
-// one that nobody else asks for.
-var passLock = plan.Declare("pass_lock", "SELECT CASE WHEN pg_catalog.pg_advisory_lock_shared($1::pg_catalog.int8) IS NOT NULL "+
+// waitForLock waits for the advisory lock $1, and releases the lock at once. If the statement is cancelled just when it gets the lock, the
+// session keeps a shared lock on a key that nobody else asks for.
+var waitForLock = plan.Declare("pass_lock", "SELECT CASE WHEN pg_catalog.pg_advisory_lock_shared($1::pg_catalog.int8) IS NOT NULL "+
 	"THEN pg_catalog.pg_advisory_unlock_shared($1::pg_catalog.int8) END")
 
-var mayPassLock = plan.Declare("may_pass_lock", "SELECT pg_catalog.has_function_privilege('pg_catalog.pg_advisory_lock_shared(pg_catalog.int8)', 'EXECUTE') "+
+var mayWaitForLock = plan.Declare("may_pass_lock", "SELECT pg_catalog.has_function_privilege('pg_catalog.pg_advisory_lock_shared(pg_catalog.int8)', 'EXECUTE') "+
 	"AND pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock_shared(pg_catalog.int8)', 'EXECUTE')")
 
-// Block has the session wait for a lock of the gateway's own connection. Without that connection, or if the session's role may not take
-// advisory locks, it only keeps the session from idling.
+// Block keeps the session inside a statement until ctx ends, by making it wait for an advisory lock that the gateway's own connection holds.
+// Without that connection, or if the session's role may not take advisory locks, Block only runs a short query, which resets the idle timeouts.
 func (c jobConn) Block(ctx context.Context) *mtm.Error {
-	may, e := c.Ask(mayPassLock)
+	may, e := c.Ask(mayWaitForLock)
 	if e != nil || may != "t" {
 		return plan.Bare(e)
 	}
@@ -28,7 +28,7 @@ func (c jobConn) Block(ctx context.Context) *mtm.Error {
 	if unlock, err := c.d.db.signals.Lock(ctx, key); err == nil {
 		defer unlock()
 		defer context.AfterFunc(ctx, unlock)()
-		_, e = c.Ask(passLock.With(strconv.FormatInt(key, 10)))
+		_, e = c.Ask(waitForLock.With(strconv.FormatInt(key, 10)))
 	}
 	return plan.Bare(e)
 }

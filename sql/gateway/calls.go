@@ -13,8 +13,9 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// mayCall reports whether a goroutine in role r may wait for c. The client's reader makes calls that usually return at once. PostgreSQL's
-// reader waits for a prepared transaction while it has nothing to read: not even the end of the connection would end that wait.
+// mayCall reports whether a goroutine in role r may make the call c itself, instead of starting a worker. The goroutine that reads the client
+// makes calls that usually return at once. The goroutine that reads PostgreSQL may wait for a prepared transaction while PostgreSQL owes no
+// answer, because not even the end of the connection would end that wait.
 func (d *driver) mayCall(r role, c session.Call) bool {
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:
@@ -25,7 +26,7 @@ func (d *driver) mayCall(r role, c session.Call) bool {
 	return r == worker
 }
 
-// call makes c, and gives the session its result. mu is held, and released meanwhile.
+// call performs c, and passes the result to the session. The caller holds mu, which is released during the call.
 func (d *driver) call(c session.Call) {
 	ctx := d.ctx
 	if session.Interruptible(c) {
@@ -33,7 +34,7 @@ func (d *driver) call(c session.Call) {
 		ctx, stop = context.WithCancel(ctx)
 		defer stop()
 		d.stopWait = stop
-		d.follow()
+		d.syncWithSession()
 	}
 	var r session.Result
 	d.workers++
@@ -121,7 +122,7 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 // jobConn implements plan.Conn.
 type jobConn struct{ d *driver }
 
-// request gives the session a request, and waits for its answer.
+// request submits a job's request to the session by calling give, and waits for the answer.
 func (c jobConn) request(give func(session.Jobs)) (string, *mtm.Error) {
 	d := c.d
 	d.mu.Lock()

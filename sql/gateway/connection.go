@@ -14,8 +14,9 @@ import (
 
 // open is a session that this gateway serves.
 type open struct {
-	login  *login.Login
-	driver *driver // nil: it is not of a replicated database, or is a replication connection
+	login *login.Login
+	// driver is nil for a replication connection, and for a session of a database that is not replicated.
+	driver *driver
 }
 
 // connection serves one client from its first byte to its last.
@@ -23,7 +24,7 @@ func (s *Server) connection(ctx context.Context, conn net.Conn) {
 	l := s.gate.Arrive(conn, relayed(conn))
 	defer l.Close()
 	more, err := l.Greet(ctx)
-	client := l.Client.Addr.String() // which a load balancer may have told
+	client := l.Client.Addr.String() // the address may come from a load balancer's PROXY header
 	if l.Forwarded {
 		client = conn.RemoteAddr().String()
 	}
@@ -40,7 +41,7 @@ func (s *Server) connection(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// refuse tells a client why it gets no session, and returns that for the log.
+// refuse sends the client the error e that denies it a session, and returns the error for the log.
 func (s *Server) refuse(l *login.Login, e *mtm.Error) error {
 	s.count.rejected.Add(1)
 	if login.Tell(l.Conn, e); e.Err != nil {
@@ -49,7 +50,7 @@ func (s *Server) refuse(l *login.Login, e *mtm.Error) error {
 	return e
 }
 
-// route has a client that has said who it is served: here, or by the leader.
+// route admits a client that has sent its startup packet, and then serves it on this node or relays it to the leader.
 func (s *Server) route(ctx context.Context, l *login.Login) error {
 	found := s.findDatabase(l)
 	if e := l.Admit(ctx); e != nil {
@@ -80,7 +81,7 @@ func (s *Server) route(ctx context.Context, l *login.Login) error {
 	return s.serve(ctx, l, found())
 }
 
-// serve opens the session in this node's PostgreSQL, and runs it. It is registered before its client knows that it is open.
+// serve opens the session in this node's PostgreSQL, and runs it. The session is registered before the client gets its first ReadyForQuery.
 func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) error {
 	if err := s.authenticate(ctx, l); err != nil {
 		s.count.rejected.Add(1)
@@ -113,7 +114,7 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	return nil
 }
 
-// register makes a session known by its PostgreSQL process.
+// register adds o to the Server's open sessions, under the ID of its PostgreSQL process.
 func (s *Server) register(o *open) (unregister func()) {
 	pid := o.login.Key.PID
 	s.mu.Lock()

@@ -16,21 +16,22 @@ import (
 // DatabaseCommand is a client's CREATE, DROP or ALTER DATABASE.
 type DatabaseCommand database.Command
 
-// Databases knows the replicated databases beside Config.Database.
+// Databases manages the replicated databases other than Config.Database.
 type Databases interface {
-	// Find gives the database of that name; nil: it is not replicated. It waits while the database is being changed.
+	// Find returns the named database, or nil if it is not replicated. Find waits while the database is being changed.
 	Find(ctx context.Context, name string) (*Database, *mtm.Error)
-	// Enter follows the login of process pid, and fails unless that is in what Find has given. leave ends the session.
+	// Enter is called after the PostgreSQL process pid has logged in. It fails unless the process is in the database that Find returned. The
+	// caller calls leave when the session ends.
 	Enter(ctx context.Context, found *Database, name string, pid int32) (leave func(), _ *mtm.Error)
-	// Names lists them, in the server's encoding.
+	// Names lists the replicated databases, in the server's encoding.
 	Names(ctx context.Context) ([]string, *mtm.Error)
-	// Concerns reports, cheaply, whether Run may take any command.
+	// Concerns reports, cheaply, whether there is any command that Run might execute on all nodes.
 	Concerns() bool
-	// Run runs a command on all nodes, or returns false if it is this node's own matter. An error with SQLSTATE 00000 is a notice.
+	// Run executes a command on all nodes, or returns false if the command concerns only this node. An error with SQLSTATE 00000 is a notice.
 	Run(context.Context, DatabaseCommand) (taken bool, _ *mtm.Error)
 }
 
-// SetDatabases must be called before Run. Without it only Config.Database is replicated.
+// SetDatabases sets the manager of the other replicated databases, and must be called before Run. Without it only Config.Database is replicated.
 func (s *Server) SetDatabases(all Databases) { s.databases = all }
 
 // Database is what the sessions of one replicated database share.
@@ -42,9 +43,9 @@ type served struct {
 	lookups *own.Conn
 	signals *own.Conn // holds the advisory locks that sessions look or wait for
 	busy    *rowlock.Busy
-	audit   Audit        // nil: nobody checks
-	founder Founder      // nil: none
-	large   LargeObjects // nil: they are not sent
+	audit   Audit        // nil if catalog writes are not checked
+	founder Founder      // nil if the gateway does not emulate mtm.init_cluster()
+	large   LargeObjects // nil if large objects are not replicated
 }
 
 func newServed(conf Config) served {
@@ -56,7 +57,7 @@ func newServed(conf Config) served {
 	return served{conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.CatalogLog, conf.Log)}
 }
 
-// NewDatabase makes one for Databases.Find. What conf says about listening and logins does not count.
+// NewDatabase creates a Database for Databases.Find to return. The fields of conf that concern listening and logins are ignored.
 func NewDatabase(conf Config, audit Audit, large LargeObjects) *Database {
 	db := &Database{newServed(conf)}
 	db.audit, db.large = audit, large
@@ -71,7 +72,8 @@ func (db *served) vacate() {
 	db.signals.Close()
 }
 
-// findDatabase has l look for its database among the others. The result gives what it has found; nil: none of them.
+// findDatabase lets the login l look up its database among the replicated databases other than Config.Database. After l.Admit, found returns
+// that database, or nil if the client asked for none of them.
 func (s *Server) findDatabase(l *login.Login) (found func() *Database) {
 	var db *Database
 	if s.databases != nil {
@@ -92,7 +94,7 @@ func (s *Server) findDatabase(l *login.Login) (found func() *Database) {
 	return func() *Database { return db }
 }
 
-// enter admits a client that PostgreSQL has authenticated to its database.
+// enter admits a client that PostgreSQL has authenticated to its database, and returns the state that the database's sessions share.
 func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in *served, leave func(), e *mtm.Error) {
 	in, leave = &s.served, func() {}
 	if found != nil {
@@ -104,7 +106,7 @@ func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in
 	return in, leave, e
 }
 
-// roleOwner is Databases whose Run also takes the statements of a restore.
+// roleOwner is implemented by a Databases whose Run also handles the statements of a dump that is being restored.
 type roleOwner interface{ OwnsRole(name string) bool }
 
 func (f *features) databaseFeature() database.Feature {
@@ -123,7 +125,7 @@ func (f *features) databaseFeature() database.Feature {
 	return feature
 }
 
-// stoppedRestore ends a session whose restore must not go on.
+// stoppedRestore returns the error that ends the session if its restore of a dump failed to empty the main database, and otherwise nil.
 func (f *features) stoppedRestore() *mtm.Error {
 	if f.stopped.Load() {
 		return database.ErrStopped
@@ -136,7 +138,7 @@ var errCreateHere = &mtm.Error{
 	Hint: "Connect to a replicated database. mtmctl databases lists them.",
 }
 
-// protected is what a session of a database that is not replicated must leave alone.
+// protected describes the replicated databases, which a session of an unreplicated database must not drop, rename or close.
 func (s *Server) protected(ctx context.Context) relay.Protected {
 	p := relay.Protected{Home: s.conf.Database}
 	if s.databases == nil {

@@ -15,21 +15,21 @@ import (
 // While a Server drains it refuses new sessions, and ends each open one between two transactions. A statement that is answered with
 // relay.ErrDrained has not run. Operators' sessions (mtm_admin) and open physical replication connections stay. A logical stream ends at once.
 
-// errDraining comes before authentication, and has the SQLSTATE on which libpq tries its next host.
+// errDraining refuses a new client of a drained node. It is sent before authentication, with the SQLSTATE on which libpq tries its next host.
 var errDraining = &mtm.Error{
 	Code: mtm.CodeCannotConnect, Msg: "multimaster node is not accepting connections: it is drained for maintenance", Hint: "Connect to another node.",
 }
 
-// drainer knows the sessions that a drain waits for.
+// drainer tracks the open sessions that must end before the node is drained.
 type drainer struct {
-	on     atomic.Bool // changes under mu
-	strict atomic.Bool // see RefuseUnlessOnline
+	on     atomic.Bool // the node is being drained; written under mu
+	strict atomic.Bool // logins are refused while the node is not online: see RefuseUnlessOnline
 
 	mu   sync.Mutex // taken before a session's locks
 	open map[*login.Login]*drainee
 }
 
-// drainee is how a drain ends one session.
+// drainee holds the functions by which a drain ends one session: between two transactions (endIfIdle), or at once (cut).
 type drainee struct {
 	endIfIdle func() // must not block
 	cut       context.CancelCauseFunc
@@ -47,7 +47,7 @@ func (s *Server) Drain(on bool) {
 	}
 }
 
-// RefuseUnlessOnline has a node that does not serve refuse the login of a client, instead of its statements.
+// RefuseUnlessOnline sets whether a node that is not serving refuses clients already at login. Otherwise it refuses only their statements.
 func (s *Server) RefuseUnlessOnline(on bool) { s.drain.strict.Store(on) }
 
 // Undrained counts the sessions that a drain waits for.
@@ -57,7 +57,7 @@ func (s *Server) Undrained() int {
 	return len(s.drain.open)
 }
 
-// Interrupt ends the sessions that a drain waits for, as a shutdown would, and counts them. It does not block.
+// Interrupt ends the sessions that a drain still waits for, as a shutdown would, and returns their number. It does not block.
 func (s *Server) Interrupt() int {
 	s.drain.mu.Lock()
 	defer s.drain.mu.Unlock()
@@ -67,7 +67,8 @@ func (s *Server) Interrupt() int {
 	return len(s.drain.open)
 }
 
-// enlist lets a drain end the session of l, or refuses that during one.
+// enlist registers the session of l, so that a drain can end it. It refuses the login if the node is being drained, and also if the node is not
+// online and either RefuseUnlessOnline is set or l is a logical replication connection.
 func (s *Server) enlist(ctx context.Context, l *login.Login, cut context.CancelCauseFunc) *mtm.Error {
 	d := &s.drain
 	if (d.strict.Load() || l.Logical) && !d.on.Load() && l.Mode == login.Replicated && !l.ClaimsAdmin {
@@ -97,7 +98,7 @@ func (d *drainer) forget(l *login.Login) {
 	delete(d.open, l)
 }
 
-// onDrain says how a drain ends the session of l, now that it is open.
+// onDrain sets the function by which a drain ends the open session of l between two transactions. During a drain it calls the function at once.
 func (d *drainer) onDrain(l *login.Login, endIfIdle func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,7 +109,8 @@ func (d *drainer) onDrain(l *login.Login, endIfIdle func()) {
 	}
 }
 
-// watchRelayed has a drain end a session whose messages are only passed on. owed is how many ReadyForQuery its server owes.
+// watchRelayed wraps the connection of a session whose messages are only relayed, so that a drain can end the session between two transactions.
+// owed is how many ReadyForQuery messages the server has yet to send.
 func (s *Server) watchRelayed(l *login.Login, owed int) *relay.Client {
 	client := relay.Watch(l.Conn, s.drain.on.Load, owed)
 	s.drain.onDrain(l, func() { s.background(client.EndIfIdle) })

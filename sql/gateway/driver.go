@@ -12,13 +12,15 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// driver runs one session.Session. One goroutine reads the client, and one PostgreSQL. Whichever goroutine has an input takes the lock, gives
-// it to the session, and carries out the effects itself, as far as its role allows. So neither a read nor a commit needs a third.
+// driver does the I/O for one session.Session, which is a pure state machine. One goroutine reads the client, and one reads PostgreSQL. A
+// goroutine that has an input takes mu, passes the input to the session, and carries out the effects itself, as far as its role allows.
+// Therefore neither a read nor a commit needs a third goroutine.
 type driver struct {
-	db       *served
-	srv      *Server
-	login    *login.Login
-	ctx      context.Context // of the session; goroutines of others make its calls too
+	db    *served
+	srv   *Server
+	login *login.Login
+	// ctx lasts as long as the session. It is stored because goroutines that do not belong to the session make the session's calls too.
+	ctx      context.Context
 	features features
 	pacing   pacing
 
@@ -28,37 +30,43 @@ type driver struct {
 	reading  reading
 	backend  writer
 	client   writer
-	stopWait func() // ends the wait that PostgreSQL knows nothing of; nil: there is none
+	stopWait func() // ends the session's current wait outside PostgreSQL; nil if there is none
 	timer    *time.Timer
-	timerAt  time.Time // zero: it is not running
-	workers  int       // calls and workers that are under way
-	closed   bool      // the session is, and takes no more input
+	timerAt  time.Time // when timer fires; zero if it is stopped
+	workers  int       // the number of calls and worker goroutines in progress
+	closed   bool      // the session has ended, and takes no more input
 }
 
 // writer is the writing half of a connection.
 type writer struct {
-	busy   bool // a goroutine is writing, and takes what is due next
+	busy   bool // a goroutine is writing, and will also write the bytes that become due meanwhile
 	failed bool
 	spare  []byte
 }
 
-// role says what a goroutine may wait for.
+// role says which blocking operations a goroutine may perform itself when it carries out the session's effects.
 type role uint8
 
 const (
-	bystander     role = iota // nothing
-	backendReader             // the client, and a commit. PostgreSQL may wait for it, so it writes there only what cannot block
-	clientReader              // both sides, and calls during which the client need not be watched
-	worker                    // anything
+	// A bystander must not block at all.
+	bystander role = iota
+	// A backendReader may wait for the client and for a commit. It writes to PostgreSQL only what cannot block, because PostgreSQL may itself be
+	// waiting for this goroutine to read.
+	backendReader
+	// A clientReader may wait for writes to both sides, and for calls during which the client need not be watched.
+	clientReader
+	// A worker may wait for anything.
+	worker
 )
 
 // safeWrite is how many bytes a socket takes without blocking, if PostgreSQL has read all that came before.
 const safeWrite = 16 << 10
 
-// lastWrite bounds the writes of a session that is cut off.
+// lastWrite is the timeout for the final writes of a session that is being terminated.
 const lastWrite = time.Second
 
-// input gives the session an input.
+// input passes an input to the session by calling give under mu, and carries out the effects in role r. It does nothing once the session is
+// closed.
 func (d *driver) input(r role, give func(*session.Session)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,7 +76,7 @@ func (d *driver) input(r role, give func(*session.Session)) {
 	}
 }
 
-// view is the session's present one.
+// view returns the session's current View, under mu.
 func (d *driver) view() session.View {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -81,12 +89,13 @@ func (d *driver) standing() session.Standing {
 	return d.session.Standing()
 }
 
-// carryOut does what the session has asked for, or starts a worker for it. mu is held, and released while it waits.
+// carryOut performs the writes and calls that the session has asked for, and starts a worker for those that role r must not wait for. The caller
+// holds mu, which is released during waits.
 func (d *driver) carryOut(r role) {
 	for wrote := false; ; {
 		e := d.session.Effects()
 		d.signal(e.Signals)
-		d.follow()
+		d.syncWithSession()
 		toBackend, toClient := d.session.Due()
 		if d.backend.busy {
 			toBackend = 0
@@ -98,7 +107,7 @@ func (d *driver) carryOut(r role) {
 			d.call(e.Call)
 			continue
 		}
-		if e.Call != nil { // a client that does not read must not hold it up
+		if e.Call != nil { // a client that does not read must not delay the call
 			d.spawn(func() { d.call(e.Call) })
 		}
 		switch {
@@ -138,7 +147,7 @@ func (d *driver) unlocked(f func()) {
 
 func (d *driver) signal(s session.Signals) {
 	if s.Disconnect {
-		_ = login.Socket(d.login.Backend).Close() // beneath TLS, so that it does not block
+		_ = login.Socket(d.login.Backend).Close() // closing the socket beneath TLS cannot block
 	}
 	for i := range s.Cancels {
 		d.spawn(func() {
@@ -153,8 +162,8 @@ func (d *driver) signal(s session.Signals) {
 	}
 }
 
-// follow brings the timer and the waiting goroutines up to date with the session.
-func (d *driver) follow() {
+// syncWithSession brings the timer, the socket deadlines and the waiting goroutines up to date with the session's state. The caller holds mu.
+func (d *driver) syncWithSession() {
 	view := d.session.View()
 	if view.Interrupted && d.stopWait != nil {
 		d.stopWait()
@@ -172,14 +181,14 @@ func (d *driver) follow() {
 	if view.Closed && !d.closed {
 		d.closed = true
 		_, _ = d.login.Conn.SetReadDeadline(time.Unix(1, 0)), d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
-		if _, cause := d.session.Cause(); cause != wire.ErrLeft { // else it may take its time for the last answer
+		if _, cause := d.session.Cause(); cause != wire.ErrLeft { // a client that has left may read its last answer slowly
 			_ = d.login.Conn.SetWriteDeadline(time.Now().Add(lastWrite))
 		}
 	}
 	d.changed.Broadcast()
 }
 
-// tick may come at any time.
+// tick lets the session do whatever is due by now, such as ending for a drain. It is safe to call at any time.
 func (d *driver) tick() {
 	d.input(bystander, func(s *session.Session) {
 		d.timerAt = time.Time{}
@@ -187,7 +196,8 @@ func (d *driver) tick() {
 	})
 }
 
-// writeBackend leaves an error to PostgreSQL's reader, which may still get the reason.
+// writeBackend sends PostgreSQL the bytes that are due. A write error is ignored: the goroutine that reads PostgreSQL notices the broken
+// connection, and may still receive the reason.
 func (d *driver) writeBackend() {
 	w := &d.backend
 	w.busy, w.spare = true, d.session.ToBackend(w.spare)
@@ -209,8 +219,9 @@ func (d *driver) writeClient() {
 	d.session.Written(!w.failed)
 }
 
-// deliver writes to the client. What it has read goes out only under a lease. Without one, the client is told so instead, and the session
-// ends: the client may have seen part of the answer.
+// deliver writes b to the client, and reports success. If leased is set, b has results of reads, which may be sent only while the node has its
+// read lease. Without the lease the client gets a FATAL error instead, and the session ends, because the client may have seen part of the
+// answer.
 func (d *driver) deliver(b []byte, leased bool) bool {
 	conn := d.login.Conn
 	if leased {
@@ -256,7 +267,7 @@ func (d *driver) run() error {
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
 		login.Linger(d.login.Conn)
 	}
-	if told && cause == wire.ErrLeft { // it was dismissed
+	if told && cause == wire.ErrLeft { // the gateway ended the session, as in a drain or a shutdown
 		d.features.ending.Do(d.srv.conf.Ending)
 	}
 	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)
@@ -267,7 +278,7 @@ func (d *driver) run() error {
 
 var errShutDown = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection due to administrator command"}
 
-// readClient returns when the session is closed.
+// readClient passes the client's bytes to the session, and returns when the session is closed.
 func (d *driver) readClient() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -296,7 +307,7 @@ func (d *driver) readClient() {
 	}
 }
 
-// readBackend returns when the connection to PostgreSQL has ended.
+// readBackend passes PostgreSQL's messages to the session, and returns when the connection to PostgreSQL has ended.
 func (d *driver) readBackend() {
 	err := d.readMessages(d.login.FromBackend)
 	d.input(bystander, func(s *session.Session) { s.BackendGone(err) })
@@ -319,7 +330,7 @@ func (d *driver) readMessages(r *wire.Reader) error {
 				d.fromBackend(r, size > 0, func(s *session.Session) { s.PieceFromBackend(msg) })
 			}
 			msg = nil
-		default: // up to the length that PostgreSQL can send
+		default: // any other long message is buffered whole, at any length that PostgreSQL can send
 			msg, err = r.AppendTo(make([]byte, 0, size), size)
 		}
 		if err != nil {
@@ -327,7 +338,7 @@ func (d *driver) readMessages(r *wire.Reader) error {
 		}
 		if msg != nil {
 			d.paceAnswer(typ, msg[5:])
-			instead, taken := d.features.look(msg, r.Buffered() > 0)
+			instead, taken := d.features.inspectMessage(msg, r.Buffered() > 0)
 			d.fromBackend(r, false, func(s *session.Session) {
 				if !taken {
 					s.FromBackend(msg, instead)
@@ -343,8 +354,9 @@ func (d *driver) passes(typ byte) bool {
 	return d.session.Passes(typ)
 }
 
-// fromBackend gives the session what PostgreSQL's reader has read. While a whole message more is here, the effects wait for that. The reader
-// waits while the client has much to take. partial: the rest of a message is still to come.
+// fromBackend passes a message of PostgreSQL, or a piece of one, to the session. If another whole message is already buffered, the effects are
+// postponed until that one is handled. fromBackend blocks while much output is queued for the client. partial means that the rest of the message
+// is still to come.
 func (d *driver) fromBackend(r *wire.Reader, partial bool, give func(*session.Session)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -13,16 +13,16 @@ import (
 // with 500 connections stops, all those processes together would keep mtmd from running, and the other nodes would exclude this one.
 type exits struct {
 	turns    *semaphore.Weighted
-	patience time.Duration // for which a session waits for its turn; then it ends without one
-	longest  time.Duration // for which one turn lasts, if the process does not end
+	patience time.Duration // how long a session waits for its turn, before it ends without one
+	longest  time.Duration // how long one turn lasts if the process does not end
 }
 
 func newExits() exits {
 	return exits{turns: semaphore.NewWeighted(int64(2 * runtime.NumCPU())), patience: 10 * time.Second, longest: 50 * time.Millisecond}
 }
 
-// end tells the process behind backend to end, and closes backend. ended is closed when PostgreSQL has closed its side, which it does as
-// the last step of the process. When ctx is done, end waits for nothing.
+// end waits for a turn, sends Terminate to the PostgreSQL process behind backend, and closes backend. The channel ended is closed when
+// PostgreSQL has closed its side, which is the last step of the process. When ctx is done, end waits for nothing.
 func (e exits) end(ctx context.Context, backend net.Conn, ended <-chan struct{}) {
 	defer func() { _ = backend.Close() }()
 	select {

@@ -30,7 +30,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// features is what a session has beside its state machine. It is the session.Env of that, and the last of its plan.Features.
+// features holds the parts of a session that lie outside its state machine. It implements the state machine's session.Env, and is itself the
+// last plan.Feature in the session's list.
 type features struct {
 	plan.Passive
 	d *driver
@@ -43,15 +44,17 @@ type features struct {
 	listen   listen.Feature
 	virtual  virtual.Feature
 
-	clusterLocks atomic.Bool // Config.ClusterLocks, which may wait for PostgreSQL, and so is asked without the session's lock
-	admin        atomic.Bool // the client is an operator, who gets in while the node is not online
-	stopped      atomic.Bool // see stoppedRestore
-	verified     bool        // its claim to be one was checked
-	ending       sync.Once   // Config.Ending
+	// clusterLocks caches Config.ClusterLocks, which may wait for PostgreSQL and therefore must not be called under the session's lock.
+	clusterLocks atomic.Bool
+	admin        atomic.Bool // the client is an operator, and is served even while the node is not online
+	stopped      atomic.Bool // the session's restore of a dump must not continue: see stoppedRestore
+	verified     bool        // the client does not claim to be an operator, or its claim was checked
+	ending       sync.Once   // calls Config.Ending at most once
 	hangUp       sync.Once   // starts watchHangUp
 }
 
-// newDriver puts a session together. Its features add their steps in the order of this list.
+// newDriver assembles a session: its state machine, its features and its timer. The features add their steps to a plan in the order of the add
+// calls.
 func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *driver {
 	d := &driver{srv: srv, db: db, login: l, ctx: ctx}
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
@@ -114,10 +117,10 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	return d
 }
 
-// refresh precedes each input of the client, each statement and each commit.
+// refresh updates the cached value of Config.ClusterLocks. It is called before each input of the client, each statement and each commit.
 func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.clusterLocks()) }
 
-// close gives up what the session holds in the cluster.
+// close releases the session's cluster-wide locks and its LISTEN subscriptions.
 func (f *features) close() {
 	f.tables.Close()
 	f.rows.Close()
@@ -125,14 +128,15 @@ func (f *features) close() {
 	f.listen.Close()
 }
 
-// look sees a message of PostgreSQL before the session does, and may wait. instead replaces the error that it is. taken: it is a notice of
-// schema mtm's for the gateway. more: further messages have come already.
-func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) {
+// inspectMessage shows the features a message of PostgreSQL before the session gets it, and may block. If the message is an error, a non-nil
+// instead replaces it. taken means that the message is a notice from schema mtm to the gateway, which the session must not see. more means that
+// further messages are already buffered.
+func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, taken bool) {
 	conf, body := &f.d.db.conf, msg[5:]
 	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask": // schema.AskNotice, AskMessage
-		if conf.Asked != nil { // a client that raises one itself only has the daemon look in vain
+		if conf.Asked != nil { // a client that forges this notice only makes mtmd look for a request in vain
 			conf.Asked()
 		}
 		return nil, true
@@ -166,7 +170,8 @@ func (f *features) Observe(e plan.Event) {
 var isAdmin = plan.Once("SELECT pg_catalog.pg_has_role(session_user, oid, 'MEMBER') FROM pg_catalog.pg_roles " +
 	"WHERE rolname OPERATOR(pg_catalog.=) '" + login.AdminName + "'")
 
-// Chore implements plan.Feature: before its first statement, it checks the claim of a client to be an operator.
+// Chore implements plan.Feature. Before the session's first statement, it checks that a client that claims to be an operator is a member of
+// mtm_admin.
 func (f *features) Chore(*plan.State, plan.Moment) plan.Job {
 	if f.verified {
 		return nil

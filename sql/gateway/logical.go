@@ -9,10 +9,11 @@ import (
 	"mtm/sql/statement"
 )
 
-// Feeds is asked before a logical replication connection creates or streams a slot of a replicated database, and after it has dropped one.
+// Feeds is called before a logical replication connection creates or streams a slot of a replicated database, and may refuse that. It is also
+// called after the connection has dropped a slot.
 type Feeds func(context.Context, statement.Replication) *mtm.Error
 
-// SetFeeds must be called before Run. Without it a slot streams from any node.
+// SetFeeds sets the check for commands on logical replication slots, and must be called before Run. Without it a slot streams from any node.
 func (s *Server) SetFeeds(feeds Feeds) { s.feeds = feeds }
 
 func (s *Server) serveLogical(ctx context.Context, l *login.Login) {

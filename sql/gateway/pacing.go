@@ -6,45 +6,48 @@ import (
 	"sync/atomic"
 )
 
-// A commit waits until logical decoding has read all WAL before it, and a bulk write makes WAL faster than that. So a large transaction
-// yields where the gateway can make it: in the data of COPY, and between its statements. Its own commit would wait as long.
+// A commit waits until logical decoding has read all WAL before it, and a bulk write produces WAL faster than decoding reads it. Therefore the
+// gateway throttles a large transaction where it can: in the data of COPY, and between statements. The transaction loses no time, because its
+// own commit would wait as long.
 
-// Pacer paces one transaction. It is told about how many bytes of WAL were written since its last call, and may wait for a bounded time.
+// Pacer throttles one transaction. Its argument estimates the bytes of WAL written since the last call. It may block for a bounded time.
 type Pacer func(bytes int)
 
-// SetPacers gives each large transaction a Pacer, which does not wait while hurried. It must be called before Run.
+// SetPacers sets the function that creates a Pacer for each large transaction, and must be called before Run. The Pacer must not block while
+// hurried returns true.
 func (s *Server) SetPacers(pacers func(hurried func() bool) Pacer) { s.pacers = pacers }
 
-// Estimates of WAL.
+// These constants estimate the WAL that a transaction writes: per changed row, and per byte of COPY data.
 const (
 	bytesPerRow    = 128
 	bytesPerCopied = 2
-	pacedBytes     = 64 << 10 // that are told at once
+	pacedBytes     = 64 << 10 // the least WAL that is reported to a Pacer in one call
 )
 
-// pacing is a session's part in that.
+// pacing is a session's state for throttling its large transactions.
 type pacing struct {
-	transaction atomic.Int64 // counts those that have ended
+	transaction atomic.Int64 // counts the session's transactions that have ended
 	copying     atomic.Bool
-	data        meter // of the client's reader
-	rows        meter // of PostgreSQL's
+	data        meter // measures COPY data; used by the goroutine that reads the client
+	rows        meter // measures changed rows; used by the goroutine that reads PostgreSQL
 }
 
-// meter sums up one kind of work in a transaction.
+// meter adds up the estimated WAL of one kind of work in a transaction, until it is reported to the Pacer.
 type meter struct {
-	transaction int64
-	untold      int
-	pacer       Pacer
+	transaction     int64
+	unreportedBytes int
+	pacer           Pacer
 }
 
-// paceInput follows each read from the client.
+// paceInput throttles COPY FROM STDIN. It is called after each read of n bytes from the client.
 func (d *driver) paceInput(n int) {
 	if d.pacing.copying.Load() {
 		d.pace(&d.pacing.data, n*bytesPerCopied)
 	}
 }
 
-// paceAnswer precedes each message of PostgreSQL. An answer waits, and not the next statement, which a cancel request would miss.
+// paceAnswer throttles a transaction by the row counts in its command tags. It is called before each message of PostgreSQL is handled. It delays
+// the answer instead of the next statement, because a cancel request would miss a statement that is held back.
 func (d *driver) paceAnswer(typ byte, body []byte) {
 	switch p := &d.pacing; typ {
 	case 'G', 'E':
@@ -63,23 +66,23 @@ func (d *driver) pace(m *meter, bytes int) {
 	if now := d.pacing.transaction.Load(); m.transaction != now {
 		*m = meter{transaction: now}
 	}
-	if m.untold += bytes; bytes == 0 || m.untold < pacedBytes || d.srv.pacers == nil {
+	if m.unreportedBytes += bytes; bytes == 0 || m.unreportedBytes < pacedBytes || d.srv.pacers == nil {
 		return
 	}
 	if m.pacer == nil {
 		m.pacer = d.srv.pacers(d.hurried)
 	}
-	m.pacer(m.untold)
-	m.untold = 0
+	m.pacer(m.unreportedBytes)
+	m.unreportedBytes = 0
 }
 
-// hurried reports whether anybody waits for the end of the transaction.
+// hurried reports whether the transaction must not be throttled, because it is being aborted, cancelled or committed, or its session has closed.
 func (d *driver) hurried() bool {
 	st := d.standing()
 	return st.Aborted || st.Cancelled || !st.Commit.IsZero() || d.view().Closed
 }
 
-// rowsWritten reads the body of a CommandComplete.
+// rowsWritten returns the row count in the CommandComplete tag of an INSERT, UPDATE, DELETE or MERGE, and 0 for any other tag.
 func rowsWritten(tag []byte) (rows int) {
 	switch verb, _, _ := bytes.Cut(tag, []byte(" ")); string(verb) {
 	case "INSERT", "UPDATE", "DELETE", "MERGE":

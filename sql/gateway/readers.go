@@ -10,19 +10,20 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Readers is told when sessions use PostgreSQL. A node that none uses may lag behind acknowledged commits.
+// Readers is notified when sessions begin and cease to use PostgreSQL. A node that no session uses may lag behind acknowledged commits.
 type Readers interface {
-	// Enter reports whether the node lags. It falls no further behind until Leave. Neither blocks.
+	// Enter registers a reader, and reports whether the node lags. The node falls no further behind until Leave is called. Neither method blocks.
 	Enter() (lags bool)
 	Leave()
-	// CatchUp, between them, returns when the node lags no more.
+	// CatchUp waits until the node no longer lags. It is called between Enter and Leave.
 	CatchUp(ctx context.Context) error
 }
 
-// SetReaders must be called before Run.
+// SetReaders sets the Readers that sessions register with, and must be called before Run.
 func (s *Server) SetReaders(r Readers) { s.readers = r }
 
-// read is Enter and CatchUp, for what has no driver. done follows an error too.
+// read registers a reader and waits until the node has caught up, for logins and replication connections, which have no driver. The caller must
+// call done even after an error.
 func (s *Server) read(ctx context.Context) (done func(), err error) {
 	if s.readers == nil {
 		return func() {}, nil
@@ -33,7 +34,8 @@ func (s *Server) read(ctx context.Context) (done func(), err error) {
 	return s.readers.Leave, err
 }
 
-// authenticate counts as reading, since a login trigger may.
+// authenticate authenticates the client. A login trigger may read tables, so an ordinary login to a replicated database first waits for a
+// lagging node.
 func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 	if l.Mode == login.Replicated && !l.ClaimsAdmin && !s.refuses() {
 		done, err := s.read(ctx)
@@ -46,14 +48,14 @@ func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 	return l.Authenticate(ctx, s.refuses)
 }
 
-// reading is a session's state as a reader. It is one from the first byte of a request until it is at rest, since a request may take
-// many snapshots. It belongs to driver.mu.
+// reading says whether a session is registered with Readers. A session is registered from the first byte of a request until it is idle again,
+// because a request may take many snapshots. driver.mu guards the fields.
 type reading struct {
 	entered bool
-	lags    bool // the node did when it entered, and is not known to have caught up
+	lags    bool // the node lagged when the session registered, and is not known to have caught up
 }
 
-// startReading precedes each input of the client.
+// startReading registers the session with Readers, unless it is registered already. It is called before each input of the client.
 func (d *driver) startReading() {
 	if r := &d.reading; d.srv.readers != nil && !r.entered {
 		r.entered, r.lags = true, d.srv.readers.Enter()
@@ -67,10 +69,12 @@ func (d *driver) stopReading() {
 	}
 }
 
-// briefWait is how long operators and questions about the cluster wait: they must get through while the node is in trouble.
+// briefWait is how long operators, and queries about the cluster's state, wait for the node's lease or for it to catch up. They must get through
+// while the node is in trouble.
 const briefWait = time.Second
 
-// admit asks for the lease, unless the session is an operator's. leased: the answer needs one too.
+// admit checks that the node has its read lease before a statement runs, unless the session is an operator's. leased means that the lease must
+// be checked again when the answer is sent.
 func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err error) {
 	commits := d.db.conf.Commits
 	if c.Brief {
@@ -90,7 +94,8 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 
 var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
-// catchUp performs that call.
+// catchUp waits until the node has finished the acknowledged commits of other nodes. An operator, or an Optional call, waits only for briefWait,
+// and then continues with a warning.
 func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 	limited, lenient := ctx, c.Optional || d.features.admin.Load()
 	if lenient {
@@ -103,7 +108,7 @@ func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 		d.input(bystander, func(*session.Session) { d.reading.lags = false })
 	case !lenient || ctx.Err() != nil:
 		return err
-	case limited.Err() != nil: // else the node is not online, and promises nothing
+	case limited.Err() != nil: // any other error means that the node is not online, and then it promises no fresh data
 		jobConn{d}.Warn(errLags)
 	}
 	return nil

@@ -14,15 +14,15 @@ import (
 // A session whose mtm.route is leader is served by the leader's gateway. The gateway that the client dialed ends TLS, reads the startup
 // packet, and then only relays bytes. The leader's PostgreSQL authenticates the client.
 
-// Client is what the gateway that a client dialed knows of its connection.
+// Client describes a client's connection, as the gateway that the client connected to sees it.
 type Client struct {
 	Addr netip.AddrPort
 	TLS  *ClientTLS // nil: not encrypted
 
-	// These are set only for a client that another gateway relays.
-	Via     mtm.NodeID // that gateway's node
-	Method  hba.Method // what its rule demands; empty: it has no rules
-	Trusted bool       // it would admit the client without a password; this gateway must too
+	// Via, Method and Trusted are set only for a client that another gateway relays.
+	Via     mtm.NodeID // the node of the relaying gateway
+	Method  hba.Method // the method that the relaying gateway's hba rule demands; empty if it has no rules
+	Trusted bool       // the relaying gateway would admit the client without a password; this one must agree
 }
 
 // ClientTLS is the state of a client's TLS connection: its Version and Cipher, its SCRAM Binding, and the client's Certificates, unverified.
@@ -34,7 +34,7 @@ func exportClient(c login.Client) Client {
 
 // Router finds the leader, and connects this gateway to the leader's.
 type Router interface {
-	// Route waits, for a bounded time, until there is a leader that takes a session.
+	// Route waits, for a bounded time, until there is a leader that accepts a session, and returns the route to it.
 	Route(ctx context.Context) (Route, *mtm.Error)
 	// Cancel passes a cancel request on to the other nodes, and returns when they have handled it.
 	Cancel(packet []byte)
@@ -42,11 +42,12 @@ type Router interface {
 	Forwarded() net.Listener
 }
 
-// Route is the way of one session to the leader.
+// Route connects one session to the leader's gateway.
 type Route struct {
 	// Term ends when the session must end, because the leader changes.
 	Term context.Context
-	// Relay serves the client, whose first packet was read, until the session ends. The leader is told about it. nil: this node is the leader.
+	// Relay relays the client, whose startup packet has been read, to the leader until the session ends. It sends the leader packet and about
+	// first. Relay is nil if this node is the leader.
 	Relay func(ctx context.Context, client net.Conn, packet []byte, about Client)
 	// Done is called when the session has ended.
 	Done func()
@@ -56,7 +57,7 @@ type Route struct {
 type Forwarded struct {
 	*net.UnixConn
 	Client Client
-	Route  Route // its Relay is nil
+	Route  Route // Route.Relay is nil, because this node is the leader
 }
 
 // RemoteAddr implements net.Conn.
@@ -77,7 +78,7 @@ func (f *Forwarded) Close() error {
 // ErrLeaderChanged is the cause with which a Route's Term ends.
 var ErrLeaderChanged = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because the leader has changed", Hint: "Connect again."}
 
-// relayed is what the gateway that relays conn knows of its client; nil: the client has dialed this one.
+// relayed returns the description of the client that the relaying gateway has sent, or nil if the client connected to this gateway directly.
 func relayed(conn net.Conn) *login.Client {
 	f, ok := conn.(*Forwarded)
 	if !ok {
@@ -87,10 +88,10 @@ func relayed(conn net.Conn) *login.Client {
 	return &login.Client{Addr: c.Addr, TLS: (*login.ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
 }
 
-// routeOf decides where a session is served. The zero Route: here, whoever is the leader.
+// routeOf decides on which node a session is served. The zero Route means this node, whichever node is the leader.
 func (s *Server) routeOf(ctx context.Context, l *login.Login) (Route, *mtm.Error) {
 	if f, ok := l.Conn.(*Forwarded); ok {
-		return Route{Term: f.Route.Term}, nil // never relayed again
+		return Route{Term: f.Route.Term}, nil // a relayed session is never relayed a second time
 	}
 	if s.conf.Router == nil || l.ClaimsAdmin {
 		return Route{}, nil

@@ -14,9 +14,9 @@ import (
 	"mtm/sql/gateway/internal/session"
 )
 
-// This file has what the rest of mtm asks of open sessions, and does to them. A session is named by its PostgreSQL process.
+// This file has the methods by which the rest of mtm inspects and ends open sessions. A session is identified by its PostgreSQL process ID.
 
-// find is nil if there is no such session.
+// find returns the open session whose PostgreSQL process is pid, or nil if there is none.
 func (s *Server) find(pid int32) *open {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,7 +29,8 @@ func (s *Server) all() []*open {
 	return slices.Collect(maps.Values(s.sessions))
 }
 
-// driverOf is nil if there is no such session of the replicated database.
+// driverOf returns the driver of the session whose PostgreSQL process is pid. It returns nil unless that is an ordinary session of a replicated
+// database.
 func (s *Server) driverOf(pid int32) *driver {
 	if o := s.find(pid); o != nil {
 		return o.driver
@@ -46,13 +47,13 @@ func (s *Server) standing(pid int32) session.Standing {
 
 // OpenSession describes a session that this gateway serves.
 type OpenSession struct {
-	PID      int32 // of its PostgreSQL process
+	PID      int32 // the session's PostgreSQL process
 	Client   Client
-	Subject  string // of the client's certificate; empty: it sent no valid one
-	RuleLine int    // of the rule that admitted it; 0: there were no rules
+	Subject  string // the subject of the client's certificate; empty if it sent no valid one
+	RuleLine int    // the line of the hba rule that admitted the client; 0 if there were no rules
 }
 
-// Sessions lists the open sessions, of all databases, in no order. Those that are relayed to the leader are listed there.
+// Sessions lists the open sessions of all databases, in no order. A session that is relayed to the leader is listed by the leader instead.
 func (s *Server) Sessions() []OpenSession {
 	list := []OpenSession{}
 	for _, o := range s.all() {
@@ -62,36 +63,37 @@ func (s *Server) Sessions() []OpenSession {
 	return list
 }
 
-// Owns reports whether pid is the PostgreSQL process of a session of this gateway. Nobody else may end it: one that Doom
-// refused may be about to prepare, and its client would get 08007 for a transaction whose outcome is known.
-// A logical replication connection never prepares, and counts as a direct one.
+// Owns reports whether pid is the PostgreSQL process of a session of this gateway. Nobody else may terminate such a process: a session that Doom
+// did not abort may be about to prepare, and its client would get 08007 for a transaction whose outcome is known. A logical replication
+// connection never prepares, so Owns returns false for it, as for a direct connection.
 func (s *Server) Owns(pid int32) bool {
 	o := s.find(pid)
 	return o != nil && !o.login.Logical
 }
 
-// Holds is the transaction that the session of that PostgreSQL process holds open instead of a PREPARE, if it does.
+// Holds returns the GID of the transaction that the session of process pid keeps open during its commit, because PostgreSQL cannot prepare it.
+// The second result is false if there is no such transaction.
 func (s *Server) Holds(pid int32) (mtm.GID, bool) {
 	gid := s.standing(pid).Held
 	return gid, !gid.IsZero()
 }
 
-// LastGID is the last transaction that was committed on all nodes by the session of that PostgreSQL process; none: zero.
+// LastGID returns the last transaction that the session of PostgreSQL process pid committed on all nodes, or zero if there is none.
 func (s *Server) LastGID(pid int32) mtm.GID { return s.standing(pid).Last }
 
-// Standing is what the gateway knows of a session's claim to win a conflict.
+// Standing holds the facts about a local session that decide whether it wins a conflict with a remote transaction.
 type Standing struct {
-	Direct             bool    // it is no session of the gateway's, and nothing else is known
-	TableLock          bool    // its transaction has run DDL, TRUNCATE or LOCK TABLE
-	SessionLock        bool    // it holds a cluster-wide advisory lock of session level, as migration tools do, which cannot retry
-	KeepsAdvisoryLocks bool    // Doom would not release its advisory locks
-	Committing         bool    // it has a permit
-	FirstTry           uint64  // the age of the client's first try, if this is a later one; else 0
+	Direct             bool    // the process is not a session of the gateway; no other field is set
+	TableLock          bool    // the transaction has run DDL, TRUNCATE or LOCK TABLE
+	SessionLock        bool    // the session holds a cluster-wide session-level advisory lock, as migration tools do, which cannot retry
+	KeepsAdvisoryLocks bool    // aborting the transaction would not release the session's advisory locks
+	Committing         bool    // the transaction has been admitted to commit, and has its permit
+	FirstTry           uint64  // the age (a timestamp) of the client's first attempt, if this is a retry; otherwise 0
 	Commit             mtm.GID // the commit that is under way; zero: none
 
-	Tentative bool      // its statement may hold row locks that the cluster has not granted; Doom only has it run again
-	Retreated time.Time // when it last gave such locks up, or lost a transaction
-	Aborted   bool      // Doom has hit its transaction, which may still hold its locks
+	Tentative bool      // the statement may hold row locks that the cluster has not granted; Doom only makes it run again
+	Retreated time.Time // when the session last released such tentative row locks, or lost a conflict
+	Aborted   bool      // Doom has begun to abort the transaction, which may still hold its locks
 }
 
 // Standing describes the session of PostgreSQL process pid.
@@ -108,17 +110,18 @@ func (s *Server) Standing(pid int32) Standing {
 	}
 }
 
-// RowTitle says whether a statement has a right to the rows that it has locked on its node.
+// RowTitle says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
 type RowTitle uint8
 
-// The titles.
+// These are the values of RowTitle. RowsEntitled means that the statement may keep its row locks.
 const (
-	RowsUndecided = RowTitle(rowlock.Undecided) // that is being found out; ask again
+	RowsUndecided = RowTitle(rowlock.Undecided) // the check is still under way; ask again
 	RowsEntitled  = RowTitle(rowlock.Entitled)
-	RowsIntruding = RowTitle(rowlock.Intruding) // another session holds one of them in the cluster
+	RowsIntruding = RowTitle(rowlock.Intruding) // another session holds the cluster-wide lock on one of the rows
 )
 
-// RowTitle is that of the session of PostgreSQL process pid, which was seen to block a remote transaction after that time. It does not wait.
+// RowTitle reports whether the session of PostgreSQL process pid may keep its row locks against the remote transaction blocked, which it was
+// seen to block later than the time after. It does not wait.
 func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) RowTitle {
 	if d := s.driverOf(pid); d != nil {
 		return RowTitle(d.features.rows.Title(blocked, after))
@@ -137,7 +140,8 @@ func (s *Server) KeepsAdvisoryLocks(pid int32) bool {
 	return granted || d.view().SessionLocks
 }
 
-// ClaimRows has all sessions take the keys of the rows that they have locked while Config.SoleLocker said that the node was alone.
+// ClaimRows makes all sessions take the cluster-wide locks for the rows that they locked while no other node ran locking statements
+// (Config.SoleLocker).
 func (s *Server) ClaimRows(ctx context.Context) {
 	var claims sync.WaitGroup
 	defer claims.Wait()
@@ -148,11 +152,11 @@ func (s *Server) ClaimRows(ctx context.Context) {
 	}
 }
 
-// MaxPrecedence is for how long a Precedence may last.
+// MaxPrecedence is the longest time for which one statement's priority on a table can make the locking statements of other nodes wait.
 const MaxPrecedence = rowlock.MaxPrecedence
 
-// Waiting describes the session of process pid, if it waits outside of PostgreSQL. That shows a statement of the gateway's then, and text is
-// the client's. behind is nil unless it lets a statement of another node go first.
+// Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the
+// gateway's own statements meanwhile. behind is the other node's statement with priority that the session is waiting for, or nil.
 func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 	d := s.driverOf(pid)
 	if d == nil {
@@ -163,23 +167,25 @@ func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 	return d.session.Waiting(), d.features.rows.Behind()
 }
 
-// RetryWaits lists the sessions, by PostgreSQL process, that wait for a winner before their statement is repeated.
+// RetryWaits lists the sessions, by PostgreSQL process, that wait for the transaction that they lost against before their statement is retried.
 func (s *Server) RetryWaits() map[int32]mtm.Winner { return s.winners.List() }
 
 // EndRetryWait fails the statement of session pid with cause, and reports true, if it is one of RetryWaits.
 func (s *Server) EndRetryWait(pid int32, cause *mtm.Error) bool { return s.winners.End(pid, cause) }
 
-// Rival is an applying remote transaction that needs a lock that a session holds. It is prepared where it comes from.
+// Rival is a remote transaction that is being applied on this node, and needs a lock that a local session holds. It is already prepared on its
+// origin.
 type Rival struct {
 	GID    mtm.GID
-	Cause  *mtm.Error   // what the client is told, a 40001
-	Age    uint64       // in microseconds since 1970
-	Cancel func() error // has PostgreSQL cancel the session's statement before it returns; nil: Config.Cancel does
+	Cause  *mtm.Error   // the error for the local session's client, with SQLSTATE 40001
+	Age    uint64       // the timestamp that ranks the transaction in conflicts, in microseconds since 1970
+	Cancel func() error // makes PostgreSQL cancel the session's statement before it returns; if nil, Config.Cancel is used
 }
 
-// Doom aborts the transaction of the session whose PostgreSQL process is pid, for rival. A client that has lost more than once lately, or
-// has waited in vain for its turn, and first tried before rival did, is spared for a moment, to reach its commit, where age decides.
-// false: there is no such session, or it is in no transaction. true: it will end, or be prepared, or is so by now; the caller must look again.
+// Doom aborts the transaction of the session whose PostgreSQL process is pid, because it blocks rival. One kind of client is spared for a
+// moment, so that it can reach its commit, where age decides: a client whose first attempt is older than rival's, and that has recently lost
+// more than once or has waited in vain for its turn. Doom returns false if there is no such session, or the session is in no transaction.
+// Otherwise the transaction will end or be prepared, or already has, and the caller must check again.
 func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	if d := s.driverOf(pid); d != nil {
 		d.cancelling(rival.Cancel, func(m *session.Session) {
@@ -189,7 +195,8 @@ func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	return ends
 }
 
-// cancelling is input for one that may ask for a cancel request. If send is not nil, the caller tries that, and waits for it.
+// cancelling passes the session an input that may make it cancel its running statement. If send is not nil, the calling goroutine sends that
+// cancel request by send, and waits for it. If send fails, a worker cancels the statement in the usual way.
 func (d *driver) cancelling(send func() error, give func(*session.Session)) {
 	d.input(bystander, func(s *session.Session) {
 		if give(s); send == nil || !s.TakeCancel() {
@@ -204,8 +211,8 @@ func (d *driver) cancelling(send func() error, give func(*session.Session)) {
 	})
 }
 
-// EndAll ends the transactions of all sessions, and what they run, for cause. In databases that are not replicated, of which the gateway
-// knows nothing, it cancels what runs.
+// EndAll aborts the transactions and running statements of all sessions with the error cause. In unreplicated databases, whose transactions the
+// gateway does not track, it only cancels the running statements.
 func (s *Server) EndAll(cause *mtm.Error) {
 	for _, o := range s.all() {
 		if o.driver == nil {
@@ -219,7 +226,7 @@ func (s *Server) EndAll(cause *mtm.Error) {
 // errStuck is for the client of a transaction that EndStuck ends.
 var errStuck = mtm.Conflict("The transaction delayed a change of cluster membership: its deferred triggers were slow or waited for a lock.")
 
-// EndStuck ends the transactions whose PREPARE TRANSACTION takes long. One that PostgreSQL has not begun yet may survive it.
+// EndStuck aborts the transactions whose PREPARE TRANSACTION takes long. A transaction whose PREPARE PostgreSQL has not begun yet may survive.
 func (s *Server) EndStuck() {
 	for _, o := range s.all() {
 		if o.driver != nil {
@@ -234,15 +241,16 @@ var errLocksLost = &mtm.Error{
 	Hint:   "Reconnect, and take the locks again.",
 }
 
-// LocksLost ends the session whose PostgreSQL process is pid, because its cluster-wide locks are gone. On return it can get no further
-// permit. A commit that is under way learns its outcome first. It does not block.
+// LocksLost ends the session whose PostgreSQL process is pid, because its cluster-wide locks are gone. After LocksLost returns, the session can
+// start no further commit. A commit that is under way learns its outcome first. LocksLost does not block.
 func (s *Server) LocksLost(pid int32) {
 	if d := s.driverOf(pid); d != nil {
 		d.input(bystander, func(m *session.Session) { m.Evict(errLocksLost, false) })
 	}
 }
 
-// cancel handles a client's cancel request, and returns when PostgreSQL has it. One that matches no session goes on to the other nodes.
+// cancel handles a client's cancel request, and returns when PostgreSQL has received it. A request that matches no session here is passed on to
+// the other nodes, unless it came from one.
 func (s *Server) cancel(key login.Key, forwarded bool) {
 	o := s.find(key.PID)
 	if o == nil || subtle.ConstantTimeCompare(o.login.Key.Secret, key.Secret) != 1 {
@@ -265,7 +273,7 @@ func (s *Server) cancelBackend(key login.Key) {
 	}
 }
 
-// oldestMark precedes the snapshots of all open transactions.
+// oldestMark returns a value of Certifier.Mark that precedes the snapshots of all open transactions.
 func (s *Server) oldestMark() uint64 {
 	oldest := s.conf.Certifier.Mark()
 	for _, o := range s.all() {

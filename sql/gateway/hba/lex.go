@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// token is one name of a field. Quotes take the special meaning from a keyword.
+// token is one name in a field of a rule. A quoted token is never a keyword such as all.
 type token struct {
 	text   string
 	quoted bool
@@ -15,7 +15,7 @@ type token struct {
 // field is a list of tokens that commas separate. It is never empty.
 type field []token
 
-// records gives each record of a file with the number of its first line. A backslash at the end of a line continues it, in a comment too.
+// records yields each logical line of a file with the number of its first line. A backslash at the end of a line continues it, in a comment too.
 func records(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		var record strings.Builder
@@ -41,7 +41,7 @@ func records(text string) iter.Seq2[int, string] {
 
 const blanks = " \t\r"
 
-// split cuts a record into fields. A list goes on after a comma, even if blanks follow that.
+// split cuts a record into fields. A comma continues the list in a field, even if blanks follow the comma.
 func split(record string) (fields []field, err error) {
 	if strings.ContainsRune(record, 0) {
 		return nil, errors.New("the line contains a zero byte: save the file as UTF-8")

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// MaxSize bounds a file, in bytes.
+// MaxSize is the largest file that Parse accepts, in bytes.
 const MaxSize = 1 << 20
 
-// maxName is PostgreSQL's bound of a name, in bytes. It cuts what clients send to that, so a longer name would match nobody.
+// maxName is PostgreSQL's limit for a name, in bytes. PostgreSQL truncates the names that clients send, so a longer name would match nobody.
 const maxName = 63
 
-// LineError is a mistake in a file.
+// LineError is an error in one line of a rules file.
 type LineError struct {
 	Line int // counted from 1
 	Err  error
@@ -23,7 +23,7 @@ type LineError struct {
 func (e *LineError) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
 func (e *LineError) Unwrap() error { return e.Err }
 
-// Parse reads the text of a file, which must have a rule. The error for a line is a *LineError.
+// Parse reads the text of a file in pg_hba.conf syntax, which must have at least one rule. The error for an invalid line is a *LineError.
 func Parse(text string) (rules Rules, err error) {
 	if len(text) > MaxSize {
 		return nil, fmt.Errorf("the file is larger than %d bytes", MaxSize)
@@ -48,7 +48,7 @@ func Parse(text string) (rules Rules, err error) {
 	return rules, nil
 }
 
-// parser hands out the fields of a line.
+// parser consumes the fields of one line, from left to right.
 type parser struct{ fields []field }
 
 func (p *parser) list(what string) (field, error) {
@@ -135,7 +135,7 @@ func (p *parser) names(what string) (field, error) {
 			name = strings.TrimPrefix(name, "+")
 		}
 		switch {
-		case t.text[0] == '/': // quoted too, as in PostgreSQL 16 and later
+		case t.text[0] == '/': // PostgreSQL 16 and later read a quoted name as a regular expression too
 			return nil, fmt.Errorf("%s %.70q: regular expressions are not supported; list the names", what, t.text)
 		case t.text[0] == '@' && !t.quoted:
 			return nil, fmt.Errorf("%s %.70q: lists in other files are not supported; list the names", what, t.text)
@@ -162,13 +162,13 @@ func (p *parser) address() (addressKind, netip.Prefix, error) {
 	} else if err != nil {
 		err = fmt.Errorf("invalid address %.70q: it must be like 10.0.0.0/8 or ::1/128, or all, samehost or samenet; host names are not supported", t.text)
 	}
-	if mapped := 128 - 32; prefix.Addr().Is4In6() && prefix.Bits() >= mapped { // clients are compared as IPv4
+	if mapped := 128 - 32; prefix.Addr().Is4In6() && prefix.Bits() >= mapped { // Match compares IPv4-mapped client addresses as IPv4
 		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()-mapped)
 	}
 	return inPrefix, prefix, err
 }
 
-// mask reads the field after an address that has no length.
+// mask reads the netmask field that follows an address without a prefix length.
 func (p *parser) mask(addr netip.Addr) (netip.Prefix, error) {
 	if t, err := p.single("mask"); err == nil {
 		if mask, err := netip.ParseAddr(t.text); err == nil {

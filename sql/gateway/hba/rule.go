@@ -9,13 +9,14 @@ import (
 	"sync"
 )
 
-// Method is the proof that a rule demands. PostgreSQL asks for it; the gateway refuses a client that PostgreSQL asks for less.
+// Method is the authentication method that a rule demands. PostgreSQL does the authentication, and the gateway refuses a client for which
+// PostgreSQL asks for a weaker method.
 type Method string
 
-// The methods. The method cert is read as Trust with VerifyFull, which is what it means in PostgreSQL.
+// These are the authentication methods of rules. The method cert is parsed as Trust with VerifyFull, which is what it means in PostgreSQL.
 const (
 	Reject   Method = "reject"        // the client is refused
-	Trust    Method = "trust"         // whatever PostgreSQL asks for, even nothing
+	Trust    Method = "trust"         // any method that PostgreSQL chooses, or none at all
 	Password Method = "password"      // a password in any form
 	MD5      Method = "md5"           // MD5 or SCRAM
 	SCRAM    Method = "scram-sha-256" // SCRAM only
@@ -28,11 +29,11 @@ type CertCheck uint8
 // The values of the option clientcert.
 const (
 	NoCert     CertCheck = iota
-	VerifyCA             // a trusted authority has signed it
-	VerifyFull           // and its common name is the user's name
+	VerifyCA             // a trusted authority must have signed the certificate
+	VerifyFull           // as VerifyCA, and the certificate's common name must be the user's name
 )
 
-// transport is the first field of a line.
+// transport is a rule's connection type, the first field of its line: host, hostssl or hostnossl.
 type transport uint8
 
 const (
@@ -51,7 +52,7 @@ const (
 	sameNet
 )
 
-// Rule is one line of a file.
+// Rule is one line of a file in pg_hba.conf syntax.
 type Rule struct {
 	Line   int // counted from 1
 	Method Method
@@ -60,7 +61,7 @@ type Rule struct {
 	transport        transport
 	databases, users field
 	addresses        addressKind
-	prefix           netip.Prefix // of inPrefix
+	prefix           netip.Prefix // the address range, if addresses is inPrefix
 }
 
 // NeedsTLS reports whether the rule is for TLS connections only.
@@ -79,18 +80,19 @@ func (rules Rules) AdmitsAll() bool {
 		r.Method != Reject && r.Method != GSS
 }
 
-// Connection is what rules look at.
+// Connection describes a client's connection, for matching against rules.
 type Connection struct {
 	Addr           netip.Addr
 	TLS            bool
 	User, Database string
 	Physical       bool // a physical replication connection
-	// Roles lists the user and the roles that it is a member of, directly or not; none if there is no such user. It is called at most
-	// once, and only if the outcome depends on it.
+	// Roles lists the user and the roles that the user is a member of, directly or not. The list is empty if there is no such user. Match calls
+	// Roles at most once, and only if its result depends on it.
 	Roles func() ([]string, error)
 }
 
-// Match returns the first rule that applies to c; nil: none does. After an error nothing is known, and the client must be refused.
+// Match returns the first rule that applies to c, or nil if none does. After an error the matching rule is unknown, and the client must be
+// refused.
 func (rules Rules) Match(c Connection) (*Rule, error) {
 	c.Addr = c.Addr.Unmap().WithZone("")
 	m := matcher{Connection: c, roles: sync.OnceValues(c.Roles), networks: sync.OnceValues(net.InterfaceAddrs)}
@@ -112,7 +114,7 @@ type matcher struct {
 	Connection
 	roles    func() ([]string, error)
 	networks func() ([]net.Addr, error)
-	err      error // of a failed lookup
+	err      error // the error of a failed lookup of roles or network interfaces
 }
 
 func (m *matcher) transport(r *Rule) bool {
