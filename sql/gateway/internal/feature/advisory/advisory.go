@@ -1,8 +1,8 @@
 // Package advisory makes advisory locks hold across nodes.
 //
-// A client's calls are redirected to functions of schema mtm (package schema, advisory.sql), which ask the gateway for the cluster's lock and
-// then take the local one. The gateway does not count locks or follow savepoints: whenever a lock may have ended, it reads what the backend
-// still holds, and releases the rest. So it releases no cluster lock while the local one is held.
+// A client's calls are redirected to functions of schema mtm (package schema, advisory.sql), which ask the gateway for the cluster-wide lock and
+// then take the local one. The gateway does not count locks or follow savepoints. Whenever a lock may have ended, the gateway reads which locks
+// the backend still holds, and releases the others. Therefore it never releases a cluster-wide lock while the local one is held.
 package advisory
 
 import (
@@ -22,38 +22,39 @@ import (
 // Locks is the cluster's lock manager. pid is the PostgreSQL process of the session that owns the lock. Locks are not counted: a session
 // holds a key in a mode, or does not.
 type Locks interface {
-	// Acquire waits until the session holds key in mode. With try it does not wait for another holder, and reports false instead.
-	// If ctx ends first, the request is withdrawn, and the error is 57014.
+	// Acquire waits until the session holds key in mode. With try, Acquire returns false instead of waiting for another holder. If ctx ends
+	// first, the request is withdrawn, and the error is 57014.
 	Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error)
-	// Release gives a lock up, without blocking. No other session gets it before all members have finished the transaction after,
-	// which is the session's last one that had a permit, or zero.
+	// Release releases a lock, without blocking. No other session gets the lock until all members have finished the transaction named by after,
+	// which is the session's last transaction that was admitted to commit, or zero.
 	Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID)
-	// ReleaseAll is Release for all that the session holds or waits for.
+	// ReleaseAll does what Release does, for every lock that the session holds or waits for.
 	ReleaseAll(pid int32, after mtm.GID)
 }
 
 // Owner is the session that holds the locks.
 type Owner interface {
-	// Committing reports whether a commit is under way. after must be finished on all members before another session gets a lock of this one.
+	// Committing reports whether the session is committing. All members must finish the transaction named by after before another session gets
+	// one of this session's locks.
 	Committing() (committing bool, after mtm.GID)
-	// AnswersLast reports whether the next ReadyForQuery is the last answer that PostgreSQL owes.
+	// AnswersLast reports whether the next ReadyForQuery is the last answer that is outstanding from PostgreSQL.
 	AnswersLast() bool
-	// Fail makes the statement that runs fail.
+	// Fail makes the session's running statement fail with the given error.
 	Fail(*mtm.Error)
-	// SessionLocks reports whether the backend may hold a lock of session level; NoSessionLocks says that it holds none.
+	// SessionLocks reports whether the backend may hold a session-level advisory lock. NoSessionLocks records that it holds none.
 	SessionLocks() bool
 	NoSessionLocks()
 }
 
-// advisoryNotice is the SQLSTATE of the messages of those functions.
+// advisoryNotice is the SQLSTATE of the notices that the advisory lock functions of schema mtm send to the gateway.
 const advisoryNotice = "MTM02"
 
 const (
-	repostAfter  = time.Second // the first pause before an answer is posted again
-	releaseRetry = time.Second // the pause after the backend's locks could not be read
+	repostAfter  = time.Second // how long the backend has to read the answer to its lock request, before the first repost
+	releaseRetry = time.Second // the pause before a retry, if the backend's locks could not be read
 )
 
-// lockLevels says for how long a lock was requested.
+// lockLevels is a bit set that says whether a lock was requested at session level, at transaction level, or both.
 type lockLevels uint8
 
 const (
@@ -61,38 +62,43 @@ const (
 	levelTransaction
 )
 
-// Feature is the cluster-wide advisory locks of the session of process PID.
+// Feature manages the cluster-wide advisory locks of the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
 	PID     int32
 	Owner   Owner
-	Locks   Locks       // nil: all locks are local
-	Enabled func() bool // they hold across nodes now
-	// Redirects is Enabled as it was when the statement that is being read arrived. It does not block.
+	Locks   Locks       // nil if all advisory locks are local to the node
+	Enabled func() bool // reports whether advisory locks currently hold across nodes
+	// Redirects returns the value that Enabled had when the statement that is being parsed arrived. It does not block.
 	Redirects func() bool
 	Signals   Signals
 
-	hidden       atomic.Bool // the session has run code that may take a lock without asking
-	unredirected atomic.Bool // it has sent a call that was left as it is
-	used         atomic.Bool // the session has asked for one, or may have taken one out of sight; until then the fields under mu are not looked at
-	holding      atomic.Bool // held is not empty
-	lasting      atomic.Bool // one of held is of session level
-	hiddenUnlock atomic.Bool // the request that runs may unlock without telling
-	recheck      bool        // belongs to the caller of Answer: recheckSessionLocks is due
+	// hidden is set once the session has run code that may take an advisory lock without asking the gateway.
+	hidden atomic.Bool
+	// unredirected is set once the client has sent a call of a lock function that was not redirected to schema mtm.
+	unredirected atomic.Bool
+	// used is set once the session has requested a lock, or may have taken one unnoticed. Until then the fields under mu are not read.
+	used    atomic.Bool
+	holding atomic.Bool // held is not empty
+	lasting atomic.Bool // held has a session-level lock
+	// hiddenUnlock is set while the running request may release a lock without notifying the gateway.
+	hiddenUnlock atomic.Bool
+	// recheck is set when a call of recheckSessionLocks is due. Only the goroutine that calls Answer uses it.
+	recheck bool
 
-	// mu is held during queries on Signals, and calls of Owner. To change held takes heldMu too, which is enough to read it.
+	// mu is held during queries on Signals, and during calls of Owner. A change of held needs both mutexes, so heldMu alone is enough to read it.
 	mu, heldMu sync.Mutex
 	held       map[mtm.AdvisoryLock]lockLevels
-	request    *lockRequest // that the backend waits for, or is about to take locally
+	request    *lockRequest // the request that the backend waits for, or whose lock it is about to take locally
 	unlocks    bool         // any lock may have ended since the backend's locks were read
-	undone     bool         // transaction-level locks may have
+	undone     bool         // transaction-level locks may have ended since the backend's locks were read
 	closed     bool         // the session has ended
 }
 
-// Holds reports whether the cluster has granted the session a lock, and whether one is of session level.
+// Holds reports whether the session holds any cluster-wide advisory lock (some), and whether one of them is at session level (lasting).
 func (a *Feature) Holds() (some, lasting bool) { return a.holding.Load(), a.lasting.Load() }
 
-// lockRequest is an "acquire" message, and the goroutine that serves it.
+// lockRequest is a backend's request for a lock, parsed from its "acquire" notice, and the state of the goroutine that serves the request.
 type lockRequest struct {
 	ticket int64
 	lock   mtm.AdvisoryLock
@@ -101,11 +107,12 @@ type lockRequest struct {
 
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the goroutine has ended; the fields below may be read then
-	answer int64         // the key that Signals holds for it
-	posts  int           // how many times it has taken that lock
+	answer int64         // the advisory lock key that Signals takes as the answer: ticket if granted, else ticket+1
+	posts  int           // how many times Signals has taken that key
 }
 
-// parseLockRequest reads an "acquire" message. Any client can raise one, and gains nothing that the functions would not give it.
+// parseLockRequest parses the text of an "acquire" notice. Any client can forge one, but gains nothing that the lock functions would not give
+// it.
 func parseLockRequest(text string) (*lockRequest, bool) {
 	f := strings.Fields(text)
 	if len(f) != 7 || f[0] != "acquire" {
@@ -131,7 +138,7 @@ func parseLockRequest(text string) (*lockRequest, bool) {
 	return r, errors.Join(err, err1, err2) == nil
 }
 
-// Notice handles one of PostgreSQL, without its type and length, and reports true, if it comes from the lock functions.
+// Notice handles the body of a NoticeResponse if it comes from the advisory lock functions of schema mtm, and reports whether it did.
 func (a *Feature) Notice(notice []byte) bool {
 	if wire.Field(notice, 'C') != advisoryNotice {
 		return false
@@ -176,7 +183,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 		if r.answer = r.ticket; !granted {
 			r.answer++
 		}
-		for e == nil && ctx.Err() == nil { // again if it is not read: the connection that holds it may have broken
+		for e == nil && ctx.Err() == nil { // post again until the answer is read: the connection that holds its key may have broken
 			if e = a.Signals.postAnswer(r.answer); e == nil {
 				r.posts++
 				select {
@@ -194,9 +201,9 @@ func (a *Feature) beginRequest(r *lockRequest) {
 	}()
 }
 
-// acquire takes the cluster's lock, unless the session has it.
+// acquire takes the cluster-wide lock that r asks for, unless the session already holds it, and reports whether the lock is granted.
 func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error) {
-	if a.Locks == nil || !a.Enabled() { // the statement was prepared before the setting was turned off
+	if a.Locks == nil || !a.Enabled() { // the statement was prepared before cluster-wide locks were turned off
 		a.hidden.Store(true)
 		return true, nil
 	}
@@ -223,7 +230,8 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 	return true, nil
 }
 
-// endRequest withdraws the open request, if any, and its answer. taken: if it was granted, the backend holds the local lock.
+// endRequest ends the open lock request, if any, and withdraws its answer. taken means that the backend holds the local lock if the request was
+// granted.
 func (a *Feature) endRequest(taken bool) {
 	a.mu.Lock()
 	r := a.request
@@ -241,7 +249,8 @@ func (a *Feature) endRequest(taken bool) {
 	a.mu.Unlock()
 }
 
-// Answer looks at a message of PostgreSQL before the session gets it. more: further ones have come already.
+// Answer inspects a message of PostgreSQL before the session gets it, and releases the cluster-wide locks that the message shows to have ended.
+// more means that further messages are already buffered.
 func (a *Feature) Answer(msg []byte, more bool) {
 	typ := msg[0]
 	if typ != 'C' && typ != 'Z' || !a.used.Load() {
@@ -250,7 +259,7 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	if typ == 'Z' {
 		a.endRequest(false)
 		last, unlocks := a.Owner.AnswersLast(), a.hiddenUnlock.Load()
-		if last { // else the statement may come behind this ReadyForQuery
+		if last { // otherwise the statement that unlocks may still follow this ReadyForQuery
 			a.hiddenUnlock.Store(false)
 		}
 		a.note(unlocks, msg[5] != 'T')
@@ -275,7 +284,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	}
 }
 
-// recheckSessionLocks lets the commits of an idle backend that holds no advisory lock go without a look at its locks again.
+// recheckSessionLocks clears the session's SessionLocks flag if its idle backend holds no advisory lock, so that later commits need not look for
+// any.
 func (a *Feature) recheckSessionLocks() {
 	if !a.Owner.SessionLocks() || a.Signals.Conn == nil || a.holding.Load() {
 		return
@@ -287,7 +297,7 @@ func (a *Feature) recheckSessionLocks() {
 	}
 }
 
-// Close releases all locks of the session, of any kind. It follows the last call of Notice and Answer.
+// Close releases all cluster-wide locks of the session, including those on rows and tables. Notice and Answer must not be called afterwards.
 func (a *Feature) Close() {
 	a.endRequest(false)
 	a.mu.Lock()
@@ -298,8 +308,8 @@ func (a *Feature) Close() {
 	}
 }
 
-// releaseEnded releases the cluster locks that the backend no longer holds. status is that of the transaction if the backend is known to
-// be idle, else 0. During a commit it does nothing: the locks last until the outcome.
+// releaseEnded releases the cluster-wide locks that the backend no longer holds. status is the transaction status of a ReadyForQuery if the
+// backend is known to run nothing, and otherwise 0. During a commit releaseEnded does nothing, because the locks must last until the outcome.
 func (a *Feature) releaseEnded(status byte) {
 	if !a.used.Load() {
 		return
@@ -341,7 +351,8 @@ func (a *Feature) mustRead(status byte) bool {
 	return false
 }
 
-// removeEnded takes the locks that have ended out of held; mu is held. local is what the backend holds, if read.
+// removeEnded removes the locks that have ended from held, and returns them. If read is set, local lists the locks that the backend still holds.
+// The caller holds mu.
 func (a *Feature) removeEnded(local []mtm.AdvisoryLock, read bool, status byte) (ended []mtm.AdvisoryLock) {
 	stays := make(map[mtm.AdvisoryLock]bool, len(local)+1)
 	for _, lock := range local {
@@ -366,7 +377,7 @@ func (a *Feature) removeEnded(local []mtm.AdvisoryLock, read bool, status byte) 
 	return ended
 }
 
-// noteHeld publishes a change of held; mu is held.
+// noteHeld updates the atomic flags holding and lasting after a change of held. The caller holds mu.
 func (a *Feature) noteHeld() {
 	lasting := false
 	for _, levels := range a.held {

@@ -11,11 +11,12 @@ import (
 	"mtm/sql/statement"
 )
 
-// A transaction carries the advisory locks of its backend to the other nodes, whose appliers take them. That covers calls that the
-// gateway cannot redirect (in functions, triggers and DO): of two holders whose transactions overlap, at most one commits. Locks that
-// the cluster granted travel too, since the other holder may be such a hidden one.
+// A committing transaction sends the advisory locks of its backend to the other nodes, whose apply workers take them. This covers the calls that
+// the gateway cannot redirect (in functions, triggers and DO): of two holders whose transactions overlap, at most one commits. Locks that the
+// cluster has granted are sent too, because the other holder may have taken its lock by such a call.
 
-// emitSQL emits the locks of a FROM item that has these columns of pg_locks.
+// emitSQL returns a query that emits advisory locks as a logical message for the other nodes. from is a FROM item with the columns classid,
+// objid, objsubid and mode, as in pg_locks.
 func emitSQL(from string) string {
 	return "SELECT pg_catalog.pg_logical_emit_message(true, '" + mtm.FootprintPrefix + "', pg_catalog.concat($token::pg_catalog.text, ' ', " +
 		"pg_catalog.json_build_object('advisory', pg_catalog.json_agg(pg_catalog.json_build_object(" +
@@ -24,23 +25,24 @@ func emitSQL(from string) string {
 }
 
 var (
-	// footprint emits the backend's advisory locks, but for those in $1, if there are any.
+	// footprint emits the backend's advisory locks, except those listed in $1. It emits nothing if no lock remains.
 	footprint = plan.Declare("advisory", emitSQL(plan.Qualify("pg_catalog.pg_locks WHERE locktype = 'advisory' AND granted AND pid = pg_catalog.pg_backend_pid() "+
 		"AND pg_catalog.concat_ws(' ', classid, objid, objsubid, mode) <> ALL ($1::pg_catalog.text[])")))
-	// granted emits the locks in $1. It does for a session all of whose locks the cluster has granted.
+	// granted emits the locks listed in $1, without reading pg_locks. That suffices for a session whose locks were all granted by the cluster.
 	granted = plan.Declare("advisory_granted", emitSQL("(SELECT l[1], l[2], l[3], l[4] FROM "+
 		"(SELECT pg_catalog.string_to_array(pg_catalog.unnest($1::pg_catalog.text[]), ' ')) t (l)) l (classid, objid, objsubid, mode)"))
 )
 
-// Observe implements plan.Feature. A statement that is prepared while locks are local keeps PostgreSQL's own functions.
+// Observe implements plan.Feature. It notes a statement with lock calls that is parsed while advisory locks are local: if prepared, that
+// statement keeps calling PostgreSQL's own functions, even after the locks become cluster-wide.
 func (a *Feature) Observe(e plan.Event) {
 	if slices.ContainsFunc(e.Stmts, func(st *statement.Statement) bool { return st.Body.Effects&plan.TakesLock != 0 }) && !a.Redirects() {
 		a.unredirected.Store(true)
 	}
 }
 
-// hides reports whether the statement may take a lock without asking the gateway.
-func (a *Feature) hides(p *plan.Plan) bool {
+// mayLockUnseen reports whether the statement may take an advisory lock without asking the gateway.
+func (a *Feature) mayLockUnseen(p *plan.Plan) bool {
 	if !p.State.Facts(p.Statement.Statement).May(plan.TakesLock) {
 		return false
 	}
@@ -56,7 +58,7 @@ func (a *Feature) hides(p *plan.Plan) bool {
 
 // Statement implements plan.Feature.
 func (a *Feature) Statement(p *plan.Plan) {
-	if a.hides(p) {
+	if a.mayLockUnseen(p) {
 		a.hidden.Store(true)
 	}
 	effects := p.State.MayDo(p.Statement.Statement)
@@ -68,8 +70,9 @@ func (a *Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// Closing implements plan.Feature. In a client's own two-phase commit, session-level locks stay behind: the prepared transaction would keep
-// them on the other nodes after the session has released them, and block the transaction that ends it.
+// Closing implements plan.Feature. It makes a committing transaction send its advisory locks to the other nodes. In a client's own two-phase
+// commit, session-level locks are left out: the prepared transaction would keep them on the other nodes after the session has released them, and
+// would block the transaction that ends it.
 func (a *Feature) Closing(c *plan.Closing) {
 	s := c.State
 	if !s.Node.ClusterLocks {
@@ -100,7 +103,7 @@ func (a *Feature) Closing(c *plan.Closing) {
 	}
 }
 
-// Chore implements plan.Feature: the locks of a transaction last until its outcome.
+// Chore implements plan.Feature. It releases a transaction's cluster-wide advisory locks once the outcome of the transaction is known.
 func (a *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	if at != plan.AfterTransaction || !a.used.Load() {
 		return nil

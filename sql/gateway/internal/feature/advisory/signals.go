@@ -15,13 +15,14 @@ import (
 	"mtm"
 )
 
-// Signals is a connection of the gateway's own that serves the advisory locks of all sessions. None of its statements waits for a lock.
+// Signals is the gateway's own connection by which it answers the advisory lock requests of all sessions, and reads their locks. None of its
+// statements waits for a lock.
 type Signals struct {
 	Conn *own.Conn
 	Log  *slog.Logger
 }
 
-// postTries bounds the attempts to post an answer: the backend that looks for it holds the key for a moment.
+// postTries limits the attempts of postAnswer. An attempt can fail because the backend that polls for the answer holds the key for a moment.
 const postTries = 1000
 
 // postAnswer takes the advisory lock by which a waiting backend learns the answer to its request.
@@ -45,7 +46,8 @@ func (s Signals) postAnswer(key int64) *mtm.Error {
 	return &mtm.Error{Code: "55000", Msg: "could not take a cluster-wide advisory lock", Hint: "Try again. The log of mtmd has the cause.", Err: err}
 }
 
-// withdrawAnswer undoes postAnswer. If that fails the connection is broken, and its locks are gone.
+// withdrawAnswer releases the advisory lock that postAnswer took. An error is ignored: it means that the connection is broken, and its locks are
+// gone.
 func (s Signals) withdrawAnswer(key int64) {
 	_ = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)
@@ -53,8 +55,8 @@ func (s Signals) withdrawAnswer(key int64) {
 	})
 }
 
-// stillHeld reads which of the granted locks a process holds, or more. A single lock that the gateway can take for an instant is held by
-// nobody, which spares most unlocks the reading of pg_locks.
+// stillHeld returns the locks among granted that process pid still holds, and possibly others. If granted has only one lock and the gateway can
+// take it for an instant, then nobody holds it. This shortcut saves most unlocks a scan of pg_locks.
 func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) ([]mtm.AdvisoryLock, error) {
 	if len(granted) != 1 || s.Conn == nil {
 		return s.backendLocks(pid)
@@ -76,7 +78,7 @@ func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) (
 // backendLocks reads the advisory locks that a PostgreSQL process holds.
 func (s Signals) backendLocks(pid int32) (locks []mtm.AdvisoryLock, err error) {
 	if s.Conn == nil {
-		return nil, nil // postAnswer has failed every request
+		return nil, nil // without a connection postAnswer has failed every request, so no lock was taken
 	}
 	err = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		rows, _ := conn.Query(ctx, "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' AND granted AND pid = $1", pid)

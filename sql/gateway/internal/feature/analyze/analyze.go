@@ -1,5 +1,5 @@
-// Package analyze has the other nodes repeat a client's ANALYZE, because statistics are not replicated. They do that when its transaction
-// has ended: only then do they have its rows.
+// Package analyze makes the other nodes repeat a client's ANALYZE, because statistics are not replicated. They repeat it after the client's
+// transaction has ended, because only then do they have the transaction's rows.
 package analyze
 
 import (
@@ -10,39 +10,39 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Analyze is the ANALYZE statements of one transaction, and the session that ran them.
+// Analyze holds the ANALYZE statements of one transaction, and the identity and settings of the session that ran them.
 type Analyze struct {
 	Statements     []string // in ClientEncoding; each names at most one table
 	ClientEncoding string
 	SessionUser    string
-	Role           string            // "none": the session user
-	Settings       map[string]string // those that ANALYZE depends on
+	Role           string            // the setting role; "none" means SessionUser
+	Settings       map[string]string // the session's settings that ANALYZE depends on
 }
 
-// Feature is that, for one session.
+// Feature collects the ANALYZE statements of one session, and has the other nodes repeat them after each transaction.
 type Feature struct {
 	plan.Passive
-	Elsewhere func(context.Context, Analyze) []*mtm.Error // gateway.Config.Analyze
+	Elsewhere func(context.Context, Analyze) []*mtm.Error // runs the statements on the other nodes: gateway.Config.Analyze
 	open      analyses
 }
 
-// analyses is what one transaction has analyzed.
+// analyses collects the ANALYZE statements of one transaction.
 type analyses struct {
 	statements []string
 	bytes      int
-	ran        bool // one has succeeded
+	ran        bool // at least one of the statements has succeeded
 }
 
-// maxBytes bounds the statements that are kept for one transaction.
+// maxBytes limits the total length of the ANALYZE statements that are kept for one transaction.
 const maxBytes = 1 << 20
 
-// analyzeSettingsSQL answers in hex, which no client_encoding changes.
+// analyzeSettingsSQL returns the session's role and settings for an Analyze. The result is JSON in hex, which no client_encoding changes.
 const analyzeSettingsSQL = `SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object('SessionUser', session_user,
 	'Role', pg_catalog.current_setting('role'), 'ClientEncoding', pg_catalog.current_setting('client_encoding'),
 	'Settings', pg_catalog.json_object_agg(name, pg_catalog.current_setting(name)))::pg_catalog.text, 'UTF8'), 'hex')
 FROM pg_catalog.unnest('{search_path,default_statistics_target,vacuum_cost_delay,vacuum_cost_limit,lock_timeout,statement_timeout}'::pg_catalog.text[]) name`
 
-// Statement implements plan.Feature. The client of an ANALYZE that is a transaction by itself waits for all nodes.
+// Statement implements plan.Feature. It records an ANALYZE for the other nodes. Outside a transaction block, the client waits for all nodes.
 func (f *Feature) Statement(p *plan.Plan) {
 	if p.Analysis == nil {
 		return
@@ -54,7 +54,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 	if len(tables) == 0 {
 		tables = []string{""}
 	}
-	for _, table := range tables { // one by one, because another node may lack one: a temporary table
+	for _, table := range tables { // one statement per table, because the other nodes lack a temporary table
 		if text := verb + table; a.bytes <= maxBytes && !slices.Contains(a.statements, text) {
 			if a.bytes += len(text); a.bytes <= maxBytes {
 				a.statements = append(a.statements, text)
@@ -81,7 +81,7 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	return nil
 }
 
-// repeat has the other nodes run what was analyzed. A failure there is a warning.
+// repeat makes the other nodes run the recorded ANALYZE statements. A failure there becomes a warning for the client.
 func (f *Feature) repeat(ctx context.Context, c plan.Conn) *mtm.Error {
 	done := f.open
 	if f.open = (analyses{}); !done.ran {

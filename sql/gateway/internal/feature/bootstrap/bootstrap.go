@@ -1,5 +1,5 @@
-// Package bootstrap stands in for mtm.init_cluster(), which a database lacks before it belongs to a cluster. PostgreSQL evaluates the
-// arguments, the Founder creates the cluster, and PostgreSQL then runs a query that gives the call's result.
+// Package bootstrap emulates mtm.init_cluster(), which does not exist in a database before it belongs to a cluster. PostgreSQL evaluates the
+// arguments, the Founder creates the cluster, and PostgreSQL then runs a query that returns the call's result.
 package bootstrap
 
 import (
@@ -13,21 +13,22 @@ import (
 
 // Founder creates a cluster for mtm.init_cluster().
 type Founder interface {
-	// Clusterless reports, cheaply, whether this node does not run as a member.
+	// Clusterless reports, cheaply, whether this node is running without being a member of a cluster.
 	Clusterless() bool
 	// InitCluster returns when the nodes at these addresses are online. If it fails, or ctx ends, it undoes what it can.
 	InitCluster(ctx context.Context, self string, peers []string) *mtm.Error
 }
 
-// Feature is that.
+// Feature intercepts a client's call of mtm.init_cluster() on a node without a cluster, and has the Founder create the cluster.
 type Feature struct {
 	plan.Passive
-	Founder Founder // nil: there is no stand-in
+	Founder Founder // nil if the call is not emulated
 }
 
 const result = "SELECT ''::pg_catalog.void AS init_cluster"
 
-// Split gives the statement that stands in for text; nil if that is no such call, or PostgreSQL has the function.
+// Split returns a substitute statement if text calls mtm.init_cluster() on a node without a cluster. It returns nil for any other text, and if
+// the node is in a cluster, where PostgreSQL has the function.
 func (f Feature) Split(text string) []*statement.Statement {
 	if f.Founder == nil || !f.Founder.Clusterless() {
 		return nil
@@ -57,7 +58,7 @@ func (f Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// arguments are those of a call.
+// arguments holds the evaluated arguments of a call of mtm.init_cluster().
 type arguments struct {
 	Self  string   `json:"self"`
 	Peers []string `json:"peers"`
@@ -72,7 +73,7 @@ func evaluate(c plan.Conn, self, peers string) (call arguments, e *mtm.Error) {
 	}
 	text, e := c.Ask(plan.Once("SELECT pg_catalog.json_build_object('self', (" + self + ")::pg_catalog.text, 'peers', (" + peers + ")::pg_catalog.text[])"))
 	switch {
-	case e != nil && e.Code == mtm.CodeProtocol: // Bind has no values for them
+	case e != nil && e.Code == mtm.CodeProtocol: // the expressions use bind parameters, for which this query has no values
 		e = &mtm.Error{Code: mtm.CodeNotSupported, Msg: "mtm.init_cluster() takes no bind parameters", Hint: "Write the addresses into the statement."}
 	case e == nil && (json.Unmarshal([]byte(text), &call) != nil || call.Peers == nil):
 		e = &mtm.Error{Code: "22023", Msg: "peers_conninfo must be a one-dimensional array", Hint: "For a cluster of one node, use '{}'."}

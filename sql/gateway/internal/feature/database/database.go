@@ -1,4 +1,4 @@
-// Package database has the cluster create, rename and drop the databases that it replicates. For the others, the statements run as they are.
+// Package database makes the cluster create, rename and drop replicated databases on all nodes. Statements about other databases run unchanged.
 package database
 
 import (
@@ -10,25 +10,26 @@ import (
 	"mtm/sql/statement"
 )
 
-// Command is such a statement, with what the cluster must know of its session.
+// Command is a CREATE, DROP or ALTER DATABASE, or a statement of a dump that is being restored, with what the cluster must know of its session.
 type Command struct {
 	statement.DatabaseCommand
 	Role    string     // current_user
 	Current string     // the session's database
-	Refusal *mtm.Error // if it is the cluster's to run; nil: it may run
+	Refusal *mtm.Error // the error to return if the command concerns the cluster; nil if it may run
 
-	Restores statement.DumpStep // 0: the session restores no dump, and the statement is a DatabaseCommand
-	Text     string             // in UTF-8
+	Restores statement.DumpStep // the statement's step in a restore; 0 if it is only a DatabaseCommand, outside a restore
+	Text     string             // the statement, in UTF-8
 	Relayed  bool               // the session's database is not replicated
-	Single   bool               // the statement is from the dump of one database, and not from the beginning of a server's
+	Single   bool               // the statement is from pg_dump, and not from the first part of pg_dumpall's output
 }
 
-// Feature is that.
+// Feature passes a session's CREATE, DROP and ALTER DATABASE, and the server-wide statements of a restore, to the cluster.
 type Feature struct {
 	plan.Passive
-	// Concerns reports, cheaply, whether any command may be the cluster's.
+	// Concerns reports, cheaply, whether there is any command that Run might execute on all nodes.
 	Concerns func() bool
-	// Run returns false if the command is not the cluster's. Either way, the error may be a remark (IsRemark).
+	// Run executes a command on all nodes, or returns false if the command concerns only this node. In both cases the error may be just a notice
+	// or a warning (see IsRemark).
 	Run func(context.Context, Command) (taken bool, _ *mtm.Error)
 	// OwnsRole reports whether mtm depends on a role. It may be nil.
 	OwnsRole func(name string) bool
@@ -45,7 +46,7 @@ func (f Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// ofDump plans a statement that is the cluster's only in a restore.
+// ofDump plans a statement that the cluster handles only if the session is restoring a dump. In any other session the statement runs as usual.
 func (f Feature) ofDump(p *plan.Plan) {
 	text := p.Own()
 	parsed := statement.ParseDumpCommand(text)
@@ -56,7 +57,7 @@ func (f Feature) ofDump(p *plan.Plan) {
 	p.Replace(parsed.Tag, func(ctx context.Context, c plan.Conn) *mtm.Error {
 		command, e := ask(c, text)
 		switch {
-		case e != nil && !strings.HasPrefix(e.Code, "42"): // else PostgreSQL says it again, with its position
+		case e != nil && !strings.HasPrefix(e.Code, "42"): // an error of class 42 recurs, with its position, when the statement itself runs
 			return e
 		case command.Restores == 0:
 			return plan.ErrDeclined
@@ -65,7 +66,7 @@ func (f Feature) ofDump(p *plan.Plan) {
 	})
 }
 
-// command plans a statement.DatabaseCommand, and reports whether it is one.
+// command plans p if it is a statement.DatabaseCommand, such as CREATE DATABASE, and reports whether it is one.
 func (f Feature) command(p *plan.Plan) bool {
 	text := p.Own()
 	parsed, found := statement.ParseDatabaseCommand(text)
@@ -73,7 +74,7 @@ func (f Feature) command(p *plan.Plan) bool {
 		return false
 	}
 	tag := parsed.Verb.Tag()
-	if !p.Alone || p.Where != plan.Outside { // nothing may run in the session, so a name that is not ASCII cannot be read
+	if !p.Alone || p.Where != plan.Outside { // the session cannot be asked to convert a non-ASCII name to UTF-8 here
 		parsed.Unreadable = parsed.Unreadable || p.State.Settings.Encoding != "UTF8" && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x80 })
 		p.Early = func(ctx context.Context, _ plan.Conn) *mtm.Error {
 			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
@@ -96,7 +97,8 @@ func (f Feature) command(p *plan.Plan) bool {
 	return true
 }
 
-// notInBlock is PostgreSQL's own refusal, where it has one.
+// notInBlock returns the error for a command on a replicated database inside a transaction block. For CREATE and DROP it is PostgreSQL's own
+// error.
 func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 	if verb == statement.CreateDatabase || verb == statement.DropDatabase {
 		return plan.NotInBlock(verb.Tag())
@@ -107,7 +109,7 @@ func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 	}
 }
 
-// ask has PostgreSQL check the syntax, and describe the session.
+// ask has PostgreSQL check the syntax of text and describe the session, and returns the resulting Command.
 func ask(c plan.Conn, text string) (Command, *mtm.Error) {
 	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly|plan.Silent), plan.Once(Question, text))
 	command, _ := Read(answer)
@@ -128,7 +130,7 @@ func (f Feature) run(ctx context.Context, c plan.Conn, command Command) *mtm.Err
 		result = nil
 	}
 	switch {
-	case taken && result == nil: // also if a cancel request came too late
+	case taken && result == nil: // the command has succeeded, even if a cancel request arrived too late to stop it
 		return nil
 	case taken && result.Code == mtm.CodeOutcomeUnknown:
 		return result

@@ -1,4 +1,5 @@
-// Package ddl tells the other nodes, in the stream of changes, which DDL statement a transaction runs.
+// Package ddl announces each DDL statement of a transaction in its stream of replicated changes, so that the other nodes can replay the
+// statement.
 package ddl
 
 import (
@@ -10,26 +11,28 @@ import (
 	"mtm/sql/statement"
 )
 
-// ddlMessage tells the other nodes what statement comes, and what it needs to mean the same there. It is believed because of its token, its
-// last parameter. mtm.announce writes it as a row: unlike a logical message, a row of a streamed transaction names its subtransaction,
-// so a rollback to a savepoint takes it back.
+// ddlMessage announces the next DDL statement to the other nodes, with the role and the settings that it needs to mean the same there. Its last
+// parameter is a token that authenticates the announcement. mtm.announce writes a row instead of a logical message: a row of a streamed
+// transaction names its subtransaction, so a rollback to a savepoint undoes the announcement.
 const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
 	`'search_path', pg_catalog.current_setting('search_path'), ` + ddlSettings + `)::pg_catalog.text)`
 
 const ddlSettings = `'settings', mtm.ddl_settings($3::pg_catalog.text), 'planner', mtm.planner_settings()`
 
-// ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
+// ddlEnd announces the end of a DDL statement, and returns the statement's scope, such as "temporary", which schema mtm's event triggers have
+// recorded.
 const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
 
 // Variants of ddlMessage.
 var (
-	// Something may be temporary that the event triggers do not speak of.
-	// If the target is temporary, the event triggers need only say whether anything else is not.
+	// ddlUnlessTemp also announces whether the statement's target $4 is a temporary relation, which the event triggers may not report. If the
+	// target is temporary, the event triggers need only report whether any other affected object is permanent.
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
 		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
-	// CREATE TABLE (… LIKE $4 …): what stands for LIKE goes between $1 and $5; of a temporary table the other nodes are told the columns.
+	// ddlLike announces CREATE TABLE (… LIKE $4 …). $1 and $5 are the text before and after the LIKE clause $6. If $4 is a temporary table, which
+	// the other nodes lack, its column definitions replace the clause.
 	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
 		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
@@ -40,12 +43,12 @@ var (
 		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
 		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
 		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $6::pg_catalog.text) OPERATOR(pg_catalog.||) $5::pg_catalog.text", 1)
-	// DROP of several, whose names $5 go between $1 and $4: the other nodes are told those that are not temporary.
+	// ddlSeveral announces a DROP of the relations $5, leaving out the temporary ones. $1 and $4 are the text before and after the list of names.
 	ddlSeveral = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($5::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
 		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($5, ', ')) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
-	// No setting bears on a statement that only switches triggers: see light.sql of package schema.
+	// ddlLight omits the settings, because none affects a statement that only enables or disables triggers: see light.sql of package schema.
 	ddlLight   = strings.Replace(ddlMessage, ddlSettings, "'light', true", 1)
 	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $4::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
@@ -66,16 +69,17 @@ var (
 	swapGuard  = plan.Declare("swap_guard", "SELECT mtm.swap_guard($1::pg_catalog.bool)")
 	keepGuard  = plan.Declare("keep_guard", "SELECT mtm.keep_guard()").Noting(noteScope)
 
-	// End follows what Begin has announced.
+	// End is the step that announces the end of a DDL statement whose start Begin has announced.
 	End = plan.Declare("ddl_end", ddlEnd).Noting(noteScope)
 )
 
-// Begin announces a statement about an index.
+// Begin returns the step that announces text to the other nodes, for a DDL statement about an index that the gateway runs itself.
 func Begin(s *plan.State, text string) plan.Step {
 	return message.With(text, sqltoken.RunsCode.String(), strconv.Itoa(s.SetCount))
 }
 
-// noteScope learns what a statement was about.
+// noteScope records in s whether a DDL statement changed only temporary objects, nothing at all, or objects that the other nodes must change
+// too.
 func noteScope(s *plan.State, scope string) {
 	switch scope {
 	case "temporary":
@@ -86,13 +90,13 @@ func noteScope(s *plan.State, scope string) {
 	}
 }
 
-// Feature puts each DDL statement between its announcement and its end.
+// Feature surrounds each DDL statement with steps that announce its start and its end to the other nodes.
 type Feature struct{ plan.Passive }
 
 // Statement implements plan.Feature.
 //
-// The database's default_transaction_read_only is the guard of direct connections. What a client sets it to is the user's own value, which
-// mtm.swap_guard keeps aside on this node.
+// mtm uses the database's default_transaction_read_only to keep direct connections to PostgreSQL read-only. If a client alters that setting,
+// mtm.swap_guard stores the client's value separately on this node.
 func (Feature) Statement(p *plan.Plan) {
 	trySubscription(p)
 	clusterPartitions(p)
@@ -117,7 +121,8 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// announcement leaves out what is about the session's temporary objects, if it has any, and says what LIKE means then.
+// announcement returns the step that announces the DDL statement p. If the session has temporary objects, the announcement leaves them out, and
+// expands a LIKE clause that names a temporary table.
 func announcement(p *plan.Plan) plan.Step {
 	text, clauses := p.Replicated(), strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
 	sets := strconv.Itoa(p.State.SetCount)

@@ -13,7 +13,7 @@ import (
 const mayClusterSQL = `CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000 THEN pg_catalog.has_table_privilege(%[1]s, 'MAINTAIN')
 	ELSE pg_catalog.pg_has_role((SELECT relowner FROM pg_catalog.pg_class WHERE oid = %[1]s), 'USAGE') END`
 
-// partitionsSQL answers with the partitioning of table $1 and its index $2, as JSON in hex. It has no row unless both are partitioned.
+// partitionsSQL returns a partitioning for table $1 and its index $2, as JSON in hex. It returns no row unless both are partitioned.
 var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object(
 		'usable', whole.indisvalid AND whole.indpred IS NULL, 'warns', pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000,
 		'leaves', ARRAY(SELECT pg_catalog.json_build_object('sql', pg_catalog.format('CLUSTER %s USING %I', x.indrelid::pg_catalog.regclass, i.relname),
@@ -25,7 +25,7 @@ var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to
 	WHERE whole.indrelid = pg_catalog.to_regclass($1)::pg_catalog.oid AND top.relname = (SELECT name FROM pg_catalog.unnest(pg_catalog.parse_ident($2)::pg_catalog.name[]) name)
 		AND top.relkind = 'I' AND top.relpersistence <> 't' AND ` + fmt.Sprintf(mayClusterSQL, "whole.indrelid"))
 
-// partitioning is the answer of partitionsSQL.
+// partitioning describes a partitioned index and its leaf partitions, as partitionsSQL returns them.
 type partitioning struct {
 	Usable bool // PostgreSQL can cluster by the index
 	Warns  bool // PostgreSQL warns of each partition that the role may not cluster; older versions skip it in silence
@@ -35,8 +35,8 @@ type partitioning struct {
 	}
 }
 
-// clusterPartitions plans CLUSTER ... USING of a partitioned table, which PostgreSQL runs in no transaction block. As there, each partition
-// gets a transaction of its own.
+// clusterPartitions plans CLUSTER ... USING of a partitioned table, which PostgreSQL does not allow in a transaction block. As in PostgreSQL,
+// each partition is clustered in a transaction of its own.
 func clusterPartitions(p *plan.Plan) {
 	if p.ClusterIndex == "" || !p.Alone || p.Where != plan.Outside || p.State.ReadOnly.Current || p.State.Node.Refuses {
 		return

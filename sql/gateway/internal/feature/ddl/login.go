@@ -13,7 +13,8 @@ var errLoginWrites = &mtm.Error{
 	Hint:   "Record logins with log_connections, or have the function trap read_only_sql_transaction.",
 }
 
-// refuseLoginWrites refuses a login trigger whose function names a table to write, and traps no error.
+// refuseLoginWrites refuses to create a login event trigger whose function writes to a table and traps no error. Logins are read-only, so the
+// trigger would make every login fail.
 func refuseLoginWrites(p *plan.Plan) {
 	if p.OnLogin == "" {
 		return

@@ -8,8 +8,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// trySubscription has a CREATE SUBSCRIPTION tried without its slot first. mtm.check_subscription can refuse it only when it has run, and
-// no rollback drops the slot, which would keep the publisher's WAL for ever. In a block, PostgreSQL creates none.
+// trySubscription first tries a CREATE SUBSCRIPTION without its replication slot, and rolls that back. mtm.check_subscription can refuse the
+// statement only after it has run, and no rollback drops the slot, which would retain the publisher's WAL for ever. Inside a transaction block
+// no such test is needed, because PostgreSQL creates no slot there.
 func trySubscription(p *plan.Plan) {
 	if !p.Has(statement.Fires) || p.Where != plan.Outside || !p.Alone || p.State.ReadOnly.Current {
 		return
@@ -23,6 +24,6 @@ func trySubscription(p *plan.Plan) {
 		if c.Rollback(); e != nil && (e.Code == mtm.CodeNotSupported || e.Code == mtm.CodeQueryCanceled) {
 			return plan.Bare(e)
 		}
-		return plan.ErrDeclined // the statement itself gives any other error
+		return plan.ErrDeclined // the real statement runs next, and raises any other error itself
 	})
 }

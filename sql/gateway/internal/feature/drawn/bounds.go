@@ -6,8 +6,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// A block sequence, or one that cycles, has narrower bounds on each node than the user gave it. These steps lift them for code that calls
-// PostgreSQL's own setval(). A schema that is not upgraded yet lacks the function.
+// A sequence of mode block, or one that cycles, has narrower bounds on each node than the user gave it. These steps restore the user's bounds
+// while code runs that calls PostgreSQL's own setval(), and narrow them again afterwards. They do nothing if schema mtm is not upgraded yet and
+// lacks mtm.lift_bounds.
 var (
 	liftBlocks, restoreBlocks = plan.Declare("lift_blocks", liftSQL("true, false")), plan.Declare("restore_blocks", liftSQL("false, false"))
 	liftAll, restoreAll       = plan.Declare("lift_bounds", liftSQL("true, true")), plan.Declare("restore_bounds", liftSQL("false, true"))
@@ -22,7 +23,8 @@ var errOwnBounds = &mtm.Error{
 	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
 }
 
-// OutOfBounds gives what replaces an error of setval(), or nil. own: the bounds that it names are this node's.
+// OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that the violated
+// bounds are this node's narrower ones. The client then gets 40001, and its retry runs with the bounds lifted.
 func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	if lifted := f.lifts.Swap(false); lifted || !own {
 		return nil
@@ -31,7 +33,9 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	return errOwnBounds
 }
 
-// Statement implements plan.Feature. To lift the bounds locks sequences, so a function, which may run often, must first fail without.
+// Statement implements plan.Feature. It lifts this node's narrower sequence bounds around code that calls setval(). Lifting locks sequences, so
+// for a function, which may run often, it happens only after a setval() has failed. A DO block gets the bounds of block sequences lifted at
+// once.
 func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {

@@ -1,5 +1,5 @@
-// Package drawn has a transaction tell the other nodes how far it has drawn from sequences (package schema, drawn.sql), and keeps the
-// leader within its range of transaction IDs.
+// Package drawn makes a committing transaction report to the other nodes how far it has advanced sequences (package schema, drawn.sql). It also
+// keeps the leader within its range of transaction IDs.
 package drawn
 
 import (
@@ -12,13 +12,13 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Writer is what the node knows of the cluster's choice of writers.
+// Writer says whether this node is the elected leader, and which transaction IDs its transactions may commit with.
 type Writer struct {
-	Leads    bool   // it is the leader
-	XIDLimit uint64 // its transactions may commit with IDs below this; 0: with any
+	Leads    bool   // this node is the leader
+	XIDLimit uint64 // the node's transactions may commit only with IDs below this; 0 means no limit
 }
 
-// standing is the argument of mtm.drawn.
+// standing is the argument of mtm.drawn that says whether the session was routed to the current leader, to a former leader, or not at all.
 type standing string
 
 const (
@@ -33,30 +33,32 @@ var (
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
-// Feature is that.
+// Feature adds the steps by which a session's commits report sequence positions and check the leader's limit on transaction IDs. It also lifts
+// this node's sequence bounds for setval().
 type Feature struct {
 	plan.Passive
 	Routed bool // the session has mtm.route = leader
 
 	writer atomic.Pointer[Writer]
-	lifts  atomic.Bool // a setval() has met this node's own bounds since the session's last commit
+	lifts  atomic.Bool // a setval() has exceeded this node's narrower bounds since the session's last commit
 }
 
-// Note is called when the session has its permit, which a change of the leader waits for.
+// Note records whether the node is the leader. It is called when the session has its commit permit, because a change of leader waits for such
+// commits.
 func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
 	f.lifts.Store(false)
 	w := f.writer.Load()
-	if w == nil || c.Check != catalog.CheckSuspect { // the schema is not upgraded yet
+	if w == nil || c.Check != catalog.CheckSuspect { // schema mtm is not upgraded yet
 		return
 	}
 	if r := c.Reach; r.Traits&graph.Defers != 0 || !r.Listed && c.State.Node.Catalog.Any(graph.Defers) {
-		c.Before = append(c.Before, plan.Immediate, plan.FireDeferred) // deferred triggers draw now
+		c.Before = append(c.Before, plan.Immediate, plan.FireDeferred) // deferred triggers may call nextval(), so they run first
 	}
 	is := other
-	if f.Routed && w.Leads { // any other session may have drawn before its node became the leader
+	if f.Routed && w.Leads { // a session that was not routed may have used a sequence before its node became the leader
 		is = leader
 	} else if f.Routed {
 		is = former

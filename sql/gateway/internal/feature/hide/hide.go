@@ -7,7 +7,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// Feature is that.
+// Feature closes the gateway's own prepared statements before a client's statement that reads pg_prepared_statements.
 type Feature struct{ plan.Passive }
 
 // Statement implements plan.Feature.

@@ -1,8 +1,9 @@
 // Package index runs CREATE INDEX, DROP INDEX and REINDEX with CONCURRENTLY on all nodes.
 //
-// For the first two, gateway.Indexes does the long part on each node, on a hidden index. The session commits the short part (sql/schema, index.sql),
-// announced as the statement without CONCURRENTLY: a node that lacks the hidden index replays that. Whatever cannot be concurrent runs as
-// that plain statement here too.
+// For CREATE INDEX and DROP INDEX, gateway.Indexes does the slow work on each node, on an index that is hidden from users. The session then
+// publishes or hides the index in a short transaction (sql/schema, index.sql). That transaction is announced as the statement without
+// CONCURRENTLY, which a node that lacks the hidden index replays. A statement that cannot run concurrently runs without CONCURRENTLY on this
+// node too.
 package index
 
 import (
@@ -18,14 +19,14 @@ import (
 	"mtm/sql/statement"
 )
 
-// HiddenIndex is an index while it is built or dropped. All texts are UTF-8.
+// HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently. All texts are UTF-8.
 type HiddenIndex struct {
-	ID     string `json:"-"`      // 16 hex digits, with which its name ends
-	PID    int32  `json:"-"`      // of the session that waits for it
+	ID     string `json:"-"`      // 16 hex digits, with which the name of the hidden index ends
+	PID    int32  `json:"-"`      // the PostgreSQL process of the session that waits for the index
 	Schema string `json:"schema"` // quoted
 	Table  string `json:"table"`  // quoted, with its schema
 
-	// The statement without CONCURRENTLY, and its surroundings.
+	// Text is the client's statement without CONCURRENTLY. The fields after it are the role and the settings under which it runs.
 	Text        string            `json:"text"`
 	Role        string            `json:"role"`
 	SessionUser string            `json:"session_user"`
@@ -34,7 +35,7 @@ type HiddenIndex struct {
 	LockTimeout time.Duration     `json:"lock_timeout"` // 0: none
 }
 
-// indexJob is one such statement of the client.
+// indexJob is one CREATE INDEX CONCURRENTLY or DROP INDEX CONCURRENTLY of the client.
 type indexJob struct {
 	HiddenIndex
 	StatementTimeout time.Duration `json:"statement_timeout"`
@@ -45,19 +46,19 @@ type indexJob struct {
 }
 
 const (
-	// indexPlan yields an indexJob as JSON in hex, or nothing. Its parameters are indexJob.arguments and the text.
+	// indexPlan returns an indexJob as JSON in hex, or no row if the statement cannot run concurrently. It takes indexJob.arguments(text).
 	indexPlan = `SELECT pg_catalog.encode(pg_catalog.convert_to((place::pg_catalog.jsonb OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
 		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($4)) OPERATOR(pg_catalog.||) (
 			SELECT pg_catalog.jsonb_object_agg(name, setting::pg_catalog.int8 OPERATOR(pg_catalog.*) 1000000) FROM pg_catalog.pg_settings
 			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
 		FROM mtm.concurrent_table($1, pg_catalog.to_regclass($2), $3) place WHERE place IS NOT NULL`
-	// indexPublish takes indexJob.arguments and the ID.
+	// indexPublish makes a built index visible, or hides one that is to be dropped. It takes indexJob.arguments(ID).
 	indexPublish = `SELECT mtm.publish_index($1, pg_catalog.to_regclass($2), $3, $4)`
 
-	// publishAttempts is how often the short transaction may lose a conflict before the build is given up.
+	// publishAttempts is how often the transaction that publishes or hides the index may lose a conflict before the statement fails.
 	publishAttempts = 20
-	// discardWait is how long the client of a failed build waits for the nodes to drop it; they go on afterwards.
+	// discardWait is how long the client of a failed build waits for the nodes to drop the hidden index. The nodes continue afterwards.
 	discardWait = 2 * time.Second
 )
 
@@ -68,7 +69,7 @@ func (j *indexJob) tag() string {
 	return "CREATE INDEX"
 }
 
-// arguments are those of mtm.concurrent_table, and one more.
+// arguments returns the three arguments of mtm.concurrent_table, followed by more.
 func (j *indexJob) arguments(more string) []string {
 	if j.index.Drop {
 		return []string{j.tag(), j.index.Name, "", more}
@@ -76,11 +77,11 @@ func (j *indexJob) arguments(more string) []string {
 	return []string{j.tag(), j.index.Table, j.index.Name, more}
 }
 
-// Feature runs CREATE INDEX and DROP INDEX for the session of process PID.
+// Feature runs CREATE INDEX CONCURRENTLY and DROP INDEX CONCURRENTLY on all nodes, for the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
 	PID int32
-	// These are the methods of gateway.Indexes.
+	// Build and Drop are the methods of gateway.Indexes, which do the slow work on all members.
 	Build func(context.Context, HiddenIndex) (release func(), err *mtm.Error)
 	Drop  func(context.Context, HiddenIndex)
 }
@@ -106,7 +107,7 @@ func (f Feature) Statement(p *plan.Plan) {
 			return e
 		}
 		var id [8]byte
-		_, _ = rand.Read(id[:]) // it cannot fail
+		_, _ = rand.Read(id[:]) // crypto/rand.Read cannot fail
 		if job.ID, job.PID = hex.EncodeToString(id[:]), f.PID; index.Drop {
 			return f.drop(ctx, c, job)
 		}
@@ -122,7 +123,7 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 	})
 	if e == nil {
 		e = job.publish(c)
-	} else if RejectsDefinition(e.Code) { // the plain statement fails at once too, with all fields of the error
+	} else if RejectsDefinition(e.Code) { // without CONCURRENTLY the statement fails at once too, with all fields of the error
 		e = plan.ErrDeclined
 	}
 	if release != nil {
@@ -141,7 +142,8 @@ func RejectsDefinition(code string) bool {
 	return strings.HasPrefix(code, "42") || strings.HasPrefix(code, "3F") || code == mtm.CodeNotSupported
 }
 
-// drop succeeds once the index is hidden: a cancel request or a timeout after that only ends the wait.
+// drop hides the index on all nodes, and waits for them to drop it. Once the index is hidden, drop succeeds: a cancel request or a timeout only
+// ends the wait.
 func (f Feature) drop(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Error {
 	e := job.publish(c)
 	if e == nil {
@@ -150,7 +152,7 @@ func (f Feature) drop(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Erro
 	return e
 }
 
-// await waits for the nodes as if the session ran a statement: statement_timeout applies, and idle_session_timeout does not.
+// await runs work, which waits for the nodes, as if the session ran a statement: statement_timeout applies, and idle_session_timeout does not.
 func (j *indexJob) await(ctx context.Context, c plan.Conn, work func(context.Context) *mtm.Error) *mtm.Error {
 	if j.StatementTimeout > 0 {
 		var cancel context.CancelFunc
@@ -163,7 +165,7 @@ func (j *indexJob) await(ctx context.Context, c plan.Conn, work func(context.Con
 	}})
 }
 
-// publish commits the short transaction, and repeats it after a conflict.
+// publish commits the short transaction that makes a built index visible, or hides one that is to be dropped. It retries after a conflict.
 func (j *indexJob) publish(c plan.Conn) (e *mtm.Error) {
 	request := plan.Request{Age: uint64(time.Now().UnixMicro())}
 	for range publishAttempts {

@@ -9,16 +9,18 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reindex is a statement that each node runs by itself, outside of any transaction: REINDEX CONCURRENTLY. It is JSON between nodes.
+// Reindex is a REINDEX CONCURRENTLY, which each node runs by itself, outside any transaction. Nodes send it to each other as JSON.
 type Reindex struct {
 	Text        string `json:"text"`
 	Role        string `json:"role"`
 	SessionUser string `json:"session_user"`
 	SearchPath  string `json:"search_path"`
-	Settings    string `json:"settings,omitempty"` // a JSON object of those that an index's functions may read; an older release ignores it
+	// Settings is a JSON object of the settings that an index's functions may read. An older release ignores it.
+	Settings string `json:"settings,omitempty"`
 }
 
-// settingsSQL gives Reindex.Settings. It takes an array of the names that the session has made up.
+// settingsSQL is the part of a query after SELECT that returns Reindex.Settings. Its %s is an array of the names of the session's custom
+// settings.
 const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, pg_catalog.current_setting(n, true))) FROM (
 	SELECT pg_catalog.unnest('{timezone,datestyle,intervalstyle,extra_float_digits,bytea_output,lc_monetary,lc_numeric,lc_time,default_text_search_config,
 		timezone_abbreviations,xmlbinary,xmloption,array_nulls,quote_all_identifiers,standard_conforming_strings,transform_null_equals}'::pg_catalog.text[])
@@ -27,14 +29,15 @@ const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, p
 	WHERE pg_catalog.textlike(n, '%%.%%') AND NOT pg_catalog.starts_with(n, 'mtm.')
 		AND coalesce(pg_catalog.array_position(pg_catalog.pg_settings_get_flags(n), 'NO_SHOW_ALL'), 0)::bool) names (n)`
 
-// Reindexing has the other nodes run a REINDEX CONCURRENTLY that has succeeded here. Its fields are those of gateway.Config.
+// Reindexing makes the other nodes run a REINDEX CONCURRENTLY that has succeeded on this node. Its functions are Everywhere and ReindexFailed of
+// gateway.Config.
 type Reindexing struct {
 	plan.Passive
 	Everywhere func(context.Context, Reindex) []*mtm.Error
 	Failed     func()
 }
 
-// Statement implements plan.Feature. A failure on another node is a warning: nothing else depends on it.
+// Statement implements plan.Feature. If the REINDEX fails on another node, the client gets only a warning, because nothing else depends on it.
 func (f Reindexing) Statement(p *plan.Plan) {
 	if !p.Has(statement.Everywhere) || p.Where != plan.Outside || p.State.ReadOnly.Current {
 		return

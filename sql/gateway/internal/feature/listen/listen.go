@@ -1,5 +1,6 @@
-// Package listen tells the rest of mtm which channels a client listens to. A LISTEN is announced before it runs, so that it counts for all
-// nodes when it is answered. PostgreSQL is asked afterwards what came of it, and of what happened out of sight, such as in DO.
+// Package listen reports to the rest of mtm which channels a client listens to. A LISTEN is reported before it runs, so that it is in effect for
+// all nodes when the client gets its answer. Afterwards the package asks PostgreSQL for the session's actual channels, which also reveals a
+// LISTEN that the gateway did not see, such as one in DO.
 package listen
 
 import (
@@ -17,33 +18,34 @@ import (
 	"mtm/sql/statement"
 )
 
-// Channels has the other nodes tell what this node's clients LISTEN to.
+// Channels subscribes this node to the other nodes' notifications on the channels that its clients LISTEN to.
 type Channels interface {
-	// Listen is called before a LISTEN. It returns when notifications of the other nodes come in, or could come for a good while;
-	// an error refuses the LISTEN. nil is undone by one Unlisten.
+	// Listen is called before a LISTEN runs. It returns when the other nodes forward the channel's notifications, or after a bounded wait. An
+	// error refuses the LISTEN. Each successful call is undone by one call of Unlisten.
 	Listen(ctx context.Context, channel string) *mtm.Error
 	Unlisten(channel string)
 }
 
-// MaxChannels bounds what one session may listen to: the channels of a node are bounded, and for all its clients.
+// MaxChannels limits the channels that one session may listen to, because all clients of a node share a limited number of channels.
 const MaxChannels = 1000
 
 var listed = plan.Declare("channels", "SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(c, 'UTF8'), 'hex'), ' ') "+
 	"FROM (SELECT pg_catalog.pg_listening_channels() LIMIT "+strconv.Itoa(2*MaxChannels)+") AS l (c)")
 
-// Feature is the subscriptions of one session.
+// Feature keeps the cluster-wide subscriptions of one session in step with the channels that it listens to in PostgreSQL.
 type Feature struct {
 	plan.Passive
 	Channels Channels
 
-	stale atomic.Bool // PostgreSQL is to be asked
-	utf8  atomic.Bool // that is the client's encoding
+	stale atomic.Bool // the session's channels may have changed, and must be read from PostgreSQL
+	utf8  atomic.Bool // the client's encoding is UTF-8
 
 	mu   sync.Mutex
-	held map[string]bool // as far as the other nodes know
+	held map[string]bool // the channels that the session has subscribed to by Channels.Listen
 }
 
-// lacks reports whether the other nodes do not know of a channel, and its name means the same in UTF-8 as in the client's encoding.
+// lacks reports whether the session has yet to subscribe to channel. It is false for a name that may differ between the client's encoding and
+// UTF-8.
 func (f *Feature) lacks(channel string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -60,7 +62,8 @@ func (f *Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// Observe implements plan.Feature. A session that gets a notification listens, however that came about.
+// Observe implements plan.Feature. It notes when the session's channels may have changed. A notification on an unknown channel shows that the
+// session has begun to listen in a way that the gateway did not see.
 func (f *Feature) Observe(e plan.Event) {
 	if e.Kind == plan.Completed && (e.Text == "LISTEN" || e.Text == "UNLISTEN" || e.Text == "DISCARD ALL") || e.Kind == plan.Notified && f.lacks(e.Text) {
 		f.stale.Store(true)
@@ -98,7 +101,7 @@ func (f *Feature) hold(ctx context.Context, channel string) *mtm.Error {
 	return nil
 }
 
-// refresh makes the list of channels what PostgreSQL says.
+// refresh reads the session's channels from PostgreSQL, and subscribes and unsubscribes to match them.
 func (f *Feature) refresh(ctx context.Context, c plan.Conn) *mtm.Error {
 	answer, e := c.Ask(listed)
 	if e != nil {
@@ -120,7 +123,7 @@ func (f *Feature) refresh(ctx context.Context, c plan.Conn) *mtm.Error {
 	return nil
 }
 
-// keep gives up all other channels.
+// keep unsubscribes from every channel that is not in channels.
 func (f *Feature) keep(channels map[string]bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -132,5 +135,5 @@ func (f *Feature) keep(channels map[string]bool) {
 	}
 }
 
-// Close is for the end of the session.
+// Close unsubscribes from all channels, at the end of the session.
 func (f *Feature) Close() { f.keep(nil) }

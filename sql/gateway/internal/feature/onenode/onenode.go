@@ -1,4 +1,5 @@
-// Package onenode tells a client whose session runs on the leader that its maintenance has reached only that node, and not the one it dialed.
+// Package onenode notifies a client whose session was routed to the leader that its maintenance command, such as VACUUM, ran only on the leader,
+// and not on the node that the client connected to.
 package onenode
 
 import (
@@ -11,7 +12,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// Feature is that, for a session that another node has forwarded to this one.
+// Feature sends a notice that a maintenance command ran only on this node. It is for sessions that another node has forwarded to this one, the
+// leader.
 type Feature struct {
 	plan.Passive
 	Node mtm.NodeID

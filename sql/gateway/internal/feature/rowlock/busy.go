@@ -7,15 +7,15 @@ import (
 	"mtm"
 )
 
-// Busy is the rows of a database that this node's sessions have found held by others. With it, a statement that skips them need not meet
-// them one by one. They may be free by now. The zero value is ready.
+// Busy caches the rows of one database that this node's sessions have found locked by other sessions in the cluster. With it, a statement with
+// SKIP LOCKED need not discover those rows one by one. The rows may be free by now. The zero value is ready to use.
 type Busy struct {
 	mu     sync.Mutex
 	tables map[mtm.TableName]map[mtm.RowID]mtm.LockedRow
 	count  int
 }
 
-// maxBusy bounds the rows. Beyond it all are forgotten.
+// maxBusy limits the rows in a Busy. When the limit is exceeded, all rows are forgotten.
 const maxBusy = 2 * mtm.MaxLockedRows
 
 func (b *Busy) add(rows []mtm.LockedRow) {
@@ -48,7 +48,7 @@ func (b *Busy) remove(rows []mtm.LockedRow) {
 	}
 }
 
-// of lists those of the tables, each in the mode that is given for its table.
+// of lists the cached rows of the given tables, each with the lock mode that is given for its table.
 func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -61,7 +61,7 @@ func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) 
 	return rows
 }
 
-// lacks removes those from rows that it has.
+// lacks returns the rows of table that are not in the cache. It filters rows in place.
 func (b *Busy) lacks(table mtm.TableName, rows []mtm.RowID) []mtm.RowID {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,16 +10,17 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// This file keeps track of the keys that a transaction holds.
+// This file keeps track of the cluster-wide row locks ("keys") that a transaction holds.
 
-// locked is what a transaction has locked from a mark on, and does not hold in the cluster yet.
+// locked lists the rows that a transaction has locked in PostgreSQL since some WAL position, and has no cluster-wide locks for yet.
 type locked struct {
 	rows  []mtm.LockedRow
-	xids  map[claim]uint64 // of their subtransactions
-	whole bool             // no row is missing, and the transaction may hold them all
+	xids  map[claim]uint64 // the subtransaction that locked each row
+	whole bool             // rows is complete, and fits within the transaction's limit of cluster-wide locks
 }
 
-// span is the locks from a mark on, and the earlier ones of its modes that have no keys; mu is held.
+// span selects the row locks that the transaction has taken since from, and also its earlier ones of mode from.weakest or stronger that may lack
+// a cluster-wide lock. The caller holds mu.
 func (f *Feature) span(from logMark) mtm.LockSpan {
 	span := mtm.LockSpan{XID: uint32(from.xid), Since: from.at, Weakest: from.weakest}
 	if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
@@ -28,7 +29,8 @@ func (f *Feature) span(from logMark) mtm.LockSpan {
 	return span
 }
 
-// find reads them, with undone also those from the mark on that were rolled back.
+// find reads from the WAL the rows that the transaction has locked in span(from), and has no cluster-wide locks for. With undone, it includes
+// the locks taken since from that were rolled back.
 func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, error) {
 	f.mu.Lock()
 	span := f.span(from)
@@ -40,12 +42,13 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 	return f.unheld(from.xid, rows, whole), err
 }
 
-// earlierRoom is how many keys a transaction may have and still take some for earlier locks. The rest is for its locking clauses.
+// earlierRoom is the number of cluster-wide row locks up to which a transaction also takes them for rows that earlier statements locked. The
+// rest of mtm.MaxLockedRows is reserved for the transaction's locking clauses.
 const earlierRoom = mtm.MaxLockedRows / 10
 
-// unheld picks the rows whose keys the transaction lacks, as far as it has room; mu is held.
+// unheld picks the rows in taken for which the transaction has no cluster-wide lock, as far as its limits allow. The caller holds mu.
 func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
-	f.review()
+	f.releaseRolledBack()
 	l := locked{xids: make(map[claim]uint64, len(taken)), whole: whole}
 	for _, row := range slices.Backward(taken) {
 		switch count := len(f.held) + len(l.rows); {
@@ -66,10 +69,10 @@ func (f *Feature) holds(row mtm.LockedRow) bool {
 	return f.held[claimOf(row)]
 }
 
-// add notes rows of l whose keys were granted; mu is held.
+// add records that the transaction was granted cluster-wide locks on rows, which are among those of l. The caller holds mu.
 func (f *Feature) add(l locked, rows []mtm.LockedRow) {
 	for _, row := range rows {
-		if f.held[claimOf(row)] { // Claim has come first
+		if f.held[claimOf(row)] { // a concurrent call of Claim has already recorded the row
 			continue
 		}
 		if xid := l.xids[claimOf(row)]; len(f.steps) == 0 || f.steps[len(f.steps)-1].xid != xid {
@@ -84,8 +87,8 @@ func (f *Feature) add(l locked, rows []mtm.LockedRow) {
 	}
 }
 
-// putOff notes that the transaction locks rows without their keys, from that mark on.
-func (f *Feature) putOff(from logMark) {
+// deferKeys records that the transaction has locked rows without cluster-wide locks since the WAL position from. Claim takes those locks later.
+func (f *Feature) deferKeys(from logMark) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.unclaimed.xid != from.xid {
@@ -95,7 +98,8 @@ func (f *Feature) putOff(from logMark) {
 	f.holding.Store(true)
 }
 
-// Claim takes the keys of the rows that the transaction has locked while its node was alone. Any goroutine may call it.
+// Claim takes the cluster-wide locks for the rows that the transaction locked while no other node ran locking statements. Any goroutine may call
+// it.
 func (f *Feature) Claim(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -117,9 +121,9 @@ func (f *Feature) Claim(ctx context.Context) {
 
 const abortedSQL = "SELECT ARRAY(SELECT x FROM unnest($1::pg_catalog.int8[]) x WHERE pg_xact_status(x::text::xid8) = 'aborted')"
 
-// review releases the rows of subtransactions that were rolled back; mu is held. If PostgreSQL cannot tell, they stay until the
-// transaction ends.
-func (f *Feature) review() {
+// releaseRolledBack releases the cluster-wide row locks of subtransactions that were rolled back. If the lookup in PostgreSQL fails, the locks
+// stay until the transaction ends. The caller holds mu.
+func (f *Feature) releaseRolledBack() {
 	if !f.stale || len(f.steps) == 0 {
 		f.stale = false
 		return
@@ -142,7 +146,7 @@ func (f *Feature) review() {
 	})
 }
 
-// releaseAll follows the end of the transaction; mu is held.
+// releaseAll releases all cluster-wide row locks after the transaction has ended, unless its commit is still under way. The caller holds mu.
 func (f *Feature) releaseAll() {
 	if f.release(func(step) bool { return true }) {
 		f.steps, f.held, f.unclaimed = nil, nil, logMark{}
@@ -150,7 +154,8 @@ func (f *Feature) releaseAll() {
 	}
 }
 
-// release gives up the steps that have ended, and reports true, unless a commit is under way; mu is held.
+// release releases the cluster-wide row locks of the steps for which ended is true. During a commit it does nothing, and returns false. The
+// caller holds mu.
 func (f *Feature) release(ended func(step) bool) bool {
 	committing, after := f.Committing()
 	if committing {

@@ -1,17 +1,19 @@
-// Package rowlock makes a statement with a locking clause wait for the sessions of other nodes.
+// Package rowlock makes a statement with a locking clause, such as FOR UPDATE, wait for the sessions of other nodes.
 //
-// The statement runs as a plan.Trial. PostgreSQL's log tells which rows it has locked, and the session asks the lock manager for their keys.
-// If it gets all, the run counts. It then has the latest versions: their last holder's transaction was finished here before the key was free
-// (K5), and could not have been while the session held the row. If it does not, the run is undone, and repeated after a wait for the key, or
-// with the rows locked by another session, which PostgreSQL then skips or fails on.
+// The statement runs as a plan.Trial: its answer is held back, and a run can be undone and repeated. After a run, the WAL shows which rows it
+// has locked, and the session asks the cluster's lock manager for a lock on each. The code calls such a cluster-wide lock the row's "key". If
+// the session gets all keys, the run is accepted. The run has then seen the latest row versions: the previous holder's transaction was finished
+// on this node before the key was released (K5), and could not have been finished while the session had the row locked. If a key is denied, the
+// run is undone. The statement is repeated after a wait for the key, or while a helper session locks the denied rows, so that PostgreSQL itself
+// skips them (SKIP LOCKED) or fails (NOWAIT).
 //
-// A lock that the transaction has already, from a function or a foreign key, leaves no new record. So a run also answers for the earlier
-// locks that are as strong as its own, and have no key yet.
+// Locking a row that the transaction has already locked, in a function or by a foreign key, writes no new WAL record. Therefore a run also takes
+// keys for the transaction's earlier locks that are at least as strong as its own, and have no key yet.
 //
-// While no other node runs such statements, a run counts at once, and its keys are asked for when that changes.
+// While no other node runs locking statements, a run is accepted at once, and its keys are taken only when another node begins to run some.
 //
-// The text only tells that a statement is to be tried, and whether it may not want to wait. All this only orders waits. Safety rests on the
-// footprint, which takes the locks to all nodes at commit.
+// A statement's text determines only whether it runs as a trial, and whether it may have SKIP LOCKED or NOWAIT. This package only orders waits.
+// Safety comes from the transaction's footprint, which sends its row locks to all nodes at commit.
 package rowlock
 
 import (
@@ -27,37 +29,43 @@ import (
 	"mtm/sql/statement"
 )
 
-// Rows is what the feature needs of its node. pid is the PostgreSQL process of the session. Errors are *mtm.Error.
+// Rows finds the rows that a transaction has locked in PostgreSQL, and takes cluster-wide locks on them. pid is the PostgreSQL process of the
+// session. Errors are *mtm.Error.
 type Rows interface {
-	// Locked gives the rows of replicated tables that an open transaction has locked, in their order. If whole is false, some are missing.
+	// Locked returns the rows of replicated tables that an open transaction has locked, in the order of locking. If whole is false, some are
+	// missing.
 	Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error)
-	// Search gives those of the rows that lie within so many pages of near, each in its mode.
+	// Search looks for the given rows within so many pages of the row near, and returns those that it finds, each in the lock mode of near.
 	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
-	// Try takes the keys of those rows that nobody else holds or awaits. A row is in neither result if the lock manager has no room for it.
+	// Try takes the cluster-wide locks of the rows that no other session holds or awaits, and denies the others. A row is in neither result if
+	// the lock manager has no room for it.
 	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
-	// Await takes the key of a row, or nothing if ctx ends first.
+	// Await waits until the session has the cluster-wide lock on row. If ctx ends first, no lock is taken.
 	Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error
-	// Release gives keys up, without blocking. Nobody gets them before all members have finished the transaction after.
+	// Release releases cluster-wide row locks, without blocking. Nobody gets them until all members have finished the transaction named by after.
 	Release(pid int32, rows []mtm.LockedRow, after mtm.GID)
-	// Occupy has another session lock the rows here, until leave is called. That reports whether pid has waited for one of them.
+	// Occupy makes a helper session lock the rows in this node's PostgreSQL, until leave is called. leave reports whether process pid has waited
+	// for one of the rows.
 	Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error)
 }
 
-// SoleLocker knows whether this node is the only one that runs such statements, and what the others hold.
+// SoleLocker knows whether this node is the only one that runs statements with a locking clause, and which rows the other nodes have locked.
 type SoleLocker interface {
-	// Alone calls note, and reports true, if so. Before that ends, Feature.Claim is called. It does not wait.
+	// Alone calls note and returns true if no other node runs locking statements. Before another node may begin to run them, Feature.Claim is
+	// called. Alone does not wait.
 	Alone(note func()) bool
-	// Join returns when no other node is.
+	// Join waits until no other node considers itself the only one that runs locking statements.
 	Join(ctx context.Context) *mtm.Error
-	// HeldElsewhere gives the rows of that table that other nodes hold against that mode, as far as they answer.
+	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
+	// not answer.
 	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
-	// GoFirst gives the statement of process pid precedence at the table of that row, until ctx ends.
+	// GoFirst gives the statement of process pid priority over other nodes' locking statements on the table of the row at, until ctx ends.
 	GoFirst(ctx context.Context, pid int32, at mtm.LockedRow)
-	// Precedences lists those of the other nodes. It does not wait.
+	// Precedences lists the statements of other nodes that currently have priority on a table. It does not wait.
 	Precedences() []Precedence
 }
 
-// Feature is the rows that the transaction of process PID holds in the cluster.
+// Feature takes and releases the cluster-wide row locks of the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
 	PID  int32
@@ -66,39 +74,42 @@ type Feature struct {
 	Busy *Busy
 	Own  *own.Conn
 	Log  *slog.Logger
-	// Committing reports whether a commit is under way. after must be finished on all members before another session gets a row of this one.
+	// Committing reports whether the session is committing. All members must finish the transaction named by after before another session gets
+	// one of this session's row locks.
 	Committing func() (committing bool, after mtm.GID)
-	// Parsed is the query that the client has prepared under that name by the extended protocol, or nil. Only Statement calls it.
+	// Parsed returns the query that the client has prepared under name by the extended protocol, or nil. Only Statement calls it.
 	Parsed func(name string) *statement.Query
 
 	stored  stored
-	trial   *trial // the latest
+	trial   *trial // the session's latest statement with a locking clause
 	screens screens
-	behind  atomic.Pointer[Precedence] // see Behind
+	behind  atomic.Pointer[Precedence] // the other node's statement that the session is waiting for, or nil
 
-	holding   atomic.Bool // there are steps, or unclaimed rows
-	mu        sync.Mutex
-	steps     []step
-	held      map[claim]bool
-	stale     bool    // PostgreSQL may have released some of them
-	claimed   logMark // up to where the transaction's locks have their keys
-	unclaimed logMark // from where on it has locked rows while the node was alone; zero: it has not
+	holding atomic.Bool // the transaction has cluster-wide row locks, or rows that still need them
+	mu      sync.Mutex
+	steps   []step
+	held    map[claim]bool
+	stale   bool    // a rollback may have released some of the held rows in PostgreSQL
+	claimed logMark // the WAL position up to which the transaction's row locks are held cluster-wide
+	// unclaimed is the WAL position from which the transaction has locked rows without cluster-wide locks, because no other node ran locking
+	// statements. It is zero if there are no such rows.
+	unclaimed logMark
 }
 
-// logMark is a position in what a transaction has written to the log, for the locks of a mode and stronger ones.
+// logMark is a WAL position within the transaction xid. It applies to the row locks of mode weakest and stronger modes.
 type logMark struct {
 	xid     uint64
 	at      mtm.LSN
 	weakest mtm.LockMode
 }
 
-// step is rows, and the subtransaction whose rollback releases them.
+// step groups cluster-wide row locks under the subtransaction xid, whose rollback releases them.
 type step struct {
 	xid  uint64
 	rows []mtm.LockedRow
 }
 
-// claim is a row as the lock manager knows it.
+// claim identifies a cluster-wide row lock as the lock manager does, by key and mode.
 type claim struct {
 	key  mtm.LockKey
 	mode mtm.LockMode
@@ -123,7 +134,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 		}
 	}
 	if clauses.Weakest != 0 && node.ClusterLocks {
-		p.Trial = &trial{f: f, hurried: clauses.Hurried, weakest: modes[clauses.Weakest]}
+		p.Trial = &trial{f: f, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest]}
 	}
 }
 
@@ -132,8 +143,8 @@ var modes = map[statement.RowStrength]mtm.LockMode{
 	statement.ForNoKeyUpdate: mtm.ForNoKeyUpdate.Mode(), statement.ForUpdate: mtm.ForUpdate.Mode(),
 }
 
-// Answer looks at a message of PostgreSQL before the session gets it, so that rows are released before the client knows. more: further
-// ones have come already.
+// Answer inspects a message of PostgreSQL before the session gets it, so that cluster-wide row locks are released before the client learns of a
+// commit or a rollback. more means that further messages are already buffered.
 func (f *Feature) Answer(msg []byte, more bool) {
 	if msg[0] != 'C' && msg[0] != 'Z' || !f.holding.Load() {
 		return
@@ -148,11 +159,11 @@ func (f *Feature) Answer(msg []byte, more bool) {
 	if f.stale = f.stale || undone; ended {
 		f.releaseAll()
 	} else if !more {
-		f.review()
+		f.releaseRolledBack()
 	}
 }
 
-// Chore implements plan.Feature: the rows of a transaction are held until its outcome.
+// Chore implements plan.Feature. It releases a transaction's cluster-wide row locks once the outcome of the transaction is known.
 func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	if at != plan.AfterTransaction || s.Began || !f.holding.Load() {
 		return nil
@@ -165,11 +176,12 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	}
 }
 
-// Close is for the end of the session, which releases all its keys by itself.
+// Close stops the work for the latest locking statement, at the end of the session. It releases no cluster-wide locks: the session releases them
+// all at once.
 func (f *Feature) Close() {
 	if f.screens.end(); f.trial != nil {
 		f.trial.vacate()
-		f.trial.hunger.end()
+		f.trial.starvation.end()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

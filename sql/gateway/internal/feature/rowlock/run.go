@@ -22,18 +22,19 @@ var (
 	runBegins = plan.Declare("run_begins", "SELECT pg_catalog.concat("+positionSQL+", ' ', EXTRACT(epoch FROM "+timeoutSQL+"))")
 	runEnds   = plan.Declare("run_ends", endSQL)
 
-	// A repetition has only what is left of statement_timeout. The old value is restored unless the statement has set another.
+	// The short steps limit a repeated run to what is left of statement_timeout, and then restore the old value unless the statement has set
+	// another.
 	shortRunBegins = plan.Declare("short_run_begins", "SELECT "+positionSQL+", pg_catalog.set_config('statement_timeout', $1::pg_catalog.text, true)")
 	shortRunEnds   = plan.Declare("short_run_ends", plan.Qualify(endSQL+", CASE WHEN "+timeoutSQL+" = $1::pg_catalog.interval "+
 		"THEN pg_catalog.set_config('statement_timeout', $2::pg_catalog.text, true) END"))
 )
 
-// run is what the steps around a run of a statement tell.
+// run holds what the gateway's queries before and after one execution of a locking statement have returned.
 type run struct {
-	first    time.Time     // when the first began
+	first    time.Time     // when the statement's first execution began
 	timeout  time.Duration // the session's statement_timeout; 0: none
-	from, to mtm.LSN       // in the log
-	xid      uint64        // 0: the transaction has none
+	from, to mtm.LSN       // the WAL insert positions before and after the execution
+	xid      uint64        // the transaction's ID; 0 if it has none
 }
 
 func (r *run) steps() (before, behind plan.Step) {
@@ -61,7 +62,7 @@ func (r *run) ended(_ *plan.State, value string) {
 	r.xid, _ = strconv.ParseUint(value, 10, 64)
 }
 
-// position reads the first word of an answer. If that fails it is 0, which stands for the start of the transaction.
+// position parses the first word of answer as an LSN. If that fails, the LSN is 0, which stands for the start of the transaction.
 func position(answer string) (at mtm.LSN, rest string) {
 	word, rest, _ := strings.Cut(answer, " ")
 	lsn, _ := pglogrepl.ParseLSN(word)

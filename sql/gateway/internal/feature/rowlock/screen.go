@@ -13,35 +13,36 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// A slow run may block a remote transaction before it is judged. As long work it could have that refused, which is right only if the row is
-// not that transaction's in the cluster. So the run is screened first: it takes the keys of what it has locked so far.
+// A slow locking statement may block a remote transaction before it has asked for its cluster-wide row locks. As long-running work, the
+// statement could get the remote transaction refused, which is right only if that transaction does not hold the row cluster-wide. Therefore the
+// running statement is "screened" first: the gateway takes the cluster-wide locks for the rows that it has locked so far.
 
-// Title says whether a statement has a right to the rows that it has locked on its node.
+// Title says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
 type Title uint8
 
-// The titles.
+// These are the values of Title. Entitled means that the statement may keep its row locks.
 const (
-	Undecided Title = iota // that is being found out
+	Undecided Title = iota // the check is still under way
 	Entitled
-	Intruding // another session holds one of them in the cluster
+	Intruding // another session holds the cluster-wide lock on one of the rows
 )
 
-// screenLimit bounds one screening. After it the run counts as entitled, so that it comes to an end.
+// screenLimit is the timeout of one screening. After a timeout the statement counts as Entitled, so that it can finish.
 const screenLimit = 5 * time.Second
 
-// screens is the state of a session's latest run, for other goroutines. The zero value is ready.
+// screens lets other goroutines find out whether the session's running locking statement may keep its rows. The zero value is ready to use.
 type screens struct {
 	mu      sync.Mutex
-	running *trial            // nil: no run is under way
-	title   Title             // of a run that is being judged, or has been found intruding
-	active  bool              // a run is under way, or is being judged
-	ended   time.Time         // when that was last so
-	against map[mtm.GID]Title // the remote transactions that the run blocks
-	done    chan struct{}     // closed when the goroutine that screens has ended; nil: there is none
+	running *trial            // the statement that PostgreSQL is executing, or nil
+	title   Title             // the Title of a run that is being checked by Judge, or was found Intruding
+	active  bool              // a run is executing, or is being checked by Judge
+	ended   time.Time         // when active last became false
+	against map[mtm.GID]Title // the Title against each remote transaction that the run blocks
+	done    chan struct{}     // closed when the goroutine of serve has ended; nil if there is none
 }
 
-// Title is that of the session's statement against a remote transaction that it was seen to block after that time. Any goroutine may call it.
-// It does not wait.
+// Title reports whether the session's statement may keep its row locks against the remote transaction blocked, which it was seen to block later
+// than the time after. If necessary, Title starts a check in the background and returns Undecided. Any goroutine may call it.
 func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	s := &f.screens
 	s.mu.Lock()
@@ -67,7 +68,7 @@ func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	return title
 }
 
-// serve screens t until each transaction that it blocks has had a screening that began after it was blocked.
+// serve calls t.screen until each remote transaction that t blocks has a result from a call that began after the transaction was blocked.
 func (s *screens) serve(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,14 +90,14 @@ func (s *screens) serve(t *trial) {
 	s.done = nil
 }
 
-// begin precedes a run. It does not wait.
+// begin records that a run of the statement t is starting. It does not wait.
 func (s *screens) begin(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running, s.active = t, true
 }
 
-// judging follows a run, which has that title until end. On return no screening is under way.
+// judging records that the run has finished executing, and has the given title until end is called. It waits for a screening that is under way.
 func (s *screens) judging(title Title) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +110,7 @@ func (s *screens) judging(title Title) {
 	s.title, s.against = title, nil
 }
 
-// end follows a run that is accepted or undone.
+// end records that the run was accepted or undone.
 func (s *screens) end() {
 	s.judging(Undecided)
 	s.mu.Lock()
@@ -117,7 +118,8 @@ func (s *screens) end() {
 	s.active, s.ended = false, time.Now()
 }
 
-// screen takes the keys of the rows that the run has locked so far. If one is denied, the next run waits for that row, or skips it.
+// screen takes the cluster-wide locks for the rows that the running statement has locked so far. If a lock is denied, screen returns Intruding,
+// and the next run waits for that row or skips it.
 func (t *trial) screen() Title {
 	if t.Sure() {
 		return Entitled
@@ -138,14 +140,14 @@ func (t *trial) screen() Title {
 	if len(denied) == 0 {
 		return Entitled
 	}
-	t.giveWay(rows, denied, t.waits())
+	t.planRetry(rows, denied, t.waits())
 	return Intruding
 }
 
 const xidSQL = "SELECT coalesce(max(backend_xid::text::int8), 0) FROM pg_stat_get_activity($1)"
 
-// lockedSoFar gives the rows without keys that the transaction has locked in that mode or a stronger one. Where its statement began is not
-// known yet, so they are all since the last that was judged.
+// lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and has no cluster-wide locks for. The WAL position
+// at which the running statement began is not known yet, so the search starts at the end of the last accepted run.
 func (f *Feature) lockedSoFar(ctx context.Context, weakest mtm.LockMode) ([]mtm.LockedRow, error) {
 	xid, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (xid uint32, err error) {
 		err = conn.QueryRow(ctx, xidSQL, f.PID).Scan(&xid)

@@ -11,26 +11,28 @@ import (
 )
 
 const (
-	// stuckLimit is for how long a statement is repeated that keeps getting rows which it is to skip.
+	// stuckLimit is how long a statement is repeated while it keeps locking rows that it should have skipped. Then the statement fails.
 	stuckLimit = time.Second
 
-	firstSearch           = 4        // runs
-	pagesPerRun, maxPages = 32, 2048 // of a search, in each direction
+	firstSearch           = 4        // how many runs must be denied a row before trial.search first searches
+	pagesPerRun, maxPages = 32, 2048 // the pages that a search covers in each direction: per denied run, and at most
 )
 
-// skipping is what a trial with SKIP LOCKED or NOWAIT knows of the rows that other nodes hold.
+// skipping is what a statement with SKIP LOCKED or NOWAIT knows of the rows that other nodes have locked. Before the statement is repeated, a
+// helper session locks ("occupies") those rows on this node, so that PostgreSQL skips them or fails.
 type skipping struct {
-	denied  []mtm.LockedRow                // to the last run
-	runs    uint32                         // to which any were
-	found   map[mtm.TableName]uint32       // runs, as of the last search in a table
-	tables  map[mtm.TableName]mtm.LockMode // in which any run has met such rows
-	tried   map[mtm.LockedRow]bool         // were to be occupied during the last run
-	stuck   time.Time                      // since when each run has met only those
-	blocked bool                           // the latest run has waited for one of them
-	leave   func() bool                    // nil: no rows are occupied
+	denied  []mtm.LockedRow                // the rows whose cluster-wide locks the last run was denied
+	runs    uint32                         // how many runs were denied a row
+	found   map[mtm.TableName]uint32       // the value of runs at the last search in each table
+	tables  map[mtm.TableName]mtm.LockMode // the tables in which any run was denied a row, with the lock mode
+	tried   map[mtm.LockedRow]bool         // the rows that the helper session was asked to lock for the last run
+	stuck   time.Time                      // since when the runs have been denied only rows in tried
+	blocked bool                           // the latest run has waited for a row that the helper session locked
+	leave   func() bool                    // releases the helper session's locks; nil if it has none
 }
 
-// noteDenied remembers the rows to skip. If the last run was to skip them all already, the next is due only after a pause.
+// noteDenied records the rows that the next run must skip. If the last run should already have skipped them all, noteDenied returns a pause
+// before the next run, or an error once that has lasted for stuckLimit.
 func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 	if len(t.skip.denied) == 0 {
 		return 0, nil
@@ -51,7 +53,8 @@ func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 	return time.Since(t.skip.stuck) / 10, nil
 }
 
-// occupy has the rows locked here that the last run was denied, and the busy ones of their tables that are still held.
+// occupy makes a helper session lock rows on this node, so that the next run skips them. They are the rows that the last run was denied, and the
+// rows of the same tables in the Busy cache that are still locked in the cluster.
 func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	time.Sleep(pause)
 	t.search(ctx)
@@ -59,7 +62,8 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	for _, row := range t.skip.denied {
 		keys[row.Key] = true
 	}
-	maps.DeleteFunc(t.skip.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] }) // equal rows of a table without a key share one
+	// Identical rows of a table without a primary key share one lock key, so all tried rows with a denied key are kept.
+	maps.DeleteFunc(t.skip.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] })
 	for _, row := range t.skip.denied {
 		t.skip.tried[row] = true
 	}
@@ -75,7 +79,7 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 			t.skip.tried[row] = true
 		}
 	}
-	t.hunger.skips(t.skip.denied, t.skip.tried)
+	t.starvation.skips(t.skip.denied, t.skip.tried)
 	if t.skip.denied = nil; len(t.skip.tried) == 0 {
 		return nil
 	}
@@ -84,8 +88,8 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	return wire.AsError(err)
 }
 
-// search spares a statement to meet many held rows one by one: it makes those busy that lie around the last. That takes about as long as
-// the runs have so far, so a table is searched again only when their number has doubled.
+// search adds to the Busy cache the rows near the last denied one that other nodes have locked, so that the statement need not discover them one
+// by one. A search takes about as long as all runs so far, so a table is searched again only when the number of runs has doubled.
 func (t *trial) search(ctx context.Context) {
 	if len(t.skip.denied) == 0 {
 		return
@@ -105,13 +109,14 @@ func (t *trial) search(ctx context.Context) {
 	}
 }
 
-// waits ends the occupation, and reports whether the latest run is one that waits for a row.
+// waits releases the helper session's row locks, and reports whether the statement waits for a locked row instead of skipping it or failing.
 func (t *trial) waits() bool {
 	t.skip.blocked = t.vacate() || t.skip.blocked
-	return t.skip.blocked || !t.hurried
+	return t.skip.blocked || !t.skipsOrFails
 }
 
-// vacate ends the occupation, and reports whether the statement has waited for it: a clause of it does not skip.
+// vacate releases the helper session's row locks. It reports whether the statement has waited for one, which shows that one of its clauses does
+// not skip.
 func (t *trial) vacate() (blocked bool) {
 	leave := t.skip.leave
 	t.skip.leave = nil

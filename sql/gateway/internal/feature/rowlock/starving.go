@@ -11,53 +11,59 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// A run asks for its rows only at its end. At the head of a queue, a quicker session of another node may have taken the row each time. So a
-// statement that keeps losing goes first for a while: other nodes' statements wait before they take their first row of that table.
+// A statement asks for its cluster-wide row locks only after it has run. At the head of a queue table, a quicker session of another node may
+// take the row first every time. Therefore a statement that keeps losing gets priority for a while: other nodes' statements wait before they
+// take their first row of that table.
 
 const (
-	starvingRuns  = 3                      // futile ones in a row,
-	starvingAfter = 100 * time.Millisecond // over so long
-	// leadFactor times as long as it has been losing, a statement goes first at most. So each try lasts longer, up to MaxPrecedence.
+	starvingRuns  = 3                      // the consecutive futile runs after which a statement may get priority
+	starvingAfter = 100 * time.Millisecond // how long those runs must have lasted in all
+	// leadFactor times the time for which a statement has been losing is how long its priority lasts at most. Each period of priority is
+	// therefore longer than the last, up to MaxPrecedence.
 	leadFactor = 4
-	// MaxPrecedence is for how long a statement can have those of other nodes wait.
+	// MaxPrecedence is the longest time for which one statement's priority can make the locking statements of other nodes wait.
 	MaxPrecedence = 30 * time.Second
 )
 
-// denial is how a run has been denied a row.
+// denial says whether a run of a statement made progress although it was denied a cluster-wide row lock.
 type denial uint8
 
 const (
 	notDenied denial = iota
-	advancing        // it has the row that the trial has waited for last, if any, and waits for another
-	futile           // it skips the row, or has no use for the one that was waited for
+	advancing        // the run used the row that the statement last waited for, if any, and now waits for another
+	futile           // the run skips the denied row, or did not use the row that the statement waited for
 )
 
-// hunger is the futile runs of a trial since the last that was advancing.
-type hunger struct {
+// starvation tracks a statement's futile runs since it last made progress, and gives the statement priority over other nodes if it keeps losing
+// rows.
+type starvation struct {
 	latest denial
-	at     mtm.LockedRow  // that was denied last
-	waited *mtm.LockedRow // that was waited for last
+	at     mtm.LockedRow  // the row that was denied last
+	waited *mtm.LockedRow // the row that the statement waited for last
 	runs   int
 	since  time.Time
 
-	skipped map[mtm.LockKey]bool // the rows that it was to skip, while all are still held
-	moving  bool                 // one of them, or one that it has waited for, is gone: its runs do not just learn what is held
+	skipped map[mtm.LockKey]bool // the rows that the statement had to skip; not updated once moving is set
+	// moving is set once a row that the statement skipped or waited for is gone. The runs are then losing races, and not just discovering which
+	// rows are locked.
+	moving bool
 
-	lead time.Duration // for which it has last gone first
-	over chan struct{} // closed when that has ended; nil: it has not begun
+	lead time.Duration // the length of the statement's latest period of priority
+	over chan struct{} // closed when that period has ended; nil if none has begun
 	stop context.CancelFunc
 }
 
-// note is for a run that has locked rows, and is denied one. It may be called again for the same run.
-func (h *hunger) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool) {
+// note records that a run locked rows in PostgreSQL, and was denied the cluster-wide lock on denied. It may be called again for the same run.
+func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool) {
 	h.latest, h.at = futile, denied
 	if waits && (h.waited == nil || slices.ContainsFunc(rows, func(row mtm.LockedRow) bool { return row.Key == h.waited.Key })) {
 		h.latest = advancing
 	}
 }
 
-// skips notes the rows that were denied, and all that are still held against the statement.
-func (h *hunger) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
+// skips records the denied rows that the statement must skip, and sets moving if a row that it skipped is no longer among those that others
+// hold.
+func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
 	if h.moving {
 		return
 	}
@@ -74,13 +80,13 @@ func (h *hunger) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
 	h.moving = len(gone) > 0
 }
 
-// count ends the latest run.
-func (h *hunger) count() {
+// count accounts for the latest run: progress resets h and ends any priority, and a futile run is counted.
+func (h *starvation) count() {
 	switch h.latest {
 	case notDenied:
 	case advancing:
 		h.end()
-		*h = hunger{}
+		*h = starvation{}
 	case futile:
 		h.moving = h.moving || h.waited != nil
 		if h.runs++; h.runs == 1 {
@@ -90,7 +96,7 @@ func (h *hunger) count() {
 	h.latest = notDenied
 }
 
-func (h *hunger) leads() bool {
+func (h *starvation) leads() bool {
 	select {
 	case <-h.over:
 		return false
@@ -99,8 +105,9 @@ func (h *hunger) leads() bool {
 	}
 }
 
-// goFirst precedes a repetition. It fails if the longest lead was in vain.
-func (h *hunger) goFirst(sole SoleLocker, pid int32) *mtm.Error {
+// goFirst is called before the statement is repeated, and gives it priority over other nodes if it is starving. It returns an error if even a
+// period of MaxPrecedence did not help.
+func (h *starvation) goFirst(sole SoleLocker, pid int32) *mtm.Error {
 	if h.runs < starvingRuns || time.Since(h.since) < starvingAfter || !h.moving || h.leads() {
 		return nil
 	}
@@ -120,25 +127,26 @@ func (h *hunger) goFirst(sole SoleLocker, pid int32) *mtm.Error {
 	return nil
 }
 
-// end lets the other nodes go on.
-func (h *hunger) end() {
+// end ends the statement's priority, if it has any, so that the statements of other nodes continue.
+func (h *starvation) end() {
 	if h.over != nil {
 		h.stop()
 		<-h.over
 	}
 }
 
-// Precedence is a statement of another node that goes first at a table.
+// Precedence describes another node's locking statement that has priority on a table, because it kept losing its rows to other sessions.
 type Precedence struct {
 	Of    mtm.LockOwner
 	Table mtm.LockKey
-	Over  <-chan struct{} // closed at its end
+	Over  <-chan struct{} // closed when the priority ends
 }
 
-// preceded reports whether the run is to be repeated after such a statement. A statement waits for one at most, and not if it has keys of
-// that table, which that one may be waiting for.
+// preceded reports whether the run must be repeated after another node's statement that has priority on a table of rows. A statement waits for
+// at most one such statement. It does not wait if it holds cluster-wide locks in that table, because the other statement may be waiting for
+// those.
 func (t *trial) preceded(rows []mtm.LockedRow) bool {
-	if t.behind != nil || t.hunger.leads() {
+	if t.behind != nil || t.starvation.leads() {
 		return false
 	}
 	for _, p := range t.f.Sole.Precedences() {
@@ -151,18 +159,18 @@ func (t *trial) preceded(rows []mtm.LockedRow) bool {
 	return false
 }
 
-// hasKey reports whether the transaction has one that matches.
+// hasKey reports whether the transaction holds a cluster-wide row lock whose key matches.
 func (t *trial) hasKey(matches func(mtm.LockKey) bool) bool {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
 	return slices.ContainsFunc(slices.AppendSeq(slices.Collect(maps.Keys(t.kept)), maps.Keys(t.f.held)), func(c claim) bool { return matches(c.key) })
 }
 
-// Behind is the statement that the session waits for; nil: there is none. Any goroutine may call it.
+// Behind returns the other node's statement with priority that the session is waiting for, or nil. Any goroutine may call it.
 func (f *Feature) Behind() *Precedence { return f.behind.Load() }
 
-// letPass waits for that statement, if it has not ended.
-func (t *trial) letPass(ctx context.Context, c plan.Conn) *mtm.Error {
+// awaitPrecedence waits until the priority of t.behind, another node's statement, has ended. It returns at once if there is no such statement.
+func (t *trial) awaitPrecedence(ctx context.Context, c plan.Conn) *mtm.Error {
 	if t.behind == nil {
 		return nil
 	}

@@ -29,7 +29,7 @@ func TestOnlyAStarvingStatementGoesFirst(t *testing.T) {
 		"it learns which rows are held":    {losing: time.Hour, stays: true},
 		"it gets one row after another":    {losing: time.Hour, waits: true, stays: true},
 	} {
-		h := hunger{}
+		h := starvation{}
 		var rows []mtm.LockedRow
 		held := map[mtm.LockedRow]bool{}
 		for n := 1; n <= 2*starvingRuns; n++ {

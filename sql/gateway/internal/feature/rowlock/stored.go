@@ -7,14 +7,14 @@ import (
 	"mtm/sql/statement"
 )
 
-// maxStored bounds the names in stored, and those that each uses.
+// maxStored limits the number of names in stored, and the number of names that each stored query uses.
 const maxStored = 1000
 
-// stored is the queries that a session has kept: its prepared statements and cursors, and its views, which the catalog may not show.
-// Those of one name count as one.
+// stored remembers the locking clauses of a session's prepared statements and cursors, and of its views, which the cached catalog may lack.
+// Queries with the same name are merged into one.
 type stored struct {
 	byName map[string]*statement.Query
-	others statement.Clauses // of those for which there was no room
+	others statement.Clauses // the combined locking clauses of the queries that exceeded maxStored
 }
 
 func (s *stored) note(q *statement.Query, known *catalog.Snapshot) {
@@ -33,7 +33,7 @@ func (s *stored) note(q *statement.Query, known *catalog.Snapshot) {
 	kept.Clauses, kept.Uses, s.byName[q.Stored] = kept.Clauses.And(q.Clauses), uses, kept
 }
 
-// clauses sums up those that running q carries out.
+// clauses combines the locking clauses that run when q runs: its own, and those of the views, cursors and prepared statements that it uses.
 func (s *stored) clauses(q *statement.Query, known *catalog.Snapshot) statement.Clauses {
 	clauses := q.Clauses.And(s.others)
 	var seen map[string]bool

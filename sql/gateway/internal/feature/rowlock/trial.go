@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// releaseLag is how long a statement that neither waits nor can be repeated waits all the same: the last holder of a key gives it up
-	// just after PostgreSQL has released its row.
+	// releaseLag is how long a statement with SKIP LOCKED or NOWAIT still waits for a cluster-wide row lock if it cannot be repeated. The lock's
+	// previous holder releases it only just after PostgreSQL has released the row.
 	releaseLag = 250 * time.Millisecond
-	// maxErrors is how often a statement is repeated that fails on other rows each time.
+	// maxErrors limits the repetitions of a statement that fails after locking different rows each time.
 	maxErrors = 5
 )
 
@@ -29,20 +29,21 @@ var (
 	}
 )
 
-// trial implements plan.Trial for one statement.
+// trial implements plan.Trial for one statement with a locking clause: it has the statement repeated until a run gets all its cluster-wide row
+// locks.
 type trial struct {
-	f       *Feature
-	hurried bool         // it has SKIP LOCKED or NOWAIT
-	weakest mtm.LockMode // of its clauses
-	errors  int          // runs that have failed, and were repeated though no row was denied
-	run     run          // the latest
+	f            *Feature
+	skipsOrFails bool         // the statement has SKIP LOCKED or NOWAIT
+	weakest      mtm.LockMode // the weakest mode among the statement's locking clauses
+	errors       int          // how many runs failed, and were repeated although no row was denied
+	run          run          // the latest execution of the statement
 
-	kept    map[claim]mtm.LockedRow // granted for a run that was undone, or for this one
-	fresh   bool                    // the latest run did not have all keys before it began
-	awaited *mtm.LockedRow          // before the next run
-	skip    skipping
-	hunger  hunger
-	behind  *Precedence // that it has let go first; nil: none
+	kept           map[claim]mtm.LockedRow // the cluster-wide locks granted for the current run, or for one that was undone
+	neededNewLocks bool                    // the latest run locked a row whose cluster-wide lock it did not have beforehand
+	awaited        *mtm.LockedRow          // the row whose cluster-wide lock to wait for before the next run, or nil
+	skip           skipping
+	starvation     starvation
+	behind         *Precedence // the other node's statement with priority that this one has yielded to, or nil
 }
 
 // Steps implements plan.Trial.
@@ -62,7 +63,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		t.f.screens.end()
 	}
 	if e == nil && run != plan.Rehearsal {
-		t.hunger.end()
+		t.starvation.end()
 	}
 	return e
 }
@@ -70,7 +71,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
 	waits := t.waits()
 	from := logMark{xid: t.run.xid, at: t.run.from, weakest: t.weakest}
-	if t.awaited, t.skip.denied = nil, nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.putOff(from) }) {
+	if t.awaited, t.skip.denied = nil, nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.deferKeys(from) }) {
 		t.keepOnly(nil)
 		return nil
 	}
@@ -96,10 +97,11 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		return e
 	}
 	if len(denied) > 0 {
-		t.giveWay(rows, denied, waits)
+		t.planRetry(rows, denied, waits)
 		return plan.ErrAgain
 	}
-	if t.keepOnly(rows); run == plan.Erring && t.fresh && t.errors < maxErrors { // their holder may have committed since
+	// A failed run is repeated if it needed new locks, because the rows' previous holder may have committed since the run read them.
+	if t.keepOnly(rows); run == plan.Erring && t.neededNewLocks && t.errors < maxErrors {
 		t.errors++
 		return plan.ErrAgain
 	}
@@ -117,9 +119,9 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	return nil
 }
 
-// giveWay has the next run wait for the first of the denied rows, or skip them.
-func (t *trial) giveWay(rows, denied []mtm.LockedRow, waits bool) {
-	if t.hunger.note(rows, denied[0], waits); waits { // PostgreSQL would hold the rows before it, and no later ones
+// planRetry arranges that the next run waits for the first of the denied rows, or, if waits is false, skips them all.
+func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
+	if t.starvation.note(rows, denied[0], waits); waits { // a waiting PostgreSQL would hold only the rows before the denied one
 		t.awaited, rows = &denied[0], rows[:slices.Index(rows, denied[0])]
 	} else {
 		t.skip.denied = denied
@@ -130,13 +132,13 @@ func (t *trial) giveWay(rows, denied []mtm.LockedRow, waits bool) {
 // Sure implements plan.Trial.
 func (t *trial) Sure() bool { return t.f.Sole.Alone(func() {}) }
 
-// try takes the keys of those rows that are not kept yet.
+// try asks for the cluster-wide locks on those rows that are not in t.kept yet, without waiting for their holders, and returns the denied rows.
 func (t *trial) try(ctx context.Context, rows []mtm.LockedRow) (denied []mtm.LockedRow, e *mtm.Error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), t.has)
 	if len(rows) == 0 {
 		return nil, nil
 	}
-	t.fresh = true
+	t.neededNewLocks = true
 	if e := t.f.Sole.Join(ctx); e != nil {
 		return nil, e
 	}
@@ -152,7 +154,7 @@ func (t *trial) has(row mtm.LockedRow) bool {
 	return kept
 }
 
-// keepOnly releases the keys that are kept for other rows than these.
+// keepOnly releases the cluster-wide locks in t.kept, except those on rows.
 func (t *trial) keepOnly(rows []mtm.LockedRow) {
 	if len(t.kept) == 0 {
 		return
@@ -168,16 +170,18 @@ func (t *trial) keepOnly(rows []mtm.LockedRow) {
 	t.kept = kept
 }
 
-// release is for keys under which nothing was done.
+// release releases cluster-wide row locks under which the transaction has changed nothing, so that their next holder need not wait for any
+// commit.
 func (t *trial) release(rows []mtm.LockedRow) {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
-	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 { // by Claim
+	// Locks in f.held, which a concurrent Feature.Claim may have taken, must stay.
+	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 {
 		t.f.Rows.Release(t.f.PID, rows, mtm.GID{})
 	}
 }
 
-// await takes the key of row. briefly: the statement does not want to wait.
+// await waits for the cluster-wide lock on row. With briefly, which is for SKIP LOCKED and NOWAIT, it fails after releaseLag.
 func (t *trial) await(ctx context.Context, c plan.Conn, row mtm.LockedRow, briefly bool) *mtm.Error {
 	if briefly {
 		var cancel context.CancelFunc
@@ -203,19 +207,19 @@ func errHeld(row mtm.LockedRow, why string) *mtm.Error {
 // Prepare implements plan.Trial.
 func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	t.f.screens.end()
-	t.fresh, t.skip.blocked = false, false
+	t.neededNewLocks, t.skip.blocked = false, false
 	if t.vacate(); t.run.overdue() {
 		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
 	}
-	t.hunger.count()
-	if e := t.hunger.goFirst(t.f.Sole, t.f.PID); e != nil {
+	t.starvation.count()
+	if e := t.starvation.goFirst(t.f.Sole, t.f.PID); e != nil {
 		return e
 	}
-	if e := t.letPass(ctx, c); e != nil {
+	if e := t.awaitPrecedence(ctx, c); e != nil {
 		return e
 	}
 	if row := t.awaited; row != nil {
-		t.awaited, t.hunger.waited = nil, row
+		t.awaited, t.starvation.waited = nil, row
 		if e := t.await(ctx, c, *row, false); e != nil {
 			return e
 		}
@@ -224,7 +228,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	if e != nil || len(t.skip.tables) == 0 {
 		return e
 	}
-	if t.run.passed() < releaseLag { // the session's timeouts are hardly shorter
+	if t.run.passed() < releaseLag { // the session's timeouts are hardly ever this short, so they need not be read
 		return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return t.occupy(ctx, pause) }})
 	}
 	return patience.Await(ctx, c, patience.Wait{
@@ -236,7 +240,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 // Abandon implements plan.Trial.
 func (t *trial) Abandon(context.Context, plan.Conn) *mtm.Error {
 	t.f.screens.end()
-	t.hunger.end()
+	t.starvation.end()
 	t.vacate()
 	t.keepOnly(nil)
 	return nil

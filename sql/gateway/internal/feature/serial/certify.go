@@ -1,5 +1,6 @@
-// Package serial makes SERIALIZABLE hold across nodes. Such a transaction emits the tables that it read and wrote just before PREPARE
-// TRANSACTION, in the same write. The gateway gets them too, and has them certified before it reports the transaction as prepared.
+// Package serial makes SERIALIZABLE hold across nodes. A serializable transaction emits the list of tables that it read and wrote just before
+// PREPARE TRANSACTION, in the same network write. The gateway gets that list too, and has it certified before it reports the transaction as
+// prepared.
 package serial
 
 import (
@@ -16,25 +17,26 @@ import (
 
 // Certifier checks SERIALIZABLE transactions against those of other nodes. No method blocks.
 type Certifier interface {
-	// Mark is the present moment. It never decreases.
+	// Mark returns the current logical time, which never decreases.
 	Mark() uint64
-	// Certify aborts gid if it conflicts with a remote transaction, now or later. Its snapshot was taken after Mark gave since,
-	// and has the announcements pending, but not the ends of those users' prepared transactions.
-	// It comes between Commits.Permit and Commits.Prepared; Commits.Wait reports the abort.
+	// Certify aborts gid if it conflicts with a remote transaction, now or later. The snapshot of gid was taken after Mark returned since.
+	// pending lists the clients' own prepared transactions that the snapshot shows as prepared but not yet ended. Certify is called between
+	// Commits.Permit and Commits.Prepared, and Commits.Wait reports the abort.
 	Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID)
-	// Abort takes the place of Certify for a transaction that cannot be checked.
+	// Abort is called instead of Certify, and aborts a transaction that cannot be checked.
 	Abort(gid mtm.GID, cause *mtm.Error)
 }
 
-// access emits the footprint of a serializable transaction, and gives no row for another. It answers with plan.AccessPrefix, the footprint
-// in hexadecimal, and the users' prepared transactions that the snapshot shows.
+// access emits the footprint of a serializable transaction, which lists the tables that it read and wrote. At other isolation levels it returns
+// no row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' own prepared transactions that the snapshot shows.
 //
-// The session's counts tell which of the tables $2 it has written, and which of $3 and $4 it has read. Parallel workers may have read one of $4
-// without a count: so if one has none, or there are no lists, it takes pg_locks. There, reads are its predicate locks, which outlast a rollback to a
-// savepoint. Those of the session's earlier transactions are told apart by the virtual transaction ID.
+// The session's statistics counters show which of the tables $2 it has written, and which of $3 and $4 it has read. Parallel workers may have
+// read a table of $4 without being counted. So if such a table has no count, or the lists are unusable, the query reads pg_locks instead. There
+// the reads are the predicate locks, which outlast a rollback to a savepoint. The virtual transaction ID distinguishes them from the predicate
+// locks of the session's earlier transactions.
 //
-// Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be
-// named has the empty name, which stands for all tables.
+// Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be named gets the empty name, which
+// stands for all tables.
 var access = plan.Declare("access", plan.Qualify(`
 WITH lists AS MATERIALIZED (
 	SELECT `+plan.Listed+` AND NOT EXISTS (SELECT FROM `+plan.Among(4)+`
@@ -70,29 +72,29 @@ var errUnseenIsolation = &mtm.Error{
 	Hint:   "The transaction might succeed if retried.",
 }
 
-// serializableWarning is what SERIALIZABLE covers: PostgreSQL's predicate locks do not leave their node.
+// serializableWarning tells a client that SERIALIZABLE holds only within one node, because PostgreSQL's predicate locks are local to their node.
 var serializableWarning = &mtm.Error{
 	Code: "01000", Msg: "SERIALIZABLE is enforced within one node; between nodes, only changes to the same rows conflict",
 	Detail: "Two transactions on different nodes that each read what the other changes can both commit (write skew).",
 	Hint:   `Run "mtmctl cluster-locks on", or run such transactions on one node. Until then, FOR UPDATE helps only if the other one changes a locked row.`,
 }
 
-// Feature is that, for one session.
+// Feature has one session's SERIALIZABLE transactions certified against those of other nodes, or warns the client if certification is off.
 type Feature struct {
 	plan.Passive
-	Certifier Certifier     // nil: the level holds within this node
-	Oldest    func() uint64 // the least Since of the open transactions, or a later mark
-	Elsewhere func() bool   // other nodes have lately committed such transactions
-	Likely    bool          // the session has asked for SERIALIZABLE; others are spared the footprint
+	Certifier Certifier     // nil if SERIALIZABLE holds only within this node
+	Oldest    func() uint64 // returns the least Since of all open transactions, or the current mark if there are none
+	Elsewhere func() bool   // reports whether other nodes have recently committed SERIALIZABLE transactions
+	Likely    bool          // the session has asked for SERIALIZABLE; other sessions skip the footprint query
 
 	since  atomic.Uint64
 	warned bool
 }
 
-// Since is a Certifier.Mark from before the snapshot of the open transaction.
+// Since returns a value of Certifier.Mark from before the open transaction took its snapshot.
 func (f *Feature) Since() uint64 { return f.since.Load() }
 
-// Statement implements plan.Feature. A snapshot that is imported may be that of any open transaction.
+// Statement implements plan.Feature. An imported snapshot may be that of any open transaction, so importing one moves Since back to the oldest.
 func (f *Feature) Statement(p *plan.Plan) {
 	if p.Has(statement.ImportsSnapshot) && f.Certifier != nil {
 		p.Before = append(p.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error {
@@ -115,15 +117,16 @@ func (f *Feature) Observe(e plan.Event) {
 	}
 }
 
-// Closing implements plan.Feature. Deferred triggers read and write too, so they run first, and in a statement of their own: users' code
-// could read the token from its error context.
+// Closing implements plan.Feature. It collects the tables that a serializable transaction read and wrote, for certification. Deferred triggers
+// read and write too, so they run first. They run in a separate statement, because users' code could read the authentication token from its
+// error context.
 func (f *Feature) Closing(c *plan.Closing) {
 	if f.Certifier == nil || !c.State.Node.ClusterLocks {
 		c.Prepared = f.warn
 		return
 	}
 	if f.Likely {
-		r := c.Reach // the snapshot of a block that DDL has overtaken may lack an index
+		r := c.Reach // if DDL has committed since the transaction began, its snapshot may lack an index
 		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
 	}
@@ -134,7 +137,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 	}
 }
 
-// warn warns a client, once, that commits at this level while other nodes do so too.
+// warn returns serializableWarning, once per session, if the client commits at level serializable while other nodes do so too.
 func (f *Feature) warn(level string) *mtm.Error {
 	if level != "serializable" || f.warned || !f.Elsewhere() {
 		return nil
@@ -143,7 +146,8 @@ func (f *Feature) warn(level string) *mtm.Error {
 	return serializableWarning
 }
 
-// certify has a prepared transaction checked, if it is serializable.
+// certify passes a prepared transaction to the Certifier, if it is serializable. answer is its isolation level, or the result of the query
+// access.
 func (f *Feature) certify(gid mtm.GID, answer string) {
 	if answer == "read committed" || answer == "repeatable read" || answer == "read uncommitted" {
 		return

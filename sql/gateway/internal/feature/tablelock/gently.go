@@ -8,30 +8,31 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// DETACH PARTITION CONCURRENTLY runs as a plain DETACH, in one transaction on all nodes. It must not keep writers in a queue behind it
-// while it waits for a long transaction. So it asks for its tables for a moment only, again and again.
+// DETACH PARTITION CONCURRENTLY runs as a plain DETACH, in one transaction on all nodes. The statement must not keep writers queued behind it
+// while it waits for a long transaction. Therefore it locks "gently": it waits for its table locks only briefly, pauses, and tries again.
 
 const (
-	// gentlePatience is how long it waits for the other nodes, and then for this one. Together that is less than the time for which a
-	// reservation lets all writers pass.
-	gentlePatience = 100 * time.Millisecond
-	gentlePause    = 400 * time.Millisecond
+	// gentleLockTimeout is how long one attempt of lockGently waits for the other nodes, and then again for this node. Together that is less than
+	// the time for which a pending table lock on another node lets all writers pass.
+	gentleLockTimeout = 100 * time.Millisecond
+	gentlePause       = 400 * time.Millisecond
 )
 
 var (
-	errImpatient = &mtm.Error{Code: "55P03", Msg: "the tables are in use"}
+	errTablesInUse = &mtm.Error{Code: "55P03", Msg: "the tables are in use"}
 
 	tryLocks = plan.Declare("try_locks", "SELECT mtm.try_locks($1::pg_catalog.text[], $2::pg_catalog.text)")
 )
 
-// lockGently is lockStep for such a statement. It also takes the locks here.
+// lockGently replaces lockStep for DETACH PARTITION CONCURRENTLY. It makes short attempts, with pauses in between, so that writers do not queue
+// behind it. Unlike lockStep, it also locks the tables on this node.
 func (f *Feature) lockGently(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
 	if want.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, want.timeout, want.expired)
 		defer cancel()
 	}
-	want.timeout, want.expired, want.gentle = gentlePatience, errImpatient, true
+	want.timeout, want.expired, want.gentle = gentleLockTimeout, errTablesInUse, true
 	var commands []string
 	for _, table := range want.tables {
 		if table.Lockable {
@@ -40,12 +41,12 @@ func (f *Feature) lockGently(ctx context.Context, c plan.Conn, want lockPlan) *m
 	}
 	for step := len(f.steps); ; {
 		e := f.lockStep(ctx, c, want)
-		if e != nil && e != errImpatient {
+		if e != nil && e != errTablesInUse {
 			return e
 		}
-		ask := plan.Ping // which keeps the session from its timeout
+		ask := plan.Ping // any query resets the session's idle timeout
 		if e == nil {
-			ask = tryLocks.With(plan.Array(commands), gentlePatience.String())
+			ask = tryLocks.With(plan.Array(commands), gentleLockTimeout.String())
 		}
 		if locked, e := c.Probe(ask); e != nil || locked == "t" {
 			return e

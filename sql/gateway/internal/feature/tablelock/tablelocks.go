@@ -1,8 +1,9 @@
 // Package tablelock orders the waits for table locks across nodes.
 //
-// Before a statement whose text shows its table locks, the session takes each table's key from the lock manager, so that statements of
-// different nodes queue in one order. Then it reserves the tables on the other members, and last the statement locks them here.
-// All this only orders waits. Safety rests on the appliers, which lock what the payload changes and what its footprint lists.
+// Before a statement whose text shows which tables it locks, the session takes a lock on each table (the table's "key") from the cluster's lock
+// manager, so that statements of different nodes queue in one order. Then the session has the other members lock the tables (a Reservation), and
+// last the statement locks them on this node. This package only orders waits. Safety comes from the apply workers, which lock the tables that a
+// transaction has changed, and those that it lists in its footprint.
 package tablelock
 
 import (
@@ -22,35 +23,36 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reservation is the table locks that the other members hold for one transaction. They are taken in steps, numbered from 0.
-// A member that cannot hold them is passed over. One goroutine uses it.
+// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node. The locks are taken in steps,
+// numbered from 0. A member that cannot hold them is skipped. Only one goroutine uses a Reservation.
 type Reservation interface {
 	// Lock waits until all members hold the tables, or until ctx ends. The error is 55P03, with nowait, or 40P01.
 	Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error
-	// Bind names the transaction before it is prepared, so that it is applied under these locks.
+	// Bind tells the members the transaction's GID before it is prepared, so that they apply its changes under these locks.
 	Bind(gid mtm.GID)
-	// Keep releases all but the first steps. Keep(0) ends the reservation.
+	// Keep releases the locks of all steps from number steps on. Keep(0) ends the reservation.
 	Keep(steps int)
 }
 
-// Feature is what the transaction of process PID holds on other nodes.
+// Feature takes and releases table locks on the other nodes, for the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
 	PID     int32
-	Locks   advisory.Locks // nil: only footprints are emitted
+	Locks   advisory.Locks // if nil, table locks reach the other nodes only at commit, in the footprint
 	Reserve func(pid int32) Reservation
 	Own     *own.Conn
 	Log     *slog.Logger
 
-	reservation Reservation     // nil while there is no step
-	steps       [][]lockedTable // one per statement
-	gid         mtm.GID         // of its commit
-	stale       atomic.Bool     // PostgreSQL may have released some of them here
+	reservation Reservation     // nil while steps is empty
+	steps       [][]lockedTable // the tables that each statement has locked in advance
+	gid         mtm.GID         // the transaction's GID, once it is committing
+	stale       atomic.Bool     // a rollback or a commit may have released some of the tables in PostgreSQL
 }
 
 const (
-	maxLockSteps = 1000 // statements of a transaction that lock tables in advance
-	// releaseLag is how long NOWAIT waits for a key: its last holder gives it up just after its client is answered.
+	maxLockSteps = 1000 // the most statements of one transaction that lock their tables cluster-wide in advance
+	// releaseLag is how long NOWAIT still waits for the lock manager, because the previous holder releases its lock just after its client is
+	// answered.
 	releaseLag = 250 * time.Millisecond
 )
 
@@ -67,7 +69,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 			return e
 		}
 		if f.stale.Swap(false) {
-			f.review(c.State().Began)
+			f.releaseEnded(c.State().Began)
 		}
 		if want.tables = f.withoutLocal(slices.DeleteFunc(want.tables, f.reserved)); len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
 			return nil
@@ -79,8 +81,8 @@ func (f *Feature) Statement(p *plan.Plan) {
 	}})
 }
 
-// Closing implements plan.Feature. The other members learn under which GID the transaction commits, and its footprint has the locks that no
-// change stands for.
+// Closing implements plan.Feature. It tells the members that hold the reservation under which GID the transaction commits. It also emits the
+// table locks that the transaction's changes do not imply, such as those of LOCK TABLE.
 func (f *Feature) Closing(c *plan.Closing) {
 	if r := f.reservation; r != nil && f.gid != c.GID {
 		f.gid = c.GID
@@ -104,14 +106,15 @@ func (f *Feature) Chore(s *plan.State, _ plan.Moment) plan.Job {
 		return nil
 	}
 	began := s.Began
-	return func(context.Context, plan.Conn) *mtm.Error { f.review(began); return nil }
+	return func(context.Context, plan.Conn) *mtm.Error { f.releaseEnded(began); return nil }
 }
 
-// Close is for the end of the session.
+// Close releases all of the session's table locks in the cluster, at the end of the session.
 func (f *Feature) Close() { f.keep(0) }
 
-// review releases in the cluster what PostgreSQL has released here. Everything that was sent must have been answered.
-func (f *Feature) review(inBlock bool) {
+// releaseEnded releases in the cluster the table locks that PostgreSQL has released on this node. PostgreSQL must have answered all that the
+// session sent.
+func (f *Feature) releaseEnded(inBlock bool) {
 	if inBlock && len(f.steps) > 0 {
 		f.keep(f.stepsHeld())
 	} else {
@@ -119,7 +122,7 @@ func (f *Feature) review(inBlock bool) {
 	}
 }
 
-// reserved reports whether an earlier statement has locked the table so, or exclusively.
+// reserved reports whether an earlier statement has locked the table in the cluster, in the same mode or in ACCESS EXCLUSIVE mode.
 func (f *Feature) reserved(table lockedTable) bool {
 	return slices.ContainsFunc(f.steps, func(step []lockedTable) bool {
 		return slices.ContainsFunc(step, func(t lockedTable) bool {
@@ -128,7 +131,7 @@ func (f *Feature) reserved(table lockedTable) bool {
 	})
 }
 
-// lockStep takes the keys and reservations of one statement, or none of them.
+// lockStep locks the tables of one statement, first in the lock manager and then on the other members. It takes all these locks or none.
 func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
 	step := len(f.steps)
 	if f.steps = append(f.steps, want.tables); step == 0 {
@@ -153,7 +156,8 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 	return e
 }
 
-// takeKeys takes the tables' keys. With false and no error, the statement is to go on without keys and reservations.
+// takeKeys takes the lock manager's lock on each table. If it returns false and no error, the statement must continue without any cluster-wide
+// locks.
 func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
 	for _, table := range want.tables {
 		got := false
@@ -164,10 +168,10 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			}})
 		}
 		switch e = acquire(ctx, true); {
-		case e != nil && e.Code == mtm.CodeNotSupported: // a member of an older release
+		case e != nil && e.Code == mtm.CodeNotSupported: // a member runs an older release, without these locks
 			return false, nil
 		case e != nil || got:
-		case f.uses(table): // the key's holder may be waiting for this session, which PostgreSQL would let go first
+		case f.uses(table): // the lock's holder may be waiting for this session, which PostgreSQL would let go first
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
@@ -189,19 +193,20 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 	return true, nil
 }
 
-// queueBehindHolder waits for the key's holder in PostgreSQL, where that holds the table too, itself or by a reservation. So pg_locks
-// shows the wait, and PostgreSQL finds local deadlocks.
+// queueBehindHolder waits in PostgreSQL for the session that holds the lock manager's lock on table. That session has the table locked on this
+// node too, directly or by a reservation. This way pg_locks shows the wait, and PostgreSQL detects local deadlocks.
 func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	if !table.Lockable {
 		return nil
 	}
 	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once(table.lockSQL()),
 		plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait"))
-	f.stale.Store(false) // that ROLLBACK has released nothing of the client's
+	f.stale.Store(false) // the ROLLBACK TO above has released none of the client's locks
 	return e
 }
 
-// keep releases all but the first steps: the reservations, and then the keys, whose next holder finds the tables free.
+// keep releases the locks of all steps from number steps on. It releases the reservations before the lock manager's locks, so that the next
+// holder finds the tables free.
 func (f *Feature) keep(steps int) {
 	if len(f.steps) <= steps {
 		return

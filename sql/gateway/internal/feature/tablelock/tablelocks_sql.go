@@ -17,20 +17,20 @@ import (
 
 // This file asks PostgreSQL about table locks: which ones a statement will take, and which ones a transaction holds.
 
-// lockPlan is what one statement is to lock in the cluster.
+// lockPlan lists the tables that one statement must lock in the cluster, and says how to wait for them.
 type lockPlan struct {
-	tables  []lockedTable // in key order
+	tables  []lockedTable // sorted by inKeyOrder
 	nowait  bool
-	gentle  bool          // it joins no queue in PostgreSQL to wait for a key
+	gentle  bool          // wait for the lock manager without joining a lock queue in PostgreSQL
 	timeout time.Duration // 0: none
-	expired *mtm.Error    // what the client is told after it
+	expired *mtm.Error    // the client's error when timeout expires
 }
 
-// lockedTable is a row of namedTables.
+// lockedTable is a table that a statement will lock, as the query namedTables returns it.
 type lockedTable struct {
 	mtm.TableLock
 	OID      uint32 `json:"oid"`
-	Quoted   string `json:"quoted"`   // its name for LOCK TABLE
+	Quoted   string `json:"quoted"`   // the table's quoted name, for LOCK TABLE
 	Lockable bool   `json:"lockable"` // the client's role may run LOCK TABLE on it by that name
 }
 
@@ -43,13 +43,14 @@ func (t lockedTable) lockSQL() string {
 // maxLockedTables bounds the tables that one statement locks in advance.
 const maxLockedTables = 1000
 
-// namedTables resolves names $1 with modes $2, reaches $3 and privileges $4 for the session of process $5. It gives a JSON array of
-// lockedTable, in hex. It leaves out what the role may not lock, what is not logged, and what the transaction has created or changed and
-// has locked so already. In another session, to_regclass does not see that a temporary table hides a name; the session's temporary schema
-// has the number with which its virtual transaction ID begins.
+// namedTables resolves the tables that a statement of process $5 will lock, and returns a JSON array of lockedTable, in hex. $1 has the names,
+// $2 the lock modes, $3 how far each lock extends (to child tables, or to an index's table), and $4 the required privileges. The query omits
+// tables that the role may not lock, that are not logged, or that the transaction has created or altered and has already locked in that mode. If
+// the query runs in another session, to_regclass does not see that a temporary table hides a name. The query therefore finds the temporary
+// schema of process $5 by the number with which its virtual transaction ID begins.
 //
-// pg_locks is read only for those two cases, since it grows with each table of the transaction. The subqueries around the parameters
-// let PostgreSQL keep one plan.
+// pg_locks is read only for names that a temporary table may hide and for tables that the transaction has changed, because it grows with each
+// table that the transaction uses. The subqueries around the parameters let PostgreSQL keep one plan.
 var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held AS MATERIALIZED (
   SELECT relation, mode, 'pg_temp_' || pg_catalog.split_part(virtualtransaction, '/', 1) AS temporary
   FROM pg_catalog.pg_locks WHERE pid = (SELECT $5::pg_catalog.int4) AND granted
@@ -78,13 +79,13 @@ var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held
 )
 SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, 'UTF8'), 'hex') FROM found`)).Flagged(plan.Pinned)
 
-// show is SHOW, which takes no snapshot, and puts its answer into value.
+// show returns a step that stores the setting name in value. It uses SHOW, which takes no snapshot.
 func show(name string, value *string) plan.Step {
 	return plan.Declare("show_"+name, "SHOW "+name).Noting(func(_ *plan.State, shown string) { *value = shown })
 }
 
-// tableFootprint emits the transaction's table locks that exclude writers, behind a token. Names come from PostgreSQL's caches: the
-// snapshot may be older than a table.
+// tableFootprint emits a logical message, authenticated by a token, with the transaction's table locks that are stronger than ROW EXCLUSIVE.
+// Names come from PostgreSQL's caches, because the snapshot may be older than a table.
 var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALIZED (
   SELECT relation, mode FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
     AND mode <> ALL ('{AccessShareLock,RowShareLock,RowExclusiveLock,SIReadLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(relation)
@@ -97,7 +98,7 @@ var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALI
 SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || pg_catalog.json_build_object(
   'tables', pg_catalog.json_agg(found))::pg_catalog.text, 'UTF8')) FROM found HAVING pg_catalog.count(*) <> 0`)).Flagged(plan.Pinned)
 
-// planLocks finds out what locks stand for.
+// planLocks resolves the table names in locks, and reads the session's timeouts, to build the statement's lockPlan.
 func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lockPlan, e *mtm.Error) {
 	var columns [4][]string
 	for _, l := range locks.Tables {
@@ -129,9 +130,9 @@ func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lock
 
 const waitedDetail = "It waited for a table lock in the cluster."
 
-// resolveOutside runs namedTables in the gateway's own connection, with the session's role and search_path. In the session it would take
-// the transaction's snapshot, which LOCK TABLE is to precede. If it fails there, the statement meets the same error or locks only here.
-// steps run in the session meanwhile.
+// resolveOutside runs namedTables on the gateway's own connection, with the session's role and search_path. In the session, the query would take
+// the transaction's snapshot, which LOCK TABLE must precede. If the query fails, the client's statement either meets the same error or locks
+// only on this node. steps run in the session first.
 func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]string) (string, *mtm.Error) {
 	var path, role, user string
 	if _, e := c.Probe(append(steps, show("search_path", &path), show("role", &role), show("session_authorization", &user))...); e != nil || f.Own == nil {
@@ -153,7 +154,8 @@ func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]strin
 	return found, nil
 }
 
-// withoutLocal removes the local tables, or none if it cannot tell. In the client's session the query would leave a lock behind.
+// withoutLocal removes from tables those whose rows are not replicated (mtm.local_tables), or none if the lookup fails. It uses the gateway's
+// own connection, because the query would leave a lock in the client's transaction.
 func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
 	if f.Own == nil || len(tables) == 0 {
 		return tables
@@ -178,13 +180,14 @@ func (f *Feature) heldHere() ([]heldLock, error) {
 	})
 }
 
-// uses reports whether the transaction holds any lock on the table, or may.
+// uses reports whether the transaction holds any lock on the table in PostgreSQL. It also returns true if the lookup fails.
 func (f *Feature) uses(table lockedTable) bool {
 	held, err := f.heldHere()
 	return err != nil && f.Own != nil || slices.ContainsFunc(held, func(l heldLock) bool { return l.OID == table.OID })
 }
 
-// stepsHeld counts the steps up to the last of which PostgreSQL still holds a lock for the session. If it cannot tell, that is all.
+// stepsHeld returns the number of steps up to the last one whose tables the session still has a lock on in PostgreSQL. If the lookup fails, it
+// counts all steps.
 func (f *Feature) stepsHeld() int {
 	held, err := f.heldHere()
 	n := len(f.steps)
@@ -194,7 +197,7 @@ func (f *Feature) stepsHeld() int {
 	return n
 }
 
-// shownDuration reads a time as SHOW prints it; 0 if it is none.
+// shownDuration parses a duration as SHOW prints it, such as "5s". It returns 0 for any other text.
 func shownDuration(shown string) time.Duration {
 	number := strings.TrimRight(shown, "dhimns")
 	n, _ := strconv.Atoi(number)

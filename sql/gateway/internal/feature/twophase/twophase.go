@@ -1,6 +1,6 @@
-// Package twophase is the client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name of mtm's, and then commits
-// a transaction that announces it by the client's name. COMMIT PREPARED and ROLLBACK PREPARED are a transaction that orders it.
-// logrep/capture/user.go says what the nodes make of that.
+// Package twophase implements a client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name that mtm chooses, and
+// then commits a second transaction that announces the first under the client's name. COMMIT PREPARED and ROLLBACK PREPARED each commit a
+// transaction that orders all nodes to end the prepared one. logrep/capture/user.go explains how the nodes process these transactions.
 package twophase
 
 import (
@@ -15,18 +15,18 @@ import (
 	"mtm/sql/statement"
 )
 
-// Feature is that.
+// Feature replaces a client's PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED with their cluster-wide equivalents.
 type Feature struct {
 	plan.Passive
 	Announce func(mtm.GID) // gateway.Commits.Announce
-	Retries  int           // of COMMIT PREPARED and ROLLBACK PREPARED, after a conflict
-	Retried  func()        // counts one
+	Retries  int           // how often COMMIT PREPARED and ROLLBACK PREPARED are retried after a conflict
+	Retried  func()        // counts one retry in the gateway's statistics
 }
 
 // maxGID is PostgreSQL's GIDSIZE, in bytes.
 const maxGID = 200
 
-// refusalOfGID says why a client may not use the name of a prepared transaction.
+// refusalOfGID returns an error if a client may not use gid as the name of a prepared transaction, and otherwise nil.
 func refusalOfGID(gid string) *mtm.Error {
 	switch {
 	case strings.HasPrefix(gid, mtm.GIDPrefix):
@@ -52,7 +52,7 @@ func (f Feature) Statement(p *plan.Plan) {
 	switch e := refusalOfGID(name); {
 	case p.Kind == statement.PrepareTx && p.Where.Open():
 		p.Replace("PREPARE TRANSACTION", func(_ context.Context, c plan.Conn) *mtm.Error {
-			if e != nil { // it ends the block all the same
+			if e != nil { // a refused PREPARE TRANSACTION still ends the block
 				c.Rollback()
 				return e
 			}
@@ -60,7 +60,7 @@ func (f Feature) Statement(p *plan.Plan) {
 		})
 	case e != nil:
 		p.Refuse(e)
-	case p.Kind == statement.PrepareTx: // PostgreSQL warns
+	case p.Kind == statement.PrepareTx: // outside a block the statement runs unchanged, and PostgreSQL warns
 	case p.Where.Open():
 		p.Refuse(plan.NotInBlock(tag))
 	default:
@@ -70,7 +70,7 @@ func (f Feature) Statement(p *plan.Plan) {
 
 var begin = plan.Once("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
 
-// finish ends what a client has prepared as name, on all nodes.
+// finish commits or rolls back, on all nodes, the transaction that a client has prepared under name.
 func (f Feature) finish(c plan.Conn, name string, commit bool) *mtm.Error {
 	request := plan.Request{Age: uint64(time.Now().UnixMicro()), TwoPhase: true}
 	order := plan.Once("SELECT mtm.finish_prepared(" + mtm.QuoteLiteral(name) + ", " + strconv.FormatBool(commit) + ")")

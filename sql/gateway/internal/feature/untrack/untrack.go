@@ -4,7 +4,8 @@ package untrack
 
 import "mtm/sql/gateway/internal/plan"
 
-// Feature is that, for a session in a server that needs it.
+// Feature adds a call of mtm.untrack() to each commit, so that its PREPARE TRANSACTION gets no entry in pg_stat_statements. A session has this
+// feature only if its server would make such entries.
 type Feature struct{ plan.Passive }
 
 var untrack = plan.Declare("untrack", "SELECT FROM mtm.untrack() f WHERE f IS NULL")

@@ -23,11 +23,13 @@ var (
 	}
 )
 
-// Feature prepares the session before each statement that may change rows of such a table.
+// Feature calls mtm.allow_changes before each statement that may change rows of a table with a virtual generated column and no key.
 type Feature struct {
 	plan.Passive
 
-	allowed atomic.Bool // the running statement is plain DML, and none of its tables has been refused a moment ago
+	// allowed is set if the running statement is plain DML, and mtm.allow_changes has just found that PostgreSQL accepts changes of all its
+	// tables.
+	allowed atomic.Bool
 }
 
 // Statement implements plan.Feature.
@@ -46,8 +48,9 @@ func (f *Feature) Statement(p *plan.Plan) {
 	p.Before = append(p.Before, step.Noting(func(_ *plan.State, value string) { f.allowed.Store(plain && value == "t") }))
 }
 
-// Replace gives the error that the client gets in place of PostgreSQL's, or nil. If PostgreSQL refuses a table that it has accepted a moment
-// before, the session has reloaded the table in between, for example after ANALYZE. Another try then succeeds.
+// Replace returns the error that the client gets in place of PostgreSQL's errorResponse, or nil. If PostgreSQL refuses a table that it accepted
+// a moment before, the session has reloaded the table's definition in between, for example after ANALYZE. A retry then succeeds, so the client
+// gets 40001.
 func (f *Feature) Replace(errorResponse []byte) *mtm.Error {
 	if f.allowed.Swap(false) && wire.Field(errorResponse, 'R') == "CheckCmdReplicaIdentity" && wire.Field(errorResponse, 'C') == "42P10" {
 		return errReloaded

@@ -1,4 +1,5 @@
-// Package winner lets a statement that has lost against long work wait for the end of that work before it is repeated.
+// Package winner lets a statement that has lost a conflict against a long-running transaction (the "winner") wait for that transaction to end
+// before the statement is retried.
 package winner
 
 import (
@@ -11,13 +12,13 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Waits is the waits of all sessions. The zero value is ready.
+// Waits tracks the sessions that wait for the transaction that they lost a conflict against, before they retry. The zero value is ready to use.
 type Waits struct {
-	Await   func(context.Context, mtm.Winner) error // gateway.Config.AwaitWinner
-	Refused func() *mtm.Error                       // gateway.Commits.Refused
+	Await   func(context.Context, mtm.Winner) error // waits until the winner has ended: gateway.Config.AwaitWinner
+	Refused func() *mtm.Error                       // says why the node does not serve: gateway.Commits.Refused
 
 	mu   sync.Mutex
-	open map[int32]wait // by PostgreSQL process
+	open map[int32]wait // the waits in progress, by PostgreSQL process ID
 }
 
 type wait struct {
@@ -25,13 +26,14 @@ type wait struct {
 	end    context.CancelCauseFunc
 }
 
-// Loss is what a statement has lost against.
+// Loss describes a conflict that a statement has lost.
 type Loss struct {
-	Err            *mtm.Error    // has the Winner
-	Waited, Passed time.Duration // already: for this winner, and since the statement began
+	Err            *mtm.Error    // the statement's error, whose field Winner must be set
+	Waited, Passed time.Duration // the time already spent waiting for this winner, and since the statement began
 }
 
-// Wait waits in the session of process pid, as PostgreSQL would wait for the winner's lock. seen: the winner's end was.
+// Wait makes the session of process pid wait for the winner of loss, as PostgreSQL would wait for the winner's lock. seen reports whether the
+// winner is known to have ended.
 func (w *Waits) Wait(ctx context.Context, c plan.Conn, pid int32, loss Loss) (seen bool, e *mtm.Error) {
 	if w.Await == nil {
 		return false, nil
@@ -50,7 +52,7 @@ func (w *Waits) Wait(ctx context.Context, c plan.Conn, pid int32, loss Loss) (se
 	return seen, e
 }
 
-// refusalPoll is how often a wait asks whether the node still serves.
+// refusalPoll is how often a waiting session checks whether the node still serves clients.
 const refusalPoll = 100 * time.Millisecond
 
 func (w *Waits) enter(pid int32, one wait) (leave func()) {
@@ -67,7 +69,7 @@ func (w *Waits) enter(pid int32, one wait) (leave func()) {
 	}
 }
 
-// List gives the winners that are waited for, by PostgreSQL process.
+// List returns the transaction that each waiting session waits for, by the session's PostgreSQL process ID.
 func (w *Waits) List() map[int32]mtm.Winner {
 	w.mu.Lock()
 	defer w.mu.Unlock()
