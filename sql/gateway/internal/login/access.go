@@ -12,7 +12,7 @@ import (
 	"mtm/sql/gateway/hba"
 )
 
-// currentAccess is the Access for a new connection.
+// currentAccess returns the access rules and limits for a new connection.
 func (g *Gate) currentAccess() (a hba.Access) {
 	if current := g.Access.Load(); current != nil {
 		a = (*current)()
@@ -23,7 +23,8 @@ func (g *Gate) currentAccess() (a hba.Access) {
 	return a
 }
 
-// checkRules refuses a client that the rules do not admit, and notes in a what else they demand.
+// checkRules refuses a client that the gateway's hba rules do not admit. Otherwise it stores the matching rule in a, for the later check of the
+// method.
 func (g *Gate) checkRules(ctx context.Context, a *Login) *mtm.Error {
 	certErr := a.verifyCertificate()
 	if a.access.Rules == nil {
@@ -50,7 +51,7 @@ func (g *Gate) checkRules(ctx context.Context, a *Login) *mtm.Error {
 	return nil
 }
 
-// refusal is what the client is told. The cause is for the log only.
+// refusal returns the authorization error with the message msg for the client. cause appears only in the log.
 func (a *Login) refusal(msg string, cause error) *mtm.Error {
 	e := &mtm.Error{Code: mtm.CodeInvalidAuth, Msg: msg, Err: cause}
 	if a.Client.Via != 0 {
@@ -71,12 +72,13 @@ func (a *Login) describe() string {
 	return fmt.Sprintf("host %q, user %q, %s, %s", a.Client.Addr.Addr().String(), a.who.User, what, encryption)
 }
 
-// verifyCertificate sets a.verified, or says why not. The TLS handshake has proved only that the client has the certificate's key.
+// verifyCertificate verifies the client's certificate and sets a.verified, or returns why it is not valid. The TLS handshake has proved only
+// that the client has the certificate's key.
 func (a *Login) verifyCertificate() error {
 	if a.Client.TLS == nil || len(a.Client.TLS.Certificates) == 0 {
 		return errors.New("the client sent no certificate")
 	}
-	if a.access.ClientCAs == nil { // to x509 that would mean the system's authorities
+	if a.access.ClientCAs == nil { // with nil roots, x509 would trust the system's authorities
 		return errors.New("no authority is configured")
 	}
 	chain, between := a.Client.TLS.Certificates, x509.NewCertPool()
@@ -90,7 +92,7 @@ func (a *Login) verifyCertificate() error {
 	return err
 }
 
-// rolesSQL lists role $1 and those that it is a member of. As in pg_hba.conf, a superuser is not thereby a member.
+// rolesSQL lists role $1 and the roles that it is a member of. As in pg_hba.conf, being a superuser does not count as membership.
 const rolesSQL = `WITH RECURSIVE member (oid) AS (
 	SELECT oid FROM pg_roles WHERE rolname = $1::text::name UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
 ) SELECT rolname::text FROM pg_roles JOIN member USING (oid)`
@@ -104,7 +106,7 @@ func (g *Gate) rolesOf(ctx context.Context, user string) (roles []string, err er
 	return roles, err
 }
 
-// method is what this gateway's rule demands; empty: it has no rules.
+// method returns the authentication method that the client's rule on this gateway demands, or "" if the gateway has no rules.
 func (a *Login) method() hba.Method {
 	if a.rule == nil {
 		return ""
@@ -112,8 +114,8 @@ func (a *Login) method() hba.Method {
 	return a.rule.Method
 }
 
-// checkMethod refuses a client if PostgreSQL's first Authentication message, request, asks for less than a rule demands: this gateway's, or
-// that of the gateway that relays the client.
+// checkMethod refuses a client if request, PostgreSQL's first Authentication message, asks for a weaker method than an hba rule demands. Both
+// this gateway's rule and that of a gateway that relays the client apply.
 func (a *Login) checkMethod(request authRequest) *mtm.Error {
 	for _, demanded := range []hba.Method{a.method(), a.Client.Method} {
 		if !request.satisfies(demanded) {

@@ -12,7 +12,7 @@ import (
 	"mtm/sql/gateway/hba"
 )
 
-// Client is gateway.Client.
+// Client describes a client's connection, as the gateway that the client connected to sees it. gateway.Client documents the fields.
 type Client struct {
 	Addr    netip.AddrPort
 	TLS     *ClientTLS
@@ -24,8 +24,8 @@ type Client struct {
 // ClientTLS is the state of a client's TLS connection.
 type ClientTLS struct {
 	Version, Cipher uint16              // as in crypto/tls
-	Binding         []byte              // for SCRAM, of the certificate that the client was shown; nil: none is offered
-	Certificates    []*x509.Certificate // as the client sent them, its own first; not verified
+	Binding         []byte              // the SCRAM channel binding of the gateway's certificate; nil if none is offered
+	Certificates    []*x509.Certificate // the chain that the client sent, its own certificate first; not verified
 }
 
 // offersTLS reports whether the client may begin a TLS handshake now.
@@ -33,7 +33,7 @@ func (a *Login) offersTLS() bool {
 	return (a.access.Certificate != nil || a.gate.TLS != nil) && a.Client.TLS == nil && a.Client.Via == 0
 }
 
-// handshake begins TLS. direct: the client did not ask first.
+// handshake performs the TLS handshake with the client. direct means that the client began TLS without an SSLRequest.
 func (a *Login) handshake(ctx context.Context, conn net.Conn, direct bool) error {
 	conf := a.gate.TLS.Clone()
 	if a.access.Certificate == nil {
@@ -44,7 +44,7 @@ func (a *Login) handshake(ctx context.Context, conn net.Conn, direct bool) error
 			SessionTicketsDisabled: true, // as in PostgreSQL: a resumed session would outlive a reload of the certificates
 		}
 		if conf.ClientCAs = a.access.ClientCAs; conf.ClientCAs != nil {
-			conf.ClientAuth = tls.RequestClientCert // checkRules verifies it
+			conf.ClientAuth = tls.RequestClientCert // checkRules verifies the certificate
 		}
 	}
 	secure := tls.Server(conn, conf)

@@ -47,14 +47,15 @@ func (r authRequest) offersSCRAM() bool {
 	return r.code == authSASL && slices.Contains(strings.Split(string(r.data), "\x00"), scramPlain)
 }
 
-// authRelay carries PostgreSQL's requests for proof to the client, and its answers back.
+// authRelay relays PostgreSQL's authentication requests to the client, and the client's responses back.
 type authRelay struct {
 	*Login
-	asked bool         // PostgreSQL has asked for something
-	scram *scramBridge // nil: messages pass as they are
+	asked bool         // PostgreSQL has asked the client for credentials
+	scram *scramBridge // translates the SCRAM exchange; nil if messages pass unchanged
 }
 
-// step handles one Authentication message, and returns when PostgreSQL has more to say. An *mtm.Error is for the client.
+// step handles one Authentication message of PostgreSQL, including the client's response to it. An error of type *mtm.Error is meant for the
+// client.
 func (r *authRelay) step(ctx context.Context, msg []byte) error {
 	request, err := parseAuthRequest(msg)
 	if err != nil {
@@ -97,7 +98,7 @@ func (r *authRelay) admit(ctx context.Context, msg []byte) error {
 	return nil
 }
 
-// forClient is the message by which the client gets a request.
+// forClient returns the message that passes PostgreSQL's authentication request on to the client, adapted for SCRAM channel binding.
 func (r *authRelay) forClient(ctx context.Context, request authRequest) (msg []byte, err error) {
 	if request.offersSCRAM() {
 		r.beginSCRAM(ctx)
@@ -116,8 +117,8 @@ func (r *authRelay) forClient(ctx context.Context, request authRequest) (msg []b
 	return request.message(), err
 }
 
-// beginSCRAM sets up the translation for a client with TLS, if it is offered channel binding or PostgreSQL's connection has TLS too. If
-// the keys cannot be read, the exchange passes as it is, which may still succeed.
+// beginSCRAM sets up the translation of the SCRAM exchange for a client with TLS, if the client is offered channel binding or the connection to
+// PostgreSQL has TLS too. If the role's keys cannot be read, the exchange passes unchanged, and may still succeed.
 func (r *authRelay) beginSCRAM(ctx context.Context) {
 	a := r.Login
 	if _, secure := r.Backend.(*tls.Conn); a.Client.TLS == nil || a.Client.TLS.Binding == nil && !secure {
@@ -131,15 +132,15 @@ func (r *authRelay) beginSCRAM(ctx context.Context) {
 	r.scram = &scramBridge{keys: keys, binding: a.Client.TLS.Binding}
 }
 
-// awaitAnswer passes the client's answer on, if one comes before PostgreSQL's next message. It must watch both: only the GSSAPI libraries know
-// whether a GSSContinue is the last, and PostgreSQL may give up on a silent client.
+// awaitAnswer passes the client's response on, if one comes before PostgreSQL's next message. It must watch both connections: only the GSSAPI
+// libraries know whether a GSSContinue is the last, and PostgreSQL may give up on a silent client.
 func (r *authRelay) awaitAnswer(code uint32) error {
 	woken, done := make(chan struct{}), make(chan error, 1)
 	go func() {
 		err := r.passAnswer(code)
 		select {
 		case <-woken:
-			err = nil // what PostgreSQL has said counts
+			err = nil // PostgreSQL's next message has arrived, and takes precedence over this error
 		default:
 		}
 		if err != nil {
@@ -147,7 +148,7 @@ func (r *authRelay) awaitAnswer(code uint32) error {
 		}
 		done <- err
 	}()
-	_, _, _ = r.FromBackend.Header() // the caller meets its error again
+	_, _, _ = r.FromBackend.Header() // the caller gets any error again when it reads the header
 	close(woken)
 	_ = r.Conn.SetReadDeadline(time.Unix(1, 0))
 	err := <-done
@@ -162,7 +163,7 @@ func (r *authRelay) passAnswer(code uint32) error {
 	case err != nil:
 		return wire.ErrLeft
 	case typ != 'p' && code == authGSSContinue:
-		return nil // the exchange is over for the client: this is for the session
+		return nil // the client has finished the GSSAPI exchange, and this message belongs to the session
 	case typ != 'p' || size > maxPassword:
 		return wire.ProtocolError(fmt.Sprintf("expected password response, got message type %d", typ))
 	}

@@ -49,8 +49,8 @@ func (g *Gate) connectBackend(ctx context.Context, a *Login) (net.Conn, error) {
 	return secure, nil
 }
 
-// needsTLS reports whether PostgreSQL's pg_hba.conf refuses that login on the connection plain, and may admit it with TLS. If the file
-// cannot be read, PostgreSQL's own answer to the client will say more.
+// needsTLS reports whether PostgreSQL's pg_hba.conf refuses who on the unencrypted connection plain, but may admit who with TLS. If the file
+// cannot be read, needsTLS returns false, and the client gets PostgreSQL's own, more informative answer.
 func (g *Gate) needsTLS(ctx context.Context, who Identity, plain net.Conn) bool {
 	if g.Own == nil {
 		return false
@@ -63,13 +63,13 @@ func (g *Gate) needsTLS(ctx context.Context, who Identity, plain net.Conn) bool 
 	return err == nil && mayAdmit(with)
 }
 
-// mayAdmit reports whether a connection to which these rules may apply can get in. Lines with errors are not in force.
+// mayAdmit reports whether a connection can be admitted, given the pg_hba.conf rules that may apply to it. Lines with errors are not in force.
 func mayAdmit(rules []hbaRule) bool {
 	rules = slices.DeleteFunc(rules, func(r hbaRule) bool { return r.Method == "" || r.Method == "reject" && !r.Certain })
 	return len(rules) > 0 && rules[0].Method != "reject"
 }
 
-// dialTimeout bounds a connection to PostgreSQL, and a cancel request.
+// dialTimeout is the timeout for connecting to PostgreSQL, and for sending it a cancel request.
 const dialTimeout = 5 * time.Second
 
 // Dial opens a plain connection to PostgreSQL.

@@ -12,7 +12,7 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// setting is the name of one of PostgreSQL's settings, in lower case.
+// setting is the name of a PostgreSQL configuration parameter, in lower case.
 type setting string
 
 // The settings whose value at the start of a session the gateway must know.
@@ -28,23 +28,26 @@ var knownSettings = []string{
 	string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute), string(settingSequences),
 }
 
-// ClusterDefaults are the cluster's values for settings that neither the server, the database, the role nor the client gives. Empty: it has none.
+// ClusterDefaults are the cluster-wide values of settings, for sessions in which neither the server, the database, the role nor the client sets
+// them. An empty string means that the cluster has no default.
 type ClusterDefaults struct {
 	Route        string // mtm.route
 	SequenceMode string // mtm.sequence_mode
 }
 
-// settings are values by name; a missing one has PostgreSQL's built-in default.
+// settings maps the names of settings to their values. A missing setting has PostgreSQL's built-in default.
 type settings map[setting]string
 
-// serverSettings are those of PostgreSQL's configuration files, which are read again only after it has loaded them.
+// serverSettings caches the values in PostgreSQL's configuration files. The gateway reads them again only after PostgreSQL has reloaded the
+// files.
 type serverSettings struct {
 	loaded time.Time
 	values settings
 }
 
-// fileSettingsSQL and roleSettingsSQL give names and values; of two for one name the later counts. Once schema mtm is installed ($3), the
-// database's default_transaction_read_only is the guard of direct connections, and the user's own value is mtm.node.guard_before.
+// fileSettingsSQL and roleSettingsSQL return names and values of settings, from the configuration files and from ALTER ROLE or ALTER DATABASE. A
+// later row overrides an earlier one. Once schema mtm is installed ($3), mtm uses the database's default_transaction_read_only to keep direct
+// connections read-only, and the user's own value is mtm.node.guard_before ($4).
 const (
 	fileSettingsSQL = `SELECT lower(name), setting FROM pg_file_settings WHERE lower(name) = ANY ($1) AND error IS NULL ORDER BY seqno`
 	roleSettingsSQL = `SELECT name, value FROM (
@@ -57,19 +60,20 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
-// serverSQL says when the server has loaded its files, whether schema mtm is installed, Defaults.TracksGIDs and Defaults.Virtual.
+// serverSQL returns when the server last loaded its configuration files, whether schema mtm is installed, Defaults.TracksGIDs and
+// Defaults.Virtual.
 const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
 	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
 	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
 
-// These are no settings of PostgreSQL, and no client can start a session with them.
+// These pseudo-settings carry facts about the server. PostgreSQL has no settings with these names, so no client can start a session with them.
 const (
 	settingTracksGIDs setting = "tracks gids"
 	settingVirtual    setting = "has virtual columns"
 )
 
-// sessionDefaults gives the settings with which a session of the replicated database would start without the gateway. Where it has
-// none, it adds the cluster's to st.
+// sessionDefaults returns the settings with which a session of the replicated database would start without the gateway. For a setting that has
+// no value, it adds the cluster's default to both the result and the startup packet st.
 func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
 	values := settings{}
 	if in.Own != nil {
@@ -121,7 +125,7 @@ func (g *Gate) readDefaults(ctx context.Context, in *Place, conn *pgx.Conn, user
 	return values.add(rows)
 }
 
-// add takes rows of names and values.
+// add stores each row's name and value in v. A later row overrides an earlier one.
 func (v settings) add(rows pgx.Rows) error {
 	var name, value string
 	_, err := pgx.ForEachRow(rows, []any{&name, &value}, func() error {
@@ -131,7 +135,7 @@ func (v settings) add(rows pgx.Rows) error {
 	return err
 }
 
-// settings are those that the packet gives: its parameters count over the switches in its options.
+// settings returns the settings in the startup packet. The packet's parameters override the -c and -- switches in its parameter options.
 func (st *startup) settings() settings {
 	values := settings{}
 	words := splitOptions(st.get("options"))
@@ -152,7 +156,7 @@ func (st *startup) settings() settings {
 	return values
 }
 
-// splitOptions cuts the startup parameter options into words: at white space that no backslash precedes.
+// splitOptions splits the startup parameter "options" into words, at white space that is not escaped by a backslash.
 func splitOptions(options string) (words []string) {
 	var word []byte
 	escaped := false
@@ -174,16 +178,16 @@ func splitOptions(options string) (words []string) {
 	return words
 }
 
-// Defaults is what the session must know of the settings with which it starts.
+// Defaults holds what the gateway must know of the settings with which a session starts.
 type Defaults struct {
-	ReadOnly     bool // default_transaction_read_only
-	Serializable bool // default_transaction_isolation
-	ChecksClient bool // client_connection_check_interval
+	ReadOnly     bool // default_transaction_read_only is on
+	Serializable bool // default_transaction_isolation is serializable
+	ChecksClient bool // client_connection_check_interval is not 0
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
 	Virtual      bool // the server has virtual generated columns, and schema mtm can allow changes of their tables
 }
 
-// applyDefaults notes those, and returns the startup packet for PostgreSQL.
+// applyDefaults sets a.Defaults from the session's initial settings, and returns the startup packet for PostgreSQL.
 func (a *Login) applyDefaults(st *startup) []byte {
 	interval := a.values[settingClientCheck]
 	a.Defaults = Defaults{
@@ -195,7 +199,7 @@ func (a *Login) applyDefaults(st *startup) []byte {
 		if !set {
 			path = BuiltinSearchPath
 		}
-		// A parameter of the packet is what RESET and DISCARD ALL go back to; of two the later counts.
+		// RESET and DISCARD ALL return to the value in the startup packet. If the packet has a parameter twice, the later one wins.
 		st.params = append(st.params, [2]string{string(settingSearchPath), userLast(path)})
 	}
 	return st.guarded()

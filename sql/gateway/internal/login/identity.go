@@ -18,31 +18,31 @@ import (
 	"mtm/sql/gateway/hba"
 )
 
-// PostgreSQL authenticates the gateway's connection, not the client's. What it learns from that connection alone (the operating system
-// user by peer or ident, a certificate) is the gateway's identity, and must never let a client in. So the gateway shows no certificate,
-// and a client that was asked for nothing gets in only where pg_hba.conf says trust.
+// PostgreSQL authenticates the gateway's connection, not the client's. What PostgreSQL learns from that connection alone (the operating system
+// user by peer or ident, or a certificate) is the gateway's identity, and must never admit a client. Therefore the gateway presents no
+// certificate, and a client that PostgreSQL asks for no credentials is admitted only where pg_hba.conf says trust.
 
-// withoutCertificate is conf for connections that are made for clients.
+// withoutCertificate returns a copy of conf without the gateway's client certificate, for connections to PostgreSQL on behalf of clients.
 func withoutCertificate(conf *tls.Config) *tls.Config {
 	if conf == nil {
 		return nil
 	}
 	conf = conf.Clone()
 	conf.Certificates, conf.GetClientCertificate = nil, nil
-	conf.ClientSessionCache = nil // a resumed session has the certificate of the first
+	conf.ClientSessionCache = nil // a resumed TLS session would carry the certificate of the original one
 	return conf
 }
 
-// Identity is what pg_hba.conf looks at.
+// Identity holds the properties of a login that pg_hba.conf matches on, apart from its address and encryption.
 type Identity struct {
 	User, Database string
 	Physical       bool // a physical replication connection
 }
 
-// maxName is NAMEDATALEN less one, in bytes: PostgreSQL cuts the names in a startup packet to it.
+// maxName is NAMEDATALEN less one, in bytes. PostgreSQL truncates the names in a startup packet to this length.
 const maxName = 63
 
-// ClipName cuts a name so.
+// ClipName truncates a user or database name to 63 bytes, as PostgreSQL does with the names in a startup packet.
 func ClipName(name string) string { return name[:min(len(name), maxName)] }
 
 // rulesSQL lists, in order, the rules of pg_hba.conf that may apply to user $1 and database $2 ($3: physical replication) from address $4
@@ -70,13 +70,13 @@ WHERE r.auth_method IS NULL OR
 		ELSE d IN ('all', $2) END)
 ORDER BY r.ordinality`
 
-// hbaRule is a row of rulesSQL.
+// hbaRule is a line of pg_hba.conf that may apply to a login, as rulesSQL returns it. Certain means that the line is known to match.
 type hbaRule struct {
 	Method  string
 	Certain bool
 }
 
-// onlyTrust reports whether trust is the only way in which these rules let a connection in without a question.
+// onlyTrust reports whether trust is the only method by which these rules can admit a connection without asking it for credentials.
 func onlyTrust(rules []hbaRule) bool {
 	if slices.ContainsFunc(rules, func(r hbaRule) bool { return r.Method == "" }) {
 		return false // PostgreSQL does not load such a file: the rules in force are not known
@@ -94,7 +94,7 @@ func onlyTrust(rules []hbaRule) bool {
 	return trust
 }
 
-// Trusts reports whether pg_hba.conf says trust for that login on the connection back.
+// Trusts reports whether pg_hba.conf says trust for the login who on back, the gateway's connection to PostgreSQL.
 func (g *Gate) Trusts(ctx context.Context, who Identity, back net.Conn) (bool, error) {
 	if g.Own == nil {
 		_, tcp := back.LocalAddr().(*net.TCPAddr)
@@ -105,7 +105,7 @@ func (g *Gate) Trusts(ctx context.Context, who Identity, back net.Conn) (bool, e
 	return onlyTrust(rules), err
 }
 
-// backendRules lists the rules of pg_hba.conf that may apply to that login from the address of back, with TLS or without.
+// backendRules lists the rules of pg_hba.conf that may apply to the login who from the local address of back, with TLS if secure is set.
 func (g *Gate) backendRules(ctx context.Context, who Identity, back net.Conn, secure bool) (rules []hbaRule, err error) {
 	address := ""
 	if tcp, ok := back.LocalAddr().(*net.TCPAddr); ok {
@@ -119,7 +119,8 @@ func (g *Gate) backendRules(ctx context.Context, who Identity, back net.Conn, se
 	return rules, err
 }
 
-// unaskedRefusal gives a function that says why the client may not get in if PostgreSQL asks it for nothing; nil: it may.
+// unaskedRefusal returns a function that decides whether the client may log in if PostgreSQL asks it for no credentials. The function returns
+// the error for the client, or nil if the login is allowed. It computes its result only once.
 func (a *Login) unaskedRefusal(ctx context.Context, who Identity) func() *mtm.Error {
 	return sync.OnceValue(func() *mtm.Error {
 		const msg = "PostgreSQL did not authenticate the client"
@@ -161,9 +162,9 @@ func (g *Gate) cannotLookUp(what string, err error) *mtm.Error {
 // inertParams are the startup parameters, in lower case, with which a session does nothing before its first statement.
 var inertParams = []string{"user", "database", "replication", "application_name", "client_encoding", "datestyle", "timezone", "extra_float_digits"}
 
-// refusalBeforeStartup says why the client's startup packet must not reach PostgreSQL. PostgreSQL applies a packet's settings as soon as it
-// has let the connection in, with the rights of its role (session_preload_libraries runs code): to hang up then would be too late. So if
-// the packet has any, another connection finds out first whether the client will be asked for proof.
+// refusalBeforeStartup returns an error if the client's startup packet must not reach PostgreSQL. PostgreSQL applies a packet's settings as soon
+// as it has admitted the connection, with the rights of its role (session_preload_libraries runs code), so hanging up then would be too late.
+// Therefore, if the packet has such settings, a separate connection first finds out whether the client will be asked for credentials.
 func (a *Login) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Error {
 	bare := &startup{version: st.version}
 	for _, p := range st.params {
@@ -216,7 +217,7 @@ func (g *Gate) firstAnswer(ctx context.Context, a *Login, st *startup) ([]byte, 
 	}
 }
 
-// packet is the startup packet that says st.
+// packet encodes st as a startup packet.
 func (st *startup) packet() []byte {
 	b := binary.BigEndian.AppendUint32(nil, st.version)
 	for _, p := range st.params {

@@ -14,15 +14,15 @@ import (
 	"mtm"
 )
 
-// Two limits bound a gateway's connections, and clients that never authenticate can use neither to keep out those of another address:
+// Two limits bound a gateway's connections. Clients that never authenticate can use neither limit to keep out the clients of another address.
 //
-//   - Access.MaxPending counts those that are not authenticated. A new one is never refused: it displaces the oldest one of the address that
-//     has the most. So a cancel request, which needs one round trip, gets through.
-//   - Access.MaxClients counts those that have sent a startup packet, since each costs a PostgreSQL process. At the limit, a new one takes the
-//     slot of a pending one whose address has more pending connections than its own. Otherwise only a client that claims to be an operator
-//     gets a slot. That claim is checked after authentication, and until then a later one may displace it.
+//   - Access.MaxPending counts the connections that are not authenticated yet ("pending"). A new connection is never refused: it displaces the
+//     oldest one of the address that has the most. So a cancel request, which needs one round trip, gets through.
+//   - Access.MaxClients counts the connections that have sent a startup packet, since each costs a PostgreSQL process. At the limit, a new
+//     connection takes the slot of a pending one whose address has more pending connections than its own. Otherwise only a client that claims to
+//     be an operator gets a slot. That claim is checked after authentication, and until then a later claimant may displace the client.
 
-// OperatorSlots is how many operators get in beyond Access.MaxClients.
+// OperatorSlots is how many operators may still connect when Access.MaxClients is reached.
 const OperatorSlots = 3
 
 var (
@@ -42,17 +42,17 @@ const (
 	operatorSlot
 )
 
-// limits counts a server's connections. The zero value is ready.
+// limits counts a gateway's connections against Access.MaxPending and Access.MaxClients. The zero value is ready to use.
 type limits struct {
 	mu        sync.Mutex
-	pending   map[netip.Addr][]*ticket // oldest first; no list is empty
+	pending   map[netip.Addr][]*ticket // the unauthenticated connections of each address, oldest first; no list is empty
 	npending  int
 	clients   int
-	operators []*ticket // oldest first
+	operators []*ticket // the holders of operator slots, oldest first
 	serial    uint64
 }
 
-// ticket is one connection's share of the limits, whose lock guards it.
+// ticket records how one connection counts against the gateway's connection limits. limits.mu guards its fields.
 type ticket struct {
 	limits    *limits
 	conn      io.Closer
@@ -63,7 +63,8 @@ type ticket struct {
 	displaced bool
 }
 
-// enter counts a new connection as pending.
+// enter counts a new connection as not yet authenticated. At the limit, it first closes the oldest such connection of the address that has the
+// most.
 func (l *limits) enter(conn io.Closer, addr netip.Addr, limit int) *ticket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +87,7 @@ func (l *limits) enter(conn io.Closer, addr netip.Addr, limit int) *ticket {
 	return t
 }
 
-// move counts a pending connection for another address.
+// move counts an unauthenticated connection under addr from now on, after a load balancer has named the real client.
 func (t *ticket) move(addr netip.Addr) {
 	l := t.limits
 	l.mu.Lock()
@@ -100,7 +101,7 @@ func (t *ticket) move(addr netip.Addr) {
 	l.npending++
 }
 
-// takeSlot is called after the startup packet; noSlot: the client must be refused.
+// takeSlot counts the connection against limit, after its startup packet has arrived. The result noSlot means that the client must be refused.
 func (t *ticket) takeSlot(limit int, claimsOperator bool) slotKind {
 	l := t.limits
 	l.mu.Lock()
@@ -124,8 +125,8 @@ func (t *ticket) takeSlot(limit int, claimsOperator bool) slotKind {
 	return t.slot
 }
 
-// freeSlotFor displaces the oldest pending holder of a client's slot, of the busiest address that has more pending connections than that of t.
-// It reports whether there was one, and needs the lock.
+// freeSlotFor frees a client slot for t by closing an unauthenticated connection, and reports whether it found one. It picks the oldest slot
+// holder of the address with the most unauthenticated connections, if that address has more than t's. The caller holds mu.
 func (l *limits) freeSlotFor(t *ticket) bool {
 	var victim *ticket
 	most := len(l.pending[t.addr])
@@ -143,7 +144,7 @@ func (l *limits) freeSlotFor(t *ticket) bool {
 	return victim != nil
 }
 
-// settle ends the time in which the connection is pending and may be displaced.
+// settle stops counting the connection as unauthenticated, so that it can no longer be closed to make room for another.
 func (t *ticket) settle() {
 	t.limits.mu.Lock()
 	defer t.limits.mu.Unlock()
@@ -157,7 +158,7 @@ func (t *ticket) state() (slot slotKind, displaced bool) {
 	return t.slot, t.displaced
 }
 
-// release is called at the end of the connection.
+// release removes the connection from all counts, when it ends.
 func (t *ticket) release() {
 	t.limits.mu.Lock()
 	defer t.limits.mu.Unlock()
@@ -165,7 +166,8 @@ func (t *ticket) release() {
 	t.dropSlot()
 }
 
-// displace closes the connection, which is below TLS and so closes at once. It and the methods below need the lock.
+// displace closes the connection to make room for another. t.conn is the socket beneath TLS, so closing it does not block. The caller holds
+// limits.mu, as do the callers of dropPending and dropSlot.
 func (t *ticket) displace() {
 	t.displaced = true
 	t.dropPending()
@@ -221,7 +223,7 @@ func (g *Gate) confirmSlot(ctx context.Context, a *Login) *mtm.Error {
 	return nil
 }
 
-// Pending counts the connections that have arrived, and those that are not authenticated now.
+// Pending returns how many connections have arrived in total, and how many are currently not authenticated.
 func (g *Gate) Pending() (arrived uint64, now int) {
 	g.limits.mu.Lock()
 	defer g.limits.mu.Unlock()

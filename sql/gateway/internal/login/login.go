@@ -1,8 +1,9 @@
 // Package login takes a client from its first byte to an open session in PostgreSQL.
 //
-// A Login is counted (limits.go), may come through a load balancer (proxy.go), may begin TLS, and is checked against the gateway's rules (access.go)
-// before PostgreSQL hears of it. It may be routed to the leader (route.go). Otherwise PostgreSQL authenticates it (authrelay.go); only SCRAM
-// is translated on the way (scram.go). A client never gets in by the gateway's identity (identity.go).
+// A Login is counted against the connection limits (limits.go), may come through a load balancer (proxy.go), may begin TLS, and is checked
+// against the gateway's rules (access.go) before PostgreSQL is contacted. It may be routed to the leader (route.go). Otherwise PostgreSQL
+// authenticates it (authrelay.go); only SCRAM is translated on the way (scram.go). A client is never admitted on the gateway's own identity
+// (identity.go).
 package login
 
 import (
@@ -23,7 +24,7 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Gate is what all logins share. The fields that have the name of one of gateway.Config mean the same.
+// Gate holds the configuration and the state that all logins share. A field with the name of a gateway.Config field has the same meaning.
 type Gate struct {
 	Backend         string
 	Database        string
@@ -33,18 +34,18 @@ type Gate struct {
 	Log             *slog.Logger
 
 	Own         *own.Conn
-	Access      atomic.Pointer[func() hba.Access] // gives that of each new connection
-	Stopping    func() bool                       // the node is being stopped
-	Uninstalled func()                            // is told when the database has no schema mtm
-	Cluster     func() ClusterDefaults            // may be nil
+	Access      atomic.Pointer[func() hba.Access] // returns the access rules for each new connection
+	Stopping    func() bool                       // reports whether the node is shutting down
+	Uninstalled func()                            // is called when a login finds that the database has no schema mtm
+	Cluster     func() ClusterDefaults            // returns the cluster's default settings; may be nil
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
 
-	limits limits
-	spare  spare
-	files  atomic.Pointer[serverSettings]
+	limits      limits
+	loginBudget loginBudget
+	files       atomic.Pointer[serverSettings]
 }
 
-// Place is a replicated database beside Gate.Database. Its fields mean what those of the Gate do.
+// Place describes a replicated database other than Gate.Database. Its fields mean the same as those of Gate.
 type Place struct {
 	Own         *own.Conn
 	Uninstalled func()
@@ -53,47 +54,49 @@ type Place struct {
 // Mode says how the gateway serves a session.
 type Mode uint8
 
-// The modes.
+// These are the ways in which the gateway serves a session.
 const (
-	OtherDatabase Mode = iota // relayed message by message
-	Physical                  // physical replication: relayed as bytes
-	Replicated                // of a replicated database
+	OtherDatabase Mode = iota // a session of an unreplicated database, relayed message by message
+	Physical                  // a physical replication connection, relayed as bytes
+	Replicated                // a session of a replicated database
 )
 
-// Login is one connection on its way to a session: Greet, Admit, Authenticate, Open. Its fields are fixed from then on.
+// Login is one client connection during startup. The caller runs Greet, Admit, Authenticate and Open in that order, after which the fields do
+// not change.
 type Login struct {
 	Conn, Backend           net.Conn
 	FromClient, FromBackend *wire.Reader
 
 	Client      Client
-	Forwarded   bool // another gateway relays it
+	Forwarded   bool // another node's gateway relays the client to this one
 	Mode        Mode
-	Logical     bool // a logical replication connection, to the database that Mode says
-	ClaimsAdmin bool // its application_name is AdminName
+	Logical     bool // a logical replication connection; Mode says whether its database is replicated
+	ClaimsAdmin bool // the client claims to be an operator: its application_name is AdminName
 	Defaults    Defaults
 	Settings    plan.Settings
 	Key         Key
 
-	// Find gives the Place of that name; nil: it is not replicated. It is set before Admit, or is nil.
+	// Find returns the Place of the named database, or nil if the database is not replicated. The caller may set Find before Admit.
 	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
-	// Behind says why this node may lack a replicated database; nil: it has all. It is set with Find.
+	// Behind returns why this node may lack a replicated database, or nil if it has them all. The caller sets it together with Find.
 	Behind func() *mtm.Error
 
 	gate     *Gate
 	access   hba.Access
-	deadline time.Time // for all that precedes the first statement
+	deadline time.Time // the deadline for everything before the session's first statement
 	ticket   *ticket
 	who      Identity
-	verified *x509.Certificate // the client's; nil: it sent no valid one
-	rule     *hba.Rule         // that admitted it; nil: there are no rules
-	unasked  func() *mtm.Error // see unaskedRefusal
+	verified *x509.Certificate // the client's certificate; nil if it sent no valid one
+	rule     *hba.Rule         // the rule that admitted the client; nil if there are no rules
+	unasked  func() *mtm.Error // refuses a client that PostgreSQL asks for no credentials: see unaskedRefusal
 	values   settings
 
-	packet, hello []byte // the startup packet: the client's, without its length; PostgreSQL's
-	out           []byte // for the client
+	packet, hello []byte // the client's startup packet, without its length; and the one to send to PostgreSQL
+	out           []byte // bytes that are queued for the client
 }
 
-// Arrive begins a login. relayed is nil unless another gateway relays conn. The caller closes it at the end of the connection.
+// Arrive begins the login of a new connection. relayed is nil unless another gateway relays conn. The caller closes the Login when the
+// connection ends.
 func (g *Gate) Arrive(conn net.Conn, relayed *Client) *Login {
 	a := &Login{gate: g, Conn: conn, access: g.currentAccess()}
 	a.deadline = time.Now().Add(a.access.StartupTimeout)
@@ -107,7 +110,7 @@ func (g *Gate) Arrive(conn net.Conn, relayed *Client) *Login {
 	return a
 }
 
-// Close closes both connections, and gives up the Login's share of the limits.
+// Close closes the connections to the client and to PostgreSQL, and removes the Login from the connection limits.
 func (a *Login) Close() {
 	if a.Backend != nil {
 		_ = a.Backend.Close()
@@ -116,7 +119,8 @@ func (a *Login) Close() {
 	_ = a.Conn.Close()
 }
 
-// Admit decides whether the client may go on to PostgreSQL, and connects to that. The caller tells the client a refusal.
+// Admit checks the client against the gateway's rules and limits, and then connects to PostgreSQL for it. The caller sends any error to the
+// client.
 func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	g := a.gate
 	st, err := parseStartup(a.packet)
@@ -168,7 +172,7 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	return nil
 }
 
-// Cause is why the connection has ended with err, for the log.
+// Cause returns the error to log for a connection that ended with err: errDisplaced if the gateway closed it to make room, and otherwise err.
 func (a *Login) Cause(err error) error {
 	if _, displaced := a.ticket.state(); displaced {
 		return errDisplaced
@@ -176,7 +180,7 @@ func (a *Login) Cause(err error) error {
 	return err
 }
 
-// Admission gives the subject of the client's certificate, if it sent a valid one, and the line of the rule that admitted it, if any.
+// Admission returns the subject of the client's certificate, if it sent a valid one, and the line of the hba rule that admitted it, if any.
 func (a *Login) Admission() (subject string, line int) {
 	if a.verified != nil {
 		subject = a.verified.Subject.String()
@@ -187,5 +191,5 @@ func (a *Login) Admission() (subject string, line int) {
 	return subject, line
 }
 
-// Database is the one that the client has asked for.
+// Database returns the name of the database that the client has asked for.
 func (a *Login) Database() string { return a.who.Database }

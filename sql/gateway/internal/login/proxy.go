@@ -12,10 +12,10 @@ import (
 	"mtm"
 )
 
-// proxyBuffer holds the longest header of version 1, in bytes.
+// proxyBuffer is a buffer size, in bytes, that fits the longest header of version 1 of the PROXY protocol.
 const proxyBuffer = 128
 
-// addressOf is zero for what is no TCP address.
+// addressOf converts a TCP address to an AddrPort without zone or IPv4 mapping. It returns the zero value for any other kind of address.
 func addressOf(addr net.Addr) netip.AddrPort {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {
@@ -24,12 +24,13 @@ func addressOf(addr net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap().WithZone(""), tcp.AddrPort().Port())
 }
 
-// fromProxy reports whether the connection is that of a load balancer. A header is never guessed at: any client could send one.
+// fromProxy reports whether the connection comes from a configured load balancer. Only those may send a PROXY header, because any client could
+// forge one.
 func (a *Login) fromProxy() bool {
 	return !a.Forwarded && slices.ContainsFunc(a.access.Proxies, func(p netip.Prefix) bool { return p.Contains(a.Client.Addr.Addr()) })
 }
 
-// readProxyHeader makes the client that the header names the Login's.
+// readProxyHeader reads a load balancer's PROXY protocol header, and replaces the Login's client address with the one in the header.
 func (a *Login) readProxyHeader() error {
 	in := bufio.NewReaderSize(a.Conn, proxyBuffer)
 	if _, err := in.Peek(1); err != nil {
@@ -52,7 +53,8 @@ func (a *Login) readProxyHeader() error {
 	return nil
 }
 
-// proxiedClient reads a header. The proxy stands for its own checks, and for a client on its own machine, which is not local to this one.
+// proxiedClient reads a PROXY protocol header, and returns the client's address. It returns the proxy's address for the proxy's own health
+// checks, and for a client on a remote proxy's loopback interface, which must not count as local to this machine.
 func proxiedClient(in *bufio.Reader, proxy netip.AddrPort) (netip.AddrPort, error) {
 	header, err := proxyproto.Read(in)
 	if err != nil || header.Command.IsLocal() {

@@ -12,17 +12,17 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// mtmd opens most of its sessions on demand, and commits on all nodes wait for them. So no client gets the last of PostgreSQL's connections.
-// PostgreSQL does the counting: it also knows the direct connections, and those that mtmd has now.
+// mtmd opens most of its PostgreSQL sessions on demand, and commits on all nodes wait for them. Therefore clients may not take the last of
+// max_connections. PostgreSQL does the counting, because it also knows the direct connections and those that mtmd has now.
 const (
-	maxKeptFree   = 40 // the apply workers and finishers of two databases
-	keptFreeShare = 6  // of max_connections, at most one in so many
+	maxKeptFree   = 40 // the most connections kept free for mtmd: enough to apply and finish commits in two databases
+	keptFreeShare = 6  // at most max_connections / keptFreeShare connections are kept free
 )
 
 const roomSQL = `SELECT current_setting('max_connections')::int,
 	(SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'), (` + operatorSQL + `)`
 
-// room is what PostgreSQL says of its connections at a login. used includes that login, so concurrent ones cannot overlook each other.
+// room is PostgreSQL's connection limit and usage at a login. used includes that login, so concurrent logins cannot overlook each other.
 type room struct {
 	limit, used int
 	operator    bool
@@ -30,7 +30,8 @@ type room struct {
 
 func (r room) kept() int { return min(maxKeptFree, r.limit/keptFreeShare) }
 
-// refusal lets operators have half of what is kept free, and all of it with the application_name AdminName.
+// refusal returns an error if the login would use a connection that is kept free for mtmd. Operators may use half of those connections, or all
+// of them if their application_name is AdminName (claimsAdmin).
 func (r room) refusal(claimsAdmin bool) *mtm.Error {
 	kept := r.kept()
 	if r.operator {
@@ -44,38 +45,40 @@ func (r room) refusal(claimsAdmin bool) *mtm.Error {
 	return &e
 }
 
-// spare is a number of logins that need not ask, because roomSQL copies the state of every session.
-type spare struct {
+// loginBudget is a number of logins that may skip the check for free connections. The check is costly, because roomSQL copies the state of every
+// session.
+type loginBudget struct {
 	mu    sync.Mutex
 	left  int
 	until time.Time
 }
 
-// renew gives away half of the room that clients had, for a second. The other half is for direct connections and for mtmd.
-func (s *spare) renew(r room, now time.Time) {
+// renew lets half of the connections that are free for clients be taken without a check, for one second. The other half is a margin for direct
+// connections and for mtmd.
+func (s *loginBudget) renew(r room, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.left, s.until = (r.limit-r.used-r.kept())/2, now.Add(time.Second)
 }
 
-func (s *spare) take(now time.Time) bool {
+func (s *loginBudget) take(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.left--
 	return s.left >= 0 && now.Before(s.until)
 }
 
-// checkRoom refuses an authenticated client that would leave mtmd too few connections. If that cannot be found out, the client gets in.
+// checkRoom refuses an authenticated client that would leave mtmd too few PostgreSQL connections. If the lookup fails, the client is admitted.
 func (g *Gate) checkRoom(a *Login) *mtm.Error {
-	if a.Mode == Physical || a.Logical { // it counts against max_wal_senders
+	if a.Mode == Physical || a.Logical { // a replication connection counts against max_wal_senders instead
 		return nil
 	}
-	if g.spare.take(time.Now()) {
+	if g.loginBudget.take(time.Now()) {
 		return nil
 	}
 	r, err := own.LookUp(g.Own, func(ctx context.Context, conn *pgx.Conn) (r room, err error) {
 		if err = conn.QueryRow(ctx, roomSQL, a.who.User, AdminName).Scan(&r.limit, &r.used, &r.operator); err == nil {
-			g.spare.renew(r, time.Now())
+			g.loginBudget.renew(r, time.Now())
 		}
 		return r, err
 	})

@@ -10,7 +10,7 @@ import (
 func TestLoginsThatDoNotAskLeaveRoom(t *testing.T) {
 	now := time.Now()
 	unasked := func(r room, after time.Duration) (n int) {
-		var s spare
+		var s loginBudget
 		for s.renew(r, now); s.take(now.Add(after)); {
 			n++
 		}
@@ -20,5 +20,5 @@ func TestLoginsThatDoNotAskLeaveRoom(t *testing.T) {
 	require.Zero(t, unasked(room{limit: 540, used: 100}, time.Second), "the count is too old")
 	require.Zero(t, unasked(room{limit: 540, used: 499}, 0))
 	require.Zero(t, unasked(room{limit: 540, used: 530}, 0))
-	require.False(t, new(spare).take(now), "nothing was counted yet")
+	require.False(t, new(loginBudget).take(now), "nothing was counted yet")
 }

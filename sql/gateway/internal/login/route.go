@@ -25,7 +25,8 @@ func (a *Login) WantsLeader() (bool, *mtm.Error) {
 	}
 }
 
-// untrustedForward refuses a client without a password whom the gateway that it dialed would not admit so.
+// untrustedForward refuses a relayed client that PostgreSQL asks for no password, unless the gateway that the client connected to would admit it
+// without one too.
 func (a *Login) untrustedForward() *mtm.Error {
 	if !a.Forwarded || a.Client.Trusted {
 		return nil
@@ -37,12 +38,13 @@ func (a *Login) untrustedForward() *mtm.Error {
 	}
 }
 
-// HandOver ends the login here, and gives what the leader is to be told: the client's packet, and what is known of it.
+// HandOver ends the login on this node, so that the client can be relayed to the leader. It returns what the leader needs: the client's startup
+// packet, and a description of the client.
 func (a *Login) HandOver() (packet []byte, about Client) {
 	about = a.Client
 	about.Method, about.Trusted = a.method(), a.unasked() == nil
-	a.ticket.settle() // it is pending on the leader now
+	a.ticket.settle() // from now on the leader counts the connection as unauthenticated
 	_ = a.Backend.Close()
-	_ = a.Conn.SetDeadline(time.Time{}) // the leader bounds the startup
+	_ = a.Conn.SetDeadline(time.Time{}) // the leader enforces the startup timeout
 	return plainPacket(a.packet), about
 }

@@ -21,16 +21,16 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// SCRAM (RFC 5802) signs what the client thinks of its TLS connection, and PostgreSQL compares that with its own connection, which is
-// another. So the gateway checks the client's channel binding itself, and signs the exchange anew as one without binding. For that it needs
-// the role's keys from pg_authid, but no password. PostgreSQL still chooses the salt and the nonce, and decides: a wrong proof is
-// translated to a wrong proof, so failures are counted, delayed and logged there, and look the same for a role that does not exist.
+// In SCRAM (RFC 5802) the client signs its view of its TLS connection. PostgreSQL compares that with its own connection, which is a different
+// one. Therefore the gateway checks the client's channel binding itself, and signs the exchange anew as one without binding. For that it needs
+// the role's keys from pg_authid, but no password. PostgreSQL still chooses the salt and the nonce, and decides: a wrong proof is translated to
+// a wrong proof, so failures are counted, delayed and logged there, and look the same for a role that does not exist.
 
 const (
 	scramPlain  = "SCRAM-SHA-256"
 	scramPlus   = "SCRAM-SHA-256-PLUS"
-	unbound     = "n,," // the headers of a client's first message: it does not bind,
-	couldBind   = "y,," // it would if the server could,
+	unbound     = "n,," // the GS2 header of a client that does not use channel binding
+	couldBind   = "y,," // the GS2 header of a client that supports channel binding, but was not offered it
 	boundToCert = "p=tls-server-end-point,,"
 )
 
@@ -44,7 +44,7 @@ var bindingHashes = map[x509.SignatureAlgorithm]crypto.Hash{
 	x509.SHA512WithRSA: crypto.SHA512, x509.SHA512WithRSAPSS: crypto.SHA512, x509.ECDSAWithSHA512: crypto.SHA512,
 }
 
-// channelBinding is the tls-server-end-point binding of a server's certificate; nil: it has none.
+// channelBinding returns the tls-server-end-point binding data of a server's certificate, or nil if none is defined for the certificate.
 func channelBinding(cert *tls.Certificate) []byte {
 	if cert == nil || cert.Leaf == nil {
 		return nil
@@ -61,7 +61,7 @@ func channelBinding(cert *tls.Certificate) []byte {
 // scramKeys are a role's StoredKey and ServerKey.
 type scramKeys struct{ stored, server []byte }
 
-// parseSCRAMKeys reads pg_authid.rolpassword. For what is no SCRAM secret it makes up keys that no proof fits.
+// parseSCRAMKeys parses pg_authid.rolpassword. If that is not a SCRAM secret, it returns random keys, which no proof matches.
 func parseSCRAMKeys(secret string) scramKeys {
 	if parts := strings.Split(secret, "$"); len(parts) == 3 && parts[0] == scramPlain {
 		first, second, _ := strings.Cut(parts[2], ":")
@@ -82,18 +82,19 @@ func (g *Gate) scramKeysOf(ctx context.Context, user string) (scramKeys, error) 
 	return parseSCRAMKeys(secret), err
 }
 
-// scramBridge translates one exchange. Its methods take and return the bodies of messages, in the order in which they are declared.
+// scramBridge translates one SCRAM exchange between a client, which may use channel binding, and PostgreSQL, which sees none. Its methods take
+// and return the bodies of messages, and are called in the order of their declaration.
 type scramBridge struct {
 	keys    scramKeys
-	binding []byte // nil: the client is not offered any
+	binding []byte // the channel binding data; nil if the client is not offered channel binding
 
-	header       string // of the client's first message; empty: that has not come
-	transcript   string // what both sides sign alike: the first message of each
-	clientSigned string // all that the client signs
-	serverSigned string // all that PostgreSQL signs
+	header       string // the GS2 header of the client's first message; empty until that arrives
+	transcript   string // the part that both sides sign alike: the first message of each
+	clientSigned string // the whole text that the client signs
+	serverSigned string // the whole text that PostgreSQL signs
 }
 
-// mechanisms is what the client is offered.
+// mechanisms returns the list of SASL mechanisms to offer the client.
 func (b *scramBridge) mechanisms() (list []byte) {
 	if b.binding != nil {
 		list = wire.CString(list, scramPlus)
@@ -115,7 +116,7 @@ func (b *scramBridge) clientFirst(body []byte) ([]byte, *mtm.Error) {
 		b.header = unbound
 	case mechanism == scramPlain && strings.HasPrefix(text, couldBind) && b.binding == nil:
 		b.header = couldBind
-	case mechanism == scramPlain && strings.HasPrefix(text, couldBind): // somebody in between has removed the offer
+	case mechanism == scramPlain && strings.HasPrefix(text, couldBind): // a man in the middle has removed the offer of channel binding
 		return nil, &mtm.Error{
 			Code: mtm.CodeInvalidAuth, Msg: "SCRAM channel binding negotiation error",
 			Detail: "The gateway offered channel binding, and the client, which supports it, did not receive that offer.",
@@ -128,7 +129,7 @@ func (b *scramBridge) clientFirst(body []byte) ([]byte, *mtm.Error) {
 	return append(out, unbound+b.transcript...), nil
 }
 
-// serverFirst notes PostgreSQL's challenge, which the client gets as it is.
+// serverFirst adds PostgreSQL's challenge to the transcript. The client gets the challenge unchanged.
 func (b *scramBridge) serverFirst(body []byte) { b.transcript += "," + string(body) }
 
 // clientFinal translates the SASLResponse with the client's proof.
@@ -151,12 +152,12 @@ func (b *scramBridge) clientFinal(body []byte) ([]byte, *mtm.Error) {
 	}
 	final := "c=" + base64.StdEncoding.EncodeToString([]byte(unbound)) + "," + rest
 	b.clientSigned, b.serverSigned = b.transcript+","+signed, b.transcript+","+final
-	subtle.XORBytes(proof, proof, sign(b.keys.stored, b.clientSigned)) // now the ClientKey, if the password was right
+	subtle.XORBytes(proof, proof, sign(b.keys.stored, b.clientSigned)) // proof is now the ClientKey, if the password was right
 	subtle.XORBytes(proof, proof, sign(b.keys.stored, b.serverSigned))
 	return []byte(final + ",p=" + base64.StdEncoding.EncodeToString(proof)), nil
 }
 
-// serverFinal translates PostgreSQL's own proof.
+// serverFinal verifies PostgreSQL's final signature, and returns the signature that the client expects instead.
 func (b *scramBridge) serverFinal(body []byte) ([]byte, error) {
 	verifier := func(signed string) []byte {
 		return []byte("v=" + base64.StdEncoding.EncodeToString(sign(b.keys.server, signed)))

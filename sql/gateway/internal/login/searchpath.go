@@ -9,14 +9,14 @@ import (
 
 const (
 	ownSchema = "mtm"
-	// BuiltinSearchPath is PostgreSQL's default.
+	// BuiltinSearchPath is PostgreSQL's default value of search_path.
 	BuiltinSearchPath = `"$user", public`
 )
 
 // pathElement finds the elements of a search_path.
 var pathElement = regexp.MustCompile(`(?:"[^"]*"|[^,"\s])+`)
 
-// userLast is path with "$user" moved to its end.
+// userLast returns the search_path path with its element "$user", if any, moved to the end.
 func userLast(path string) string {
 	var others []string
 	found := false

@@ -1,4 +1,4 @@
-// Package own is a superuser's connection of the gateway itself.
+// Package own provides the gateway's own superuser connection to PostgreSQL, which is separate from the sessions of clients.
 package own
 
 import (
@@ -14,20 +14,20 @@ import (
 
 // Limits of the gateway's own connection.
 const (
-	useLimit   = 15 * time.Second // for one use, the wait for other users included
-	idleLimit  = 30 * time.Second // unused for so long, it is closed
+	useLimit   = 15 * time.Second // the timeout of one use, including the wait for other users
+	idleLimit  = 30 * time.Second // how long the connection may be idle before it is closed
 	briefLimit = 2 * time.Second  // how long a running session waits for a lookup
 )
 
-// Conn is the gateway's own superuser connection, for what a client's session cannot tell: rules of pg_hba.conf, settings that
-// the guard masks, and the committed state of the catalog. It is opened on demand and used by one goroutine at a time.
+// Conn is the gateway's own superuser connection, for what cannot be read in a client's session: the rules of pg_hba.conf, settings that the
+// gateway overrides there, and the committed state of the catalog. It is opened on demand and used by one goroutine at a time.
 type Conn struct{ kept *pgpool.Kept }
 
-// setup has SQL_ASCII so that names and sources come as they are stored, whatever the database's encoding.
+// setup configures the connection. With SQL_ASCII, names and function sources arrive as they are stored, whatever the database's encoding.
 const setup = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; " +
 	"SET jit = off; SET standard_conforming_strings = on; SET client_encoding = SQL_ASCII"
 
-// New returns nil if connect is nil.
+// New returns a Conn that calls connect on demand, or nil if connect is nil.
 func New(connect func(context.Context) (*pgx.Conn, error)) *Conn {
 	if connect == nil {
 		return nil
@@ -35,7 +35,7 @@ func New(connect func(context.Context) (*pgx.Conn, error)) *Conn {
 	return &Conn{pgpool.Keep(connect, setup, idleLimit)}
 }
 
-// ErrNone is the error of a nil Conn.
+// ErrNone is the error of using a nil Conn.
 var ErrNone = errors.New("the gateway has no connection of its own to PostgreSQL")
 
 // Use runs f with the connection. f runs a second time if the connection turns out to be broken, so it must only read.
@@ -48,8 +48,8 @@ func (o *Conn) Use(ctx context.Context, f func(context.Context, *pgx.Conn) error
 	return o.kept.Use(ctx, func(conn *pgx.Conn) error { return f(ctx, conn) })
 }
 
-// LookUp is Use for a session that may hold locks. The lookup can queue behind a lock request that waits for that very session, a deadlock
-// that PostgreSQL cannot see. So the session waits for briefLimit only, and the lookup goes on without it.
+// LookUp runs f as Conn.Use does, on behalf of a client session that may hold locks. The lookup can queue behind a lock request that waits for
+// that very session, a deadlock that PostgreSQL cannot see. Therefore LookUp fails after briefLimit, while f continues in the background.
 func LookUp[T any](o *Conn, f func(context.Context, *pgx.Conn) (T, error)) (value T, err error) {
 	type result struct {
 		value T
@@ -72,7 +72,7 @@ func LookUp[T any](o *Conn, f func(context.Context, *pgx.Conn) (T, error)) (valu
 	}
 }
 
-// Holds looks up a query that gives one boolean.
+// Holds runs a query that returns one boolean, with the timeout of LookUp.
 func (o *Conn) Holds(query string) (bool, error) {
 	return LookUp(o, func(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
 		err = conn.QueryRow(ctx, query).Scan(&is)
@@ -80,14 +80,16 @@ func (o *Conn) Holds(query string) (bool, error) {
 	})
 }
 
-// Lock takes an advisory lock that is free, unless ctx has ended. It lasts until unlock, which may be called again, or until the connection breaks.
+// Lock takes the advisory lock key, which must be free, unless ctx has ended. The lock lasts until unlock is called, or until the connection
+// breaks. unlock may be called more than once.
 func (o *Conn) Lock(ctx context.Context, key int64) (unlock func(), err error) {
 	if o == nil {
 		return nil, ErrNone
 	}
 	var holder *pgx.Conn
 	unpin := o.kept.Pin()
-	err = o.Use(context.WithoutCancel(ctx), func(lasting context.Context, conn *pgx.Conn) error { // a cancelled query would cost others their locks
+	// The query must not be cancelled with ctx, because that would end the connection and release the locks of other callers.
+	err = o.Use(context.WithoutCancel(ctx), func(lasting context.Context, conn *pgx.Conn) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -105,7 +107,8 @@ func (o *Conn) Lock(ctx context.Context, key int64) (unlock func(), err error) {
 	}), nil
 }
 
-// unlock ends the connection rather than leave the lock.
+// unlock releases the advisory lock key, if the connection is still holder. If that fails, it closes the connection, so that the lock cannot
+// remain.
 func (o *Conn) unlock(holder *pgx.Conn, key int64) {
 	err := o.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if conn == holder {

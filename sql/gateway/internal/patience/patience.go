@@ -1,4 +1,5 @@
-// Package patience bounds a wait that PostgreSQL knows nothing of, as the session's settings would bound a wait for a lock.
+// Package patience applies a session's lock_timeout and statement_timeout to a wait in the gateway, as PostgreSQL would apply them to a lock
+// wait.
 package patience
 
 import (
@@ -11,22 +12,24 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Wait is such a wait.
+// Wait describes a wait that happens in the gateway instead of in PostgreSQL, such as for a cluster-wide lock.
 type Wait struct {
 	Run    func(context.Context) *mtm.Error
-	Detail string // of a timeout's error
+	Detail string // the DETAIL of the error if the wait times out
 
-	Waited, Passed time.Duration // already: for this lock, and since the statement began
+	Waited, Passed time.Duration // the time already spent waiting for this lock, and since the statement began
 }
 
-// quiet is after how long a wait moves into PostgreSQL, where pg_cancel_backend() reaches it and the timeouts of idle sessions do not.
-const quiet = 20 * time.Millisecond
+// blockAfter is how long a wait may last before the session is made to block in PostgreSQL too. There pg_cancel_backend() can end the wait, and
+// the timeouts of idle sessions do not apply.
+const blockAfter = 20 * time.Millisecond
 
 var timeouts = plan.Once("SELECT pg_catalog.string_agg((EXTRACT(epoch FROM pg_catalog.current_setting(name)::pg_catalog.interval) OPERATOR(pg_catalog.*) 1000)" +
 	"::pg_catalog.int8::pg_catalog.text, ' ') FROM pg_catalog.unnest(" +
 	"'{idle_session_timeout,idle_in_transaction_session_timeout,lock_timeout,statement_timeout}'::pg_catalog.text[]) name")
 
-// Await runs w in the session c. It also ends as plan.Conn.Await does.
+// Await runs w.Run under the lock_timeout and statement_timeout of the session c. As in plan.Conn.Await, a cancel request, an abort or the end
+// of the session also ends the wait.
 func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 	answer, e := c.Ask(timeouts)
 	if e != nil {
@@ -54,12 +57,12 @@ func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 			defer over()
 			return w.Run(ctx)
 		},
-		Every: min(quiet, cmp.Or(idle*time.Millisecond/2, quiet)),
+		Every: min(blockAfter, cmp.Or(idle*time.Millisecond/2, blockAfter)),
 		Check: func() *mtm.Error { return c.Block(lasts) },
 	})
 }
 
-// Checking runs w, and its Check meanwhile. An error of that goes to stop, which is to end ctx.
+// Checking runs w.Run, and meanwhile calls w.Check at intervals of w.Every. It passes an error of w.Check to stop, which must cancel ctx.
 func Checking(ctx context.Context, w plan.Wait, stop context.CancelCauseFunc) *mtm.Error {
 	if w.Every <= 0 {
 		return w.Run(ctx)

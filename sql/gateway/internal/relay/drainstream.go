@@ -12,23 +12,24 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Client is the connection of a session that the gateway only passes on: to the leader, or to another database. It follows the
-// messages both ways, to end the session between two transactions during a drain.
+// Client wraps the connection of a session that the gateway only relays: to the leader, or to an unreplicated database. It tracks the messages
+// in both directions, so that a drain can end the session between two transactions.
 type Client struct {
 	net.Conn
 	draining func() bool
 
 	mu       sync.Mutex
 	up, down frames
-	owed     int  // ReadyForQuery messages
-	syncs    int  // of those, for Syncs since the last Execute or Query: a COPY FROM STDIN that it began ignores them
-	unsynced bool // extended messages were sent since the last Sync
-	status   byte // of the last ReadyForQuery, or streaming
+	owed     int  // how many ReadyForQuery messages the server has yet to send
+	syncs    int  // how many of owed are for Syncs since the last Execute or Query; a COPY FROM STDIN ignores those Syncs
+	unsynced bool // the client has sent extended-protocol messages since its last Sync
+	status   byte // the transaction status of the last ReadyForQuery, or streaming
 	writing  bool
 	ended    bool
 }
 
-// streaming is the type of CopyBothResponse. A change feed has no end to wait for, and its consumer resumes where it was cut.
+// streaming is the message type of CopyBothResponse, which starts a replication stream. A drain ends a stream at once: it has no end to wait
+// for, and its consumer resumes where it was cut off.
 const streaming = 'W'
 
 // ErrDrained ends a session between two transactions. A statement that is answered with it has not run.
@@ -37,7 +38,7 @@ var ErrDrained = &mtm.Error{
 	Detail: "No transaction was open, and no further statement has run.", Hint: "Connect to another node.",
 }
 
-// Watch follows conn. owed is how many ReadyForQuery its server owes.
+// Watch wraps conn in a Client. owed is how many ReadyForQuery messages the server has yet to send.
 func Watch(conn net.Conn, draining func() bool, owed int) *Client {
 	return &Client{Conn: conn, draining: draining, owed: owed, status: 'I'}
 }
@@ -58,7 +59,8 @@ func (w *Client) Read(b []byte) (int, error) {
 	}
 }
 
-// toServer is for a caller that reads the client by other means than Read.
+// toServer wraps server so that w tracks the client's messages as they are written to it. It is for a caller that does not read the client by
+// w.Read.
 func (w *Client) toServer(server io.Writer) io.Writer { return admitted{w, server} }
 
 type admitted struct {
@@ -73,7 +75,7 @@ func (a admitted) Write(b []byte) (int, error) {
 	return a.server.Write(b)
 }
 
-// admit takes note of the client's bytes, and reports whether they may be passed on.
+// admit tracks the messages in the client's bytes b, and reports whether they may be relayed, which is false once the session has ended.
 func (w *Client) admit(b []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,7 +96,7 @@ func (w *Client) admit(b []byte) bool {
 	return !w.ended
 }
 
-// Write implements net.Conn. The end is decided before the client can see the answer that it follows.
+// Write implements net.Conn. During a drain, it decides to end the session before the client can see the answer that makes the session idle.
 func (w *Client) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	if w.ended {
@@ -123,7 +125,7 @@ func (w *Client) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// CloseWrite half-closes the connection, if it can be.
+// CloseWrite half-closes the connection, if the connection supports that.
 func (w *Client) CloseWrite() error {
 	if half, ok := w.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -141,7 +143,8 @@ func (w *Client) EndIfIdle() {
 	}
 }
 
-// endsNow decides that the session ends, once; mu is held.
+// endsNow marks the session as ended if the node is draining and the session is idle or streaming. It returns true at most once. The caller
+// holds mu.
 func (w *Client) endsNow() bool {
 	busy := w.status != streaming && (w.owed > 0 || w.unsynced || w.status != 'I' || w.up.partial())
 	if w.ended || w.writing || !w.draining() || busy || w.down.partial() {
@@ -151,7 +154,7 @@ func (w *Client) endsNow() bool {
 	return true
 }
 
-// dismiss tells the client. The failure of the next read ends the session.
+// dismiss sends the client ErrDrained, and sets a short read deadline. The read that fails next then ends the session.
 func (w *Client) dismiss() {
 	_ = w.SetWriteDeadline(time.Now().Add(time.Second))
 	_, _ = w.Conn.Write(wire.AppendError(nil, 'E', "FATAL", ErrDrained))
@@ -162,8 +165,8 @@ func (w *Client) dismiss() {
 // frames finds the ends of messages in a stream of bytes.
 type frames struct {
 	head [5]byte // type and length
-	have int     // bytes of head
-	left uint32  // bytes of the body
+	have int     // how many bytes of head have arrived
+	left uint32  // how many bytes of the body are still to come
 }
 
 func (f *frames) partial() bool { return f.have > 0 }

@@ -10,23 +10,24 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Roles, and rights on databases, tablespaces and settings, belong to the whole server, but are replicated only when they are changed in the
-// replicated database. A session of another database is relayed as it is, but for a warning before the CommandComplete of such a change.
+// Roles, and privileges on databases, tablespaces and settings, belong to the whole server, but are replicated only when they are changed in a
+// replicated database. A session of another database is relayed unchanged, except for a warning before the CommandComplete of such a change.
 
-// sharedText finds changes of shared objects whose command tag does not tell: grants and owners, and what DO may run.
+// sharedText matches changes of server-wide objects that the command tag does not reveal: grants, changes of owner, and role commands inside DO.
 var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:database|tablespace|parameter)\b|alter\s+database\b[^;]*\bowner\s+to\b|` +
 	`do\b.*\b(?:(?:create|alter|drop)\s+(?:role|user|group)\b|(?:grant|revoke)\s+\S+\s+(?:to|from)\b))`)
 
-// sharedWatch relays such a session.
+// sharedWatch watches a session of an unreplicated database. It warns of changes to roles and privileges, which stay on this node, and keeps the
+// session from removing a replicated database.
 type sharedWatch struct {
-	database string                                   // the replicated one
-	others   func(text string) ([]string, *mtm.Error) // see Protected
+	database string                                   // the name of the main replicated database
+	others   func(text string) ([]string, *mtm.Error) // lists the other replicated databases: Protected.Others
 	named    atomic.Bool                              // the last text that the client sent matches sharedText
-	spoiled  atomic.Bool                              // see passLongText
+	zeroed   atomic.Bool                              // passLongText has overwritten a message, whose error is still to come
 	restorer *restorer
 }
 
-// fromClient looks at the beginning of a message of the client.
+// fromClient notes whether the client's Query or Parse that begins with head may change a server-wide object. It always returns nil.
 func (w *sharedWatch) fromClient(head []byte) (before []byte) {
 	if head[0] != 'Q' && head[0] != 'P' {
 		return nil
@@ -37,10 +38,10 @@ func (w *sharedWatch) fromClient(head []byte) (before []byte) {
 	return nil
 }
 
-// fromBackend looks at the beginning of a message of PostgreSQL, and gives what is to precede it.
+// fromBackend inspects the message of PostgreSQL that begins with head, and returns a warning to send before it, or nil.
 func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
-	if head[0] == 'E' && w.spoiled.Swap(false) {
-		return explainSpoiled()
+	if head[0] == 'E' && w.zeroed.Swap(false) {
+		return explainZeroed()
 	}
 	if head[0] != 'C' {
 		return nil
@@ -61,14 +62,15 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	})
 }
 
-// copier may take the message of that type and size that comes next, and more.
+// copier may handle the next message of src, which has the given type and size, and possibly further ones. taken reports whether it has consumed
+// the message.
 type copier func(dst *bufio.Writer, src *wire.Reader, typ byte, size int) (taken bool, _ error)
 
-// copyMessages copies messages until either side ends. look sees the first readBuffer bytes of each, and gives what is to precede it.
-// Then special is offered it.
+// copyMessages copies messages from src to dst until either side ends. look sees up to wire.ReadBuffer bytes of each message, and returns bytes
+// to insert before it. Then special may handle the message, instead of the plain copy.
 func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte), special copier) error {
 	defer func() { _ = dst.Flush() }()
-	need := func(n int) error { // nothing stays buffered while more is waited for
+	need := func(n int) error { // flushes dst before any read that may block
 		if src.Buffered() >= n {
 			return nil
 		}

@@ -13,18 +13,21 @@ import (
 	"mtm/sql/statement"
 )
 
-// PostgreSQL does not let a session drop, rename or close its own database. From another database it would do that to the replicated one,
-// on this node alone. So the texts of such sessions are read before they pass.
+// PostgreSQL does not let a session drop, rename or close its own database. But a session of an unreplicated database could do that to a
+// replicated one, on this node alone. Therefore the gateway checks the statements of such sessions before it relays them.
 
-// Protected is the databases that a session must leave alone.
+// Protected names the replicated databases, which a session of an unreplicated database must not drop, rename or close. Home is the main
+// database.
 type Protected struct {
-	Home   string
-	Others func(text string) (names []string, refusal *mtm.Error) // for a text that may be about a database; may be nil
+	Home string
+	// Others lists the other replicated databases, or refuses text. It is called for statements that may be about a database, and may be nil.
+	Others func(text string) (names []string, refusal *mtm.Error)
 
-	Restore func(context.Context, database.Command) (taken bool, _ *mtm.Error) // as database.Feature.Run; may be nil
+	// Restore offers the cluster a statement of a dump that is being restored, as database.Feature.Run does. It may be nil.
+	Restore func(context.Context, database.Command) (taken bool, _ *mtm.Error)
 }
 
-// errKeepDatabase refuses that.
+// errKeepDatabase is the error for a statement that would drop, rename or close the replicated database name.
 func errKeepDatabase(name string) *mtm.Error {
 	return &mtm.Error{
 		Code: "55006", Msg: "database \"" + name + "\" is replicated, and cannot be dropped, renamed or closed to connections",
@@ -32,15 +35,17 @@ func errKeepDatabase(name string) *mtm.Error {
 	}
 }
 
-// raising is a statement that fails with e. PostgreSQL runs it in place of the client's, and so keeps the state of the protocol.
+// raising returns a DO statement that fails with e. PostgreSQL runs it in place of the client's statement, which keeps the protocol state
+// correct.
 func raising(e *mtm.Error) string {
 	return "DO " + mtm.QuoteLiteral("BEGIN RAISE USING ERRCODE = "+mtm.QuoteLiteral(e.Code)+", MESSAGE = "+mtm.QuoteLiteral(e.Msg)+
 		", HINT = "+mtm.QuoteLiteral(e.Hint)+"; END")
 }
 
-// passText copies a Query or Parse of size bytes, unless it may remove the replicated database.
+// passText copies a Query or Parse of size bytes to dst. If the statement may remove a replicated database, a statement that fails is sent
+// instead.
 func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) error {
-	if src.Buffered() < size { // the rest may be long in coming
+	if src.Buffered() < size { // the rest of the message may take long to arrive
 		if err := dst.Flush(); err != nil {
 			return err
 		}
@@ -74,7 +79,7 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 	return err
 }
 
-// databaseWord is in every text that refusal refuses.
+// databaseWord is a cheap filter: every statement that sharedWatch.refusal refuses contains this word.
 var databaseWord = regexp.MustCompile(`(?i)database`)
 
 func (w *sharedWatch) refusal(text []byte) *mtm.Error {
@@ -94,8 +99,8 @@ func (w *sharedWatch) refusal(text []byte) *mtm.Error {
 	return nil
 }
 
-// removesDatabase decides on a whole text. Where a string with a backslash ends depends on the session's settings, and a second statement
-// could hide there.
+// removesDatabase reports whether text may drop, rename or close the database name. It is cautious after a backslash: where a string with a
+// backslash ends depends on the session's settings, so a second statement could hide there.
 func removesDatabase(text []byte, name string) bool {
 	if at := bytes.IndexByte(text, '\\'); at >= 0 && bytes.IndexByte(text[at:], ';') >= 0 &&
 		statement.MayChangeDatabase(text[at:]) && bytes.Contains(bytes.ToLower(text[at:]), bytes.ToLower([]byte(login.ClipName(name)))) {
@@ -104,15 +109,15 @@ func removesDatabase(text []byte, name string) bool {
 	return statement.RemovesDatabase(string(text), login.ClipName(name))
 }
 
-// passLongText copies a message that is too long for the lexer. Once it may drop or alter any database, zeros replace the rest: PostgreSQL
-// then refuses the message as malformed, and fromBackend says why.
+// passLongText copies a message that is too long for the lexer. As soon as the text may drop or alter any database, zeros replace the rest.
+// PostgreSQL then refuses the message as malformed, and fromBackend adds a warning with the reason.
 func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int) error {
 	head, err := src.Take(5)
 	if err == nil {
 		_, err = dst.Write(head)
 	}
 	var window []byte
-	spoiled := false
+	zeroed := false
 	for size -= 5; size > 0 && err == nil; {
 		// The last piece is never a short one, so that there is something left to replace.
 		n := min(size, wire.ReadBuffer/2)
@@ -125,8 +130,8 @@ func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int
 		}
 		size -= n
 		window = append(window[:copy(window, window[max(len(window)-statement.DatabaseCommandSpan, 0):])], piece...)
-		if spoiled = spoiled || statement.MayChangeDatabase(window); spoiled {
-			w.spoiled.Store(true)
+		if zeroed = zeroed || statement.MayChangeDatabase(window); zeroed {
+			w.zeroed.Store(true)
 			piece = make([]byte, n)
 		}
 		_, err = dst.Write(piece)
@@ -134,8 +139,8 @@ func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int
 	return err
 }
 
-// explainSpoiled precedes the error for a message that passLongText has spoiled.
-func explainSpoiled() []byte {
+// explainZeroed returns the warning that precedes PostgreSQL's error for a message that passLongText has overwritten with zeros.
+func explainZeroed() []byte {
 	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 		Code: "01000", Msg: "the gateway refused a query of over 4 MiB that may drop or alter a database", Hint: "Send that statement by itself.",
 	})

@@ -8,16 +8,17 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// localWatch warns a session once that its writes stay on this node. It goes by command tags, so it misses a SELECT that writes.
+// localWatch warns a session of an unreplicated database, once, that its writes stay on this node. It goes by command tags, so it misses a
+// SELECT that writes.
 type localWatch struct {
 	node     mtm.NodeID
 	database string
-	excluded func(database string) bool // nil: nobody is warned, or no more
+	excluded func(database string) bool // reports whether the database is local on purpose; nil if no warning is due
 }
 
 var (
 	writingVerbs = []string{"INSERT", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "CREATE", "ALTER", "DROP", "REFRESH", "DO", "CALL"}
-	// serverObjects belong to no database.
+	// serverObjects are the kinds of objects in command tags that belong to the whole server, and not to a database.
 	serverObjects = []string{"DATABASE", "ROLE", "SYSTEM", "TABLESPACE"}
 )
 
@@ -31,7 +32,7 @@ func writes(head []byte) bool {
 	return slices.Contains(writingVerbs, verb) && !slices.Contains(serverObjects, object)
 }
 
-// fromBackend looks at the beginning of a message of PostgreSQL, and gives what is to precede it.
+// fromBackend inspects the message of PostgreSQL that begins with head, and returns a notice or a warning to send before it, or nil.
 func (w *localWatch) fromBackend(head []byte) (before []byte) {
 	if notice := SystemNotice(w.node, head); notice != nil {
 		return wire.AppendError(nil, 'N', "NOTICE", notice)

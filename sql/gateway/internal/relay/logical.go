@@ -17,17 +17,17 @@ import (
 
 // This file carries the messages of a logical replication connection; logical_query.go decides what may run on it.
 
-// Cluster is what a logical replication connection asks of its node. In a database that is not replicated all are nil.
+// Cluster holds the functions by which a logical replication connection consults its node. In an unreplicated database they are all nil.
 type Cluster struct {
-	// Read precedes each query in SQL, and done follows it, also after an error: see gateway.Readers.
+	// Read is called before each SQL query, and waits if the node lags. done is called after the query, even if Read failed. See gateway.Readers.
 	Read func(context.Context) (done func(), err error)
-	// Lease is asked before each message. It must be cheap. An error ends the session.
+	// Lease is called before each message, to check that the node may still serve reads. It must be cheap. An error ends the session.
 	Lease func(ctx context.Context, write bool) error
-	// Feeds may refuse to create or stream a slot on this node, and is told when one was dropped.
+	// Feeds is called before a slot is created or streamed on this node, and may refuse that. It is also called after a slot was dropped.
 	Feeds func(context.Context, statement.Replication) *mtm.Error
 }
 
-// walsender is such a session. One goroutine reads the client, one PostgreSQL, and one runs the client's queries.
+// walsender serves one logical replication connection. One goroutine reads the client, one reads PostgreSQL, and one runs the client's queries.
 type walsender struct {
 	login   *login.Login
 	client  *Client
@@ -36,21 +36,21 @@ type walsender struct {
 	queries chan string
 	answers chan answer // closed when PostgreSQL is no longer read
 	last    answer
-	hidden  atomic.Bool // the results that come are the gateway's
+	hidden  atomic.Bool // the running query is the gateway's own, so the client must not see its results
 
-	toBackend, toClient sync.Mutex // held for whole messages
+	toBackend, toClient sync.Mutex // each is held while a whole message is written to that side
 	out                 *bufio.Writer
 }
 
-// answer is what PostgreSQL has said up to a ReadyForQuery.
+// answer summarizes PostgreSQL's messages up to a ReadyForQuery.
 type answer struct {
 	ok       bool
 	status   plan.Status
-	value    string // the first column of the last hidden row
+	value    string // the first column of the last row, for a query of the gateway's own
 	settings plan.Settings
 }
 
-// Logical serves a logical replication connection until either side or ctx ends. client watches l.Conn.
+// Logical serves a logical replication connection until either side or ctx ends. client wraps l.Conn, so that a drain can end the session.
 func Logical(ctx context.Context, l *login.Login, client *Client, cluster Cluster) {
 	w := &walsender{
 		login: l, client: client, cluster: cluster, queries: make(chan string), answers: make(chan answer, 1),
@@ -73,7 +73,7 @@ func Logical(ctx context.Context, l *login.Login, client *Client, cluster Cluste
 	})
 }
 
-// end tells the client why its session ends, if the gateway ends it.
+// end sends the client e as a FATAL error, and returns e. It does nothing if e is nil.
 func (w *walsender) end(e *mtm.Error) error {
 	if e == nil {
 		return nil
@@ -89,7 +89,7 @@ func (w *walsender) lease(ctx context.Context) *mtm.Error {
 	return wire.AsError(w.cluster.Lease(ctx, false))
 }
 
-// readClient returns nil when the client has left.
+// readClient passes the client's queries to w.queries, and its COPY messages to PostgreSQL. It returns nil when the client has left.
 func (w *walsender) readClient(ctx context.Context) *mtm.Error {
 	for src := w.login.FromClient; ; {
 		typ, size, err := src.Header()
@@ -117,7 +117,8 @@ func (w *walsender) readClient(ctx context.Context) *mtm.Error {
 	}
 }
 
-// readBackend returns nil when either connection has ended.
+// readBackend copies PostgreSQL's messages to the client, except ReadyForQuery and the results of the gateway's own queries. It returns nil when
+// either connection has ended.
 func (w *walsender) readBackend(ctx context.Context) *mtm.Error {
 	defer w.tell(nil)
 	src, now := w.login.FromBackend, answer{ok: true, settings: w.login.Settings}
@@ -170,7 +171,7 @@ func (w *walsender) pass(size int) error {
 	return nil
 }
 
-// tell writes to the client what is buffered, and msg. The readers notice a connection that has failed.
+// tell sends the client all buffered output, followed by msg. It ignores errors, because the reading goroutines notice a failed connection.
 func (w *walsender) tell(msg []byte) {
 	w.toClient.Lock()
 	defer w.toClient.Unlock()
@@ -194,7 +195,7 @@ func (w *walsender) run(text string) bool {
 	return a.ok
 }
 
-// ask is run for the gateway. The client sees only errors and notices.
+// ask runs a query of the gateway's own, and reports whether it has succeeded. The client sees only its errors and notices.
 func (w *walsender) ask(text string) bool {
 	w.hidden.Store(true)
 	defer w.hidden.Store(false)

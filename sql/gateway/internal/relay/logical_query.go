@@ -13,9 +13,10 @@ import (
 	"mtm/sql/statement"
 )
 
-// A logical replication connection takes SQL too, but not the extended protocol, by which a session commits on all nodes. So it commits no
-// write at all: each statement runs by itself inside a transaction block, where no code can commit, and a block commits only after PostgreSQL
-// has said that it has no transaction ID. Each query also starts READ ONLY, because no rollback undoes the change of a sequence.
+// A logical replication connection accepts SQL too, but not the extended protocol, which the gateway needs to commit on all nodes. Therefore
+// such a connection must commit no write at all. Each statement runs by itself inside a transaction block, where no code can commit, and a block
+// commits only after PostgreSQL has confirmed that it has no transaction ID. Each query also starts READ ONLY, because no rollback undoes the
+// change of a sequence.
 
 var (
 	errWrites = &mtm.Error{
@@ -35,10 +36,11 @@ var (
 	}
 )
 
-// unwrittenSQL closes the cursors first: COMMIT would run the query of one WITH HOLD.
+// unwrittenSQL returns true if the transaction has written nothing. It closes all cursors first, because COMMIT would run the query of one WITH
+// HOLD.
 const unwrittenSQL = "CLOSE ALL; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NULL"
 
-// query answers a Query, up to its ReadyForQuery.
+// query handles one Query message of the client. The caller sends the ReadyForQuery.
 func (w *walsender) query(ctx context.Context, text string) {
 	if command, ok := statement.ParseReplication(text); ok {
 		w.command(ctx, command, text)
@@ -46,7 +48,7 @@ func (w *walsender) query(ctx context.Context, text string) {
 	}
 	all, ok := statement.Split(text)
 	reads := func(st *statement.Statement) bool {
-		return st.Kind != statement.Rollback && st.Kind != statement.Commit // no trigger is deferred here
+		return st.Kind != statement.Rollback && st.Kind != statement.Commit // COMMIT reads nothing, since this session has no deferred triggers
 	}
 	if w.cluster.Read != nil && slices.ContainsFunc(all, reads) {
 		done, err := w.cluster.Read(ctx)
@@ -81,7 +83,7 @@ func (w *walsender) command(ctx context.Context, c statement.Replication, text s
 	switch {
 	case w.cluster.Feeds == nil, c.Action == statement.OtherAction:
 	case c.Action == statement.DropsSlot:
-		defer func() { _ = w.cluster.Feeds(ctx, c) }() // if that fails, the node finds out by itself
+		defer func() { _ = w.cluster.Feeds(ctx, c) }() // if this call fails, the node notices the dropped slot by itself
 	case statement.FiltersOrigins(text):
 		e = errOrigins
 	default:
@@ -91,13 +93,14 @@ func (w *walsender) command(ctx context.Context, c statement.Replication, text s
 		w.run(text)
 		return
 	}
-	if c.Action == statement.StreamsSlot { // a subscription counts an error, and heeds disable_on_error, only once its stream has begun
+	// A subscription counts an error, and heeds disable_on_error, only once its stream has begun. So a CopyBothResponse precedes the error.
+	if c.Action == statement.StreamsSlot {
 		w.tell([]byte{'W', 0, 0, 0, 7, 0, 0, 0})
 	}
 	w.refuse(e)
 }
 
-// statement runs one, and reports whether it has succeeded.
+// statement runs one SQL statement, or refuses it if it may write, and reports whether it has succeeded.
 func (w *walsender) statement(st *statement.Statement, text string) bool {
 	if strings.Contains(text, ";") && w.last.settings.Misread(`\`) {
 		return w.refuse(errAmbiguous)
@@ -118,13 +121,14 @@ func (w *walsender) statement(st *statement.Statement, text string) bool {
 	}
 }
 
-// read runs a statement in the client's block, or in one of the gateway's. That commits, so that settings last.
+// read runs a statement that must not write, in the client's transaction block or else in one that the gateway opens. The gateway commits its
+// block, so that a SET lasts.
 func (w *walsender) read(st *statement.Statement, text string) bool {
 	if w.last.status != plan.Idle {
 		return (st.Kind != statement.Read || w.ask("SET TRANSACTION READ ONLY")) && w.run(text)
 	}
 	begin := "BEGIN READ ONLY"
-	if st.Has(statement.Show) { // drivers tell a primary by transaction_read_only
+	if st.Has(statement.Show) { // drivers recognize a primary by SHOW transaction_read_only
 		begin = "BEGIN READ WRITE"
 	}
 	ok := w.ask(begin) && w.run(text) && w.unwritten() && w.ask("COMMIT")
@@ -134,7 +138,8 @@ func (w *walsender) read(st *statement.Statement, text string) bool {
 	return ok
 }
 
-// unwritten reports whether a COMMIT would commit no write. If not, the block is rolled back, and the client has an error.
+// unwritten reports whether the transaction has written nothing, and so may commit. Otherwise it rolls the block back, and the client has
+// received an error.
 func (w *walsender) unwritten() bool {
 	if w.last.status != plan.InBlock {
 		return true
@@ -146,7 +151,7 @@ func (w *walsender) unwritten() bool {
 	return ok
 }
 
-// refuse gives the client an error, and returns false.
+// refuse sends the client the error e, and returns false.
 func (w *walsender) refuse(e *mtm.Error) bool {
 	w.tell(wire.AppendError(nil, 'E', "ERROR", e))
 	return false

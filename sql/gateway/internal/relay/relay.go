@@ -1,6 +1,6 @@
-// Package relay passes on the sessions that do not concern mtm: those of other databases, and physical replication. It only keeps them from
-// removing the replicated database, warns of changes that are not replicated, hands the cluster its part of a restore, and lets a drain end them.
-// It also serves logical replication connections, which commit no write (logical.go).
+// Package relay passes on the sessions that mtm does not replicate: those of unreplicated databases, and physical replication. It only keeps
+// them from removing a replicated database, warns of changes that are not replicated, passes the cluster its part of a restore, and lets a drain
+// end them. It also serves logical replication connections, which commit no write (logical.go).
 package relay
 
 import (
@@ -14,13 +14,13 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Bytes copies both ways, until either side or ctx ends.
+// Bytes copies bytes between the client and PostgreSQL in both directions, until either side or ctx ends.
 func Bytes(ctx context.Context, l *login.Login) {
 	both(ctx, l, func() error { return l.FromClient.CopyTo(l.Backend) }, func() error { return l.FromBackend.CopyTo(l.Conn) })
 }
 
-// Messages is Bytes for a session of a database that is not replicated. client watches l.Conn. Unless excluded is nil, or
-// true of that database, the session's first write gets a warning.
+// Messages relays a session of an unreplicated database message by message, until either side or ctx ends. client wraps l.Conn, so that a drain
+// can end the session. The session's first write gets a warning, unless excluded is nil or returns true for the database.
 func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
 	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{node: node, database: l.Database(), excluded: excluded}
 	warnings := func(head []byte) []byte { return append(watch.fromBackend(head), local.fromBackend(head)...) }
@@ -42,7 +42,8 @@ func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Clie
 	})
 }
 
-// both runs the two directions. Their errors only say which side has hung up.
+// both runs up (client to PostgreSQL) and down (PostgreSQL to client) concurrently, and closes both connections when they or ctx end. It ignores
+// their errors, which only show which side has hung up.
 func both(ctx context.Context, l *login.Login, up, down func() error) {
 	defer context.AfterFunc(ctx, func() { _, _ = l.Backend.Close(), l.Conn.Close() })()
 	var wg sync.WaitGroup

@@ -14,29 +14,30 @@ import (
 	"mtm/sql/statement"
 )
 
-// A dump creates and drops each database from the one before it, which may be template1. So the cluster is offered the statements of a
-// restore that concern it. The goroutine that reads the client asks PostgreSQL about the session, and waits; the one that reads
-// PostgreSQL takes the answer, runs the statement, and answers the client.
+// A dump creates and drops each database while connected to the previous one, which may be the unreplicated template1. Therefore a relayed
+// session offers the cluster those statements of a restore that concern the cluster. The goroutine that reads the client queries PostgreSQL
+// about the session, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and answers the client.
 
-// restorer does that for one session.
+// restorer passes the cluster the statements of a restore that concern it, for one session of an unreplicated database.
 type restorer struct {
 	protected Protected
 	login     *login.Login
 	client    *Client
-	likely    bool // the client has named a setting that every dump sets
+	likely    bool // the client has mentioned standard_conforming_strings, which every dump sets
 
-	asked chan statement.DumpCommand // holds the statement while PostgreSQL is asked
-	taken chan bool                  // closed when PostgreSQL is no longer read
+	asked chan statement.DumpCommand // holds the statement while PostgreSQL is queried about the session
+	taken chan bool                  // says whether the cluster handled the statement; closed when PostgreSQL is no longer read
 }
 
 func newRestorer(l *login.Login, client *Client, protected Protected) *restorer {
 	return &restorer{protected: protected, login: l, client: client, asked: make(chan statement.DumpCommand, 1), taken: make(chan bool, 1)}
 }
 
-// dumpVerb spares most other statements the lexer.
+// dumpVerb is a cheap filter for the statements of a dump, so that most other statements need not be lexed.
 var dumpVerb = regexp.MustCompile(`(?m)^(?:CREATE|ALTER|DROP|GRANT|REVOKE|COMMENT|COPY|UPDATE pg_catalog)\b`)
 
-// offer reports whether the client has the answer to a Query with that text. If not, it is to be passed on to dst.
+// offer lets the cluster handle the Query text if it is part of a restore. If taken is true, the client has received its answer. Otherwise the
+// caller must pass the Query on to dst.
 func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	r.likely = r.likely || bytes.Contains(text, []byte("standard_conforming_strings"))
 	if !r.likely || r.protected.Restore == nil || !dumpVerb.Match(text) {
@@ -46,11 +47,11 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	if c.Step == 0 || (c.Step == statement.StepDefine || c.Step == statement.StepCopy) && r.login.Database() != "template1" {
 		return false, nil
 	}
-	if err := dst.Flush(); err != nil || !r.client.borrow() {
+	if err := dst.Flush(); err != nil || !r.client.markBusy() {
 		return false, err
 	}
 	r.asked <- c
-	question := wire.AppendParse(wire.AppendParse(nil, "", string(text)), "", database.Question) // the first checks the syntax
+	question := wire.AppendParse(wire.AppendParse(nil, "", string(text)), "", database.Question) // the first Parse only checks the syntax of text
 	if _, err := r.login.Backend.Write(wire.AppendSync(wire.AppendExecute(wire.AppendBind(question, "", "", string(text)), ""))); err != nil {
 		return false, err
 	}
@@ -61,7 +62,8 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	return taken, nil
 }
 
-// intercept precedes each message of PostgreSQL. It reports whether it has taken that, as the beginning of the answer to offer's question.
+// intercept is called before each message of PostgreSQL. If offer is waiting for the result of its query, intercept consumes that result, offers
+// the statement to the cluster, and returns true.
 func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.Reader) (bool, error) {
 	if len(r.asked) == 0 {
 		return false, nil
@@ -78,7 +80,7 @@ func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.R
 		c.Relayed = true
 		taken, result = r.protected.Restore(ctx, c)
 	}
-	_, _ = dst.Write(replyTo(parsed, taken, result)) // Flush has the error
+	_, _ = dst.Write(replyTo(parsed, taken, result)) // Flush below reports any error
 	switch {
 	case c.Stops(login.ClipName(r.protected.Home), result):
 		_, _ = dst.Write(wire.AppendError(nil, 'E', "FATAL", database.ErrStopped))
@@ -86,14 +88,15 @@ func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.R
 	case taken:
 		_, _ = dst.Write(wire.AppendReady(nil, 'I'))
 	default:
-		r.client.giveBack()
+		r.client.unmarkBusy()
 	}
 	err = dst.Flush()
 	r.taken <- taken
 	return true, err
 }
 
-// readAnswer reads up to a ReadyForQuery, and gives the value of the row; empty after an error. It passes on what PostgreSQL says unasked.
+// readAnswer reads up to a ReadyForQuery, and returns the first column of the row, or "" after an error. It copies notifications,
+// ParameterStatus messages and FATAL errors to dst.
 func readAnswer(dst *bufio.Writer, src *wire.Reader) (value string, _ error) {
 	for {
 		typ, size, err := src.Header()
@@ -107,12 +110,12 @@ func readAnswer(dst *bufio.Writer, src *wire.Reader) (value string, _ error) {
 		case typ == 'D':
 			value = wire.FirstColumn(msg)
 		case typ == 'A', typ == 'S', typ == 'E' && wire.Field(msg[5:], 'V') == "FATAL":
-			_, _ = dst.Write(msg) // the next Flush has the error
+			_, _ = dst.Write(msg) // the next Flush reports any error
 		}
 	}
 }
 
-// replyTo gives the messages for a result of Protected.Restore.
+// replyTo returns the messages that report a result of Protected.Restore to the client.
 func replyTo(c statement.DumpCommand, taken bool, result *mtm.Error) (out []byte) {
 	switch {
 	case result == nil:
@@ -131,8 +134,8 @@ func replyTo(c statement.DumpCommand, taken bool, result *mtm.Error) (out []byte
 	return out
 }
 
-// borrow makes an idle session owe a ReadyForQuery, so that no drain ends it. false: it is not idle.
-func (w *Client) borrow() bool {
+// markBusy makes an idle session count as awaiting a ReadyForQuery, so that no drain ends it. It returns false if the session is not idle.
+func (w *Client) markBusy() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended || w.owed > 0 || w.unsynced || w.status != 'I' {
@@ -142,8 +145,8 @@ func (w *Client) borrow() bool {
 	return true
 }
 
-// giveBack undoes borrow.
-func (w *Client) giveBack() {
+// unmarkBusy undoes markBusy, for the case that the client gets no ReadyForQuery from the gateway itself.
+func (w *Client) unmarkBusy() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.owed--

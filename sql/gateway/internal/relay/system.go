@@ -6,8 +6,8 @@ import (
 	"mtm"
 )
 
-// SystemNotice is for a client whose ALTER SYSTEM has succeeded on node, if the message of PostgreSQL that begins with head says so. Else
-// it is nil, as in a gateway that belongs to no node.
+// SystemNotice returns a notice that ALTER SYSTEM has changed only this node, if head begins the CommandComplete of an ALTER SYSTEM. It returns
+// nil for any other message, and if node is 0.
 func SystemNotice(node mtm.NodeID, head []byte) *mtm.Error {
 	if head[0] != 'C' || string(head[5:]) != "ALTER SYSTEM\x00" || node == 0 {
 		return nil
