@@ -6,5 +6,6 @@ import "mtm/logrep/apply"
 // See Applier.SetArbiter.
 type Contest = apply.Contest
 
-// Verdict decides a Contest: the remote transaction is refused, the local session is aborted, or both continue for now.
+// Verdict decides a lock conflict between a remote transaction and a local client session: the remote transaction is refused, the local session is
+// aborted, or both continue for now.
 type Verdict = apply.Verdict

@@ -31,22 +31,22 @@ type Finisher struct{ *apply.Finisher }
 // Recoverer commits the transactions that this node missed, as another node (the donor) sends them.
 type Recoverer struct{ *recovery.Recoverer }
 
-// CaptureSink receives the results of a Capture.
+// CaptureSink receives the local transactions that a Capture has decoded from the WAL, to be sent to the other nodes.
 type CaptureSink capture.CaptureSink
 
-// ApplySink receives the results of an Applier.
+// ApplySink is told whether each transaction of another node was prepared here, and which locks it waits for.
 type ApplySink apply.ApplySink
 
-// FinishSink receives the results of a Finisher.
+// FinishSink is told when a requested COMMIT PREPARED or ROLLBACK PREPARED has completed.
 type FinishSink apply.FinishSink
 
-// RecoverSink receives the results of a Recoverer.
+// RecoverSink is told how far this node has durably caught up on missed transactions, and which client sessions block that work.
 type RecoverSink recovery.RecoverSink
 
 // Estate is the startup state: what the daemon's previous process left in PostgreSQL.
 type Estate recovery.Estate
 
-// Sink receives the results of Capture, Applier and Finisher.
+// Sink receives the results of normal replication: decoded local transactions, prepared remote ones, and completed commits and rollbacks.
 type Sink interface {
 	CaptureSink
 	ApplySink
@@ -56,38 +56,42 @@ type Sink interface {
 // ErrPayload reports a malformed payload.
 var ErrPayload = payload.ErrPayload
 
-// NewCapture calls [capture.NewCapture].
+// NewCapture returns a Capture, which decodes this node's transactions from the logical slot and delivers them to sink. Nothing happens before Run.
 func NewCapture(cfg Config, sink CaptureSink) *Capture {
 	return &Capture{capture.NewCapture(cfg.inner(), sink)}
 }
 
-// NewFollower calls [capture.Capture.Follower].
+// NewFollower returns a Capture that decodes the transactions of the additional database id, from a temporary copy of the main database's slot. home
+// must be the main database's Capture. See [capture.Capture.Follower].
 func NewFollower(home *Capture, id mtm.DatabaseID, sink CaptureSink) *Capture {
 	return &Capture{home.Follower(id, sink)}
 }
 
-// NewApplier calls [apply.NewApplier].
+// NewApplier returns an Applier, which runs and prepares other nodes' transactions, and reports the results to sink. Nothing happens before Run.
 func NewApplier(cfg Config, sink ApplySink) *Applier {
 	return &Applier{apply.NewApplier(cfg.inner(), sink)}
 }
 
-// NewFinisher calls [apply.NewFinisher].
+// NewFinisher returns a Finisher, which commits or rolls back prepared transactions, and reports each to sink. Nothing happens before Run.
 func NewFinisher(cfg Config, sink FinishSink) *Finisher {
 	return &Finisher{apply.NewFinisher(cfg.inner(), sink)}
 }
 
-// NewRecoverer calls [recovery.NewRecoverer].
+// NewRecoverer returns a Recoverer, which commits the transactions that this node missed, and reports its progress to sink.
+// Nothing happens before Run.
 func NewRecoverer(cfg Config, sink RecoverSink) *Recoverer {
 	return &Recoverer{recovery.NewRecoverer(cfg.inner(), sink)}
 }
 
-// Inherit calls [recovery.Inherit].
+// Inherit terminates the sessions that the daemon's previous process left in PostgreSQL, and returns the startup state, such as the transactions that
+// are still prepared. See [recovery.Inherit].
 func Inherit(ctx context.Context, cfg Config) (Estate, error) {
 	e, err := recovery.Inherit(ctx, cfg.inner())
 	return Estate(e), err
 }
 
-// Committed calls [capture.Committed].
+// Committed reports whether PostgreSQL has committed transaction xid, which a client's session kept open because it could not be prepared. It first
+// terminates that session if it still exists, so that the answer is final. See [capture.Committed].
 func Committed(ctx context.Context, cfg Config, xid uint64) (bool, error) {
 	return capture.Committed(ctx, cfg.inner(), xid)
 }
@@ -112,7 +116,8 @@ func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
 	return pgpool.Open(context.Background(), pgpool.Foreign, conf, connect)
 }
 
-// InTurn wraps dial so that its connections call turn before they send Terminate. Connections that use TLS do not call it.
+// InTurn wraps dial so that its connections call turn, which may block, before they send the Terminate message that ends their PostgreSQL process.
+// The caller can thus control when backends exit. Connections that use TLS do not call turn.
 func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc { return pgpool.InTurn(dial, turn) }
 
 // HideConnInfo removes the connection string, which may contain a password, from an error of pgx.ParseConfig.

@@ -2,5 +2,5 @@ package logrep
 
 import "mtm/logrep/rowsync"
 
-// NewRowSync calls [rowsync.New].
+// NewRowSync returns the Node through which a table on this node is compared with another node's copy, and repaired. See [rowsync.New].
 func NewRowSync(cfg Config) *rowsync.Node { return rowsync.New(cfg.inner()) }

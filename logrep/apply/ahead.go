@@ -26,16 +26,28 @@ type AheadOutcome string
 
 // These are the ways in which an early start, which applies a remote transaction's rows before its commit, can end.
 const (
-	AheadAdopted    AheadOutcome = "adopted"    // an Apply took the early start over, and prepared the transaction
-	AheadAborted    AheadOutcome = "aborted"    // the origin rolled the transaction back, or stopped sending it
-	AheadBlocked    AheadOutcome = "blocked"    // the early start waited too long for a lock
-	AheadBlocking   AheadOutcome = "blocking"   // another session needed a lock that the early start held
-	AheadCrowded    AheadOutcome = "crowded"    // no worker was free for the early start
-	AheadDDL        AheadOutcome = "ddl"        // DDL ended on this node, or the transaction has DDL or does not begin with row changes
-	AheadFailed     AheadOutcome = "failed"     // an error occurred, such as a row that is not visible here yet
-	AheadGeneration AheadOutcome = "generation" // the generation changed, or the origin is unreachable
-	AheadIdle       AheadOutcome = "idle"       // no new rows, or no Apply, arrived for too long
-	AheadSavepoint  AheadOutcome = "savepoint"  // the origin rolled back to a savepoint, undoing rows already applied here
+	// AheadAdopted means that the rows applied before the remote transaction's COMMIT were kept, and the transaction was prepared with them.
+	AheadAdopted AheadOutcome = "adopted"
+	// AheadAborted means that rows applied in advance were discarded, because their own node rolled the transaction back or stopped sending it.
+	AheadAborted AheadOutcome = "aborted"
+	// AheadBlocked means that a worker stopped applying a still running remote transaction, because it waited too long for a lock.
+	AheadBlocked AheadOutcome = "blocked"
+	// AheadBlocking means that the rows of a still running remote transaction were rolled back, because another session needed one of their locks.
+	AheadBlocking AheadOutcome = "blocking"
+	// AheadCrowded means that no apply worker was free to apply a remote transaction's rows before its COMMIT.
+	AheadCrowded AheadOutcome = "crowded"
+	// AheadDDL means that a remote transaction could not be applied before its COMMIT: DDL ended on this node meanwhile, or the transaction has DDL
+	// or does not begin with row changes.
+	AheadDDL AheadOutcome = "ddl"
+	// AheadFailed means that applying a remote transaction before its COMMIT hit an error, such as a row that is not visible here yet.
+	AheadFailed AheadOutcome = "failed"
+	// AheadGeneration means that rows applied before their transaction's COMMIT were rolled back, because the set of committing nodes (the
+	// generation) changed, or the transaction's own node is unreachable.
+	AheadGeneration AheadOutcome = "generation"
+	// AheadIdle means that rows applied in advance were rolled back, because neither more rows nor the request to prepare them arrived for too long.
+	AheadIdle AheadOutcome = "idle"
+	// AheadSavepoint means that a still running remote transaction rolled back to a savepoint, undoing rows that this node had applied in advance.
+	AheadSavepoint AheadOutcome = "savepoint"
 )
 
 // AheadOutcomes returns every possible value of AheadOutcome.
@@ -45,15 +57,21 @@ func AheadOutcomes() []AheadOutcome {
 	}
 }
 
-// Growing describes a payload that another node is sending while the transaction still runs there. Its callbacks must not block.
+// Growing describes the changes (payload) of a large transaction that another node is sending while the transaction still runs there, so that this
+// node can apply them in advance. Its callbacks must not block.
 type Growing struct {
 	Origin mtm.NodeID
-	Gen    uint64 // Gen is the generation in which this node is online. A transaction of another generation cannot adopt the rows applied so far.
-	Spill  string // Spill is this node's name for the file that receives the payload.
-	Open   func(spill string) (io.ReadCloser, error)
-	Idle   time.Duration      // Idle is how long the early start may wait for new rows before it is rolled back.
-	Valid  func() bool        // Valid reports whether this node is still online in Gen, and can reach Origin.
-	Done   func(AheadOutcome) // Done is called once, when the applied rows have been rolled back or prepared.
+	// Gen numbers the set of committing nodes (the generation) in which this node is online. A transaction that commits in another generation cannot
+	// use the rows that were applied in advance.
+	Gen   uint64
+	Spill string // Spill is this node's name for the file that receives the remote transaction's changes.
+	Open  func(spill string) (io.ReadCloser, error)
+	// Idle is how long a worker may wait for more rows of the still running remote transaction before it rolls back those applied so far.
+	Idle time.Duration
+	// Valid reports whether this node is still online with the same set of committing nodes (Gen), and can reach the transaction's own node. If not,
+	// the rows applied in advance are rolled back.
+	Valid func() bool
+	Done  func(AheadOutcome) // Done is called once, when the applied rows have been rolled back or prepared.
 }
 
 // maxAhead is how many still running remote transactions a node may apply at once. They may also use at most a quarter of the workers.
@@ -61,32 +79,43 @@ const maxAhead = 4
 
 // earlyStarts tracks the remote transactions that an Applier is applying before they commit. Applier.mu guards its fields.
 type earlyStarts struct {
-	open  []*earlyStart // open lists the early starts that are queued or running.
+	open  []*earlyStart // open lists the still running remote transactions that a worker is applying in advance, or that are queued for a worker.
 	begun uint64
-	look  chan struct{} // look wakes the aheadWatcher goroutine when an early start is added.
+	// look wakes the goroutine that polls the lock waits of transactions applied before their commit, when another such transaction begins.
+	look chan struct{}
 }
 
 // earlyStart is the state of one large remote transaction whose rows are applied while it still runs on its origin. It implements mtm.Follower,
 // through which the writer of the spill file reports new data.
 type earlyStart struct {
 	Growing
-	applier  *Applier
-	tables   *catalog.State // tables is the cache of table definitions as of the start. DDL replaces the cache.
-	early    executor.Job   // early is the job that the worker runs until an Apply adopts it. Giving up cancels it.
-	size     atomic.Int64
-	applying atomic.Bool   // applying is set while the worker may be running a statement.
-	news     atomic.Bool   // news is set when a rollback, completion, adoption or cancellation awaits the worker.
+	applier *Applier
+	// tables is the cache of table definitions when the first rows were to be applied. DDL replaces the node's cache, so a different pointer shows
+	// that the rows may have been applied to outdated definitions.
+	tables *catalog.State
+	// early is the placeholder job under which the worker applies rows until the transaction reaches COMMIT on its node, and the real job takes over.
+	// Cancelling early rolls those rows back.
+	early executor.Job
+	size  atomic.Int64
+	// applying is set while the worker may be running a statement for this transaction. Only then does aborting it need a cancel signal.
+	applying atomic.Bool
+	// news is set when the worker must handle an event before it reads more rows: a rollback to a savepoint, the end of the transaction's changes,
+	// the request to prepare them, or a cancellation.
+	news     atomic.Bool
 	wake     chan struct{} // wake has capacity 1, and wakes the worker when it waits for rows.
 	released chan struct{} // released is closed when the transaction is rolled back or prepared, before Done is called.
 
-	mu         sync.Mutex
-	rolledBack []uint32 // rolledBack lists the aborted subtransactions that the worker has not processed yet.
+	mu sync.Mutex
+	// rolledBack lists the subtransactions that the remote transaction has rolled back, and of which the apply worker has not learned yet.
+	rolledBack []uint32
 	complete   bool
 
-	// Applier.mu guards these fields. At most one of job and outcome is set.
-	worker  *applyWorker // worker runs the early start. It is nil while the early start is queued.
-	job     *applyJob    // job is the Apply that has adopted the early start, or nil.
-	outcome AheadOutcome // outcome is why the early start was given up, or empty.
+	// Applier.mu guards worker, job and outcome. Rows applied in advance are either handed to a job that prepares them (job)
+	// or discarded (outcome), never both.
+	worker *applyWorker // worker applies the still running transaction's rows. It is nil while none is free.
+	// job is the request to prepare the complete transaction, once it has taken over the rows applied in advance. Until then it is nil.
+	job     *applyJob
+	outcome AheadOutcome // outcome is why the rows applied before the transaction's commit are being rolled back, or empty if they are not.
 }
 
 // Ahead begins to apply the rows of a transaction that still runs on its origin. The caller reports the growth of the spill file to the returned
@@ -97,7 +126,7 @@ func (a *Applier) Ahead(g Growing) mtm.Follower {
 	room := len(a.ahead.open) < min(maxAhead, a.maxWorkers()/4)
 	if room {
 		a.ahead.begun++
-		// The generation is left 0, so that this GID cannot equal that of a real transaction.
+		// The placeholder GID has generation 0, which no real transaction's cluster-wide name has, so the two cannot collide.
 		e.early.GID = mtm.GID{Origin: g.Origin, Seq: a.ahead.begun}
 		e.early.Payload = mtm.Payload{Spill: g.Spill, Flags: mtm.PayloadEarly}
 		a.ahead.open = append(a.ahead.open, e)
@@ -141,13 +170,15 @@ func (e *earlyStart) Ended(complete bool) {
 	e.alert()
 }
 
-// alert makes the worker check e for rollbacks, adoption and cancellation before it reads the next frame.
+// alert wakes the worker that applies a still running remote transaction. Before it reads more rows, the worker then checks whether the transaction
+// has rolled back to a savepoint, is to be prepared, or was cancelled.
 func (e *earlyStart) alert() {
 	e.news.Store(true)
 	await.Signal(e.wake)
 }
 
-// giveUp cancels the early start and records why, unless an Apply has adopted it already.
+// giveUp makes the worker roll back the rows that it has applied before their transaction's commit, and records why. It does nothing once the request
+// to prepare the transaction has taken those rows over.
 func (e *earlyStart) giveUp(why AheadOutcome) {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -163,7 +194,8 @@ func (e *earlyStart) giveUpLocked(why AheadOutcome) {
 	e.alert()
 }
 
-// adopt hands job to the worker that has already begun to apply its spill file, and reports whether it did. The caller holds a.mu.
+// adopt hands job, a complete remote transaction, to the worker that began to apply its rows before its commit, so that they need not be applied
+// again. It reports whether there is such a worker whose rows are still usable. The caller holds a.mu.
 func (a *Applier) adopt(job *applyJob) bool {
 	i := slices.IndexFunc(a.ahead.open, func(e *earlyStart) bool { return e.Spill == job.Payload.Spill })
 	if i < 0 {
@@ -186,7 +218,8 @@ func (a *Applier) adopt(job *applyJob) bool {
 	return true
 }
 
-// obstacle returns the reason why job cannot adopt the rows that e has applied, or "" if it can. The caller holds Applier.mu.
+// obstacle returns why the complete transaction job cannot keep the rows that e applied before its commit, or "" if it can.
+// The caller holds Applier.mu.
 //
 // Apply is called only after all DDL that the transaction may have seen has finished on this node. So if no DDL has ended since e began, e's rows
 // were applied to the table definitions that they were written for.
@@ -203,8 +236,8 @@ func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	return e.outdated()
 }
 
-// outdated returns the reason to roll e back if the generation, the link to the origin or a table definition has changed since e
-// began. Otherwise it returns "".
+// outdated returns why the rows that e has applied before their transaction's commit must be rolled back: the set of committing nodes, the link to
+// the transaction's own node or a table definition has changed since e began. Otherwise it returns "".
 func (e *earlyStart) outdated() AheadOutcome {
 	switch {
 	case !e.Valid():
@@ -218,8 +251,8 @@ func (e *earlyStart) outdated() AheadOutcome {
 // abortEarlyTimeout is the longest that abortEarlyStarts waits for the aborted transactions to release their locks.
 const abortEarlyTimeout = 2 * time.Second
 
-// abortEarlyStarts rolls back all early starts that are not adopted, and waits until their locks are released. It precedes a NOWAIT lock request,
-// which would fail on those locks instead of waiting for them.
+// abortEarlyStarts rolls back the rows applied in advance for all remote transactions that are not being prepared yet, and waits until their locks
+// are released. It precedes a NOWAIT lock request, which would fail on those locks instead of waiting for them.
 func (a *Applier) abortEarlyStarts() {
 	var running []*earlyStart
 	a.mu.Lock()

@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	aheadPollInterval = 25 * time.Millisecond // aheadPollInterval is the time between two checks of the lock waits of early starts.
-	aheadIdleTimeout  = time.Minute           // aheadIdleTimeout is how long the watcher keeps its connection after the last early start.
+	// aheadPollInterval is how often to check whether remote transactions that are applied before their commit block a session, or are blocked.
+	aheadPollInterval = 25 * time.Millisecond
+	// aheadIdleTimeout is how long the connection that polls lock waits stays open while no remote transaction is being applied before its commit.
+	aheadIdleTimeout = time.Minute
 )
 
 // aheadWatcher rolls back early starts (remote transactions applied before their commit) that block another session, wait too long for a lock, or
@@ -24,7 +26,8 @@ type aheadWatcher struct {
 	watcher *lockwait.Watcher
 }
 
-// watchAhead polls the lock waits of early starts whenever there are any, until ctx ends.
+// watchAhead polls the lock waits of remote transactions that are applied before their commit, and rolls back those that block a session or are
+// blocked for too long. It runs until ctx ends.
 func (a *Applier) watchAhead(ctx context.Context) error {
 	w := &aheadWatcher{Applier: a, watcher: lockwait.NewWatcher(a.cfg, lockwait.Standings)}
 	defer w.watcher.Close()
@@ -44,7 +47,8 @@ func (a *Applier) watchAhead(ctx context.Context) error {
 	}
 }
 
-// round checks all early starts once, and reports whether any are open. If their lock waits cannot be read, it gives them up.
+// round checks once each remote transaction that is applied before its commit, and reports whether there are any. If their
+// lock waits cannot be read, it rolls them back.
 func (w *aheadWatcher) round(ctx context.Context) bool {
 	running, some := w.unadopted()
 	if len(running) == 0 {
@@ -69,8 +73,8 @@ func (w *aheadWatcher) round(ctx context.Context) bool {
 	return true
 }
 
-// unadopted gives up the early starts that are outdated. It returns the running early starts that no Apply has adopted, by backend PID, and whether
-// any early start is open at all.
+// unadopted returns, by backend PID, the remote transactions that workers are applying before their commit and are not asked to prepare yet. It
+// cancels those that DDL or a change in the cluster has outdated. some is true if any transaction is queued or running in advance at all.
 func (w *aheadWatcher) unadopted() (running map[uint32]*earlyStart, some bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -86,8 +90,8 @@ func (w *aheadWatcher) unadopted() (running map[uint32]*earlyStart, some bool) {
 	return running, len(w.ahead.open) > 0
 }
 
-// examineEarlyStarts gives up the early starts that block another session or have waited too long for a lock. It then cancels the running statement
-// of each early start that has been given up.
+// examineEarlyStarts aborts those remote transactions, applied before their commit, that block another session or have waited too long for a lock. It
+// then cancels the running statement of each aborted one. running is keyed by backend PID.
 func examineEarlyStarts(ctx context.Context, s lockwait.Session, running map[uint32]*earlyStart) error {
 	standings, err := s.Standings(ctx, slices.Collect(maps.Keys(running))...)
 	if err != nil {

@@ -13,16 +13,18 @@ import (
 )
 
 const (
-	aheadPause      = 50 * time.Millisecond // aheadPause is how long an early start waits for more rows before it applies those buffered for a batch.
-	adoptionTimeout = 10 * time.Second      // adoptionTimeout is the longest that an early start waits for Apply after its payload is complete.
+	// aheadPause is how long a worker waits for more rows of a still running remote transaction before it applies those buffered for a batch.
+	aheadPause = 50 * time.Millisecond
+	// adoptionTimeout is how long a worker that has received all rows of a transaction in advance waits for the request to prepare them.
+	adoptionTimeout = 10 * time.Second
 )
 
-// errNoOrigin refuses an early start in a session without a replication origin. This node's capture would mistake that session's rows for a
-// client's, and send them to other nodes.
+// errNoOrigin refuses to apply a still running remote transaction in a session without a replication origin. This node's logical decoding would
+// mistake that session's rows for a client's, and send them to other nodes.
 var errNoOrigin = errors.New("the session has no replication origin")
 
-// startEarly runs the early start e on worker w, and then completes the job that adopts it, if any. It returns the session that the worker should
-// use next, or nil if the session is lost.
+// startEarly makes worker w apply the rows of e, a transaction that still runs on another node. If the request to prepare that transaction arrives in
+// time, w completes it too. startEarly returns the session that the worker should use next, or nil if the session is lost.
 func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Session, e *earlyStart) *executor.Session {
 	a.mu.Lock()
 	delete(a.running, w)
@@ -55,7 +57,9 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	}
 	s = a.resetSession(ctx, s, false)
 	a.release(e, outcomeOf(err))
-	if err != nil { // Retry from the start: even an error that looks final may be due to the stricter rules of mtm.PayloadEarly.
+	// Apply the transaction again from its first row. Even an error that looks final may be due to applying it in advance, when a row that is not
+	// visible here yet counts as a failure (mtm.PayloadEarly).
+	if err != nil {
 		s, err = a.attempt(ctx, w, s, job)
 	}
 	if ctx.Err() == nil {
@@ -64,7 +68,8 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	return s
 }
 
-// outcomeOf classifies the error with which an early start ended. It applies only if no other outcome was recorded before.
+// outcomeOf classifies the error that ended the attempt to apply a remote transaction before its commit. The result is used
+// only if no other outcome was recorded before.
 func outcomeOf(err error) AheadOutcome {
 	switch {
 	case err == nil:
@@ -79,7 +84,8 @@ func outcomeOf(err error) AheadOutcome {
 	return AheadFailed
 }
 
-// applyEarly applies e's rows as they arrive. A nil error means that an Apply has adopted the rows, and the transaction is prepared.
+// applyEarly applies the rows of a still running remote transaction as they arrive. A nil error means that the transaction has reached its COMMIT
+// meanwhile, and is now prepared on this node.
 func (a *Applier) applyEarly(ctx context.Context, w *applyWorker, s *executor.Session, e *earlyStart) (*executor.Session, error) {
 	if e.early.IsCancelled() {
 		return s, executor.ErrCancelled
@@ -132,33 +138,40 @@ func (a *Applier) resetSession(ctx context.Context, s *executor.Session, rollBac
 	return s
 }
 
-// release removes e from the open early starts, and reports its outcome. e's transaction must be rolled back or prepared.
+// release removes e from the remote transactions that are being applied before their commit, and reports how the attempt ended. e's local transaction
+// must be rolled back or prepared.
 func (a *Applier) release(e *earlyStart, outcome AheadOutcome) {
 	a.mu.Lock()
 	a.ahead.open = slices.DeleteFunc(a.ahead.open, func(other *earlyStart) bool { return other == e })
 	a.mu.Unlock()
-	e.early.Cancelled.Store(true) // This stops RolledBack from collecting subtransaction IDs.
+	e.early.Cancelled.Store(true) // Nobody reads the origin's savepoint rollbacks any more, so stop RolledBack from collecting them.
 	close(e.released)
 	e.Done(outcome)
 }
 
-// earlySource implements executor.Source by reading a spill file that is still growing. Only the worker's goroutine uses it.
+// earlySource implements executor.Source by reading the file of a remote transaction's changes while the other node is still sending them. Only the
+// worker's goroutine uses it.
 type earlySource struct {
 	*earlyStart
 	stop <-chan struct{}
 	rows *payload.PrefixReader
 
-	started  bool      // started is set once Next has returned a frame.
-	caughtUp bool      // caughtUp is set if Next has returned ErrPaused since the last frame.
-	waiting  time.Time // waiting is when Next began to wait for a frame, or zero if it is not waiting.
-	whole    time.Time // whole is when the worker learned that the file is complete, or zero.
-	adopter  *applyJob
+	started bool // started is set once the first message of the remote transaction has been read from the file.
+	// caughtUp is set once the worker, finding no new rows in the file, has been told to apply those that it has buffered. The next row clears it.
+	caughtUp bool
+	waiting  time.Time // waiting is since when the worker has been waiting for the other node to send more rows, or zero if it is not waiting.
+	// whole is when the worker learned that the file has all of the remote transaction's changes, or zero. It starts the
+	// timeout for the request to prepare them.
+	whole   time.Time
+	adopter *applyJob
 }
 
 // Next implements executor.Source.
 func (src *earlySource) Next() (payload.Frame, error) {
 	for {
-		size := src.size.Load() // Load the size first, so that every rollback reported before these bytes is processed before they are read.
+		// Load the file's size before handling events, so that rows which the remote transaction has rolled back to a
+		// savepoint are known as such before they are read.
+		size := src.size.Load()
 		if src.news.Load() {
 			if err := src.handleEvents(); err != nil {
 				return payload.Frame{}, err
@@ -178,8 +191,8 @@ func (src *earlySource) Next() (payload.Frame, error) {
 	}
 }
 
-// handleEvents processes the cancellation, subtransaction rollbacks, completion or adoption reported since its last call. It returns ErrCancelled or
-// ErrAdopted if the early start is over.
+// handleEvents processes what has happened to the still running remote transaction since the last call, such as rollbacks to savepoints or the end of
+// its changes. It returns ErrCancelled if the applied rows must be discarded, and ErrAdopted if the request to prepare them has arrived.
 func (src *earlySource) handleEvents() error {
 	src.news.Store(false)
 	if src.early.IsCancelled() {
@@ -205,8 +218,8 @@ func (src *earlySource) handleEvents() error {
 	return nil
 }
 
-// wait blocks until the file grows or another event arrives. After a short time without rows it returns ErrPaused once, so that buffered rows are
-// applied. After a long time it gives the early start up.
+// wait blocks until the other node sends more rows of its running transaction, or another event arrives. After a short time without rows it returns
+// ErrPaused once, so that buffered rows are applied. After a long time it has the applied rows rolled back.
 func (src *earlySource) wait() error {
 	if src.waiting.IsZero() {
 		src.waiting = time.Now()

@@ -18,10 +18,11 @@ type Contest struct {
 	// Asked is a time just before the last check that found the session blocking the remote transaction.
 	Asked time.Time
 
-	// Began is when the session's transaction started, as in mtm.Winner.Began. Outside a transaction, Began and the durations are 0.
+	// Began is when the blocking session's transaction started, in microseconds since 1970 by PostgreSQL's clock. If the session is outside a
+	// transaction, Began and the durations are 0.
 	Began   int64
 	Elapsed time.Duration // Elapsed is how long the session's transaction has been open.
-	Worked  time.Duration // Worked is Elapsed without the session's current lock wait.
+	Worked  time.Duration // Worked is how long the blocking session's transaction has been open, not counting its current lock wait.
 	Busy    time.Duration // Busy is how long the session's current statement has run, or 0 if it runs none.
 
 	Waits     bool // Waits is set if the blocking session is itself waiting for a lock.
@@ -33,7 +34,8 @@ type Contest struct {
 // aborted, as ApplySink.Conflict describes.
 type Verdict struct {
 	Refuse *mtm.Error // Refuse, if not nil, is the error with which the remote transaction's Apply fails.
-	Wait   bool       // Wait lets both sides continue for now. The arbiter is asked again while the lock wait lasts.
+	// Wait lets the remote transaction keep waiting for the local session's lock, and aborts neither. The conflict is judged again while it lasts.
+	Wait bool
 }
 
 // SetArbiter sets the function that decides lock conflicts between remote transactions and local sessions. arbiter must not block. Without an
@@ -57,8 +59,9 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	await.Signal(a.look)
 }
 
-// spares handles a lock wait of job for a client session, and reports whether the caller must leave that session alone. That is the case if the wait
-// has ended, the arbiter has refused the job or chosen to wait, or spares has terminated the session itself.
+// spares handles a remote transaction (job) that waits for a client session's lock, and reports whether the caller must not abort that session. That
+// is the case if the wait has ended, if the function that decides conflicts (the arbiter) has failed the job or chosen to wait, or if spares has
+// terminated the session itself.
 func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) (bool, error) {
 	if m.arbiter == nil && !job.insists {
 		return false, nil

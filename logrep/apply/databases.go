@@ -16,8 +16,9 @@ import (
 // database unless the pool is full.
 
 const (
-	idleLimit   = 5 * time.Second       // idleLimit is how long a worker outside the main database may be idle before it exits.
-	cancelCheck = 20 * time.Millisecond // cancelCheck is how often arrange checks whether its job has been cancelled.
+	idleLimit = 5 * time.Second // idleLimit is how long a worker outside the main database may be idle before it exits.
+	// cancelCheck is how often a worker that is creating, renaming or dropping a database checks whether that transaction has been cancelled.
+	cancelCheck = 20 * time.Millisecond
 )
 
 // hasRoom reports whether the pool may start another worker for database. The caller holds a.mu.

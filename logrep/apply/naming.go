@@ -18,7 +18,8 @@ func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, e
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
 		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
-				return executor.ErrCancelled // The DDL is prepared already; the abort that follows rolls it back.
+				// The DDL is prepared already, but needs no cleanup here: the cancelled transaction's abort rolls it back.
+				return executor.ErrCancelled
 			}
 			a.sink.Blocked(job.GID, writer)
 			return await.Sleep(ctx, namingPoll)

@@ -16,8 +16,10 @@ import (
 //   - If the pool fills up anyway, a job that has occupied its worker for a long time is refused.
 
 const (
-	slowAfter   = 200 * time.Millisecond // slowAfter is the running time from which a job counts as slow.
-	starveAfter = time.Second            // starveAfter is how long a small job stays queued before a running job is refused to free a worker.
+	// slowAfter is how long a worker may apply one transaction before it counts as slow, so that the pool may start another worker.
+	slowAfter = 200 * time.Millisecond
+	// starveAfter is how long a small transaction may wait for a worker before a long-running one is aborted to free its worker.
+	starveAfter = time.Second
 )
 
 // bulky reports whether the job is expected to occupy a worker for long: a lock reservation, a large payload, or DDL.
@@ -39,7 +41,7 @@ func (a *Applier) wanted() int {
 // retire stops the idle workers beyond Config.HotWorkers. The workers whose sessions have run the most jobs stay, and get the next jobs, because
 // with a thousand tables a new session needs thousands of transactions to fill its caches. The caller holds a.mu.
 func (a *Applier) retire() {
-	a.ceiling = 0 // PostgreSQL may have free connections again.
+	a.ceiling = 0 // Lift the limit that a refused connection put on the number of workers, since PostgreSQL may have free ones again.
 	slices.SortStableFunc(a.idle, func(x, y *applyWorker) int { return cmp.Compare(x.begun, y.begun) })
 	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }

@@ -8,7 +8,8 @@ import (
 // ReaderSink is an ApplySink that also wants to know if a transaction was prepared while its database had no readers that bypass the
 // gateway, such as direct connections.
 type ReaderSink interface {
-	// Idle reports whether the gateway has no readers. Only then does the Applier look for readers on direct connections.
+	// Idle reports whether no client is reading through mtm's proxy (the gateway). Only then does the Applier look for
+	// readers that are connected directly to PostgreSQL.
 	Idle() bool
 	// Proxied reports whether a PostgreSQL process serves a client of the gateway.
 	Proxied(pid int32) bool
@@ -16,7 +17,8 @@ type ReaderSink interface {
 	AppliedUnread(gid mtm.GID)
 }
 
-// readersOf returns the detector of direct readers for p's database, or nil if the sink does not need that check for p. The caller holds a.mu.
+// readersOf returns the detector of sessions that read p's database directly, bypassing mtm's gateway. It returns nil if the receiver of apply
+// results does not need that check for p. The caller holds a.mu.
 func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 	sink, wants := a.sink.(ReaderSink)
 	if !wants || p.Has(mtm.PayloadDDL) || !sink.Idle() {
@@ -28,7 +30,8 @@ func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 	return a.readers[p.Database]
 }
 
-// tellApplied reports the result of a job to the sink, through AppliedUnread if the job found no direct readers, and otherwise through Applied.
+// tellApplied reports whether a remote transaction was prepared. It uses AppliedUnread if nobody could be reading the database on a direct connection
+// to PostgreSQL, and otherwise Applied.
 func (a *Applier) tellApplied(job *applyJob, err *mtm.Error) {
 	if sink, wants := a.sink.(ReaderSink); wants && err == nil && job.Unread {
 		sink.AppliedUnread(job.GID)

@@ -21,34 +21,41 @@ type Reservation struct {
 	owner   mtm.LockOwner
 	ageOf   func(wall uint64) uint64
 	orders  chan reserveOrder
-	yield   chan struct{} // yield asks the worker to release the last step's locks, so that a blocked apply job can pass.
-	payload chan struct{} // payload is signaled when the transaction's payload has arrived, and job is set.
-	closed  chan struct{} // closed is closed when the caller no longer needs the reservation.
-	ended   chan struct{} // ended is closed when the worker stops accepting lock requests.
+	// yield asks the worker to release and request again the table locks that it took for the remote client's last statement, so that a replicated
+	// transaction that waits for them can pass.
+	yield chan struct{}
+	// payload is signaled when the changes of the transaction for which the tables are locked have arrived, so that the worker can apply them.
+	payload chan struct{}
+	closed  chan struct{} // closed is closed when the remote transaction no longer needs its table locks on this node.
+	ended   chan struct{} // ended is closed when the worker that holds the remote transaction's table locks accepts no more lock requests.
 	close   func()
 
-	// Applier.mu guards these fields.
-	worker *applyWorker // worker holds the locks. It is nil while the reservation is queued.
-	gid    mtm.GID      // gid is the transaction's GID, which Bind sets when the transaction commits.
-	job    *applyJob    // job applies the transaction's payload. It is nil until the payload arrives.
-	asked  time.Time    // asked is when the last step's locks were requested.
+	// Applier.mu guards worker and the fields after it.
+	worker *applyWorker // worker holds the table locks in its session. It is nil until a worker is free.
+	// gid is the cluster-wide name of the transaction for which the tables are locked. It is known only once that transaction begins to commit.
+	gid mtm.GID
+	job *applyJob // job applies the changes of the transaction for which the tables are locked. It is nil until they arrive.
+	// asked is when the remote client's latest statement requested its table locks. That time ranks the request against conflicting transactions.
+	asked  time.Time
 	passes map[mtm.GID]int
 }
 
-// reserveOrder asks a reservation's worker to release the locks of all steps from step on, and then to lock tables, if any, as that step.
+// reserveOrder is a request to the worker that holds table locks for a remote transaction. Each statement of that transaction is a numbered step. The
+// worker releases the locks of step and all later ones, and then locks tables, if any, as that step.
 type reserveOrder struct {
 	step      int
 	tables    []mtm.TableLock
 	nowait    bool
 	withdrawn <-chan struct{}
-	done      chan *mtm.Error // done receives the result. It is buffered, so that the worker never blocks.
+	done      chan *mtm.Error // done receives the lock request's error, or nil. It is buffered, so that the worker never blocks.
 }
 
 const (
-	// yieldToAllPeriod is how long a reservation's new lock request yields to every apply job. After that it yields only to older transactions, so
-	// that writers cannot starve it.
+	// yieldToAllPeriod is how long a table lock that was just requested for a remote client gives way to every replicated transaction that it blocks.
+	// After that it gives way only to older transactions, so that writers cannot starve it.
 	yieldToAllPeriod = 250 * time.Millisecond
-	// maxPasses bounds how often a reservation releases its last step's locks for one transaction, which may really be blocked by an earlier step.
+	// maxPasses bounds how often the table locks of a remote client's last statement are released to let one replicated transaction pass. That
+	// transaction may really be blocked by the locks of an earlier statement.
 	maxPasses = 16
 )
 
@@ -89,9 +96,9 @@ func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 	return owners
 }
 
-// Lock releases the locks of step and all later steps, and then waits until tables are locked as that step. It fails with 55P03 if
-// nowait is set and a lock is not available, or with 40P01 on a deadlock. A nil result does not guarantee the locks: ctx or the
-// reservation may have ended, or a table may be missing.
+// Lock locks tables on this node for one statement, numbered step, of a transaction on another node. It first releases the locks of that step and all
+// later ones. It fails with 55P03 if nowait is set and a lock is not available, or with 40P01 on a deadlock. A nil result does not guarantee the
+// locks: ctx or the reservation may have ended, or a table may be missing.
 func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
 	if nowait { // The same transaction's rows may be applied here already, and their locks must not make NOWAIT fail.
 		r.applier.abortEarlyStarts()
@@ -106,7 +113,8 @@ func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock
 	return nil
 }
 
-// Bind records that the reservation's transaction commits as gid, so that the Apply of gid runs on the worker that holds the locks.
+// Bind records that the remote transaction for which r holds table locks commits under the name gid, so that its changes are
+// applied by the worker that holds those locks.
 func (r *Reservation) Bind(gid mtm.GID) {
 	r.applier.mu.Lock()
 	defer r.applier.mu.Unlock()
@@ -133,8 +141,8 @@ func (a *Applier) handOver(job *applyJob) bool {
 	return false
 }
 
-// behindReservation reports whether process pid, which blocks job, holds a reservation. If so, it resolves the conflict: the reservation is closed
-// or yields, or the job is refused.
+// behindReservation reports whether process pid, which blocks the replicated transaction job, holds table locks for a client of another node (a
+// reservation). If so, it resolves the conflict: the locks are released for good or for a moment, or the job fails.
 //
 // The job's transaction holds its lock on its origin, so the reservation's owner is still waiting there. One of the two must give way.
 func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
@@ -160,8 +168,8 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	return true
 }
 
-// letsPass reports whether the reservation should release its last step's locks so that job can proceed, and counts each time that it
-// does. The caller holds Applier.mu.
+// letsPass reports whether the table locks taken for a remote client's last statement should be released for a moment, so that the replicated
+// transaction job can proceed. It counts how often job was let through. The caller holds Applier.mu.
 func (r *Reservation) letsPass(job *applyJob) bool {
 	older := job.age < r.ageOf(uint64(r.asked.UnixMicro()))
 	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > yieldToAllPeriod {

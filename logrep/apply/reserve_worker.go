@@ -14,7 +14,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// reserver is the state of a worker while it holds table locks for a Reservation. Its session is in a transaction, with one savepoint per step.
+// reserver is the state of a worker while it holds table locks for a transaction that is open on another node. Its session is in a transaction, with
+// one savepoint for each of the remote client's statements (steps).
 type reserver struct {
 	*Reservation
 	session *executor.Session
@@ -28,11 +29,11 @@ const (
 	reserveDeadlocks = 20
 )
 
-// errYielded means that a reservation's LOCK TABLE was cancelled to let a blocked apply job proceed.
+// errYielded means that a LOCK TABLE on behalf of a remote client was cancelled, to let a replicated transaction that it blocked proceed.
 var errYielded = errors.New("gave way to a replicated transaction")
 
-// hold runs reservation r on worker w until r ends. It returns the session to use next, and the job of r's transaction if its payload has arrived.
-// In that case the session still holds the locks, unless it was lost.
+// hold makes worker w take and keep table locks for a transaction that is open on another node, until r ends. It returns the session to use next, and
+// the job that applies that transaction if its changes have arrived. In that case the session still holds the locks, unless it was lost.
 func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session, r *Reservation) (*executor.Session, *applyJob) {
 	a.mu.Lock()
 	delete(a.running, w)
@@ -74,8 +75,8 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	return s, job
 }
 
-// attemptReserved applies job like attempt, in the session that holds its reserved locks. It rolls back after any error, because a job that fails
-// before it starts would otherwise leave those locks held.
+// attemptReserved applies a remote transaction in the session that has taken table locks for it in advance. It rolls back after any error, because a
+// job that fails before it starts would otherwise leave those locks held.
 func (a *Applier) attemptReserved(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
 	s, err := a.attempt(ctx, w, s, job)
 	if err == nil || s == nil {
@@ -104,7 +105,8 @@ func (a *Applier) beginReserved(ctx context.Context, w *applyWorker, s *executor
 	return s, postgres.Run(ctx, s.Conn, "BEGIN")
 }
 
-// serve handles lock requests until the payload arrives or the reservation is closed. An error means that the session is unusable.
+// serve takes and releases table locks as a remote transaction requests, until that transaction's changes arrive or it no longer needs the locks. An
+// error means that the session is unusable.
 func (h *reserver) serve(ctx context.Context) (err error) {
 	for err == nil {
 		select {
@@ -135,7 +137,8 @@ func (h *reserver) runOrder(ctx context.Context, o reserveOrder) (*mtm.Error, er
 	return h.take(ctx, o)
 }
 
-// requeueLastStep releases the last step's locks, so that PostgreSQL grants them to the waiting sessions, and then requests them again.
+// requeueLastStep releases the table locks taken for the remote client's last statement, so that PostgreSQL grants them to the waiting sessions, and
+// then requests them again.
 func (h *reserver) requeueLastStep(ctx context.Context) error {
 	if len(h.steps) == 0 {
 		return nil
@@ -149,7 +152,7 @@ func (h *reserver) requeueLastStep(ctx context.Context) error {
 	return err
 }
 
-// dropFrom releases the locks of all steps numbered step or higher, by rolling back to their first savepoint.
+// dropFrom releases the table locks taken for the remote client's statements numbered step or higher, by rolling back to their first savepoint.
 func (h *reserver) dropFrom(ctx context.Context, step int) error {
 	first := slices.IndexFunc(h.steps, func(o reserveOrder) bool { return o.step >= step })
 	if first < 0 {
@@ -160,8 +163,8 @@ func (h *reserver) dropFrom(ctx context.Context, step int) error {
 	return postgres.Run(ctx, h.session.Conn, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
 }
 
-// take locks o's tables under a new savepoint, and records o as a step. On failure the steps stay as they were. The first result is the error for
-// the client, and the second means that the session is unusable.
+// take locks the tables of one statement of a remote client under a new savepoint, so that they can be released separately. On failure the locks of
+// earlier statements stay. The first result is the error for the client, and the second means that the session is unusable.
 func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
 	for deadlocks := 0; ; {
 		if err := postgres.Run(ctx, h.session.Conn, "SAVEPOINT "+o.savepoint()); err != nil {

@@ -2,7 +2,8 @@ package apply
 
 import "cmp"
 
-// When PostgreSQL refuses a connection for a new worker, the pool stops growing and counts as full until the next call of retire.
+// When PostgreSQL refuses a connection for a new apply worker, the pool stops growing. It counts as full until it next stops
+// its surplus idle workers (retire).
 
 const (
 	codeTooManyConnections = "53300"
@@ -33,8 +34,8 @@ func (a *Applier) doWithout(w *applyWorker) bool {
 	return true
 }
 
-// connected counts the workers that have a session and can apply jobs, which excludes those that hold a reservation or run an early
-// start. The caller holds a.mu.
+// connected counts the workers that have a session and can apply queued transactions. That excludes those that hold locks or apply rows for a
+// transaction that is still open on another node. The caller holds a.mu.
 func (a *Applier) connected() (n int) {
 	for _, w := range a.idle {
 		if w.pid != 0 {

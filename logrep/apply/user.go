@@ -19,8 +19,9 @@ func (w *finishWorker) landing(job finishJob) bool {
 	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
 }
 
-// afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was to be committed but was
-// missing. If job announces or ends a user's own prepared transaction, it commits or rolls back that one as needed.
+// afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was to be
+// committed but was missing. If job replicates a client's own PREPARE TRANSACTION, COMMIT PREPARED or ROLLBACK PREPARED,
+// afterEnd ends the client's prepared transaction as needed.
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
 	if job.missing {

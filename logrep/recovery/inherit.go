@@ -15,7 +15,8 @@ import (
 
 // Estate is the startup state: what the daemon's previous process left in PostgreSQL.
 type Estate struct {
-	Recovered uint64    // Recovered is the highest position passed to Recoverer.Apply that is committed, or 0 if there is none.
+	// Recovered is the position of the last missed transaction that this node has committed while catching up, or 0 if there is none.
+	Recovered uint64
 	Prepared  []mtm.GID // Prepared lists the transactions of all origins that are prepared under mtm's GIDs, oldest first within each database.
 	SlotMade  bool      // SlotMade is set if Capture's replication slot was missing at startup.
 	SlotError error     // SlotError is why the missing slot could not be created, or nil.
@@ -107,7 +108,8 @@ func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *
 	}
 	found, err := postgres.ListPrepared(ctx, conn)
 	for _, gid := range found {
-		catalog.Announces(gid) // Any transaction that is still prepared may be about a user's prepared transaction.
+		// Any transaction that is still prepared may replicate a client's own two-phase command, so have mtm.prepared checked when it ends.
+		catalog.Announces(gid)
 	}
 	return err
 }

@@ -49,7 +49,7 @@ func split(group []executor.RecoverJob) (home []executor.RecoverJob, others []pa
 // sessions holds recovery's open session for each database. Only one goroutine uses it.
 type sessions map[mtm.DatabaseID]*executor.RecoverSession
 
-// keep closes all sessions except that of the main database and those that parts need.
+// keep closes recovery's sessions, except that of the main database and those of the databases in which the next batch has transactions (parts).
 func (all sessions) keep(parts []part) {
 	for id, s := range all {
 		if id != mtm.HomeDatabase && !slices.ContainsFunc(parts, func(p part) bool { return p.database == id }) {
@@ -71,8 +71,9 @@ func (all sessions) groupLimit() int {
 
 // attempt records how far one attempt to commit a recovery batch has come.
 type attempt struct {
-	session  *executor.RecoverSession // session is the session that was used last, and so the one in which an error occurred.
-	gathered bool                     // gathered is set if that session batched and merged its row changes.
+	session *executor.RecoverSession // session is the session that was used last, and so the one in which an error occurred.
+	// gathered is set if the session that was used last buffered and merged the row changes, instead of applying them one by one.
+	gathered bool
 	rows     uint64
 }
 
@@ -180,8 +181,8 @@ func inDatabase(ctx context.Context, cfg postgres.Config, id mtm.DatabaseID, do 
 	return do(conn)
 }
 
-// eachWithPrepared calls do with a connection to each replicated database, other than the main one, that has a prepared transaction. No order to
-// rename or drop a database can be holding a lock on such a database.
+// eachWithPrepared calls do with a connection to each replicated database, other than the main one, that has a prepared transaction. Connecting
+// cannot block, because no replicated rename or drop can be holding a lock on such a database.
 func eachWithPrepared(ctx context.Context, cfg postgres.Config, home *pgconn.PgConn, do func(mtm.DatabaseID, *pgconn.PgConn) error) error {
 	if !cfg.Several() {
 		return nil

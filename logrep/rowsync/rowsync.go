@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	maxRounds  = 6  // maxRounds is how many rounds of batches a repair tries before it fixes the remaining rows in one transaction.
+	// maxRounds is how often a repair compares the table and fixes it in small batches, before it fixes the remaining rows in one transaction.
+	maxRounds  = 6
 	subBatches = 16 // subBatches is how many pieces a batch is split into after a unique or exclusion violation, so that most of it succeeds.
 )
 
@@ -41,7 +42,7 @@ type Job struct {
 	Progress func(Counts) // Progress is called after each batch, with the totals so far.
 }
 
-// repair is the state of a running Job.
+// repair is the state of one running repair, which makes a local table equal to another node's copy.
 type repair struct {
 	Job
 	node   *Node

@@ -20,7 +20,7 @@ import (
 
 const (
 	buckets   = 1 << 14 // buckets is the number of buckets into which a table's keys are hashed.
-	fetchSize = 5000    // fetchSize is how many fingerprints one FETCH reads.
+	fetchSize = 5000    // fetchSize is how many row summaries (Fingerprint) one FETCH reads while a table is compared.
 )
 
 // Fingerprint summarizes one row of a snapshot, so that nodes can compare rows without sending them.
@@ -93,8 +93,8 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 	}
 	s.table.Schema, s.table.Name = string(found[0][0]), string(found[0][1])
 	s.name = postgres.QuoteIdent(s.table.Schema, s.table.Name)
-	// LOCK takes no snapshot, so Take can do that later. The transaction is never committed, but is not read-only, because mtm.read_as
-	// may have to write.
+	// LOCK takes no snapshot, so the snapshot can be taken later (Take). The transaction is never committed, but is not read-only, because
+	// mtm.read_as, which reads the table with its role's rights, may have to write.
 	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
 }
 

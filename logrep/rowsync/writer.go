@@ -17,7 +17,8 @@ const (
 	lockTries = 30
 	// holdLimit is the longest that a repair may hold the table's lock, which blocks all writers.
 	holdLimit = 30 * time.Second
-	// maxRetries bounds how often a repair transaction is retried because the executor has found a workaround that the table needs.
+	// maxRetries bounds how often a repair transaction is retried with a new workaround for its table, such as skipping a
+	// CHECK constraint or setting a search_path.
 	maxRetries = 8
 )
 

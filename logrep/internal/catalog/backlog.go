@@ -30,19 +30,22 @@ func (b *Backlog) SetBehind(behind bool) { b.behind.Store(behind) }
 func (b *Backlog) Behind() bool { return b.behind.Load() }
 
 const (
-	paceAfter = 1 << 20  // paceAfter is how many bytes a transaction may write before it is throttled.
+	paceAfter = 1 << 20  // paceAfter is how many bytes a transaction may write before it is throttled for a lagging walsender.
 	paceEvery = 64 << 10 // paceEvery is the number of bytes between two checks of the walsender's lag.
-	paceRatio = 2        // paceRatio is how many times as long as the preceding work a pause may last.
-	// paceLeast is the pause that is always allowed, because rows that only go into a socket's buffer seem to take no time.
+	// paceRatio limits a large transaction's pause for the lagging walsender to this multiple of the time that it has worked since its last check.
+	paceRatio = 2
+	// paceLeast is how long a large transaction may always pause for the lagging walsender, however briefly it has worked. Rows that only go into a
+	// socket's buffer seem to take no time.
 	paceLeast = 20 * time.Millisecond
-	paceLimit = 200 * time.Millisecond // paceLimit is the longest pause for each paceEvery bytes.
+	// paceLimit is the longest that a large transaction pauses for the lagging walsender, for each paceEvery bytes that it writes.
+	paceLimit = 200 * time.Millisecond
 	paceMost  = time.Second
 	pacePoll  = 5 * time.Millisecond
 )
 
 // Pacer throttles one large transaction while the walsender lags. The zero value is ready to use.
 type Pacer struct {
-	Hurried func() bool // Hurried, if not nil, ends a pause early by returning true.
+	Hurried func() bool // Hurried, if not nil, is polled while the transaction is paused for the walsender. If it returns true, the pause ends early.
 
 	bytes int
 	since time.Time // since is when the last check of the walsender's lag ended.
@@ -64,7 +67,8 @@ func (p *Pacer) Step(b *Backlog, n int) {
 	p.since = time.Now()
 }
 
-// allowance returns the longest pause for a transaction that has run for worked since the last check, and whose last step had n bytes.
+// allowance returns how long a large transaction may pause for the lagging walsender. The transaction has run for worked since it last checked the
+// lag, and has just written n bytes.
 func allowance(worked time.Duration, n int) time.Duration {
 	return min(max(paceRatio*worked, paceLeast), paceLimit*time.Duration(max(n/paceEvery, 1)), paceMost)
 }

@@ -11,8 +11,8 @@ import (
 // keptChanges is the least number of recent catalog changes that Changes keeps. A CREATE TABLE makes about fifty.
 const keptChanges = 1 << 17
 
-// readers counts the calls of Changes.Begin in this process. The count forms the upper bits of a CatalogMark, so that a mark from an earlier WAL
-// reader is never mistaken for a recent one.
+// readers counts how often this process has begun to read catalog changes from the WAL anew. The count forms the upper bits of a position in the log
+// of changes (a CatalogMark), so that a position from an earlier WAL reader is never mistaken for a recent one.
 var readers atomic.Uint64
 
 const readerShift = 40
@@ -21,7 +21,7 @@ const readerShift = 40
 type Changes struct {
 	mu   sync.Mutex
 	last []mtm.CatalogChange
-	end  atomic.Uint64 // end is the mark just after the newest entry of last.
+	end  atomic.Uint64 // end is the position just after the newest catalog change in the log. It grows by one with each change.
 }
 
 // Begin clears the log for a new WAL reader, which may have skipped some changes. It returns the function through which that reader adds changes.

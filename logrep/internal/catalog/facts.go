@@ -15,11 +15,12 @@ type TableFacts struct {
 
 	Generated []string `json:"generated"` // Generated lists the generated columns.
 	Identity  []string `json:"identity"`  // Identity lists the columns that are GENERATED ALWAYS AS IDENTITY.
-	// Virtual is set if the table has a virtual generated column and REPLICA IDENTITY FULL. PostgreSQL then allows updates and deletes
-	// only after mtm.allow_changes.
+	// Virtual is set if the table has a virtual generated column and REPLICA IDENTITY FULL. PostgreSQL then refuses updates and deletes of a
+	// published table, until the session has called the SQL function mtm.allow_changes as a workaround.
 	Virtual bool `json:"virtual"`
 
-	Equal   map[string]IndexEquality `json:"equal"` // Equal has the comparison that can use an index, by column name.
+	// Equal tells, for each indexed column by name, which operator and casts let a WHERE clause use the column's index.
+	Equal   map[string]IndexEquality `json:"equal"`
 	Checks  CheckKind                `json:"checks"`
 	Replays bool                     `json:"replays"` // Replays is set if a user's trigger or rule would fire again during apply.
 
@@ -41,7 +42,9 @@ type Rights struct {
 	Name    string `json:"name"`
 	Granted string `json:"granted"` // Granted has the role's privileges on all rows of the table, as ACL letters.
 	Kept    bool   `json:"kept"`    // Kept is set if the node has a permanent runner (SECURITY DEFINER procedure) for the role.
-	Plain   bool   `json:"plain"`   // Plain is set if the table uses no domain, and only functions written in C.
+	// Plain is set if the table uses no domain, and only functions written in C. No user's code can then deallocate a prepared statement while it is
+	// planned, so statements on the table may reuse their plans.
+	Plain bool `json:"plain"`
 }
 
 // ColumnType is the type of a column on this node.
@@ -94,8 +97,13 @@ type IndexEquality struct {
 type CheckKind int
 
 const (
-	checksNone      CheckKind = iota
-	ChecksImmutable           // ChecksImmutable means that a check fails only if the nodes' definitions differ.
-	ChecksUnstable            // ChecksUnstable means that a check is NOT VALID, or uses more than built-in immutable functions.
-	ChecksVolatile            // ChecksVolatile means that a check may write.
+	checksNone CheckKind = iota
+	// ChecksImmutable means that a table's CHECK constraints depend only on the row. A row that passed them on its own node fails here only if the
+	// nodes' definitions differ.
+	ChecksImmutable
+	// ChecksUnstable means that a CHECK constraint is NOT VALID, or uses more than built-in immutable functions. It may thus reject a replicated row
+	// that its own node accepted.
+	ChecksUnstable
+	// ChecksVolatile means that a CHECK constraint calls a function that may write, so it must not run again for a replicated row.
+	ChecksVolatile
 )

@@ -25,8 +25,9 @@ type Named interface {
 	Outdated(ctx context.Context) bool
 }
 
-// Enter registers transaction gid, whose rows name objects, until Leave is called. A nil t always counts as outdated. Enter returns the number of
-// Await calls so far. If that has changed, DDL may have missed gid, and the caller must read the WAL to its end.
+// Enter registers transaction gid, whose rows contain object names such as regclass values, so that DDL which renames or drops those objects waits
+// for it, until Leave. With a nil t, all DDL waits. looks counts the DDL transactions that have checked for such writers so far. If it has grown
+// since the caller's last call, DDL may have missed gid, and the caller must read the WAL to its end.
 func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -37,7 +38,8 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	return n.looks
 }
 
-// Leave unregisters gid, which has finished on this node or was refused. A pinned transaction stays, and counts as outdated until Unpin.
+// Leave stops DDL from waiting for gid, a transaction whose rows contain object names, once gid has finished on this node or was refused. If Pin was
+// called for gid, all DDL waits for it instead, until Unpin.
 func (n *Naming) Leave(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,9 +50,9 @@ func (n *Naming) Leave(gid mtm.GID) {
 	}
 }
 
-// Pin keeps gid registered after Leave, until Unpin, and makes it count as outdated during that time. It is for a held-open
-// transaction (one that PostgreSQL cannot prepare) that may be committed. If its session is lost, its payload is applied on this node
-// too, and the WAL reader no longer tracks it.
+// Pin makes all DDL wait for gid, a transaction whose rows contain object names, from Leave until Unpin. It is for a transaction that PostgreSQL
+// cannot prepare, that its session therefore holds open, and that may be committed. If that session is lost, the transaction's changes are applied on
+// this node too, and the WAL reader no longer tracks it.
 func (n *Naming) Pin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -59,7 +61,8 @@ func (n *Naming) Pin(gid mtm.GID) {
 	}
 }
 
-// Unpin unregisters gid, even if it is pinned, once the transaction has finished on all nodes.
+// Unpin stops DDL from waiting for gid, a transaction whose rows contain object names, even after Pin. It is called once the
+// transaction has finished on all nodes.
 func (n *Naming) Unpin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -100,8 +100,8 @@ func splitStatements(text string, escapes bool) (all []Text) {
 	return all
 }
 
-// FiresEventTriggers reports whether the statement fires event triggers and is counted by mtm.nested_ddl (PostgreSQL manual, "Event
-// Trigger Firing Matrix").
+// FiresEventTriggers reports whether the statement fires event triggers (PostgreSQL manual, "Event Trigger Firing Matrix"). It must agree with
+// mtm.nested_ddl, which counts such statements to tell which one of a function's body is running.
 func (s Text) FiresEventTriggers() bool {
 	switch s.word(0) {
 	case "create", "alter", "drop":

@@ -88,8 +88,9 @@ func (s Text) aboutRoles() bool {
 	return false
 }
 
-// AddSettings adds to d.NamedSettings the settings that the replay of s needs: the statement's clauses, for mtm's event triggers, and the values
-// that SET FROM CURRENT stored on the origin. r may be nil.
+// AddSettings adds to d.NamedSettings two kinds of settings that replaying the DDL statement s on this node needs. One tells
+// mtm's event triggers that s has REPLICA IDENTITY FULL. The others are the values that a function's SET FROM CURRENT stored
+// on the origin, taken from r, which may be nil.
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)
@@ -145,7 +146,8 @@ func (d *Message) Enter() string {
 // user could set on the origin may belong to a module here, and be reserved for superusers.
 func (d *Message) EnterNamed() string { return d.setNamed(mtm.QuoteLiteral) }
 
-// setNamed returns SQL that sets each of d.NamedSettings, except workerSettings, to the expression that spell makes of the origin's value.
+// setNamed returns SQL that sets each setting that the DDL statement's text names, except those that an apply worker must keep. spell turns the value
+// that the setting had on the origin into the SQL expression to assign.
 func (d *Message) setNamed(spell func(string) string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
@@ -169,12 +171,14 @@ func (d *Message) Deallocate() string {
 		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+postgres.QuoteIdent(d.Prepared)+"; END IF; END")
 }
 
-// Leave returns SQL that undoes Enter, and any SET search_path in the replayed statement. Setting a value to NULL restores the one with which the
-// worker connected. Neither Enter nor Leave reads pg_settings, which takes a millisecond.
+// Leave returns SQL that restores the worker's own role and settings after it has replayed DDL with the client's. That
+// includes any SET search_path in the statement. Setting a value to NULL restores the one with which the worker connected.
+// Neither Enter nor Leave reads pg_settings, which takes a millisecond.
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		// Custom settings stay, because mtm.sequence_mode must also apply to the work that completes the statement.
+		// Custom settings (those with a dot) are not reset, because the client's mtm.sequence_mode must also apply to the work that mtm does after
+		// the DDL statement itself.
 		if !strings.Contains(name, ".") && name != "search_path" {
 			quoted = append(quoted, mtm.QuoteLiteral(name))
 		}

@@ -36,8 +36,9 @@ func (s Text) Edited(edits []Edit) string {
 	return b.String() + s.text[at:]
 }
 
-// Edits returns the changes that statement s needs in order to have the same effect as in the origin's report r, which may be nil. now is the start
-// time of the origin's transaction. emptied means that the tables were emptied, so no values need to be computed for their rows.
+// Edits returns the text changes that the DDL statement s needs in order to have the same effect here as on the node that first ran it. r is that
+// node's report of the effect, and may be nil. now is the start time of its transaction. emptied means that the tables were emptied here, to be
+// refilled with that node's rows, so no values need to be computed for them.
 func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 	var edits []Edit
 	if emptied {
@@ -139,8 +140,8 @@ func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 	return edits
 }
 
-// hasMoments reports whether the origin's definitions contain a time constant, or a date that 'today', 'tomorrow' or 'yesterday' could
-// mean on day in any time zone.
+// hasMoments reports whether the object definitions that a DDL statement produced on its origin may contain a resolved 'now', 'today', 'tomorrow' or
+// 'yesterday'. It looks for a time constant, or a date that those words could mean on day in any time zone.
 func (r *Report) hasMoments(day time.Time) bool {
 	signs := []string{"'::time ", "'::time("}
 	for days := -2; days <= 2; days++ {

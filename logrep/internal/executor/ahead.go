@@ -12,13 +12,16 @@ import (
 // Source supplies the rows of a transaction that is still running on its origin. Next never returns io.EOF, so the Source's own Job is never
 // prepared. Only the Job that adopts the rows, once the payload is complete, is prepared.
 type Source interface {
-	// Next returns the next frame, and may block. The errors ErrPaused and ErrAdopted are signals, not failures.
+	// Next returns the next message of the still running remote transaction, and may block. Two errors are signals, not failures: ErrPaused means
+	// that no rows are arriving for now, and ErrAdopted that the transaction is complete and is to be prepared.
 	Next() (payload.Frame, error)
-	// Rest is called after Next has returned ErrAdopted. It returns the job of the complete payload, and a reader of the remaining frames.
+	// Rest is called once the remote transaction is complete and is to be prepared (Next has returned ErrAdopted). It returns the job that prepares
+	// the transaction, and a reader of the messages that are not applied yet.
 	Rest() (*Job, *payload.Reader, error)
 }
 
-// Source.Next returns these errors as signals: ErrPaused to have buffered rows applied, and ErrAdopted to have Source.Rest called.
+// Source.Next returns these signals while a remote transaction is applied before its commit. ErrPaused means that no rows are arriving, so buffered
+// ones should be applied. ErrAdopted means that the transaction is complete, and Source.Rest has its remaining rows.
 var (
 	ErrPaused  = errors.New("no rows come for now")
 	ErrAdopted = errors.New("the payload is complete")
@@ -30,7 +33,7 @@ type frameReader interface {
 	Close()
 }
 
-// open returns a reader of the frames of t's job.
+// open returns a reader of the messages (frames) that make up the remote transaction's changes.
 //
 // If the job has a Source, its origin may have rolled back and released its locks long ago, so DDL can commit here at any time. Code that such DDL
 // adds to a table must not run with rights chosen from an older definition. So each table is locked first, and its definition is read afterwards.
@@ -42,12 +45,13 @@ func (t *applyTxn) open() (frameReader, error) {
 	return &aheadFrames{txn: t, source: t.job.Source, locked: map[string]bool{}}, nil
 }
 
-// aheadFrames reads frames from a Source while the transaction still runs on its origin, and then the rest of the complete payload.
+// aheadFrames reads a remote transaction's messages as they arrive while it still runs on its own node, and the rest once it is complete.
 type aheadFrames struct {
 	txn    *applyTxn
 	source Source
-	locked map[string]bool // locked has the quoted names of the tables that are locked so far.
-	rest   *payload.Reader // rest reads the remaining frames. It is nil until the complete payload's job takes over.
+	locked map[string]bool // locked has the quoted names of the tables already locked against DDL for this transaction.
+	// rest reads the remote transaction's remaining messages once it is to be prepared. It is nil while the transaction still runs on its own node.
+	rest *payload.Reader
 }
 
 // Next implements frameReader.

@@ -16,7 +16,7 @@ import (
 // These are the smallest numbers of row changes for which one statement over arrays is cheaper than a statement per row.
 const (
 	setFrom  = 4
-	scanFrom = 8 // scanFrom applies instead of setFrom if the statement must scan the whole table.
+	scanFrom = 8 // scanFrom is the least number of row changes worth one statement that scans a table without a key.
 )
 
 // worthSet reports whether n updates or deletes of rel are cheaper as one statement than as one statement each.
@@ -33,8 +33,9 @@ type setKind uint8
 
 const (
 	notSet   setKind = iota
-	keyedSet         // A keyedSet finds rows by key, and so finds the same rows as one statement per row would.
-	// A scanSet picks among identical rows before it locks them, so it may miss a row where a single-row statement would take the next.
+	keyedSet         // A keyedSet is a multi-row statement that finds rows by key, and so finds the same rows as one statement per row would.
+	// A scanSet is a multi-row statement on a table without a key. It picks among identical rows before it locks them, so it may miss a row where a
+	// single-row statement would take the next.
 	scanSet
 )
 
@@ -42,7 +43,7 @@ const (
 type rowFinder struct {
 	key   []int // key has the indexes of the columns that identify a row, with the index's leading column first.
 	full  bool  // full is set for REPLICA IDENTITY FULL, where the whole old row must match.
-	scans bool  // scans is set if full is set and the table has no primary key. key then has all columns.
+	scans bool  // scans is set if the table has REPLICA IDENTITY FULL and no primary key, so rows are found by a scan. key then has all columns.
 }
 
 func (rel *applyRel) newFinder() rowFinder {
@@ -95,11 +96,11 @@ func (t *applyTxn) fitsSet(c *rowChange) bool {
 	switch {
 	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0:
 		return false
-	case f.scans && len(c.set) == 0: // A DELETE of a single row may have to scan the table too, so a set is no worse.
+	case f.scans && len(c.set) == 0: // Without a key, a single-row DELETE may scan the table too, so a multi-row one is no worse.
 		return true
 	case !t.makesSets(rel), len(c.set) > 0 && (c.values == 0 || c.setsIdentity()):
 		return false
-	case f.scans && len(rel.equal) > 0: // An UPDATE of a single row can use an index, while the set would scan the table.
+	case f.scans && len(rel.equal) > 0: // A single-row UPDATE can use one of the table's indexes, but a multi-row one would scan it.
 		return false
 	}
 	for i, s := range c.set {
@@ -125,9 +126,9 @@ func (rel *applyRel) typed(i int) bool {
 	return sent == here || sent >= firstUserOID && here >= firstUserOID
 }
 
-// inArray reports whether an array parameter can carry the values of column i. A type without a usable array type is sent as text and cast, but only
-// if it is built in, because the owner of another type could define that cast. Nor is a cast used in a table that runs under the origin's settings,
-// where it would parse its input under lateSettings.
+// inArray reports whether a multi-row statement can take the values of column i as an array parameter. A type without a usable array type is sent as
+// text and cast, but only if it is built in, because the owner of another type could define that cast. Nor is a cast used in a table that is written
+// under the remote client's settings, because some of those (lateSettings) change how the text is parsed.
 func (rel *applyRel) inArray(i int) bool {
 	typ := rel.facts.Types[rel.Columns[i].Name]
 	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree && !rel.derives)
@@ -173,7 +174,8 @@ func (c *rowChange) sameShape(d *rowChange) bool {
 	return bytes.Equal(c.set, d.set) && c.locksParents == d.locksParents && (c.byContent || bytes.Equal(c.where, d.where))
 }
 
-// changeAll sends updates or deletes of distinct rows of one table, in order. Long enough runs of the same shape share one statement.
+// changeAll sends updates or deletes of distinct rows of one table, in order. Enough consecutive changes that assign and
+// compare the same columns share one statement.
 func (t *applyTxn) changeAll(changes []*rowChange) error {
 	for len(changes) > 0 {
 		first, n := changes[0], 1
@@ -204,7 +206,7 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 	return nil
 }
 
-// changeSet sends updates or deletes of the same shape as one statement, which must affect one row for each change.
+// changeSet sends updates or deletes that assign and compare the same columns as one statement, which must affect one row for each change.
 func (t *applyTxn) changeSet(changes []*rowChange) error {
 	first, rel := changes[0], changes[0].rel
 	arrays := make([][]byte, first.values+len(first.find), first.values+len(first.find)+1)
@@ -265,7 +267,8 @@ func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte, given []string) err
 	return t.sendSet(t.setStmt(rel, toInsert, "*I", (*setBuilder).insert), arrays, given, len(bodies), sentStmt{rel: rel, set: keyedSet})
 }
 
-// setStmt returns rel's cached multi-row statement for shape, and calls build to create it on first use.
+// setStmt returns rel's cached multi-row statement, and calls build to create it on first use. shape is the cache key, which encodes the kind of
+// change and the columns that it assigns and compares.
 func (t *applyTxn) setStmt(rel *applyRel, privileges, shape string, build func(*setBuilder) string) *applyStmt {
 	target := t.through(rel, privileges)
 	st := target.stmts[shape]

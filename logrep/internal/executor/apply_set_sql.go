@@ -20,9 +20,9 @@ type setBuilder struct {
 	rel    *applyRel
 	target string // target is the table's name, or that of the view through which a role without privileges writes it.
 
-	source []string // source is the select list of the subquery v.
+	source []string // source is the select list of the subquery that feeds the multi-row statement: one unnest of an array parameter for each column.
 	types  []uint32 // types has the OIDs of the parameters' types.
-	casts  []string // casts has the same types as "::name", for when the parameters are written as literals.
+	casts  []string // casts has a "::type" suffix for each of the statement's parameters, for when their values are written into the SQL as literals.
 }
 
 // param adds a parameter, and returns its placeholder. The type is passed by OID where possible, because its name may belong to
@@ -40,7 +40,7 @@ func (b *setBuilder) array(oid uint32, element string) string {
 	return "v." + name
 }
 
-// value adds a column to the subquery v for the values of the table's column i, and returns the expression that reads it.
+// value adds an array parameter that carries every row's value of the table's column i, and returns the SQL expression for one row's value.
 func (b *setBuilder) value(i int) string {
 	typ := b.rel.facts.Types[b.rel.Columns[i].Name]
 	if typ.Array == 0 {
@@ -49,8 +49,8 @@ func (b *setBuilder) value(i int) string {
 	return b.array(typ.Array, typ.Name)
 }
 
-// rows completes the subquery v, and returns its text and the parameter that holds the number of rows. The LIMIT removes no row. It makes the
-// planner estimate a single row, and so prefer index lookups even if the table seems tiny.
+// rows returns the subquery that turns the array parameters into rows, and the parameter that holds the number of rows. The LIMIT removes no row. It
+// makes the planner estimate a single row, and so prefer index lookups even if the table seems tiny.
 func (b *setBuilder) rows() (query, count string) {
 	count = b.param(int8OID, "pg_catalog.int8")
 	return "(SELECT " + strings.Join(b.source, ", ") + " LIMIT (SELECT " + count + "))", count

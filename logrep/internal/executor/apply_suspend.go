@@ -47,31 +47,45 @@ const replaysSQL = `(EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid
   OR EXISTS (SELECT FROM pg_catalog.pg_rewrite w WHERE w.ev_class = r.oid AND w.ev_enabled IN ('A', 'R')))`
 
 const (
-	codeLapsed         = "MTM01" // mtm.require_suspended raises codeLapsed if a table's suspended triggers or checks are active again.
+	// codeLapsed is the SQLSTATE that mtm.require_suspended raises if triggers or checks that were turned off only in the session's relation cache
+	// are active again, because PostgreSQL has reloaded the table.
+	codeLapsed         = "MTM01"
 	CodeCheckViolation = "23514"
 	codeNotNull        = "23502"
-	// MaxLapses is how often a transaction may find its suspended triggers active again before it disables them in the catalog instead.
+	// MaxLapses is how often a cache reload may reactivate the triggers that an applied transaction has turned off in its session's relation cache.
+	// After that many retries, the transaction disables them in the catalog instead.
 	MaxLapses    = 2
-	firstUserOID = 16384 // PostgreSQL's FirstNormalObjectId
+	firstUserOID = 16384 // firstUserOID is the lowest OID of an object that is not built in (PostgreSQL's FirstNormalObjectId).
 )
 
 // suspensions records the tables whose triggers and constraints a session has turned off, and the workarounds that failed attempts of the current
 // transaction have shown to be needed. The maps are keyed by quoted table name.
 type suspensions struct {
-	cached map[string]bool // cached has the tables whose entry in the backend's relation cache may differ from the catalog.
+	// cached has the tables whose triggers or checks this session has turned off in its relation cache only. DDL must reload those tables first.
+	cached map[string]bool
 
-	// The remaining fields apply only to the current transaction, and are reset by nextTransaction.
-	relied  map[string]bool // relied has the tables suspended in this attempt. The value is true if their CHECK constraints are too.
-	lapses  int
-	domains map[string]bool // domains has the tables whose columns' domain checks must be disabled.
-	bounds  map[string]bool // bounds has the partitions whose bounds must be disabled.
-	nulls   map[string]bool // nulls has the tables whose NOT VALID NOT NULL constraints must be disabled, since older rows may contain a NULL.
+	// The fields from relied on apply only to the current transaction, and are reset by nextTransaction.
+	//
+	// relied has the tables whose triggers and rules this attempt has turned off in the relation cache, and must verify to be still off at its end.
+	// The value is true if their CHECK constraints are off too.
+	relied map[string]bool
+	lapses int
+	// domains has the tables in which a domain's CHECK may have rejected a replicated row, so that the retry disables those checks.
+	domains map[string]bool
+	// bounds has the partitions whose partition constraint rejected a replicated row, so that the retry disables that constraint.
+	bounds map[string]bool
+	nulls  map[string]bool // nulls has the tables whose NOT VALID NOT NULL constraints must be disabled, since older rows may contain a NULL.
 
 	renumbered map[string]bool // renumbered has the tables in which an UPDATE may change an identity column (see mayBeRenumbered).
-	referring  map[string]bool // referring has the tables whose foreign keys are checked at the end, not by each UPDATE (see mayLackParent).
-	singly     map[string]bool // singly has the tables whose changes are sent one row per statement (see setFailed).
-	wary       bool            // wary is set if user code has changed prepared statements, so none may be reused (see tampered).
-	reread     bool            // reread is set once cached privileges have been discarded after a permission error (see revoked).
+	// referring has the tables in which an UPDATE may have missed its foreign key's parent row. The retry checks their foreign keys at the end of the
+	// transaction, not in each UPDATE (see mayLackParent).
+	referring map[string]bool
+	// singly has the tables on which a multi-row statement failed, so that the retry sends one row per statement (see setFailed).
+	singly map[string]bool
+	wary   bool // wary is set if user code has changed prepared statements, so none may be reused (see tampered).
+	// reread is set once a permission error has made this transaction discard the cached table privileges and retry, which
+	// it does only once (see revoked).
+	reread bool
 }
 
 func newSuspensions() suspensions {
@@ -206,8 +220,9 @@ func (s *Session) lapsed(st *stmtError) bool {
 	return lapsed
 }
 
-// waive makes the next attempt skip the constraints that may have caused the error st, and reports whether it found any new ones to skip. A CHECK
-// can fail with any error that its functions raise. A table's CHECK constraints are skipped only if their kind is at least from.
+// waive makes the next attempt to apply a transaction skip the constraints that may have caused the error st, since the rows' own node has already
+// accepted them. It reports whether it found any new ones to skip. A CHECK can fail with any error that its functions raise. A table's CHECK
+// constraints are skipped only if they are at least as unreliable as the level from.
 func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
 	rel, code := st.rel, st.err.Code
 	if rel == nil || rel.facts == nil || st.fk != nil || transient(code) || st.err.ConstraintName != "" && code != CodeCheckViolation {

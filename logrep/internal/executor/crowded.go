@@ -22,7 +22,7 @@ func (s *Session) crowded() bool {
 	return true
 }
 
-// share records in allStmts that the session has n prepared statements, and returns the total of all sessions.
+// share updates the process-wide count of prepared statements (allStmts), given that this session now has n, and returns the new total.
 func (s *Session) share(n int) int64 {
 	all := allStmts.Add(int64(n - s.shared))
 	s.shared = n

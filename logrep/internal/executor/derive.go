@@ -28,38 +28,48 @@ var lateSettings = []string{"array_nulls", "xmloption", "lc_monetary"}
 
 const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SET LOCAL lc_monetary = 'C'"
 
-// searchConfig names the one origin setting that the worker sets itself, not the table's role. Setting it needs rights on the configuration's
-// schema, which a role needs only if its functions use the configuration.
+// searchConfig names the one setting of the remote client that the worker applies as a superuser, not as the table's role. Setting it needs rights on
+// the text search configuration's schema, which a role needs only if its functions use the configuration.
 const searchConfig = "default_text_search_config"
 
 // setConfigSQL sets default_text_search_config to $1, unless that configuration has been dropped, in which case no function can have used it.
 const setConfigSQL = `SELECT set_config('` + searchConfig + `', $1, true) FROM pg_ts_config JOIN pg_namespace n ON n.oid = cfgnamespace
   WHERE (SELECT parse_ident($1)::name[]) IN (ARRAY[nspname, cfgname], ARRAY[cfgname]) LIMIT 1`
 
-// maxPaths is how many search_path rules are cached for one table before the cache (derivation.paths) is cleared.
+// maxPaths is for how many pairs of client search_path and login one table caches the safe part of the path, before that cache is cleared.
 const maxPaths = 64
 
 // writer describes the client session that wrote rows on their origin: its settings, login and role.
 type writer struct {
-	message  string             // message is the JSON from which the writer was parsed.
+	message  string             // message is the JSON in which the remote session's settings arrived. It is kept to detect a repetition.
 	settings map[string]*string // settings is keyed by lower-case name. A nil value means that the session lacked the setting.
 	login    string
 	role     string
-	starts   []string // starts has prefixes of setting names, which a function may complete with a word from the row.
-	building bool     // building is set during a concurrent index build, when a table's cached facts may not show yet that it depends on settings.
+	starts   []string // starts has prefixes, such as "app.", from which a table's function may build a setting's name by adding a word from the row.
+	// building is set if the rows were written during a concurrent index build. The cached table definition may then not show yet that an index
+	// depends on session settings.
+	building bool
 }
 
-// derivation caches which settings apply to statements on one table. It is valid as long as the table's cached definition is.
+// derivation caches what is needed to compute one table's index expressions and generated columns under the settings of the client that wrote the
+// rows. It is valid as long as the table's cached definition is.
 type derivation struct {
-	state  *catalog.State         // state is the cache of table definitions for which this derivation is valid.
-	writer *writer                // writer is the origin session for which the table's actor was last chosen.
-	usual  *writer                // usual has the default settings of the table's owner, once read (see usualSQL).
-	paths  map[[2]string]pathRule // paths caches the result of pathOf, by search_path and login.
+	// state is the cache of table definitions from which the other fields were computed. DDL replaces that cache, which invalidates them.
+	state *catalog.State
+	// writer is the remote client session for whose rows the role and settings of the table's statements were last chosen.
+	writer *writer
+	// usual has the settings with which a session of the table's owner begins, or is nil until they are read. They stand in if the settings of the
+	// client that wrote the rows are unknown.
+	usual *writer
+	// paths caches, by a client's search_path and login, the part of that path under which the table's functions can run
+	// safely, and with whose rights.
+	paths map[[2]string]pathRule
 }
 
 // pathRule is the part of a client's search_path under which a table's functions can run safely, and the role whose rights they then get.
 type pathRule struct {
-	Path   string         `json:"path"` // Path is the safe part of the search_path, or empty if there is none.
+	// Path has the schemas of the client's search_path through which nobody could gain the rights of the table's role, or is empty.
+	Path   string         `json:"path"`
 	Rights catalog.Rights `json:"rights"`
 }
 
@@ -159,8 +169,9 @@ func (w *writer) schemas() (names []string) {
 	return names
 }
 
-// enter returns a statement that applies w's settings for the transaction, and path as search_path unless it is empty. late reports whether the
-// table's trigger will change one of lateSettings, which the worker must then restore.
+// enter returns a statement that applies the remote client's settings for the transaction, and path as search_path unless it is empty. Settings that
+// affect how values are parsed are left for the table's trigger to set. late is true if one of those differs from the worker's own, which must then
+// be restored after each statement.
 func (w *writer) enter(path string) (sql string, late bool) {
 	deferred := strings.Join([]string{
 		cmp.Or(w.get(lateSettings[0]), "on"), cmp.Or(w.get(lateSettings[1]), "content"), cmp.Or(w.get(lateSettings[2]), "C"),
@@ -180,8 +191,8 @@ func (w *writer) enter(path string) (sql string, late bool) {
 	return "SELECT " + strings.Join(calls, ", "), deferred != "on|content|C"
 }
 
-// followWriter handles a frame from the origin's trigger. The frame has either the generated values of the pending row, or the settings of the
-// session that wrote that row and the following ones.
+// followWriter handles a message that mtm's trigger emitted on the origin after a row change. The message has either that row's generated column
+// values, or the settings of the session that wrote that row and the following ones.
 func (t *applyTxn) followWriter(f payload.Frame) error {
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	told, is := m.(*pgoutput.Logical)
@@ -287,9 +298,10 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case usual && rel.as.path: // The call of mtm.run_all sets the default search_path by itself.
+	case usual && rel.as.path: // The procedure that runs the statements (mtm.run_all) sets the role's default search_path by itself.
 		path = ""
-	// A path that needs another role's rights is used only if the table requires a path, because that role may lack privileges.
+	// The client's search_path may require running the table's functions as another role, which may lack privileges. Such a path is used only if the
+	// functions are known to fail without one.
 	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path):
 		rel.as.Rights = rule.Rights
 	default:

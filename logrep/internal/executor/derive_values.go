@@ -54,9 +54,9 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 	return t.endWaiting()
 }
 
-// takeValues attaches generated values to the waiting row. message is a JSON array from mtm.row_message: the table's OID, whether the
-// values are of the new row, and then alternating column names and values. The triggers' own messages complete the row, so a further
-// message that a client emits finds no waiting row.
+// takeValues attaches the generated column values that the origin computed to the row change that precedes them, and that is not applied yet. message
+// is a JSON array from mtm.row_message: the table's OID, whether the values are of the new row, and then alternating column names and values. The row
+// is applied as soon as the triggers' own messages are in, so a further message that a client emits cannot change it.
 func (t *applyTxn) takeValues(message []byte) error {
 	var fields []json.RawMessage
 	if err := json.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
@@ -73,7 +73,7 @@ func (t *applyTxn) takeValues(message []byte) error {
 	for name := range w.rel.facts.Stored {
 		switch {
 		case values[name] != nil:
-		case t.fk == nil: // This is recovery (t.fk is nil), which cannot refuse a committed transaction.
+		case t.fk == nil: // A generated column's value is missing, but recovery (t.fk is nil) cannot refuse a committed transaction.
 			return t.endWaiting()
 		default:
 			return &mtm.Error{Code: "40001", Msg: "a generated column of table " + w.rel.name + " was added concurrently", Hint: "Retry the transaction."}
@@ -121,8 +121,8 @@ func (t *applyTxn) endWaiting() error {
 	return payload.ErrPayload
 }
 
-// given returns the value for the setting mtm.given: the waiting row's generated values as JSON, by column number. It returns "" if
-// the origin sent none for the new row.
+// given returns the generated column values that the origin computed for the row being applied, as JSON by column number, or "" if it sent none. The
+// columns' expressions read that JSON from the setting mtm.given, instead of computing the values again.
 func (t *applyTxn) given(rel *applyRel) string {
 	if t.waiting.made == nil {
 		return ""
@@ -146,8 +146,8 @@ func (t *applyTxn) sendGiven(given string, st *applyStmt, params [][]byte, note 
 	return t.sendAs(as, st, params, note)
 }
 
-// givenBySet is a value of the setting mtm.given that no row has. A multi-row statement overwrites the setting for each row, and this placeholder
-// makes the next statement set it again.
+// givenBySet is a placeholder for the setting mtm.given, which passes each row's generated column values to PostgreSQL. A multi-row statement
+// overwrites the setting for each row. No row has this value, so the next statement always sets it again.
 const givenBySet = "{}"
 
 // withGenerated returns the expression for a new column value in a multi-row statement. If the table takes generated values from the origin, the

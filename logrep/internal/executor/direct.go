@@ -20,17 +20,20 @@ type DirectReaders struct {
 
 	mu     sync.Mutex
 	listed time.Time
-	logins int64 // logins is PostgreSQL's count of logins to the database when sessions were last listed.
-	own    int64 // own is how many sessions this program had opened when sessions were last listed.
-	none   bool
+	// logins is PostgreSQL's count of logins to the database when its sessions were last listed. While the count is
+	// unchanged, no session has been added.
+	logins int64
+	// own is how many sessions mtm itself had opened when the database's sessions were last listed, to tell its own logins from those of clients.
+	own  int64
+	none bool
 }
 
 // listEvery is how often the database's sessions are listed. It is also how long a client's login counts as a reader, because a script
 // may log in anew for each statement.
 const listEvery = 250 * time.Millisecond
 
-// These fragments form the query for direct readers. The login count is read first, so the list of sessions includes all that it counts. Background
-// workers such as pg_cron's count as readers, but walsenders do not.
+// These fragments form the query that finds sessions which could read the database without going through mtm's gateway. The login count is read
+// first, so the list of sessions includes all that it counts. Background workers such as pg_cron's count as readers, but walsenders do not.
 const (
 	loginsSQL = `SELECT pg_catalog.pg_stat_get_db_sessions(d.oid), pg_catalog.current_setting('synchronous_standby_names')`
 	listSQL   = `, (SELECT pg_catalog.string_agg(a.pid::pg_catalog.text, ' ') FROM pg_catalog.pg_stat_get_activity(NULL) a
@@ -39,8 +42,8 @@ const (
 	ofDatabaseSQL = ` FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
 )
 
-// question returns the query to run now: the login count, plus the list of sessions if a new list is due. It returns "" if there may be direct
-// readers regardless of the answer.
+// question returns the query that checks for sessions which bypass mtm's gateway: the database's login count, plus the list of sessions if a new list
+// is due. It returns "" if such sessions must be assumed until the next list.
 func (d *DirectReaders) question(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -53,7 +56,8 @@ func (d *DirectReaders) question(now time.Time) string {
 	return ""
 }
 
-// absent takes the result row of the query from question, and reports whether the database has no direct readers.
+// absent reports whether nobody can read the database without going through mtm's gateway. row is a query result with the login count,
+// synchronous_standby_names and, optionally, the PIDs of the database's sessions.
 func (d *DirectReaders) absent(now time.Time, row [][]byte) bool {
 	logins, err := strconv.ParseInt(string(row[0]), 10, 64)
 	hasList, own := len(row) > 2, pgpool.Opened()

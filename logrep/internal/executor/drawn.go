@@ -14,8 +14,9 @@ import (
 // position is the state of a sequence on the origin, after a transaction has taken values from it.
 type position struct {
 	Last   int64 `json:"last"`
-	Shared bool  `json:"shared"` // Shared is set if other nodes may generate the same values.
-	// Meant is how many of the written values the origin found to repeat older rows, or nil (see mtm.check_new_values).
+	Shared bool  `json:"shared"` // Shared is set if the sequence may generate the same values on other nodes too.
+	// Meant is how many of the values that the transaction wrote to the sequence's columns already occurred in older rows on its own node, or nil.
+	// This node tolerates that many duplicates, and treats more as a conflict (see mtm.check_new_values).
 	Meant *int64 `json:"meant"`
 }
 

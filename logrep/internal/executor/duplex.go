@@ -22,30 +22,33 @@ import (
 // Write must be called by one goroutine at a time.
 type duplex struct {
 	w      io.Writer
-	onWait func() // onWait, if not nil, is called when a dropped notice reports a lock wait.
+	onWait func() // onWait, if not nil, is called when a NOTICE that is discarded during a blocked write says that the backend waits for a lock.
 	slow   *time.Timer
 	room   int // room is how many more bytes the socket certainly accepts without blocking.
 	// calls is odd during a Read or Write. It changes with each call and each bit of progress, so the watchdog can detect a stall.
 	calls atomic.Uint64
 
-	// Only readAhead may use these fields while it runs.
+	// While the goroutine that reads during a blocked write (readAhead) runs, nothing else may use in and left.
 	in   *bufio.Reader
-	left int // left is how many bytes of the current message are still unread.
+	left int // left is how many bytes of PostgreSQL's current protocol message are still unread.
 
 	mu      sync.Mutex
 	changed sync.Cond
 	writing bool
-	reading bool         // reading is set while readAhead runs.
-	ahead   bytes.Buffer // ahead holds the bytes that readAhead has read and Read has not returned yet.
-	err     error        // err is the read error that stopped readAhead.
+	reading bool         // reading is set while a goroutine (readAhead) drains the socket because a write is blocked.
+	ahead   bytes.Buffer // ahead holds the bytes that were received from PostgreSQL during a blocked write, and that Read has not returned yet.
+	err     error        // err is the error from reading the socket during a blocked write. Read returns it after the buffered bytes.
 }
 
 const (
-	slowWrite     = 2 * time.Millisecond // slowWrite is how long a write may take before it counts as blocked.
-	idleRoom      = 4 << 10              // idleRoom is how many bytes fit into the smallest socket send buffer.
-	writePart     = 256 << 10            // writePart is the chunk size of a large write. Each chunk counts as progress.
-	messageHeader = 5                    // messageHeader is the size of a protocol message's type byte and length.
-	noticeHead    = 512                  // noticeHead is how many bytes of a notice are searched for the report of a lock wait.
+	// slowWrite is how long a write to PostgreSQL may take before it counts as blocked, and a goroutine starts to read the backend's output.
+	slowWrite = 2 * time.Millisecond
+	// idleRoom is how many bytes fit into the smallest socket send buffer, and so can be written to an idle backend without blocking.
+	idleRoom = 4 << 10
+	// writePart is the chunk size of a large write to PostgreSQL. Each chunk counts as progress, so a long write does not look like a frozen backend.
+	writePart     = 256 << 10
+	messageHeader = 5   // messageHeader is the size of a protocol message's type byte and length.
+	noticeHead    = 512 // noticeHead is how many bytes of a notice are searched for the report of a lock wait.
 )
 
 func newDuplex(r io.Reader, w io.Writer, onWait func()) *duplex {

@@ -38,7 +38,9 @@ const (
 
 // feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
 type feedWatch struct {
-	exists, ask, assume string // exists is the SQL condition that a slot exists, ask selects it as 1 or 0, and assume fails if it is true.
+	// exists is the SQL condition that a user's logical replication slot exists. The query ask returns that as 1 or 0, and
+	// the query assume raises an error if it is true.
+	exists, ask, assume string
 
 	seen    bool // seen is set if the last check found a user's logical slot.
 	stamped time.Time

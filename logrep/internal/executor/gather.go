@@ -21,14 +21,17 @@ import (
 type Gather struct {
 	mode   gatherMode
 	feed   feedState
-	tables map[string]*gathered // tables has the buffer of each table, by quoted name.
-	order  []*gathered          // order lists the buffers in the order in which their first rows arrived.
-	bytes  int
+	tables map[string]*gathered // tables has the buffered row changes of each table, by quoted name.
+	// order lists the tables' buffers in the order of their first row changes, which is also the order in which they are sent.
+	order []*gathered
+	bytes int
 
 	fixed     *gathered // fixed, if not nil, is the buffer of a table whose changes must not be reordered. No other table is buffered then.
-	fixedKind byte      // fixedKind is the kind of all changes in fixed: 'I', 'U' or 'D'.
+	fixedKind byte      // fixedKind is 'I', 'U' or 'D': the one kind of change that is buffered for a table whose changes must not be reordered.
 
-	parents  []*gathered // parents lists the buffers that may contain new keys to which foreign keys refer.
+	// parents lists the tables whose buffered rows may have new keys to which foreign keys refer. They are sent before an
+	// UPDATE that locks its parent row.
+	parents  []*gathered
 	parser   pgoutput.Parser
 	copyData []byte // copyData is the buffer of the last COPY, kept for reuse.
 }
@@ -41,8 +44,8 @@ const (
 	gatherSets gatherMode = iota
 	// gatherRuns keeps the payload's order, and batches rows only for COPY and for DELETEs that scan the table.
 	gatherRuns
-	// gatherMerged is like gatherSets, but an UPDATE also replaces a buffered UPDATE of the same row. That can violate a unique index temporarily,
-	// in which case recovery retries the transaction with gatherRuns.
+	// gatherMerged sends row changes in multi-row statements, and also lets an UPDATE replace a buffered UPDATE of the same row. That can violate a
+	// unique index temporarily, in which case recovery retries the transaction in its original order (gatherRuns).
 	gatherMerged
 )
 
@@ -52,16 +55,20 @@ type gathered struct {
 	deletes []*rowChange
 	updates []*rowChange
 	inserts [][]byte // inserts has the bodies of the buffered Insert messages.
-	given   []string // given has the origin's generated values for each of inserts, if the table needs them.
+	given   []string // given has, for each buffered INSERT, the generated column values that the row's own node computed, if the table needs them.
 	bytes   int
-	parent  bool // parent is set while this buffer is listed in Gather.parents.
+	// parent is set while these buffered rows may include a foreign key's parent row, and so are listed in Gather.parents to be sent first.
+	parent bool
 
-	// written maps the key hash of each row that a buffered change writes to its index in updates, or to -1 for an insert. A hash collision only
-	// makes the buffer be sent early.
+	// written detects a second change of a buffered row. It maps the hash of each written row's key to the row's index in updates, or to -1 for an
+	// insert. A hash collision only makes the buffer be sent early.
 	written map[uint64]int
-	hashed  int // hashed is how many of inserts are entered in written. A load of only inserts never hashes them.
+	// hashed is how many of the buffered INSERTs have their key's hash in written. Keys are hashed only when an UPDATE or DELETE follows, so a load
+	// of only inserts never pays for it.
+	hashed int
 
-	wroteLast int // wroteLast is the size that written had in the previous batch, and serves as its initial capacity.
+	// wroteLast is how many row keys the table's previous batch recorded in the map written. It is the initial capacity of the next batch's map.
+	wroteLast int
 }
 
 const (
@@ -189,7 +196,7 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 	return t.addHeldBytes(one, size)
 }
 
-// endsLike reports whether the last buffered UPDATE has the same shape as c. If so, c can be batched too, without a further check.
+// endsLike reports whether the last buffered UPDATE assigns and compares the same columns as c. If so, c can be batched too, without a further check.
 func (one *gathered) endsLike(c *rowChange) bool {
 	n := len(one.updates)
 	return n > 0 && c.byContent == one.updates[n-1].byContent && c.sameShape(one.updates[n-1])

@@ -11,14 +11,19 @@ import (
 type Job struct {
 	GID       mtm.GID
 	Payload   mtm.Payload
-	Source    Source // Source, if not nil, supplies the rows of a payload that is still being written.
-	Refusable bool   // Refusable is set if the transaction cannot be committed on any node yet.
+	Source    Source // Source, if not nil, supplies the rows of a transaction that still runs on its own node, as they arrive.
+	Refusable bool   // Refusable is set if no node can have committed the transaction yet, so this node may still reject it.
 	Cancelled atomic.Bool
 	Preparing bool // Preparing is set once PREPARE TRANSACTION has been sent. Only the worker's goroutine uses it.
-	User      bool // User is set once a user's own two-phase transaction in the payload may be prepared. Only the worker's goroutine uses it.
+	// User is set once this job may have prepared a client's own two-phase transaction, which must then be rolled back too if the job fails. Only the
+	// worker's goroutine uses it.
+	User bool
 
-	Readers *DirectReaders // Readers detects readers that bypass the gateway. If it is nil, no check is made.
-	Unread  bool           // Unread is set if Readers found no reader at PREPARE. Only the worker's goroutine uses it.
+	// Readers detects sessions that could read the database without going through mtm's gateway. If it is nil, no check is made.
+	Readers *DirectReaders
+	// Unread is set if, when the transaction was prepared, nobody could read the database without going through mtm's
+	// gateway. Only the worker's goroutine uses it.
+	Unread bool
 }
 
 func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }

@@ -29,7 +29,9 @@ func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) e
 }
 
 func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
-	table.Identity = 'f' // With REPLICA IDENTITY FULL, the OIDs of dropped objects are rewritten in key columns too (see stored).
+	// Treat the table as REPLICA IDENTITY FULL, so that regclass values of dropped objects are rewritten to harmless OIDs in
+	// key columns too (see stored).
+	table.Identity = 'f'
 	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
 	if err != nil {
 		return err
@@ -70,7 +72,7 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 	return t.drain()
 }
 
-// CommitMended commits the transaction in which Mend has run.
+// CommitMended commits the transaction in which Mend has repaired a table's rows, after running its deferred constraint checks.
 func (s *Session) CommitMended() error {
 	s.checkDeferred()
 	s.sendOnce("COMMIT", sentStmt{})

@@ -40,7 +40,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 	return t.ddlFrame(m)
 }
 
-// changeDatabase runs the transactional part of an order to create, rename or drop a database. Databases.Arrange has done the other part before.
+// changeDatabase runs the transactional part of a replicated CREATE, RENAME or DROP of a database, which order describes. The part that cannot run in
+// a transaction was done before (Databases.Arrange).
 func (t *applyTxn) changeDatabase(order string) error {
 	if t.cfg.Databases == nil {
 		return postgres.ErrNoDatabase

@@ -19,12 +19,16 @@ import (
 
 // ddlReplay is the state of the DDL statements that a transaction replays.
 type ddlReplay struct {
-	ahead   []*ddlEnding // ahead describes the statements that have not begun yet. It is nil before the first one.
-	ending  *ddlEnding   // ending describes the current outermost statement, until its effect has been compared.
-	last    ddl.Message  // last is the outermost statement that was replayed most recently.
-	bounds  [][]byte     // bounds has the origin's partition bounds for that statement, as encoded boundsMessages.
-	attach  bool         // attach is set if the statement is an ATTACH PARTITION, which is delayed until its bounds have arrived.
-	restore string       // restore is the SQL from mtm.begin_replay that enables users' event triggers again after the statement.
+	// ahead has the origin's results, read in advance, for the transaction's DDL statements that are not replayed yet. It is
+	// nil before the first one.
+	ahead []*ddlEnding
+	// ending has the origin's result of the outermost DDL statement that is being replayed, until the result on this node has been compared with it.
+	ending *ddlEnding
+	last   ddl.Message // last is the most recently replayed DDL statement that was not nested in another.
+	bounds [][]byte    // bounds has the partition bounds that the DDL statement being replayed produced on its origin, as encoded boundsMessages.
+	attach bool        // attach is set while an ATTACH PARTITION is delayed until the bounds that it produced on its origin have arrived.
+	// restore is the SQL, from mtm.begin_replay, that enables users' event triggers again after a DDL statement has been replayed.
+	restore string
 }
 
 // ddlFrame applies a message frame that belongs to a DDL statement.

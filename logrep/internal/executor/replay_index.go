@@ -2,8 +2,9 @@ package executor
 
 import "mtm/logrep/internal/ddl"
 
-// switchIndex does this node's part of a concurrent CREATE INDEX or DROP INDEX (sql/schema/index.sql), and reports whether it did. After false the
-// caller must replay the text: the statement is of another kind, or this node lacks the hidden index. report may be nil.
+// switchIndex does this node's part of a concurrent CREATE INDEX or DROP INDEX: it makes an index that was built in advance visible, or hides the one
+// to be dropped (sql/schema/index.sql). If it returns false, the caller must replay the statement's text, because the statement is of another kind,
+// or this node lacks the index. report may be nil.
 func (t *applyTxn) switchIndex(report *ddl.Report) (bool, error) {
 	if report == nil || report.Index == nil {
 		return false, nil

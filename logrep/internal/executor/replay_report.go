@@ -17,23 +17,24 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// ddlEnding is what the later frames of a payload say about a DDL statement. It is read ahead, before the statement is replayed.
+// ddlEnding is the result that a DDL statement had on its origin. The messages with that result follow the statement, so they are read ahead, before
+// the statement is replayed.
 type ddlEnding struct {
 	report *ddl.Report     // report is the statement's effect on its origin, or nil if none was sent.
-	filled []ddl.TableName // filled lists the tables whose complete contents follow in the payload.
-	local  bool            // local is set if the statement affected only temporary objects, or no object.
+	filled []ddl.TableName // filled lists the tables whose complete contents after the DDL statement were sent by its origin.
+	local  bool            // local is set if the DDL statement affected only temporary objects, or no object, and so is not replayed.
 	ended  bool
 }
 
-// empties reports whether the tables in report.Emptied should be emptied before the replay. They are only if the payload has the rows
-// of all of them.
+// empties reports whether to empty the tables in report.Emptied before replaying a DDL statement, so that it need not compute their rows. That is
+// done only if the origin has sent the rows of all of them.
 func (e *ddlEnding) empties() bool {
 	return e.report != nil && len(e.report.Emptied) > 0 &&
 		!slices.ContainsFunc(e.report.Emptied, func(name ddl.TableName) bool { return !slices.Contains(e.filled, name) })
 }
 
-// nextEnding returns what the payload's later frames say about the DDL statement that begins now. The first call reads the whole payload a second
-// time, and collects that for all statements.
+// nextEnding returns the result that the next DDL statement had on its origin. Results follow their statements, so the first call reads all of the
+// transaction's messages in a separate pass, and collects the results of all statements.
 func (t *applyTxn) nextEnding() (*ddlEnding, error) {
 	r := &t.replay
 	if r.ahead == nil {
@@ -122,7 +123,8 @@ func (t *applyTxn) beginReplay() error {
 			return err
 		}
 	}
-	if err := t.takeForValid(e.report); err != nil { // Marking the constraints as valid first leaves VALIDATE CONSTRAINT nothing to do.
+	// Mark the CHECK constraints that the origin has validated as valid first, so that a replayed VALIDATE CONSTRAINT has nothing to do.
+	if err := t.takeForValid(e.report); err != nil {
 		return err
 	}
 	restore, err := t.rows("SELECT mtm.begin_replay($1)", strconv.FormatBool(e.report != nil && e.report.RunsCode))

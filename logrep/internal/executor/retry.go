@@ -10,7 +10,7 @@ import (
 	"mtm/logrep/internal/catalog"
 )
 
-const CodeDeadlock = "40P01" // deadlock_detected
+const CodeDeadlock = "40P01" // CodeDeadlock is PostgreSQL's SQLSTATE deadlock_detected.
 
 // Curable reports in again whether a transaction that failed with err may succeed if it is retried, and prepares s for the retry. news is true if
 // the session has adopted a new workaround, which can happen only a limited number of times. s may be nil.
@@ -32,7 +32,9 @@ func (s *Session) Curable(err error) (again, news bool) {
 		return true, false
 	}
 	if st.err.Routine == "CheckCmdReplicaIdentity" && st.rel != nil && st.rel.facts != nil && st.rel.facts.Virtual {
-		return true, false // PostgreSQL reloaded the table, which undid mtm.allow_changes.
+		// PostgreSQL reloaded the table, which undid the session's workaround (mtm.allow_changes) for updating a table with a virtual generated
+		// column and REPLICA IDENTITY FULL. The retry applies it again.
+		return true, false
 	}
 	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {
 		return true, true
@@ -80,7 +82,7 @@ func NeedsPath(err error) bool {
 // cannot parse the key's text: record for a composite, or oid for regclass.
 var keyTypeTrouble = map[string]bool{mtm.CodeNotSupported: true, "22P02": true, "42883": true, "42725": true}
 
-// oddKey reports whether a column of rel's key has a type outside the common built-in types of sameAsText.
+// oddKey reports whether a column of rel's key has a type other than the common built-in ones (sameAsText), so that comparing it with "=" may fail.
 func (rel *applyRel) oddKey() bool {
 	for _, c := range rel.Columns {
 		if c.Key && !sameAsText[c.Type] {

@@ -21,14 +21,18 @@ type actor struct {
 	catalog.Rights
 	path bool // path is set if statements need the search_path with which the role's sessions begin.
 
-	enter  string // enter is the statement that applies the origin session's settings, or empty (see derive.go).
-	config string // config is the origin session's default_text_search_config.
-	given  string // given has the origin's generated values for the row that is being sent (see derive_values.go).
-	late   bool   // late is set if each statement changes lateSettings, so that fixedLate must restore them.
+	// enter is SQL that applies the settings of the client that wrote the rows, for index expressions and generated columns. It is empty if the table
+	// does not depend on settings (see derive.go).
+	enter  string
+	config string // config is the default_text_search_config of the client session that wrote the rows on their own node.
+	given  string // given has the generated column values, as JSON, that the row being applied had on its own node (see derive_values.go).
+	// late is set if the table's trigger switches to the client's values of settings that affect parsing, such as array_nulls (lateSettings). The
+	// worker must then restore its own before the next statement.
+	late bool
 }
 
-// contained reports whether statements must run inside mtm.run_all, because they need another role, a search_path or other settings. The worker's
-// own search_path stays empty.
+// contained reports whether statements on a table need another role, a search_path or other settings than the worker's own. They must then run inside
+// the SQL function mtm.run_all, which switches to those. The worker's own search_path stays empty.
 func (a actor) contained() bool { return a.Role != 0 || a.path || a.enter != "" }
 
 // These are the privileges needed to insert, lock and change rows, in the ACL letters that catalog.Rights.Granted uses.
@@ -38,7 +42,7 @@ const (
 	toChange = "arwd"
 )
 
-// may reports whether a has all of privileges on the table, and so needs no view to access it.
+// may reports whether a's role has all of privileges, given as ACL letters, on the table. If not, it must access the table through a helper view.
 func (a actor) may(privileges string) bool {
 	return a.Role == 0 || !strings.ContainsFunc(privileges, func(p rune) bool { return !strings.ContainsRune(a.Granted, p) })
 }
@@ -46,8 +50,8 @@ func (a actor) may(privileges string) bool {
 // guarded reports whether statements on rel run inside mtm.run_all, with another role's rights or other settings than the worker's.
 func (t *applyTxn) guarded(rel *applyRel) bool { return rel.as.contained() }
 
-// actorFor returns the actor for statements on table, given the rights on it. path means that the table's functions use unqualified names, which can
-// give an ordinary role control over a table that otherwise only superusers control.
+// actorFor returns the role and search_path with which statements on table must run, given the role that controls it (rights). path means that the
+// table's functions use unqualified names, which can give an ordinary role control over a table that otherwise only superusers control.
 func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (actor, error) {
 	if path && rights.Role == 0 {
 		key := table + " with path"
@@ -77,19 +81,20 @@ func (t *applyTxn) learnActorFor(rel *applyRel, w *writer) (err error) {
 		rel.derived = derivation{state: t.state}
 	}
 	rel.as, err = t.actorFor(rel.name, rel.facts.Rights, rel.quirk&quirkPath != 0)
-	// Tables with a pg_node_tree column cannot use EXECUTE, because that type accepts only NULL, and only as a constant.
+	// A table with a pg_node_tree column cannot be written by EXECUTE of a prepared statement, because that type accepts
+	// only NULL, and only as a constant.
 	rel.as.Plain = rel.as.Plain && rel.byCopy()
 	if err == nil {
 		err = t.learnSettings(rel, w)
 	}
 	if rel.derived.writer = w; err != nil {
-		rel.state = nil // The actor is incomplete, so force the table's facts to be loaded again.
+		rel.state = nil // Choosing the role and settings failed halfway, so force the table's definition to be loaded again.
 	}
 	return err
 }
 
-// through returns rel, or a temporary view of rel if its actor lacks privileges. An owner may have revoked its own privileges, be subject to row
-// security, or own only a type or function that the table uses. The replicated change must be applied all the same.
+// through returns rel, or a helper view of rel if the role that runs its statements lacks privileges. An owner may have revoked its own privileges,
+// be subject to row security, or own only a type or function that the table uses. The replicated change must be applied all the same.
 func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	if rel.as.may(privileges) {
 		return rel
@@ -105,7 +110,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	// The columns can change, because rows sent by DDL or a repair add the generated ones.
+	// Rebuild the view's cached description if its columns have changed. Rows that DDL or a repair sends include the
+	// generated columns, while other rows do not.
 	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) {
 		v = newApplyRel(rel.Relation, rel.quirk)
 		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
@@ -144,21 +150,22 @@ func (t *applyTxn) dropViews() {
 	t.views, t.viewRels = nil, nil
 }
 
-// sendRow queues a statement on the table note.rel, to run with that table's role and settings. The statement must use the name that
-// through returns.
+// sendRow queues a statement on the table note.rel, to run with that table's role and settings. If the role lacks privileges, the statement must name
+// the table's helper view (see through).
 func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error {
 	return t.sendAs(note.rel.as, st, params, note)
 }
 
-// parentActor returns the actor that locks the parent rows of child's foreign key fk. As in PostgreSQL, that is the role that controls the parent.
-// If that is a superuser, and the comparison casts from a user-defined type of the child, it is the child's actor instead.
+// parentActor returns the role and settings with which to lock the parent rows of child's foreign key fk. As in PostgreSQL, that is the role that
+// controls the parent. If that is a superuser, and the comparison casts from a user-defined type of the child, the child's role is used instead.
 func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, error) {
 	a, err := t.actorFor(fk.Table, fk.Rights, child.as.path)
 	if a.Role == 0 && fk.Casts && child.as.Role != 0 {
 		a = child.as
 		a.Granted = ""
 	}
-	// With PayloadEarly the check may read the child too, so the child must also be Plain.
+	// A prepared plan is safe (Plain) only if the foreign key check runs no user's code. If the transaction is applied before those that it may have
+	// seen (PayloadEarly), the check may read the child table too, so that table must be free of such code as well.
 	a.Plain = a.Plain && !fk.Casts && (child.as.Plain || !t.job.Payload.Has(mtm.PayloadEarly))
 	return a, err
 }
@@ -169,8 +176,8 @@ func reachesParent(child actor, fk *catalog.ForeignKey) bool {
 	return child.Role == fk.Rights.Role && child.may(toChange) && actor{Rights: fk.Rights}.may(toLock)
 }
 
-// parentCheck returns the actor that locks the parent rows of fk, and fk with statements that this actor can run, through a view if it
-// lacks privileges.
+// parentCheck returns the role that locks the parent rows of the foreign key fk, and fk with statements that this role can
+// run, through a helper view if it lacks privileges.
 func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalog.ForeignKey, actor, error) {
 	a, err := t.parentActor(child, fk)
 	if err != nil || a.Role == fk.Rights.Role && a.may(toLock) {

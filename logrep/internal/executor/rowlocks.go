@@ -82,7 +82,8 @@ func (t *applyTxn) lockSet(rel *applyRel, l mtm.RowLocks, required bool) error {
 	return t.sendRow(st, setParams(arrays, len(l.Keys)), sentStmt{rel: rel, set: keyedSet})
 }
 
-// keyRelation returns the table of the row locks l as a relation that lists only the key columns, with its facts and actor loaded.
+// keyRelation describes the table of the row locks l as a relation that lists only the key columns. It loads the table's definition, and chooses the
+// role that takes the locks.
 func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 	m := pgoutput.Relation{Schema: l.Schema, Name: l.Name}
 	for _, name := range l.Columns {

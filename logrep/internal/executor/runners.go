@@ -37,29 +37,35 @@ const (
 
 	askSQL = "SELECT pg_catalog.to_json(mtm.run_all($1, CASE WHEN $3::pg_catalog.bool THEN ARRAY[mtm.enter_path($1, $4)] ELSE '{}' END, $2)) ->> 'answer'"
 
-	codePrepared    = "MTM02" // mtm.restore_session raises codePrepared if a role's code has prepared a statement.
+	// codePrepared is the SQLSTATE that mtm.restore_session raises if a user's function has prepared a statement in the apply worker's session.
+	codePrepared    = "MTM02"
 	codeNotPrepared = "26000" // invalid_sql_statement_name
 	codeForbidden   = "42501" // insufficient_privilege
 
 	makeRunnerLimit = 2 * time.Second
-	makeRunnerPause = time.Minute // makeRunnerPause is how long a session creates no runner after a failure.
+	// makeRunnerPause is how long a session waits, after failing to create a role's SECURITY DEFINER procedure, before it tries to create any again.
+	makeRunnerPause = time.Minute
 
-	// runnerStmts is how many prepared statements a session may keep if it calls mtm.run_all, because each call inspects all of them.
+	// runnerStmts is how many prepared statements a session may keep if it runs statements as an ordinary role, because each such call (mtm.run_all)
+	// inspects all of them for tampering.
 	runnerStmts = 512
 	textOID     = 25
 )
 
 // runnerState tracks a session's use of runners, the SECURITY DEFINER procedures that run statements with an ordinary role's rights.
 type runnerState struct {
-	next  runnerCall
-	made  map[uint32]bool // made has the OIDs of the roles whose runner this session has created.
-	pause time.Time       // pause is the time until which the session creates no runner, after a failure.
-	// called is set if the current transaction has called a runner. After a failure, mtm.run_all may not have restored the session.
+	next runnerCall
+	made map[uint32]bool // made has the OIDs of the roles for which this session has created a SECURITY DEFINER procedure.
+	// pause is the time until which the session does not try to create a role's SECURITY DEFINER procedure, because the last try failed.
+	pause time.Time
+	// called is set if the current transaction has run statements with an ordinary role's rights or settings (mtm.run_all). After a failure, the
+	// session's own settings may then not have been restored.
 	called bool
-	used   bool // used is set once the session has called a runner.
+	used   bool // used is set once the session has run any statement with an ordinary role's rights or settings.
 }
 
-// runnerCall is a pending call of mtm.run_all. It collects consecutive statements of one role until the session sends something else.
+// runnerCall collects consecutive statements of one ordinary role, so that one call of the SQL function mtm.run_all runs them all with that role's
+// rights. The call is queued when the session has something else to send.
 type runnerCall struct {
 	role   uint32
 	path   bool
@@ -74,7 +80,8 @@ type runnerCall struct {
 func (c *runnerCall) add(note sentStmt, write func([]byte) []byte) {
 	start := len(c.array)
 	c.array = write(append(append(c.array, 0, 0, 0, 0), callMark...))
-	// The trailing number lets blame find the statement that an error is about.
+	// End the statement with its index in an SQL comment. PostgreSQL quotes a failed statement in its error, which then
+	// shows which one of the batch failed (see blame).
 	c.array = append(strconv.AppendInt(append(c.array, "/*"...), int64(len(c.notes)), 10), "*/"...)
 	binary.BigEndian.PutUint32(c.array[start:], uint32(len(c.array)-start-4))
 	c.notes = append(c.notes, note)
@@ -83,8 +90,8 @@ func (c *runnerCall) add(note sentStmt, write func([]byte) []byte) {
 // arrayHeader is the size of the header of a binary array: dimensions, flags, element type, length and lower bound.
 const arrayHeader = 20
 
-// sendAs queues a statement to run with the role and settings of a. Inside mtm.run_all the row count is not reported, so the statement must raise an
-// error itself if it affects the wrong number of rows.
+// sendAs queues a statement to run with the role and settings of a. If those are not the worker's own, the statement runs inside the SQL function
+// mtm.run_all, which reports no row count. The statement must then raise an error itself if it affects the wrong number of rows.
 func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt) error {
 	if !a.contained() {
 		return s.send(st, params, note)
@@ -126,8 +133,8 @@ func (s *Session) askAs(a actor, st *applyStmt, params []string) (string, error)
 	return strings.Join(rows, ""), err
 }
 
-// textFor returns a function that appends the SQL with which mtm.run_all runs st for a: an EXECUTE if that is safe, and otherwise the whole
-// statement with params as literals.
+// textFor returns a function that appends the SQL for running st with the rights of a. That is an EXECUTE of the prepared statement if no user's code
+// could deallocate it meanwhile, and otherwise the whole statement. Either way params become literals.
 func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) []byte {
 	s.runners.called, s.runners.used = true, true
 	if a.Role != 0 && !a.Kept {
@@ -137,7 +144,9 @@ func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) 
 		return func(b []byte) []byte { return appendWhole(b, st, params) }
 	}
 	if !st.parsed {
-		s.endCall() // End the pending call first, so that an error from Parse is attributed to this statement, the first of the next call.
+		// Queue the statements collected so far before this one is parsed, so that a Parse error is attributed to this
+		// statement, the first of the next batch.
+		s.endCall()
 	}
 	name := s.named(st)
 	return func(b []byte) []byte { return appendExecute(b, name, params) }
@@ -206,7 +215,8 @@ func quoteTag(value []byte) []byte {
 	return tag
 }
 
-// endCall queues the pending call of mtm.run_all with the statements that it has collected, if there are any.
+// endCall queues the statements collected for one ordinary role, if there are any, as one call of the SQL function
+// mtm.run_all, which runs them with that role's rights.
 func (s *Session) endCall() {
 	c := s.runners.next
 	if len(c.notes) == 0 {
@@ -223,7 +233,9 @@ func (s *Session) endCall() {
 	if c.path {
 		sql, params = runPathSQL, append(params, s.serverPath)
 	}
-	if len(c.array) > 2*batchBytes { // A call ends at batchBytes, so this size means that its last statement alone is longer than batchBytes.
+	// A batch of statements ends at batchBytes, so this size means that its last statement alone is that long. Turn off lock wait notices, each of
+	// which would quote it in full.
+	if len(c.array) > 2*batchBytes {
 		sql += noLockNoticesSQL
 	}
 	st := s.statement(sql)
@@ -288,8 +300,8 @@ type ddlRole struct {
 	Made bool   `json:"made"` // Made is set if this node has a runner (a SECURITY DEFINER procedure) for the role.
 }
 
-// ddlRunner looks up, or creates, the runner for replaying a DDL statement that login ran as role. trusted is true if no runner is needed, because
-// login is empty or a superuser.
+// ddlRunner looks up, or creates, the SECURITY DEFINER procedure (runner) that replays a DDL statement which login ran as role. trusted is true if
+// the worker may run the statement itself, because login is empty or a superuser.
 func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err error) {
 	if login == "" {
 		return r, true, nil
@@ -305,15 +317,15 @@ func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err e
 	return r, false, nil
 }
 
-// keepRunner creates the permanent runner procedure of role, unless this session has already done so.
+// keepRunner creates the permanent SECURITY DEFINER procedure that runs statements with role's rights, unless this session has already done so.
 func (s *Session) keepRunner(role uint32) {
 	if !s.runners.made[role] {
 		s.runners.made[role] = s.makeRunner(role)
 	}
 }
 
-// makeRunner tries to create the permanent runner procedure of role, and reports whether the role has one now. Without one, statements still run
-// correctly, but more slowly.
+// makeRunner tries to create the permanent SECURITY DEFINER procedure that runs statements with role's rights, and reports whether the role has one
+// now. Without one, statements still run correctly, but more slowly.
 func (s *Session) makeRunner(role uint32) bool {
 	if time.Now().Before(s.runners.pause) {
 		return false
@@ -328,8 +340,8 @@ func (s *Session) makeRunner(role uint32) bool {
 	return made
 }
 
-// makeRunner creates the runner procedure of role over a separate connection, so that the runner does not depend on the outcome of the
-// transaction that first needs it.
+// makeRunner creates the SECURITY DEFINER procedure that runs statements with role's rights. It uses a separate connection, so that the procedure
+// does not depend on the outcome of the transaction that first needs it.
 func makeRunner(c *postgres.Config, role uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), makeRunnerLimit)
 	defer cancel()

@@ -27,7 +27,7 @@ import (
 // and its replication origin.
 type Watchdog struct {
 	cfg     postgres.Config
-	watcher *lockwait.Watcher // watcher is connected only while some backend is silent.
+	watcher *lockwait.Watcher // watcher is the connection that inspects unresponsive backends. It is open only while there is one.
 
 	mu       sync.Mutex
 	backends map[*WatchedBackend]bool
@@ -39,7 +39,7 @@ const (
 	stoppedChecks = 3
 	// mutualWaitChecks is how many checks in a row must find a backend and its session waiting for each other before it counts as frozen.
 	mutualWaitChecks = 10
-	longWait         = 30 * time.Second // longWait is the time between two log lines about the same wait.
+	longWait         = 30 * time.Second // longWait is how often a warning is logged while a session keeps waiting for one answer from PostgreSQL.
 	OpenTimeout      = 20 * time.Second // OpenTimeout limits the time to connect and take a replication origin.
 )
 
@@ -105,7 +105,7 @@ func (b *WatchedBackend) Freeze() *FrozenError {
 	return b.frozen.Load()
 }
 
-// Run checks the silent backends every watchEvery, until ctx ends.
+// Run periodically checks the backends that have not answered their sessions for a while, and terminates frozen ones, until ctx ends.
 func (d *Watchdog) Run(ctx context.Context) error {
 	defer d.watcher.Close()
 	return retry.Every(ctx, watchEvery, func() {

@@ -26,7 +26,8 @@ type Databases interface {
 	// Arrange does the part of an order to create, rename or drop a database that cannot run in a transaction. It may be repeated. The caller must
 	// call done after it has tried to apply the transactional part.
 	Arrange(ctx context.Context, gid mtm.GID, order string) (done func(), err error)
-	// Undisturbed fails if the work that Arrange did for order is outdated by the time that the order's transaction holds its locks.
+	// Undisturbed fails if the work that Arrange did for a database command (order) is outdated by the time that the command's transaction holds its
+	// locks. That happens if the template of a CREATE DATABASE was used while it was copied.
 	Undisturbed(order string) error
 }
 
