@@ -12,8 +12,8 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Every transaction of the gateway that writes a catalog is audited before it commits: by addUndecoded if it is replicated to the other nodes,
-// and by Audit if it would commit on this node alone.
+// Every client transaction that writes a system catalog is audited before it commits, to make sure that it leaves the catalogs equal on all nodes.
+// addUndecoded runs the audit for a transaction that is replicated, and Audit for one that would commit on this node alone.
 
 // auditWait bounds how long Audit and similar requests wait for their result. Capture may have no replication stream to serve them meanwhile.
 const auditWait = 30 * time.Second
@@ -29,13 +29,14 @@ var (
 	}
 )
 
-// auditRequest is work for the goroutine that flushes the WAL. It is called after the next flush, or with the error that prevented the flush.
+// auditRequest is a job that needs the latest WAL, such as the check of an open transaction's catalog writes. The goroutine that flushes the WAL
+// calls it after the next flush, or with the error that prevented the flush.
 type auditRequest func(ctx context.Context, a *auditing, err error)
 
-// auditing holds the resources that an auditRequest may use while it runs.
+// auditing holds the resources for a job that inspects an open transaction right after a WAL flush, such as the check of its catalog writes.
 type auditing struct {
 	stream  *captureStream
-	conn    *pgconn.PgConn // a session on which wal.Prepare has been called
+	conn    *pgconn.PgConn // a superuser's session in which the statement that reads WAL files is prepared (wal.Prepare)
 	auditor *audit.Auditor
 	end     mtm.LSN // the end of the WAL that was just flushed
 }
@@ -90,7 +91,8 @@ func (c *Capture) ReadLog(ctx context.Context) error {
 	return err
 }
 
-// asAuditRefusal wraps err in errNoAudit, which refuses the transaction. It returns nil and an *mtm.Error unchanged.
+// asAuditRefusal turns a failure to check a transaction's catalog writes into a retryable error for the client (errNoAudit). If err is nil or already
+// an *mtm.Error, it is returned unchanged.
 func asAuditRefusal(err error) error {
 	var refusal *mtm.Error
 	if err == nil || errors.As(err, &refusal) {
@@ -113,7 +115,8 @@ func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	}
 }
 
-// check audits the open transaction xid. It also returns the IDs of the (sub)transactions in which xid has written pages of large objects.
+// check verifies that the catalog writes of the open transaction xid leave all nodes equal. It also returns the IDs of the (sub)transactions in which
+// xid has written pages of large objects.
 func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict, pageWriters []uint32, err error) {
 	s := a.stream
 	s.logMu.Lock()

@@ -14,11 +14,13 @@ import (
 )
 
 const (
-	// backlogBytes is the amount of undecoded WAL at which large applies pause. It is some 50 ms of the walsender's work.
+	// backlogBytes is how much WAL the walsender may have left to decode before large transactions are paused, so that local commits need not wait
+	// long behind them. It is some 50 ms of the walsender's work.
 	backlogBytes = 1 << 20
 	// backlogEvery is the time between two measurements of the walsender's backlog.
 	backlogEvery = 20 * time.Millisecond
-	// backlogIdle is how long measuring continues without a large apply. It is also the pause after a failed measurement.
+	// backlogIdle is how long the walsender's lag is still measured after a large transaction last asked for it. It is also the pause after a failed
+	// measurement.
 	backlogIdle = time.Second
 )
 
@@ -27,7 +29,8 @@ const (
 const behindSQL = `SELECT pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn() > $2::int8 / 2
 	FROM pg_stat_get_wal_senders() WHERE pid = ANY ($1::int4[]) AND pg_current_wal_insert_lsn() - sent_lsn > $2::int8`
 
-// watchBacklog reports to large applies whether the walsender is behind, until ctx ends. It holds a connection only while such applies run.
+// watchBacklog measures how far the walsender lags behind the WAL, until ctx ends, so that large transactions can pause and let it catch up. It holds
+// a connection only while such transactions ask for measurements.
 func (c *Capture) watchBacklog(ctx context.Context) {
 	for {
 		select {

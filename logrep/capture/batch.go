@@ -17,19 +17,27 @@ import (
 // capture does, and slows the walsender down. So the stream is read in batches. Only a commit of this node is urgent, and Expect announces it.
 
 const (
-	largeRows    = 256                   // a transaction with more rows is read in batches even if a commit waits
-	busyMessages = 64                    // after a batch of more messages, a long pause could fill the socket
-	idlePause    = 20 * time.Millisecond // the pause between batches while no commit waits for decoding
+	// largeRows is the row count above which a transaction is read from the replication stream in batches, even while a commit waits for decoding.
+	largeRows = 256
+	// busyMessages is the batch size above which the replication stream counts as busy. Its reader then pauses only briefly, or the socket could
+	// fill.
+	busyMessages = 64
+	// idlePause is how long the reader of the replication stream sleeps between batches of messages while no commit waits for decoding.
+	idlePause = 20 * time.Millisecond
 )
 
 // batching holds the state that decides when the reader of the replication stream pauses between batches.
 type batching struct {
-	on        atomic.Bool   // replication has started; before that, the connection runs queries and must not pause
-	large     atomic.Bool   // the walsender is sending a large transaction
-	streaming atomic.Bool   // a streamed transaction is open, so its next chunk may come at any moment
-	late      atomic.Int64  // the moving average, in nanoseconds, of how late short pauses end
-	hurry     chan struct{} // ends a long pause when a commit starts to wait for decoding
-	overdue   *time.Timer   // wakes the sender of status updates to check on waiting commits; most are decoded before it fires
+	on        atomic.Bool // replication has started; before that, the connection runs queries and must not pause
+	large     atomic.Bool // the walsender is sending a large transaction
+	streaming atomic.Bool // a streamed transaction is open, so its next chunk may come at any moment
+	// late is a moving average, in nanoseconds, of how much the stream reader's short sleeps overrun. A high value shows that CPU time is short.
+	late atomic.Int64
+	// hurry wakes the reader of the replication stream from its sleep between batches when a commit starts to wait for decoding.
+	hurry chan struct{}
+	// overdue fires if a commit still waits for decoding after a short time, and wakes the goroutine that sends status updates to the walsender. Most
+	// commits are decoded before it fires.
+	overdue *time.Timer
 }
 
 // pause is how the reader of the replication stream waits after it has read all messages that had arrived.
@@ -37,7 +45,7 @@ type pause int
 
 const (
 	pauseNone  pause = iota // read the next message as soon as it arrives
-	pauseShort              // let a few messages accumulate; see socket.Pause.Gather
+	pauseShort              // wait briefly, so that a few messages accumulate in the socket and are read together
 	pauseLong               // sleep for up to idlePause, or until a commit waits for decoding
 )
 
@@ -88,13 +96,15 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 	}
 }
 
-// expect is called when a commit starts to wait for decoding, and no other commit does. It starts the overdue timer, and ends a long pause.
+// expect is called when a commit starts to wait for decoding, and no other commit does. It wakes the reader of the replication stream from a long
+// pause, and starts the timer that notices if the commit is not decoded soon.
 func (b *batching) expect() {
 	b.overdue.Reset(expectFirst)
 	await.Signal(b.hurry)
 }
 
-// follow updates the flags large and streaming from the state of stream s. It is called after each message.
+// follow records, after each replication message, whether the walsender is sending a large transaction and whether a streamed transaction is open.
+// Those two flags determine how long the reader pauses between batches.
 func (b *batching) follow(s *captureStream) {
 	t := s.current()
 	setIfChanged(&b.large, t != nil && t.rows > largeRows)

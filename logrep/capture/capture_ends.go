@@ -47,13 +47,14 @@ func (c *Capture) incidentAt(end mtm.LSN, text string) {
 	c.cfg.ReportOnce(end, func() { c.incident(text) })
 }
 
-// Decoded returns a WAL position up to which Config.Ended has received all the calls that it will get.
+// Decoded returns a WAL position up to which the replication stream has been read, and up to which every commit and rollback of mtm's prepared
+// transactions has been reported to the callback Config.Ended.
 func (c *Capture) Decoded() mtm.LSN {
 	seen, _ := c.positions()
 	return min(seen, c.others.searched())
 }
 
-// peekLimit bounds the duration of PeekEnds, because the slot may be far behind.
+// peekLimit bounds the search of the WAL for commits and rollbacks of prepared transactions (PeekEnds), because the slot may be far behind.
 const peekLimit = 3 * time.Second
 
 // PeekEnds lists the commits and rollbacks of mtm's prepared transactions after the slot's confirmed position, oldest first. That includes all

@@ -31,8 +31,10 @@ var errRestart = errors.New("the replication stream is restarting")
 // decoding identifies the transaction that the replication stream is in the middle of. The zero value means that there is none.
 type decoding struct {
 	xid uint32
-	gid string  // the transaction's name, if it is prepared
-	end mtm.LSN // a stream that starts here skips the transaction; 0 while the transaction is being streamed
+	gid string // the transaction's name, if it is prepared
+	// end is the WAL position after the transaction's last record, so a replication stream that starts there skips the transaction. It is 0 while the
+	// transaction is still in progress and being streamed.
+	end mtm.LSN
 	txn *capturedTxn
 }
 
@@ -42,10 +44,11 @@ type resumption struct {
 	at mtm.LSN
 	// streamed is the ID of a streamed transaction that cannot be decoded, or 0. Streaming stays off until that transaction has ended.
 	streamed uint32
-	// cause is the error for the client of the transaction streamed. If cause is nil, the transaction is left running, and streaming is off only
-	// up to the present end of WAL.
+	// cause is the error with which to abort the in-progress transaction that PostgreSQL could not stream. If cause is nil, the transaction is left
+	// running, and the streaming of in-progress transactions is off only up to the present end of WAL.
 	cause *mtm.Error
-	// failed is the ID of the transaction in which the last stream failed.
+	// failed is the ID of the transaction that was being decoded when the last replication stream failed. A second failure in the same transaction
+	// makes capture skip it.
 	failed uint32
 
 	allOrigins bool // a client has used a replication origin, so the stream must not filter by origin (checkOrigins)
@@ -172,8 +175,8 @@ const abortPause = 100 * time.Millisecond
 // sessionOfSQL finds the session that runs transaction $1, and whether it is a session that applies other nodes' transactions.
 const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
-// outlast aborts the streamed transaction xid if cause is not nil. It then waits until the stream has passed the present end of WAL, and returns
-// that position.
+// outlast gets the replication stream past an in-progress transaction xid that PostgreSQL could not stream. It aborts the transaction with the error
+// cause, unless cause is nil. It then waits until the stream has passed the present end of WAL, and returns that position.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
 	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {

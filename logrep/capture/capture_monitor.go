@@ -16,10 +16,10 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// captureLimits bound the waits of capture.
+// captureLimits holds the timeouts by which capture detects a replication stream that is stuck, and gives up on it or on a transaction.
 type captureLimits struct {
-	// tick is the time between two checks of the monitor. If a transaction has waited for longer, the monitor finds out how far the stream must
-	// get to deliver it.
+	// tick is the time between two health checks of the replication stream. If a commit has waited for decoding for longer than a tick, the monitor
+	// notes the end of the WAL: a stream that gets there without delivering the transaction has skipped it.
 	tick time.Duration
 	// lock bounds the wait for a lock that decoding needs. The transaction that is being decoded is then refused.
 	lock time.Duration
@@ -124,8 +124,8 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 	}
 }
 
-// lateWithoutPosition lists the transactions that have waited for decoding for over a tick, and for which no bound of their WAL position is
-// known yet.
+// lateWithoutPosition lists the transactions that have waited for decoding for over one monitoring interval, and for which the monitor has not yet
+// noted a WAL position by which the replication stream must have delivered them.
 func (m *captureMonitor) lateWithoutPosition() (late []*expectation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

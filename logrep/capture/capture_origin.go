@@ -18,11 +18,12 @@ func ownOrigin(c *postgres.Config, name string) bool {
 	return name == c.RecoverOrigin || name == c.OthersOrigin()
 }
 
-// firstWithOrigins is the first version of PostgreSQL that can leave out all changes that have an origin.
+// firstWithOrigins is the first major version of PostgreSQL whose logical decoding can leave out all changes that have a replication origin.
 const firstWithOrigins = 16
 
-// chooseOrigins sets skipsApplied if the stream can leave out changes that have a replication origin. It does not on a server built with
-// assertions, which fails one when it leaves out the commit of a transaction that it has streamed.
+// chooseOrigins decides whether the replication stream asks PostgreSQL to leave out changes that have a replication origin, such as those that this
+// node applies for other nodes. It never asks a server built with assertions, which fails one when it leaves out the commit of a transaction that it
+// has streamed.
 func (s *captureStream) chooseOrigins(ctx context.Context) error {
 	if postgres.ServerVersion(s.conn) < firstWithOrigins || s.resume.allOrigins {
 		return nil

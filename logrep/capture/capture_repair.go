@@ -19,9 +19,11 @@ import (
 
 // slotHealth records the signs that the current replication slot must be replaced.
 type slotHealth struct {
-	failures    int     // how many streams in a row have failed outside any transaction
-	at          mtm.LSN // the position that those streams reached
-	unpublished bool    // the publication was found missing or altered since the slot was made
+	// failures counts the replication streams in a row that have failed at the same WAL position, outside any transaction.
+	failures int
+	// at is the WAL position at which the latest replication streams have failed. Repeated failures at one position show that the slot is unreadable.
+	at          mtm.LSN
+	unpublished bool // the publication was found missing or altered since the slot was made
 }
 
 // failuresUnreadable is how many streams must fail at the same WAL position before the slot is replaced.
@@ -47,7 +49,8 @@ func (c *Capture) noteFailure(err error) {
 	c.health.failures++
 }
 
-// unreadable reports whether the slot has to be replaced though it exists.
+// unreadable reports whether the replication slot exists but has to be replaced, because streams keep failing at the same WAL position, or because
+// the publication was dropped or altered.
 func (c *Capture) unreadable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +139,8 @@ func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	for _, gid := range own {
 		c.mu.Lock()
 		_, delivered := c.recent[gid]
-		acked := max(c.acked, 1) // an acknowledged position, so that acknowledging it again does not move the slot
+		// The refusal needs a WAL position. Use one that is already acknowledged, so that acknowledging it again does not advance the slot.
+		acked := max(c.acked, 1)
 		c.mu.Unlock()
 		if !delivered {
 			c.sink.Refused(gid, acked, errUnreadable)

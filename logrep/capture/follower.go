@@ -16,7 +16,7 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// publicationCheck is how often the Capture of another database than the home database checks its publication.
+// publicationCheck is how often mtm checks that its publication is intact in a replicated database other than the cluster's main (home) database.
 const publicationCheck = time.Second
 
 var errNoHome = errors.New("the slot of the home database is not being read yet")
@@ -31,8 +31,9 @@ func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	return f
 }
 
-// Follow holds back the home database's slot, so that the follower c can deliver all transactions that are prepared from now on. The caller must
-// call run, but not while an earlier run is active. run captures until ctx ends, and then releases the slot.
+// Follow prepares c, the Capture of a database other than the main (home) database, to run. c reads a copy of the main database's slot, so Follow
+// holds that slot back, and c can deliver all transactions that are prepared from now on. The caller must call run, but not while an earlier run is
+// active. run captures until ctx ends, and then lets the slot advance again.
 func (c *Capture) Follow() (run func(context.Context)) {
 	release := c.home.others.hold(c)
 	return func(ctx context.Context) {
@@ -40,7 +41,7 @@ func (c *Capture) Follow() (run func(context.Context)) {
 		var watcher sync.WaitGroup
 		defer watcher.Wait()
 		watcher.Go(func() { c.watchPublication(ctx) })
-		_ = c.Run(ctx) // only the end of ctx ends it
+		_ = c.Run(ctx) // Run returns only when ctx ends, so its error needs no handling
 	}
 }
 
@@ -49,7 +50,7 @@ func (c *Capture) Connected(ctx context.Context, needless func() bool) error {
 	return await.Until(ctx, func() bool { return c.walsender.Load() != 0 || needless() })
 }
 
-// Confirmed is a position before which the Capture has nothing more to deliver.
+// Confirmed returns a WAL position before which this Capture has no more transactions to deliver, so that the slot need not keep earlier ones.
 func (c *Capture) Confirmed() mtm.LSN {
 	_, confirmed := c.positions()
 	return confirmed
@@ -97,8 +98,8 @@ func (c *Capture) skipTo(lsn mtm.LSN) {
 	c.acked, c.delivered, c.idle, c.resume.at = max(c.acked, lsn), max(c.delivered, lsn), max(c.idle, lsn), max(c.resume.at, lsn)
 }
 
-// startAnew does for a follower what Renew does for the home database. It moves the stream's start to where a new slot would begin, after the
-// end of all transactions that are open now.
+// startAnew recovers from an unreadable slot or a damaged publication in a database that has only a temporary copy of the main database's slot. It
+// moves the stream's start to where a new slot would begin, after the end of all transactions that are open now.
 func (c *Capture) startAnew(ctx context.Context) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
 	if err != nil {
@@ -123,8 +124,8 @@ func (c *Capture) startAnew(ctx context.Context) error {
 	return c.clearForSlot(ctx, conn)
 }
 
-// watchPublication checks a follower's publication periodically until ctx ends, as CheckPublication does for the home database. The first check
-// is immediate, since none was made while the follower was not running.
+// watchPublication periodically checks that mtm's publication is intact in a database other than the main one, until ctx ends. The first check is
+// immediate, since none was made while that database was not being captured.
 func (c *Capture) watchPublication(ctx context.Context) {
 	for {
 		if conn, err := c.cfg.Connect(ctx, pgpool.Lookout, nil); err == nil {

@@ -33,7 +33,8 @@ func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(conte
 	}, nil
 }
 
-// MissedLargeObjects reports whether a transaction was refused because LargeObjects had not been called for it.
+// MissedLargeObjects reports whether a transaction has been refused because it changed a large object unexpectedly, so that the change was not
+// collected for the other nodes before the commit (LargeObjects).
 func (c *Capture) MissedLargeObjects() bool { return c.missedLarge.Load() }
 
 // largeMessage adds a message of mtm.send_large_objects to the payload. No rollback to a savepoint can follow such a message.

@@ -39,14 +39,16 @@ func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm
 	return rows, whole && listed, nil
 }
 
-// SearchRows finds the rows with the given ids within pages of the row near. It is rowclaim.Namer.Search with a time limit.
+// SearchRows looks in the local table for the rows whose keys hash to one of ids. It searches only within the given number of heap pages of the row
+// near, and has a time limit.
 func (c *Capture) SearchRows(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
 	return c.namer.Search(ctx, near, pages, ids)
 }
 
-// OccupyRows locks rows that are held on other nodes against backend pid, until leave is called. See rowclaim.Occupier.Occupy.
+// OccupyRows locks rows in the local PostgreSQL that transactions on other nodes have locked, so that backend pid finds them locked, as SKIP LOCKED
+// and NOWAIT require. leave releases the rows, and reports whether the backend has waited for one of them.
 func (c *Capture) OccupyRows(ctx context.Context, pid uint32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 // Decoding prints an enum or a regclass value by the name that it had when its row was written. If another transaction has renamed or dropped
 // the object since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs the names that DDL removes.
 
-// The OIDs of the OID alias types and their arrays.
+// These are the OIDs of the types whose values print as the name of a role or of another object, such as regrole and regclass, and of their arrays.
 var (
 	roleAliases   = []uint32{1033, 1034, 4096, 4097} // regrole and aclitem
 	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
@@ -26,15 +26,21 @@ var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 
 const (
 	firstUserOID = 16384
-	maxName      = 63    // the length in bytes at which PostgreSQL truncates a name
-	noWord       = "?"   // stands in a wordSet for a name that has no ASCII letter, digit or underscore
-	maxNameWords = 20000 // the limit of a wordSet; a full set is assumed to contain any name
+	maxName      = 63 // the length in bytes at which PostgreSQL truncates a name
+	// noWord is the placeholder that a set of words holds for an SQL name which has no ASCII letter, digit or underscore, and so splits into no
+	// words.
+	noWord = "?"
+	// maxNameWords bounds the words that are collected from a transaction's values and DDL, for comparison with the names of concurrently dropped or
+	// renamed objects. A full set is assumed to contain any name.
+	maxNameWords = 20000
 )
 
 // namingColumns describes the columns of a table whose values may contain names of objects, roles or enum labels.
 type namingColumns struct {
-	aliases []int    // the indexes of the columns whose type is in objectAliases
-	types   []uint32 // the types of the other such columns: user-defined types and roleAliases
+	// aliases has the indexes of the columns of regclass, regtype and similar types, whose values are replicated as the names of objects.
+	aliases []int
+	// types has the type OIDs of the columns whose values may contain enum labels or other names: user-defined types, regrole and aclitem.
+	types []uint32
 }
 
 func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
@@ -50,10 +56,14 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 
 // writtenNames sums up the names that a transaction may have used in its values and DDL, and that concurrent DDL could invalidate.
 type writtenNames struct {
-	words   wordSet // the words of its values of objectAliases, and of the constants in its DDL
-	named   wordSet // the words of the identifiers in its DDL
-	schemas wordSet // the words of those identifiers, and of the schemas in which they were looked up
-	uses    wordSet // the OIDs of what the objects of its DDL depend on
+	// words has the words in the transaction's values of regclass and similar types, and in the constants of its DDL. Any of them may name an object.
+	words wordSet
+	// named has the words of the identifiers in the transaction's DDL statements, which may name objects that another transaction renames or drops.
+	named wordSet
+	// schemas has the words that may name a schema which the transaction's DDL has used: those of its identifiers, its search_path and its role.
+	schemas wordSet
+	// uses has the OIDs of the objects on which the results of the transaction's DDL depend, to detect that another transaction has dropped one.
+	uses    wordSet
 	types   []uint32
 	labels  bool // the transaction's DDL has a constant, which may be a label of any enum
 	rows    bool // the transaction's DDL has a constant that may be a value of any row type
@@ -122,8 +132,9 @@ func (w *writtenNames) addReport(message []byte) {
 	}
 }
 
-// mayResolve reports whether the transaction's DDL may have looked up the name that consists of words, in schema. If schema is empty, the name
-// may be that of a schema, which search_path can supply without the DDL naming it.
+// mayResolve reports whether the transaction's DDL may have referred to an object that another transaction has dropped or renamed. words is the
+// object's former name, split into words, and known is false if that name is unknown. If schema is empty, the object may itself be a schema, which
+// search_path can supply without the DDL naming it.
 func (w *writtenNames) mayResolve(words string, known bool, schema string) bool {
 	if schema == "" {
 		return w.named != nil && w.schemas.mayName(words, known)
@@ -145,7 +156,8 @@ func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 	}
 }
 
-// wordSet holds the lower-case words of some texts, split as the SQL function mtm.words splits them. It is nil until a text is added.
+// wordSet holds the lower-case words in a transaction's values or DDL, for a conservative test of whether they mention an object's name. Texts are
+// split as the SQL function mtm.words splits them. The set is nil until a text is added.
 type wordSet map[string]bool
 
 func (s *wordSet) add(text []byte) {
@@ -165,7 +177,8 @@ func (s *wordSet) add(text []byte) {
 	}
 }
 
-// mayName reports whether the texts in s may contain the name that consists of words. If known is false, any text may contain the name.
+// mayName reports whether the texts whose words are in s may mention an object's name. words is that name, as blank-separated words. If known is
+// false, the name is unknown, and any text may mention it.
 func (s wordSet) mayName(words string, known bool) bool {
 	lacks := func(word string) bool { return !s[word] }
 	return s != nil && (!known || len(s) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks))

@@ -23,7 +23,9 @@ var (
 )
 
 const (
-	writersWait = 500 * time.Millisecond // bounds how long local DDL, and the stream with it, waits for writers of names that it removes
+	// writersWait bounds how long local DDL that renames or drops an object waits for committing transactions that may use the old name. The
+	// replication stream is held up meanwhile.
+	writersWait = 500 * time.Millisecond
 	writersPoll = 5 * time.Millisecond
 	recheckWait = 2 * time.Second
 )
@@ -51,7 +53,7 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.
 		return nil
 	}
 	named := &namedTxn{capture: s.Capture, gid: gid, xid: xid, names: t.names, tables: slices.Collect(maps.Keys(t.wrote))}
-	t.names = writtenNames{} // hand the names over to named, which other goroutines will read
+	t.names = writtenNames{} // named now owns the collected names, and other goroutines will read them
 	if looks := s.cfg.Catalog.Naming.Enter(gid, named); looks != s.looks {
 		if err := s.readFlushedWAL(ctx); err != nil {
 			return err
@@ -109,7 +111,8 @@ func (t *namedTxn) Outdated(ctx context.Context) bool {
 
 // outdatedIn reports whether t may have written a name that another transaction has renamed or dropped, as far as log has read the WAL.
 func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn.PgConn) (bool, error) {
-	if log.Transaction(t.xid) == nil { // the transaction may have ended before Naming.Enter was called for it
+	// A transaction that has ended, perhaps even before it was registered, must leave the registry of those that renaming DDL waits for.
+	if log.Transaction(t.xid) == nil {
 		t.capture.cfg.Catalog.Naming.Leave(t.gid)
 	}
 	retired, whole := log.RetiredBeside(t.xid)

@@ -23,7 +23,8 @@ func (c *Capture) Ordered(gid mtm.GID, o mtm.Order) {
 	c.cfg.Catalog.Announces(gid)
 	c.decoded(gid)
 	c.mu.Lock()
-	acked := max(c.acked, 1) // an acknowledged position, so that acknowledging it again does not move the slot
+	// The transaction is not decoded, so it has no WAL position. Use one that is already acknowledged, which cannot advance the slot.
+	acked := max(c.acked, 1)
 	c.mu.Unlock()
 	if p, err := c.orderPayload(o); err != nil {
 		c.sink.Refused(gid, acked, mtm.Conflict(err.Error()))

@@ -16,16 +16,20 @@ import (
 //
 // No Capture confirms a position beyond the point to which it has read the WAL itself.
 
-// others is the state that the home database's Capture keeps about the other databases. It implements wal.Others.
+// others tracks which WAL the other replicated databases still have to decode. Only the main (home) database has a permanent replication slot, which
+// must retain that WAL. others implements wal.Others.
 type others struct {
-	home     *Capture
-	passedAt atomic.Uint64 // the value of searched; only the reader of the stream changes it
+	home *Capture
+	// passedAt is the WAL position up to which capture has handled the events that it reads directly from the WAL, such as commits in other
+	// databases. Only the goroutine that reads the replication stream changes it.
+	passedAt atomic.Uint64
 
-	mu        sync.Mutex      // is locked before the mu of any Capture
-	began     mtm.LSN         // a copy of Capture.began
-	confirmed mtm.LSN         // the confirmed position of the home database's slot
-	unseen    map[uint32]span // the WAL that may have undecoded transactions, by the database's OID
-	running   map[*Capture]int
+	mu        sync.Mutex // lock order: take this mutex before the mu of any Capture
+	began     mtm.LSN    // the position at which the WAL ended when this process started, or 0 if not known yet
+	confirmed mtm.LSN    // the confirmed position of the home database's slot
+	// unseen maps the OID of each other database to the range of WAL in which it may have transactions that are not decoded yet.
+	unseen  map[uint32]span
+	running map[*Capture]int
 }
 
 // span is a range of the WAL, from the start of one record to the end of the same or a later one.
@@ -69,7 +73,8 @@ func (o *others) opened(began, confirmed mtm.LSN) {
 
 func (o *others) passed(at mtm.LSN) { o.passedAt.Store(uint64(max(o.searched(), at))) }
 
-// searched returns the position up to which the WAL reader's findings, which logical decoding does not show, have been handled.
+// searched returns the WAL position up to which capture has handled the events that logical decoding does not show, and that it reads directly from
+// the WAL, such as commits in other databases.
 func (o *others) searched() mtm.LSN { return mtm.LSN(o.passedAt.Load()) }
 
 // confirm returns the position to confirm for the home database's slot: lsn, or less if another database still needs earlier WAL. The result
@@ -89,7 +94,8 @@ func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 	return o.confirmed
 }
 
-// hold keeps the home database's slot from advancing beyond the position that follower has confirmed, until release is called.
+// hold keeps the main (home) database's slot from advancing beyond the position that follower has confirmed, until release is called. follower
+// captures another database from a copy of that slot.
 func (o *others) hold(follower *Capture) (release func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// addRowLocks adds the row locks of transaction xid to its footprint. A transaction that stays on this node needs none.
+// addRowLocks adds the row locks of transaction xid, which it reads from the WAL, to the data for the other nodes, so that they lock the same rows. A
+// transaction that stays on this node needs none.
 func (s *captureStream) addRowLocks(ctx context.Context, t *capturedTxn, xid uint32) error {
 	if s.cfg.RowLocks == nil || !s.cfg.RowLocks() {
 		return nil

@@ -17,8 +17,8 @@ var errOtherKey = &mtm.Error{
 	Hint: "The transaction might succeed if retried.",
 }
 
-// unseal decrypts a row of mtm.said in place. It leaves a row in clear text alone, such as any that an older release wrote. It returns false if
-// the row was not encrypted with the database's present key.
+// unseal decrypts m in place. m is a row of mtm.said, the table through which mtm's SQL code passes messages to capture. unseal leaves a row in clear
+// text alone, such as any that an older release wrote. It returns false if the row was not encrypted with the database's present key.
 func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, error) {
 	prefix, encrypted := strings.CutPrefix(m.Prefix, sealed.Prefix)
 	if !encrypted {

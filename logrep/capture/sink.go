@@ -9,7 +9,8 @@ type CaptureSink interface {
 	Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload)
 	// Refused is called instead of Captured if the transaction must not commit, and aborts it. lsn is 0 if a session holds the transaction open.
 	Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error)
-	// Blocked reports that transaction waiter conflicts with holder, as in ApplySink. One of the two was captured just now.
+	// Blocked reports that transaction waiter conflicts on this node with transaction holder, and has to wait for it. One of the two is a local
+	// transaction that was captured just now.
 	Blocked(waiter, holder mtm.GID)
 	// Stalled reports that decoding waits for a lock of the prepared transaction gid, or of session pid. It returns true if the sink deals with
 	// the holder, by ending it or by letting it run. Otherwise the Capture terminates the session.

@@ -21,10 +21,12 @@ import (
 
 // subxacts tracks the subtransactions of a streamed transaction for which PostgreSQL has sent a change, and no abort.
 type subxacts struct {
-	top        uint32
-	open       map[uint32]bool // the value is true if the subtransaction affects how later changes are captured, as DDL does
-	last       uint32          // the subtransaction of the latest change
-	rolledBack bool            // the whole transaction was rolled back before capture could check its subtransactions
+	top uint32
+	// open has the subtransactions for which PostgreSQL has streamed a change and no abort. The value is true if the subtransaction affects how later
+	// changes are captured, as DDL does.
+	open       map[uint32]bool
+	last       uint32 // the subtransaction of the latest change
+	rolledBack bool   // the whole transaction was rolled back before capture could check its subtransactions
 }
 
 // change records that subtransaction subxid has made a change.
@@ -109,12 +111,14 @@ func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact b
 // commitLog reads the outcomes of recent transactions.
 type commitLog struct {
 	conn *pgconn.PgConn
-	next uint64 // an ID with its epoch; no transaction from this ID on had ended when openCommitLog ran
+	// next is the xmax of a snapshot, as a 64-bit transaction ID. No transaction from this ID on had ended when the commitLog was opened.
+	next uint64
 }
 
 const (
-	statusBatch = 10_000  // how many transactions one query checks
-	maxSurvey   = 100_000 // the most transactions that noneAbortedAfter checks
+	statusBatch = 10_000 // how many transactions one query checks
+	// maxSurvey bounds how many younger transaction IDs are looked up to prove that none of a transaction's subtransactions was aborted.
+	maxSurvey = 100_000
 
 	nextXIDSQL = "SELECT pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())"
 	statusSQL  = "SELECT pg_catalog.pg_xact_status(x) FROM pg_catalog.unnest($1::pg_catalog.xid8[]) x"

@@ -11,7 +11,8 @@ import (
 
 // Logical decoding leaves out row locks and writes to catalogs. Capture reads those from the write-ahead log itself.
 
-// openLog creates the stream's WAL reader at the slot's restart_lsn, and registers the watchers of its findings.
+// openLog creates the reader that scans the WAL for what logical decoding leaves out, starting at the slot's restart_lsn. For the main (home)
+// database, it also subscribes to the reader's reports of commits in other databases and of changed definitions.
 func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
 	if err != nil {
@@ -50,7 +51,8 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	}
 	s.others.passed(s.log.Passed())
 	for _, end := range s.log.Unsent(at) {
-		if s.home == nil || end > s.resume.at { // a follower has already reported the transactions before its start position
+		// For a database other than the main one, the transactions before the stream's start position were reported by an earlier stream.
+		if s.home == nil || end > s.resume.at {
 			s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
 		}
 	}
@@ -66,7 +68,7 @@ func (s *captureStream) readWALTo(ctx context.Context, end mtm.LSN) error {
 	return s.checkOrigins()
 }
 
-// readFlushedWAL calls readWALTo with the current flush position of the WAL. The caller holds logMu.
+// readFlushedWAL makes the stream's WAL reader catch up with all WAL that PostgreSQL has flushed so far. The caller holds logMu.
 func (s *captureStream) readFlushedWAL(ctx context.Context) error {
 	rows, err := postgres.Query(ctx, s.lists, "SELECT pg_current_wal_flush_lsn()")
 	if err != nil {
@@ -79,7 +81,8 @@ func (s *captureStream) readFlushedWAL(ctx context.Context) error {
 	return s.readWALTo(ctx, end)
 }
 
-// mayPass calls readWALTo for a caller that does not hold logMu.
+// mayPass reads the WAL up to end, which must happen before the stream delivers, skips or confirms anything up to there. It returns errRestart if the
+// stream must stop filtering by replication origin. It locks logMu itself.
 func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()

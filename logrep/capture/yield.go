@@ -13,18 +13,22 @@ import (
 const (
 	// lateCommit is how long a commit must have waited for decoding to count as late.
 	lateCommit = 100 * time.Millisecond
-	// lateReader is the average overrun of the reader's short pauses above which CPU time counts as short.
+	// lateReader is the threshold for detecting a shortage of CPU time: the brief sleeps of the replication stream's reader overrun by more than this
+	// on average.
 	lateReader = 300 * time.Microsecond
-	// yieldFor is how long throttling lasts after a commit was last seen to be late.
+	// yieldFor is how long the early transfer of a large, still running transaction to the other nodes stays throttled after a local commit was last
+	// seen to wait too long for decoding.
 	yieldFor = 250 * time.Millisecond
-	// yieldTrickle is the slowdown while throttled: one growth step in this many is still reported, so that the peers' early start does not end
-	// as idle.
+	// yieldTrickle is the factor by which the early transfer of a large transaction to the other nodes is slowed while local commits are late. One in
+	// this many appends to its file is still passed on, so that those nodes do not abandon the transaction as idle.
 	yieldTrickle = 16
-	// catchUpSteps is how many growth steps are reported for each new one while there is no throttling.
+	// catchUpSteps is how fast the early transfer of a large transaction to the other nodes catches up after throttling: this many delayed appends to
+	// its file are passed on for each new append.
 	catchUpSteps = 2
 )
 
-// recordPauseOverrun adds late, the time by which a short pause has overrun, to the moving average b.late.
+// recordPauseOverrun adds late, the time by which a brief sleep of the replication stream's reader has overrun, to a moving average. A high average
+// shows that CPU time is short.
 func (b *batching) recordPauseOverrun(late time.Duration) {
 	average := b.late.Load()
 	b.late.Store(average + (int64(late)-average)/16)
@@ -42,8 +46,8 @@ func (c *Capture) commitsAreLate() bool {
 	return false
 }
 
-// follow starts to send a spill file ahead through Config.Follow, and returns y as a throttle in front of it. It returns nil if the file is not
-// sent.
+// follow starts to send the file with a large transaction's changes to the other nodes while the transaction still runs. It returns y, which
+// throttles that transfer while local commits are late, or nil if the file is not sent early.
 func (y *yielding) follow(spill string) mtm.Follower {
 	if begin := y.capture.cfg.Follow; begin != nil {
 		y.to = begin(spill)
@@ -54,22 +58,27 @@ func (y *yielding) follow(spill string) mtm.Follower {
 	return y
 }
 
-// settle reports all withheld growth of a spill file that has stopped growing. Each keepalive calls it, so it runs at least about once a second.
+// settle lets the throttled transfer of a large transaction to the other nodes catch up completely, once the transaction's file has stopped growing.
+// Each keepalive calls it, so it runs at least about once a second.
 func (y *yielding) settle() {
 	if time.Since(y.grown) > yieldFor {
 		y.reportGrowth(len(y.unreportedSizes))
 	}
 }
 
-// yielding is an mtm.Follower that throttles the early transfer of a spill file, by delaying the reports of its growth while local commits are
-// late. It keeps the order of the events.
+// yielding throttles the transfer of a large, still running transaction to the other nodes while local commits wait too long for decoding. It wraps
+// the mtm.Follower that sends the transaction's spill file, and delays the reports that the file has grown. It keeps the order of the events.
 type yielding struct {
-	capture         *Capture
-	to              mtm.Follower
-	unreportedSizes []int64 // the file's sizes that have not been reported yet, oldest first
+	capture *Capture
+	to      mtm.Follower
+	// unreportedSizes has the size of the transaction's spill file after each append that is not yet released for sending to the other nodes, oldest
+	// first.
+	unreportedSizes []int64
 	steps           int
-	grown           time.Time // when the file last grew
-	until           time.Time // when the throttling ends
+	// grown is when changes of the large transaction were last appended to its spill file.
+	grown time.Time
+	// until is when the transfer of the large transaction to the other nodes stops being throttled for the sake of local commits.
+	until time.Time
 }
 
 // Grew implements mtm.Follower.
@@ -104,7 +113,7 @@ func (y *yielding) Ended(complete bool) {
 	y.to.Ended(complete)
 }
 
-// reportGrowth reports up to steps withheld growth steps of the spill file to the follower, in one call.
+// reportGrowth releases up to steps of the delayed appends to a large transaction's spill file for sending to the other nodes, in one call.
 func (y *yielding) reportGrowth(steps int) {
 	if steps = min(steps, len(y.unreportedSizes)); steps > 0 {
 		y.to.Grew(y.unreportedSizes[steps-1])

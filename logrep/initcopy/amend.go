@@ -15,19 +15,19 @@ import (
 // NotNull holds the name of a NOT NULL constraint, which has one from PostgreSQL 18 on. A dump omits a name that looks generated, and the
 // restoring server chooses another if that name is taken in the schema, as after CREATE TABLE ... LIKE.
 type NotNull struct {
-	Table        string // quoted, with its schema
-	Column, Name string // not quoted
+	Table        string // the constraint's table, as a quoted and schema-qualified SQL name
+	Column, Name string // the names of the column and of its NOT NULL constraint, without SQL quoting
 }
 
 // Placement names the tablespace of a table or an index that is not in its database's default tablespace.
 type Placement struct {
-	Relation   string // quoted, with its schema
-	Tablespace string // not quoted
+	Relation   string // the table or index, as a quoted and schema-qualified SQL name
+	Tablespace string // the tablespace's name, without SQL quoting
 }
 
 // Shell is an operator that has no function yet: another operator has named it as its commutator or negator. A dump omits it.
 type Shell struct {
-	Name, Owner string // quoted; the name has its schema
+	Name, Owner string // the operator's schema-qualified name and its owning role, both quoted for use in SQL
 	Left, Right string // the operand types; Left is empty for a prefix operator
 }
 

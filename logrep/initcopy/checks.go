@@ -1,7 +1,7 @@
 package initcopy
 
-// A row that passed a CHECK when it was written need not pass it now, or on this server: the check may depend on the time, the session or
-// another table. So from Target.Mark to Target.Unmark, the checks of the database that is being filled accept every row. Nobody else uses that
+// A row that passed a CHECK when it was written need not pass it now, or on this server: the check may depend on the time, the session or another
+// table. So while a database is being filled with a copy, from Target.Mark to Target.Unmark, its checks accept every row. Nobody else uses that
 // database meanwhile.
 
 // waiveChecksSQL saves the CHECK expressions of tables and domains in the schema mtm_copying, and replaces them by NULL, which accepts every

@@ -31,7 +31,8 @@ func allColumns(ctx context.Context, conn *pgx.Conn) (map[string]string, error) 
 	return all, err
 }
 
-// readColumns sets d.Columns to the column lists of the tables whose pieces do not already list all columns. It must run after readTables.
+// readColumns records the column order of the tables to copy in d.Columns, so that the copy can reproduce it. It omits a table whose list of copied
+// columns (Piece.Columns) already has all of them. It must run after readTables.
 func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
 	d.Columns, err = allColumns(ctx, conn)
 	for _, p := range d.Pieces {

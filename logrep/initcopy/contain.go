@@ -21,7 +21,8 @@ import (
 //
 // All other expressions that a copy evaluates must be immutable.
 
-// contained is the schema that records which functions and checks containSQL has changed, so that releaseSQL can restore them.
+// contained is a schema that exists while a database is being copied. It records the functions that were made SECURITY DEFINER and the domain checks
+// that were disabled, so that they can be restored afterwards.
 const contained = "mtm_contained"
 
 // containSQL restricts the code of ordinary roles to their own rights while the copy is filled. It may be run repeatedly.
@@ -49,8 +50,9 @@ UPDATE pg_catalog.pg_constraint SET conbin = ` + contained + `.node_tree(
 	'{CONST :consttype 16 :consttypmod -1 :constcollid 0 :constlen 1 :constbyval true :constisnull true :location -1 :constvalue <>}')
 FROM noted WHERE oid = id`
 
-// releaseSQL undoes containSQL. It drops the schema before it restores the functions, because a user's event trigger may fire for the DROP. It
-// does nothing in a copy that an older mtmd began, which lacks the schema.
+// releaseSQL restores the functions and domain checks that were changed to restrict ordinary roles' code during the copy (containSQL). It drops the
+// bookkeeping schema before it restores the functions, because a user's event trigger may fire for the DROP. It does nothing in a copy that an older
+// mtmd began, which lacks the schema.
 const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` + contained + `') IS NOT NULL THEN
 	UPDATE pg_constraint SET conbin = ` + contained + `.node_tree(textout(tree)) FROM ` + contained + `.checks WHERE oid = id;
 	functions := ARRAY(SELECT id FROM ` + contained + `.functions);

@@ -24,7 +24,9 @@ import (
 type Index struct {
 	Name     string
 	Settings map[string]string
-	Doubtful bool // it could not be verified that the donor's index finds its rows under Settings
+	// Doubtful is true if lookups in the index on the source node could not be shown to find its rows under Settings. The copy's index may then be
+	// built with other settings than the original.
+	Doubtful bool
 }
 
 // Candidate settings for an index are tested on the first fitRows rows of its table. fitPatience bounds the time for all indexes together.
@@ -61,8 +63,9 @@ func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 	return fitAll(ctx, prober, subjects, usual), ctx.Err()
 }
 
-// fitAll chooses the settings for each index. It first tries the usual settings on all indexes, because a search for other settings may use up
-// the time. Settings that a search finds are tried on the remaining indexes too.
+// fitAll chooses the session settings, such as TimeZone, under which each expression index is built in the copy. It first tries, on all indexes, the
+// settings with which the database's sessions usually begin, because a search for others may use up the time. Settings that a search finds are tried
+// on the remaining indexes too.
 func fitAll(ctx context.Context, prober *indexprobe.Prober, subjects []indexprobe.Subject, usual map[uint32][]indexprobe.Settings) []Index {
 	ctx, cancel := context.WithTimeout(ctx, fitPatience)
 	defer cancel()
@@ -145,8 +148,9 @@ func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	return nil
 }
 
-// valuesSQL returns Piece.Generated and Piece.Values for the tables that need either. A regclass or similar value whose object was dropped
-// prints as a number, which may be another object's OID in the copy. So the select list sets the number's highest bit, as replication does.
+// valuesSQL returns, for each table that needs either, its stored generated columns and a special select list for copying its rows. A regclass or
+// similar value whose object was dropped prints as a number, which may be another object's OID in the copy. So the select list sets the number's
+// highest bit, as replication does.
 const valuesSQL = `WITH RECURSIVE naming (type, depth) AS (
 	SELECT oid, 0 FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 	UNION SELECT t.oid, depth + (type <> typbasetype)::int FROM pg_type t JOIN naming ON type IN (typbasetype, typelem)
@@ -160,7 +164,8 @@ FROM pg_attribute LEFT JOIN naming ON type = atttypid,
 	(VALUES ('CASE WHEN %1$I::text = %1$I::oid::text AND %1$I::oid::int8 >= 16384 THEN (%1$I::oid::int8 | 2147483648)::text ELSE %1$I::text END')) f (one)
 WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped AND attgenerated IN ('', 's') GROUP BY attrelid HAVING count(type) > 0 OR bool_or(attgenerated = 's')`
 
-// readValues sets Generated and Values in each of d.Pieces. It must run after readTables.
+// readValues records, for each part of a table that is to be copied (d.Pieces), its stored generated columns and any special select list that its
+// regclass and similar values need. It must run after readTables.
 func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	special := map[string]Piece{}
 	err := each(ctx, conn, valuesSQL, func(rows pgx.Rows) error {
@@ -175,7 +180,8 @@ func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	return err
 }
 
-// values returns the select list that reads the values of p.allColumns on the donor.
+// values returns the select list with which the source node reads the rows of p, a part of a table to copy: the column names, or expressions where
+// values need conversion.
 func (p Piece) values() string { return cmp.Or(p.Values, p.allColumns()) }
 
 // allColumns returns the list of the columns whose values are copied: the ordinary columns, and then the stored generated ones.

@@ -24,14 +24,14 @@ type Locale struct {
 	Locale   string // the locale of the providers icu and builtin
 }
 
-// Presence describes what the target's server currently has under the name of the target's database.
+// Presence describes the existing database that a copy from another node would replace on this server, and what would hinder dropping it.
 type Presence struct {
-	SystemIdentifier string // of the server
+	SystemIdentifier string // the system identifier of the PostgreSQL server, from pg_control_system()
 	Database         string
 	Exists           bool // the database exists, and no DROP DATABASE of it was interrupted
 	Bytes            int64
 	ActiveSlots      []string // users' logical slots that are in use, and keep the database from being dropped
-	OtherCopies      []string // other databases with a slot of mtm
+	OtherCopies      []string // the server's other databases that have a permanent replication slot of mtm
 }
 
 // ourSlot is the condition that a row of pg_replication_slots is mtm's.
@@ -58,7 +58,7 @@ func (t *Target) Visit(ctx context.Context, p Presence, f func(*pgx.Conn) error)
 	return t.elsewhere(ctx, f)
 }
 
-// PrepareBlank creates the empty database that Discard puts in place, in the tablespace of the old one.
+// PrepareBlank creates the empty database that will replace this node's old database when that is discarded, in the same tablespace.
 func (t *Target) PrepareBlank(ctx context.Context, l Locale) error {
 	sql := l.createSQL(blank)
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {

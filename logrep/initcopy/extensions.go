@@ -12,8 +12,8 @@ import (
 
 // Extension holds the owner and the version of an extension. A dump omits both, so the restoring role would own the default version.
 type Extension struct {
-	Name, Owner string   // not quoted
-	Version     string   `json:",omitempty"` // empty if the donor runs an older release
+	Name, Owner string   // the names of the extension and of its owning role, without SQL quoting
+	Version     string   `json:",omitempty"` // the installed version; empty if the source node runs an older mtm, which does not report it
 	Members     []string // ALTER ... OWNER TO statements for the member objects that another role owns
 }
 

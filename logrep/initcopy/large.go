@@ -10,10 +10,11 @@ import (
 	"mtm/internal/base/rowdigest"
 )
 
-// Large objects are copied as rows of their catalogs, so that each node has the same pages. After a lost snapshot they are copied anew.
+// Large objects are copied to a new node as rows of their catalogs, so that each node has the same pages. If the copy loses its snapshot on the
+// source node, the large objects are copied again from the start.
 
-// largeTablesSQL returns rows like those of tablesSQL for the two catalogs of large objects. It returns none if the database has no large
-// objects.
+// largeTablesSQL describes the two catalogs of large objects as tables to copy, with their names, columns and sizes, in the format of tablesSQL. It
+// returns no rows if the database has no large objects.
 const largeTablesSQL = `SELECT name, false, false, columns, pg_relation_size(name), pg_table_size(name)
 	FROM (VALUES ('` + rowdigest.PagesTable + `', 'loid, pageno, data'), ('` + rowdigest.ObjectsTable + `', '')) c (name, columns)
 	WHERE EXISTS (SELECT FROM pg_largeobject_metadata) OR EXISTS (SELECT FROM pg_largeobject)`
@@ -35,7 +36,7 @@ WITH notes AS (SELECT oid, n.* FROM pg_temp.objects, jsonb_to_recordset(notes::j
 	comments AS (INSERT INTO pg_description SELECT oid, 'pg_largeobject'::regclass, 0, note FROM notes WHERE provider IS NULL)
 INSERT INTO pg_seclabel SELECT oid, 'pg_largeobject'::regclass, 0, provider, note FROM notes WHERE provider IS NOT NULL`
 
-// copyObjects loads a piece of rowdigest.ObjectsTable, which has the metadata of large objects, as copyIn does for an ordinary table.
+// copyObjects loads the OIDs, owners, privileges, comments and labels of large objects from the COPY data in r into the new database's catalogs.
 func copyObjects(ctx context.Context, conn *pgx.Conn, r io.Reader) error {
 	if err := run(ctx, conn, "CREATE TEMPORARY TABLE objects (oid oid, owner text, acl text, notes text) ON COMMIT DROP"); err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 	"mtm/internal/base/hidden"
 )
 
-// A replicated database other than the home database is filled under a hidden name, and replaces no database until the node decides so.
+// When a node copies a replicated database other than the main (home) database from another node, it fills a database with a temporary, hidden name.
+// That database replaces no existing one until the node decides so.
 
 // Properties holds the options of a database that CREATE DATABASE sets.
 type Properties struct {
@@ -28,8 +29,8 @@ func (s *Source) Properties(ctx context.Context) (p Properties, err error) {
 	return p, err
 }
 
-// Beside returns a Target that fills a further database, under the given hidden name. Call CreateAnew on it instead of Create. The filled
-// database is not swapped with an existing one.
+// Beside returns a Target that copies a further replicated database to the same server, into a database with the given temporary name. Call
+// CreateAnew on it instead of Create. The filled database is not swapped with an existing one.
 func (t *Target) Beside(name string) *Target {
 	other := *t
 	other.filling, other.maintenance = name, t.database
@@ -104,7 +105,7 @@ func (t *Target) discardOthers(ctx context.Context, home *pgx.Conn, last func(mt
 	return hidden.DropAll(ctx, home)
 }
 
-// In returns the sequence positions of database id. The keys of p must come from PositionKey.
+// In returns the last values of the sequences of database id, by name. p holds those of several databases, under keys from PositionKey.
 func (p Positions) In(id mtm.DatabaseID) Positions {
 	if id == mtm.HomeDatabase {
 		return p

@@ -9,7 +9,7 @@ import (
 
 // ParameterGrant is a privilege from GRANT … ON PARAMETER.
 type ParameterGrant struct {
-	Parameter string // not quoted
+	Parameter string // the name of the configuration parameter, without SQL quoting
 	Grant
 }
 

@@ -10,8 +10,9 @@ import (
 	"mtm/internal/base/seqcolumn"
 )
 
-// A node that takes over another node's number generates the same residue class of values from each sequence. The donor's sequences do not show
-// how far the former node had counted, so this file advances them past all values that it is known to have used.
+// Each node takes its own residue class of values from a sequence, determined by its node number. So a node that replaces another under the same
+// number could repeat that node's values, and the copied sequences do not show how far it had counted. This file advances the sequences past all
+// values that the former node is known to have used.
 
 // Positions are the last values that a node's sequences have issued, by quoted name with schema.
 type Positions map[string]int64
@@ -30,8 +31,9 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	return all, err
 }
 
-// Advance moves the named sequences of the filled database past their former positions, and past the values of the integer columns that use them
-// in a default without owning them. Complete has already done so for the columns that own a sequence. Cycling sequences stay as they are.
+// Advance moves the named sequences of a freshly copied database past the last values that the replaced node had issued (former), and past the values
+// of the integer columns that use them in a default without owning them. Target.Complete has already done so for the columns that own a sequence.
+// Cycling sequences stay as they are.
 func (t *Target) Advance(ctx context.Context, sequences []string, former Positions) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
 		for _, name := range sequences {

@@ -14,12 +14,12 @@ import (
 	"mtm"
 )
 
-// This file finds out what a copy would fail on, without changing anything.
+// This file checks in advance, without changing anything, whether copying a database to a new node would fail.
 
 // Needs lists the extensions and collations that a database requires of its server's installation, and that a copy cannot bring along.
 type Needs struct {
 	Extensions []string `json:"extensions"`
-	Collations []string `json:"collations"` // only those that initdb imported from the operating system
+	Collations []string `json:"collations"` // the collations in use that initdb imported from the operating system
 }
 
 // ReadNeeds reads which extensions and system collations the database of dsn uses.

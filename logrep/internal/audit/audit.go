@@ -15,7 +15,9 @@ import (
 // Auditor checks whether the catalog writes of transactions in one database can be replicated. The zero value is ready to use. An Auditor is not
 // safe for concurrent use.
 type Auditor struct {
-	installed bool // schema mtm has the function mtm.mark, and so writes marks
+	// installed is true once the SQL function mtm.mark is known to exist. That function logs where DDL statements begin and end, which the audit
+	// needs.
+	installed bool
 	files     map[wal.File]relation
 }
 
@@ -23,13 +25,14 @@ type Auditor struct {
 type relation struct {
 	name   catalog
 	common bool // the relation is a catalog that must be equal on all nodes
-	marks  bool // the relation is mtm.said, which holds the marks
+	// marks is true for the table mtm.said, into which mtm's SQL code inserts marker rows that show in the WAL where DDL statements begin and end.
+	marks bool
 }
 
-// maxFiles bounds Auditor.files between transactions. A catalog gets a new file with each VACUUM FULL.
+// maxFiles bounds the cache that maps data files to their catalogs, between transactions. A catalog gets a new file with each VACUUM FULL.
 const maxFiles = 1000
 
-// Verdict is the audit's result for a transaction that is not refused.
+// Verdict describes a transaction whose writes to system catalogs have passed the check that they leave all nodes equal.
 type Verdict struct {
 	Sends   bool // the transaction has changes for the other nodes, so it cannot commit on this node alone
 	Defines bool // the transaction has written a catalog that must be equal on all nodes
@@ -76,7 +79,8 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 	return verdict, checkLoose(ctx, conn, xid, k)
 }
 
-// checkLoose refuses the transaction if it has a catalog write that no mark accounts for, unless the write concerns this node alone.
+// checkLoose refuses the transaction if it has a catalog write outside every statement that mtm replicates or knows to be local, such as a direct
+// UPDATE of a catalog. A write passes if it concerns this node alone, as those of ANALYZE do.
 func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (err error) {
 	m := maintenance{rewrites: rewrites(k.loose), statistics: k.statistics, newFiles: slices.ContainsFunc(k.loose, func(w *write) bool { return w.newFile })}
 	left := slices.DeleteFunc(k.loose, plainlyLocal)
@@ -87,7 +91,9 @@ func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (
 		return err
 	}
 	left = slices.DeleteFunc(left, m.local)
-	for _, w := range k.withRoles { // mtm.tell_roles does not compare every column that a direct UPDATE can change
+	// Changes of roles are replicated by comparing the role catalogs before and after (mtm.tell_roles). The comparison misses some columns that a
+	// direct UPDATE can change, so such an update must still be refused.
+	for _, w := range k.withRoles {
 		if m.direct[w.catalog] && !m.local(w) {
 			left = append(left, w)
 		}

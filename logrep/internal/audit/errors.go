@@ -26,7 +26,7 @@ func errChanged(setting string) *mtm.Error {
 		"That setting is mtm's own. Run RESET "+setting+", and no RESET ALL in a function that DDL calls.")
 }
 
-// refusal builds the error for catalog writes that nothing accounts for. The error names their likeliest cause.
+// refusal builds the client's error for catalog writes that the other nodes would not repeat. The error names their likeliest cause.
 func refusal(writes []*write, f facts) *mtm.Error {
 	find := func(is func(*write) bool) catalog {
 		if i := slices.IndexFunc(writes, is); i >= 0 {

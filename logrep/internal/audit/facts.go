@@ -14,13 +14,17 @@ import (
 // facts is what another session can see of an open or prepared transaction: its locks, and the catalog rows that it has replaced.
 type facts struct {
 	writing map[catalog]bool // the catalogs on which the transaction holds RowExclusiveLock
-	direct  map[catalog]bool // the catalogs with that lock on one of their indexes, which a direct UPDATE or DELETE leaves
-	old     map[place]oldRow
+	// direct has the catalogs on one of whose indexes the transaction holds RowExclusiveLock. That lock shows that the transaction ran UPDATE or
+	// DELETE directly on the catalog, because DDL does not keep it.
+	direct map[catalog]bool
+	old    map[place]oldRow
 
-	createsTemporary   bool // the transaction has locked a temporary schema to create an object in it
-	discards           bool // the transaction has locked a temporary schema to empty it
-	analyzesNew        bool // the transaction holds the lock of ANALYZE on a relation that it has created
-	counted            bool // PostgreSQL has counted an ANALYZE of such a new relation, even if it wrote no statistics
+	createsTemporary bool // the transaction has locked a temporary schema to create an object in it
+	discards         bool // the transaction has locked a temporary schema to empty it
+	analyzesNew      bool // the transaction holds the lock of ANALYZE on a relation that it has created
+	// counted is true if PostgreSQL's cumulative statistics count an ANALYZE of a relation that the transaction has created. That proves the ANALYZE
+	// even if it wrote nothing to pg_statistic.
+	counted            bool
 	restoresStatistics bool // the server has functions that restore statistics, such as pg_restore_relation_stats
 }
 
@@ -36,8 +40,9 @@ const locksSQL = `WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE grant
 	WHERE x.transactionid = $1::xid AND x.mode = 'ExclusiveLock'
 ), analyzed AS (SELECT relation FROM held WHERE mode = 'ShareUpdateExclusiveLock' AND locktype = 'relation') `
 
-// factsSQL returns one row for each fact: its kind, a catalog and a TID. $2 to $5 are the TIDs of rows that the transaction has replaced. A
-// locked schema that is invisible counts as temporary: any other new schema would leave a write to pg_namespace unaccounted for.
+// factsSQL finds evidence of which commands made the catalog writes of transaction $1, from its locks and from the catalog rows that it has replaced,
+// whose TIDs are $2 to $5. Each result row has a kind of finding, a catalog and a TID. A locked schema that is invisible counts as temporary: any
+// other new schema would leave an unexplained write to pg_namespace.
 const factsSQL = locksSQL + `
 SELECT CASE WHEN i.indrelid IS NULL THEN 'writing' ELSE 'direct' END, c.relname::text, ''
 FROM held l LEFT JOIN pg_index i ON i.indexrelid = l.relation JOIN pg_class c ON c.oid = coalesce(i.indrelid, l.relation)

@@ -14,7 +14,8 @@ import (
 
 // LargeObjects lists a transaction's changes of large objects, except those that the other nodes repeat by replaying a statement.
 type LargeObjects struct {
-	Writes            int64     // the total number of catalog writes, which grows with each further write
+	// Writes counts the transaction's catalog writes for large objects. Any further write raises it, which reveals a change made after the listing.
+	Writes            int64
 	Objects           []Version // the changed rows of pg_largeobject_metadata
 	Comments, Labels  []Version // the changed rows of pg_description and pg_seclabel
 	Inserted, Deleted wal.Rows  // the changed rows of pg_largeobject; the block ranges within each list are disjoint
@@ -40,7 +41,8 @@ func (w *write) continuesLargeChange(before *write) bool {
 // ofObjectItself reports whether w creates or removes a large object, or changes its owner or its privileges.
 func (w *write) ofObjectItself() bool { return w.catalog == pgLargeobjectMetadata }
 
-// commandOnLarge handles the mark wordLarge: it flags the writes of the innermost span as ones that are sent as rows, and not replayed.
+// commandOnLarge handles the marker that says that the running statement is a command about large objects. It flags the statement's catalog writes as
+// ones whose rows are sent to the other nodes, which do not replay the statement.
 func (k *walk) commandOnLarge() {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -52,7 +54,8 @@ func (k *walk) commandOnLarge() {
 	}
 }
 
-// endLarge does the work of endSpan for a write to a large object. It reports whether the other nodes repeat the write by replaying span s.
+// endLarge classifies w, a write to a large object, when the statement s that contains it ends. It reports whether the other nodes repeat the write
+// by replaying the statement, as they do for DROP OWNED and REASSIGN OWNED.
 func (k *walk) endLarge(s span, end word, w *write) (replayed bool) {
 	switch {
 	case w.sent || w.hidden:
@@ -75,7 +78,8 @@ func (w *write) reassigns() bool {
 	return w.ofObjectItself() && w.updates() || w.catalog == pgShdepend
 }
 
-// takeLarge removes the writes to large objects that must be sent as rows from k.loose, and returns them. It returns nil if there are none.
+// takeLarge removes from the unexplained catalog writes (k.loose) the changes of large objects that must be sent to the other nodes as rows, and
+// returns them. It returns nil if there are none.
 func (k *walk) takeLarge() *LargeObjects {
 	l := LargeObjects{files: map[wal.File]bool{}}
 	listed := map[*row]bool{}
@@ -126,8 +130,8 @@ func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) erro
 	return nil
 }
 
-// dropsRole handles the deletion of a row of pg_authid. The other nodes would replay DROP ROLE while their large objects still name the role, so
-// an earlier change of an existing large object sets replaysLarge.
+// dropsRole handles the deletion of a row of pg_authid. If the transaction has changed an existing large object before, it is flagged for refusal:
+// the other nodes would replay DROP ROLE while their copy of the object may still name the role.
 func (k *walk) dropsRole() {
 	k.replaysLarge = k.replaysLarge || slices.ContainsFunc(k.loose, func(w *write) bool { return w.ofObjectItself() && w.row.origin != "" })
 }

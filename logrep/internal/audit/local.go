@@ -11,13 +11,15 @@ import (
 
 // plainlyLocal reports whether the WAL alone shows that the catalog write w concerns only this node.
 func plainlyLocal(w *write) bool {
-	return w.row.local || w.row.transient() || w.catalog == pgClass && w.updates() && w.newFile // TRUNCATE, REINDEX
+	// The last condition matches TRUNCATE and REINDEX, which update pg_class only to give a relation a new data file.
+	return w.row.local || w.row.transient() || w.catalog == pgClass && w.updates() && w.newFile
 }
 
 // rewrite is the range of positions in a transaction's catalog log during which the transient table of a CLUSTER exists.
 type rewrite struct{ from, to int }
 
-// rewrites finds the table rewrites among the unaccounted writes: each has a row of pg_class that was inserted and deleted again.
+// rewrites finds the table rewrites, as by CLUSTER, among the catalog writes that no replicated statement explains. Each rewrite shows as a row of
+// pg_class, for its transient table, that was inserted and deleted again.
 func rewrites(loose []*write) (all []rewrite) {
 	for _, w := range loose {
 		if w.catalog == pgClass && w.op == wal.Deleted && w.row.transient() {
@@ -31,8 +33,8 @@ func rewrites(loose []*write) (all []rewrite) {
 type maintenance struct {
 	facts
 	rewrites   []rewrite
-	newFiles   bool // a relation got a new file
-	statistics bool // pg_statistic was written
+	newFiles   bool // the transaction gave a relation a new data file, as TRUNCATE and REINDEX do
+	statistics bool // the transaction wrote to pg_statistic, as ANALYZE does
 }
 
 func (m *maintenance) inRewrite(position int) bool {
@@ -69,10 +71,12 @@ func (m *maintenance) localByBuiltinCommand(w *write, old oldRow) bool {
 	switch {
 	case w.op == wal.Deleted:
 		return m.discards
-	case w.inserts(): // EXPLAIN ANALYZE of CREATE TEMP TABLE AS
+	case w.inserts():
+		// An inserted catalog row is local only if it describes a new temporary table, as made by EXPLAIN ANALYZE of CREATE TEMP TABLE AS.
 		w.row.local = m.createsTemporary && w.catalog.in(pgClass, pgType, pgAttribute, pgIndex, pgDepend, pgShdepend)
 		return w.row.local
-	case w.catalog == pgClass: // ANALYZE, and the functions that restore statistics
+	case w.catalog == pgClass:
+		// An update of pg_class is local if it only stores statistics, as ANALYZE and the functions that restore statistics do.
 		return w.row.local || old.analyzed || w.row.origin == "" && m.analyzesNew
 	case w.catalog == pgIndex: // REINDEX makes an index valid, and CLUSTER flags the index that it used
 		return m.newFiles || len(m.rewrites) > 0

@@ -5,65 +5,102 @@ import (
 	"strings"
 )
 
-// word is a keyword of a mark, which is a row that mtm's SQL code writes to mtm.said between catalog writes. A mark consists of words, a "|",
-// and the state: a digest of the settings that mtm's event triggers use.
+// word is a keyword in a mark. A mark is a row that mtm's SQL code inserts into the table mtm.said, so that the WAL shows which statement made which
+// catalog writes. It consists of keywords, a "|", and a digest of the session settings in which mtm's event triggers keep their state.
 type word string
 
 const (
-	wordEnter word = "enter" // code of schema mtm starts; the state must be as such code last left it
-	wordReset word = "reset" // code of schema mtm starts, and is about to set all of the state
-	wordLeave word = "leave" // code of schema mtm ends, and leaves the state that this mark has
+	// wordEnter marks in the WAL that one of mtm's SQL functions starts. The session settings in which mtm keeps its state must be as its functions
+	// last left them, or a client has tampered with them.
+	wordEnter word = "enter"
+	// wordReset marks in the WAL that one of mtm's SQL functions starts, and is about to overwrite all session settings in which mtm keeps its state.
+	wordReset word = "reset"
+	// wordLeave marks in the WAL that one of mtm's SQL functions ends. The mark has a digest of mtm's session settings, to detect later tampering.
+	wordLeave word = "leave"
 
-	wordCommand word = "command" // a span begins: a statement of the gateway, or a command with event triggers
-	wordCode    word = "code"    // a span begins that may call functions, which can behave differently on other nodes
-	wordQuery   word = "query"   // a span begins whose query the other nodes do not run, such as CREATE TABLE AS
-	wordOwned   word = "owned"   // the span of a DROP OWNED begins
-	wordLarge   word = "large"   // the innermost span is a command about large objects
+	// wordCommand marks in the WAL the start of a statement whose catalog writes follow: one that the gateway runs, or one that fires event triggers.
+	wordCommand word = "command"
+	// wordCode marks in the WAL the start of a statement that may call functions, which can behave differently when other nodes replay it.
+	wordCode word = "code"
+	// wordQuery marks in the WAL the start of a statement whose query the other nodes do not run, such as CREATE TABLE AS.
+	wordQuery word = "query"
+	// wordOwned marks in the WAL the start of a DROP OWNED statement.
+	wordOwned word = "owned"
+	// wordLarge marks in the WAL that the running statement is a command about large objects, which is replicated as rows and not replayed.
+	wordLarge word = "large"
 
-	wordSent      word = "sent"      // the innermost span ends, and the other nodes replay it
-	wordUnwatched word = "unwatched" // the innermost span ends, and ran with event_triggers = off
-	wordLocal     word = "local"     // the innermost span ends, and changed only objects that are local to this node
+	// wordSent marks in the WAL the end of the innermost running statement, and that the other nodes replay it, so its catalog writes are replicated.
+	wordSent word = "sent"
+	// wordUnwatched marks in the WAL the end of the innermost running statement, which ran with event_triggers = off, unseen by mtm's event triggers.
+	wordUnwatched word = "unwatched"
+	// wordLocal marks in the WAL the end of the innermost running statement, which changed only objects local to this node, such as temporary tables.
+	wordLocal word = "local"
 
-	wordRoles      word = "roles"      // mtm has recorded the roles, in order to detect changes of them
-	wordTold       word = "told"       // the changes of roles since wordRoles are sent to the other nodes
-	wordReassigned word = "reassigned" // the changes of roles since wordRoles are sent, together with a REASSIGN OWNED
+	// wordRoles marks in the WAL that mtm has recorded the present roles, in order to detect by comparison how the following statement changes them.
+	wordRoles word = "roles"
+	// wordTold marks in the WAL that mtm has compared the roles with its earlier record of them, and sends the differences to the other nodes.
+	wordTold word = "told"
+	// wordReassigned marks in the WAL that mtm sends the changes of roles since its earlier record of them to the other nodes, with a REASSIGN OWNED.
+	wordReassigned word = "reassigned"
 
-	wordSend word = "send" // the transaction has changes for the other nodes
-	wordNext word = "next" // written as next:catalog; mtm itself writes the next row of that catalog
-	wordRow  word = "row"  // written as row:catalog:tid; the new row at that TID is local to this node
+	// wordSend marks in the WAL that the transaction has changes for the other nodes, so it must not commit on this node alone.
+	wordSend word = "send"
+	// wordNext, written as next:catalog, marks in the WAL that mtm's own code makes the next write to that catalog, so the audit accepts the write.
+	wordNext word = "next"
+	// wordRow, written as row:catalog:tid, marks in the WAL that the new catalog row at that TID concerns this node alone, and need not be
+	// replicated.
+	wordRow word = "row"
 )
 
-// span is a statement or command whose opening mark has been read, and whose closing mark has not.
+// span is a statement whose start the audit has seen in the transaction's WAL, and whose end it has not. mtm's SQL code logs both as marker rows, so
+// that the catalog writes between them can be attributed to the statement.
 type span struct {
 	kind word
-	from int // the index in walk.loose at which the span's writes begin
+	// from is the index at which this statement's writes begin in the list of catalog writes that are not explained yet (walk.loose).
+	from int
 
-	// restorable is true while all nested spans were local. The state may then return to its value at the span's start, as happens when
-	// PostgreSQL restores the settings after the commands that it runs for REFRESH CONCURRENTLY. started is true once state is set.
+	// restorable is true while all statements nested in this one have changed only node-local objects. mtm's session settings may then return to
+	// their values at this statement's start without counting as tampering, as happens after the commands that PostgreSQL runs for REFRESH
+	// CONCURRENTLY. started is true once those values are recorded in state.
 	restorable, started bool
-	state               string // the digest of mtm's settings at the span's start
+	// state is a digest of the session settings that mtm's event triggers use, as they were at the statement's start.
+	state string
 }
 
-// walk is the audit's state while it reads a transaction's catalog writes and marks in order.
+// walk is the state of the pass over a transaction's catalog writes, in WAL order, that attributes each write to a statement. It relies on the marker
+// rows (marks) that mtm's SQL code logs before and after each statement.
 type walk struct {
-	spans   []span
-	loose   []*write // the writes that no mark has accounted for so far
-	trusted int      // the nesting depth of the code of schema mtm that is running
-	state   string   // the digest of mtm's settings when code of schema mtm last ended
-	changed string   // the first of mtm's settings that other code has changed, or empty
+	spans []span
+	// loose has the catalog writes that are not yet explained by a replicated or node-local statement. Any that stay unexplained refuse the
+	// transaction.
+	loose []*write
+	// trusted is the nesting depth of mtm's own SQL functions at this point of the WAL. Only they may change mtm's session settings.
+	trusted int
+	// state is a digest of mtm's session settings as mtm's own SQL functions last left them. A later difference shows that a client has changed one.
+	state string
+	// changed names the first of mtm's internal session settings that a client's code has changed, or is empty. Such a change refuses the
+	// transaction.
+	changed string
 
 	rolesNoted bool
-	rolesFrom  int      // the index in loose of the first write after wordRoles
-	withRoles  []*write // the writes that were accounted for as changes of roles
+	// rolesFrom is the index, in the list of unexplained catalog writes, of the first write since mtm recorded the roles in order to detect changes.
+	rolesFrom int
+	// withRoles has the writes to pg_authid and related catalogs that mtm replicates by comparing the roles before and after a statement.
+	withRoles []*write
 
-	next       string // the catalog that a pending wordNext names
+	// next names the catalog whose next write mtm's own SQL code has announced as its own, or is empty.
+	next       string
 	rows       map[place]*row
 	sends      bool
 	statistics bool // the transaction has written pg_statistic
-	broken     bool // a mark is unknown, or opening and closing marks do not pair up
-	rewritten  bool // pg_largeobject has moved to another file
+	// broken is true if the marker rows that show where statements begin and end are unknown or do not pair up. The transaction is then refused.
+	broken bool
+	// rewritten is true if pg_largeobject has moved to another data file, as by VACUUM FULL, since the transaction wrote it. It must then be retried.
+	rewritten bool
 
-	replaysLarge bool // the other nodes replay a statement that has changed large objects, or would change them there
+	// replaysLarge is true if the other nodes replay a statement that affects large objects, such as DROP OWNED. The transaction is refused if it
+	// also has changes of large objects that are sent as rows.
+	replaysLarge bool
 }
 
 func (k *walk) mark(text string) {
@@ -104,7 +141,7 @@ func (k *walk) enter(w word, state string) {
 	idle := len(k.spans) == 0 && !k.rolesNoted
 	switch {
 	case k.trusted > 0, state == k.state, k.changed != "":
-	case idle && (state == "" || w == wordReset): // RESET ALL between statements loses no state that matters
+	case idle && (state == "" || w == wordReset): // RESET ALL between statements is harmless: mtm needs none of its settings there
 	case len(k.spans) > 0 && k.innermost().restorable && k.innermost().started && k.innermost().state == state:
 	default:
 		k.changed = firstDifference(k.state, state)
@@ -122,7 +159,7 @@ func (k *walk) leave(state string) {
 
 func (k *walk) innermost() *span { return &k.spans[len(k.spans)-1] }
 
-// firstDifference names a setting in which two states differ. A state is a list of name=digest.
+// firstDifference names a session setting whose value differs between a and b. Each is a blank-separated list of name=digest for mtm's settings.
 func firstDifference(a, b string) string {
 	before, after := strings.Fields(a), strings.Fields(b)
 	for _, entry := range slices.Concat(after, before) {
@@ -134,7 +171,8 @@ func firstDifference(a, b string) string {
 	return "a setting of mtm"
 }
 
-// endSpan closes the innermost span, and removes the writes that it accounts for from k.loose. Enclosing spans may account for the rest.
+// endSpan handles the marker for the end of the innermost running statement. It removes the catalog writes that the statement explains from the list
+// of unexplained ones (k.loose). An enclosing statement may explain the rest.
 func (k *walk) endSpan(end word) {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -146,7 +184,8 @@ func (k *walk) endSpan(end word) {
 		k.spans[i].restorable = k.spans[i].restorable && end == wordLocal
 	}
 	if s.kind == wordOwned && slices.ContainsFunc(k.loose[:min(s.from, len(k.loose))], (*write).ofObjectItself) {
-		k.replaysLarge = true // the other nodes still have the old owners and privileges
+		// DROP OWNED follows a change of a large object, so the other nodes would replay it while their objects have the old owners and privileges.
+		k.replaysLarge = true
 	}
 	k.account(s.from, func(w *write) bool {
 		if w.ofLargeObject() {
@@ -163,7 +202,8 @@ func (k *walk) endSpan(end word) {
 	})
 }
 
-// covers reports whether a span that closes with the word end accounts for w. A function that the span called may have made the write.
+// covers reports whether the catalog write w is explained by the statement during which it was made. end says whether that statement is replayed on
+// the other nodes, ran without event triggers, or was node-local. A function that the statement called may have made a write that is not explained.
 func covers(end word, w *write) bool {
 	switch end {
 	case wordSent:
@@ -194,8 +234,8 @@ func (k *walk) endRoles(reassigned bool) {
 	})
 }
 
-// account removes the writes for which covered returns true from k.loose[from:]. It adjusts the indexes into k.loose that k holds, so that they
-// stay with their writes.
+// account removes the catalog writes for which covered returns true from the list of unexplained writes (k.loose), from index from on. It adjusts the
+// indexes into that list that k holds, so that they stay with their writes.
 func (k *walk) account(from int, covered func(*write) bool) {
 	move := func(position *int, was, is int) {
 		if *position == was {

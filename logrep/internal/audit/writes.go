@@ -55,11 +55,13 @@ type row struct {
 	born    int    // the position of the insert in the transaction's log, if the transaction inserted the row
 	now     string // the TID of the row's latest version; "" if the row is deleted
 	deleted bool
-	shared  bool // a span or a mark has accounted for one of the row's writes
-	local   bool // the row concerns this node alone
+	// shared is true if one of the row's writes is explained by a statement that mtm has tracked, or was made by mtm's own code.
+	shared bool
+	local  bool // the catalog row need not exist on the other nodes, for example because it describes a temporary table
 }
 
-// transient reports whether the transaction inserted r and deleted it again, and no mark has accounted for any of its writes.
+// transient reports whether the transaction inserted the catalog row r and deleted it again, outside any statement that mtm has tracked. Such a row
+// leaves nothing to replicate.
 func (r *row) transient() bool { return r.origin == "" && r.deleted && !r.shared }
 
 // write is an insert, update or delete of a catalog row.
@@ -70,7 +72,8 @@ type write struct {
 	row      *row
 	file     wal.File
 	newFile  bool // the write comes with a new data file of a logged or unlogged relation
-	hidden   bool // the write was made by a function that a command called
+	// hidden is true if a function that a statement called has made the write, so the other nodes might not repeat it when they replay the statement.
+	hidden bool
 
 	pages          *wal.Pages // for pg_largeobject, the summary of all the row changes that this write stands for
 	belongsToLarge bool       // the row belongs to a large object, as its comment or dependency does
@@ -86,7 +89,8 @@ func (w *write) makesTable() bool { return w.newFile && w.catalog == pgType }
 // changesOwner reports whether w may be part of a REASSIGN OWNED.
 func (w *write) changesOwner() bool { return w.catalog.in(pgShdepend, pgNamespace) && w.updates() }
 
-// follow walks through a transaction's log, and counts its writes to common catalogs.
+// follow goes through a transaction's catalog writes in WAL order, and attributes them to the statements that mtm's marker rows delimit. It also
+// counts the writes to catalogs that must be equal on all nodes.
 func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, writes int) {
 	k = &walk{rows: map[place]*row{}}
 	var last *write

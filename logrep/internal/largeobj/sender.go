@@ -24,14 +24,19 @@ const (
 	partNewBlocks = 8192
 )
 
-// part is the argument of mtm.send_large_objects.
+// part is the JSON argument for one call of the SQL function mtm.send_large_objects. It tells the function which of the transaction's new rows of
+// large objects to read, and to emit as logical messages for the other nodes.
 type part struct {
-	Say      *payload.LargeObjects `json:"say,omitempty"`     // a message that the function emits unchanged
-	Created  []string              `json:"created,omitempty"` // TIDs of pg_largeobject_metadata
-	Changed  []string              `json:"changed,omitempty"`
-	Comments []string              `json:"comments,omitempty"` // TIDs of pg_description
-	Labels   []string              `json:"labels,omitempty"`   // TIDs of pg_seclabel
-	Blocks   []wal.Blocks          `json:"blocks,omitempty"`   // the blocks of pg_largeobject that have new pages
+	// Say is a message that mtm.send_large_objects emits unchanged for the other nodes, such as a list of removed large objects.
+	Say *payload.LargeObjects `json:"say,omitempty"`
+	// Created and Changed have the TIDs, in pg_largeobject_metadata, of the large objects that the transaction has created and altered.
+	Created []string `json:"created,omitempty"`
+	Changed []string `json:"changed,omitempty"`
+	// Comments has the TIDs, in pg_description, of the comments that the transaction has set on large objects.
+	Comments []string `json:"comments,omitempty"`
+	// Labels has the TIDs, in pg_seclabel, of the security labels that the transaction has set on large objects.
+	Labels []string     `json:"labels,omitempty"`
+	Blocks []wal.Blocks `json:"blocks,omitempty"` // the blocks of pg_largeobject that have new pages
 }
 
 // step builds the argument for one call of mtm.send_large_objects.
@@ -39,9 +44,13 @@ type step func(context.Context, *pgconn.PgConn) (part, error)
 
 // Sender produces the arguments (parts) for the calls of mtm.send_large_objects in one transaction, which stays open and idle meanwhile.
 type Sender struct {
-	writes int64 // the number of writes in the WAL, which the first part reports
+	// writes is how many writes to large objects the WAL shows for the transaction. The first message carries it, so that capture can detect later
+	// writes.
+	writes int64
 	steps  []step
-	reads  int // how many of the leading steps need a database session
+	// reads is how many of the remaining steps, which come first, must query a database session for the keys of rows that the transaction has
+	// removed.
+	reads int
 }
 
 // NewSender returns a Sender for a transaction whose changes of large objects are l. xids are the IDs of the transaction and of its surviving
@@ -77,7 +86,8 @@ func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 		parts = append(parts, part{Labels: list})
 	}
 	for i, blocks := range cut(l.Inserted.Blocks, partNewBlocks) {
-		if i == 0 && len(parts) > 0 { // share a part, so that a small object needs only one statement
+		// Add the first data blocks to the last call's argument, so that an object with little data needs only one call of mtm.send_large_objects.
+		if i == 0 && len(parts) > 0 {
 			parts[len(parts)-1].Blocks = blocks
 		} else {
 			parts = append(parts, part{Blocks: blocks})
@@ -94,7 +104,7 @@ func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 	return s
 }
 
-// Done reports whether Next has returned all parts.
+// Done reports whether Next has returned the arguments for all calls of mtm.send_large_objects that the transaction needs.
 func (s *Sender) Done() bool { return len(s.steps) == 0 }
 
 // Reads reports whether the next call of Next needs a database session.
@@ -145,7 +155,8 @@ func cut(ranges []wal.Blocks, size uint32) (lists [][]wal.Blocks) {
 	return lists
 }
 
-// oldRows is a query for the OID and the provider of the rows at the TIDs $1.
+// oldRows is a query that identifies the large objects, comments or security labels that a transaction has removed, from the TIDs $1 of their catalog
+// rows. It returns each object's OID and, for a security label, its provider.
 type oldRows string
 
 const (

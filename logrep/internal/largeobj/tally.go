@@ -8,15 +8,16 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// framePages bounds the pages in one frame. The logical messages that carry the pages are far larger, because PostgreSQL's cost for each message
-// grows with the size of the transaction.
+// framePages bounds the large-object pages in one frame of the data that is sent to other nodes. The logical messages that carry the pages out of
+// PostgreSQL are far larger, because PostgreSQL's cost for each message grows with the size of the transaction.
 const framePages = 128
 
 // Tally counts the changes of large objects in one transaction's logical messages, for comparison with the WAL. The zero value is ready to use.
 type Tally struct {
-	writes  int64 // the number of writes in the WAL that the messages claim to cover
-	objects int   // the number of new, changed and removed objects
-	pages   int64 // the number of new pages minus the number of removed pages
+	// writes is how many writes to large objects the transaction's logical messages claim to cover. It must equal the number in the WAL.
+	writes  int64
+	objects int   // the number of large objects that the messages create, change or remove
+	pages   int64 // the rows of pg_largeobject that the messages add, minus those that they remove
 }
 
 // Take counts the changes in a message with payload.PrefixObjects or payload.PrefixPages, and passes its content to frame as one or more frames.

@@ -11,13 +11,14 @@ import (
 // Holder describes a session that blocks another.
 type Holder struct {
 	Began   int64         // the start of the session's transaction, in microseconds since 1970; without a transaction, all times are 0
-	Elapsed time.Duration // the time since Began
-	Worked  time.Duration // Elapsed, minus the session's current lock wait
+	Elapsed time.Duration // how long the blocking session's transaction has been open
+	Worked  time.Duration // how long the blocking transaction has been open, not counting its current wait for a lock
 	Busy    time.Duration // how long the session's statement has been running, or 0 if none is
 
-	Waits     bool // the session waits for a lock itself
-	TableLock bool // the waiter wants a table that this session holds or awaits in a mode that DML does not take
-	Advisory  bool // the waiter wants an advisory lock
+	Waits bool // the session waits for a lock itself
+	// TableLock is true if the blocked session wants a table that the blocking session holds or awaits in a lock mode that DML does not take.
+	TableLock bool
+	Advisory  bool // the blocked session waits for an advisory lock
 }
 
 // Holder describes the session that blocks the wait w. lasts is false if the wait is over.

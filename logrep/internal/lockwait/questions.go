@@ -20,9 +20,9 @@ type question struct {
 type Questions []*question
 
 var (
-	// Conflicts has the statements of all methods of Session except Standings.
+	// Conflicts has the statements that find out who blocks a session and what the blocker is doing, and that cancel or terminate the blocker.
 	Conflicts = Questions{askBlockers, askHolder, askWorking, askRuns, askCancel, askTerminate}
-	// Standings has the statements of Session.Standings and Session.Cancel.
+	// Standings has the statements that find out whether sessions block others or are blocked themselves, and that cancel a session's statement.
 	Standings = Questions{askStanding, askCancel}
 )
 

@@ -15,13 +15,15 @@ type Wait struct {
 	State, Backend string // Blocker's state and backend_type, as in pg_stat_activity
 	App            string // Blocker's application_name, if it is a session of this program
 
-	GID          string
-	wanted, held mtm.LockMode // the modes that PID wants and GID holds; 0 for a mode that table locks do not have
+	GID string
+	// wanted is the lock mode that the waiting process requests, and held the mode that the blocking prepared transaction has. Either is 0 for a mode
+	// that table locks do not have.
+	wanted, held mtm.LockMode
 }
 
 // Conflicts reports whether the lock that GID holds conflicts with the one that PID wants. Not every holder of a lock on the same object does.
 func (w Wait) Conflicts() bool {
-	if !w.held.Valid() { // SIReadLock
+	if !w.held.Valid() { // the held lock has no table lock mode, so it is a predicate lock (SIReadLock)
 		return !w.wanted.Valid() || w.wanted == mtm.LockAccessExclusive
 	}
 	return w.wanted.Conflicts(w.held)
@@ -78,7 +80,7 @@ type Standing struct {
 	Blocked bool // this process has waited for a lock for over a second
 }
 
-// Standings returns the Standing of each of the processes pids.
+// Standings reports, for each of the backends pids, whether it blocks another process, and whether it has itself waited for a lock for over a second.
 func (s Session) Standings(ctx context.Context, pids ...uint32) ([]Standing, error) {
 	rows, err := s.ask(ctx, askStanding, postgres.Decimals(pids))
 	all := make([]Standing, len(rows))

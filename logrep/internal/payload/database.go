@@ -7,7 +7,8 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// PrefixDatabase is the prefix of an order to create, rename or drop a database. Only mtm.apply_database and the daemon read its content.
+// PrefixDatabase is the prefix of the logical message that makes every node create, rename or drop a database. Only the SQL function
+// mtm.apply_database and the daemon read its content.
 const PrefixDatabase = "mtm.database"
 
 // DatabaseOrder returns the order to create, rename or drop a database that p contains, if any. Such an order is always alone in a small

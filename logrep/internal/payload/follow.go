@@ -2,25 +2,30 @@ package payload
 
 import "mtm"
 
-// followFrom is the size from which a spill file's growth is reported to a follower. Sending a smaller file early would gain little time.
+// followFrom is the size from which the file with a running transaction's changes is sent to the other nodes while it still grows. Sending a smaller
+// file early would gain little time.
 const followFrom = 1 << 20
 
-// following is a Writer's state for reporting the growth of its spill file to an mtm.Follower.
+// following is a Writer's state for sending a large transaction to the other nodes while it still runs. The Writer reports each growth of the
+// transaction's spill file to an mtm.Follower, which does the sending.
 type following struct {
-	begin      func(spill string) mtm.Follower // creates the follower; nil once it was called, or if none is wanted
-	rolledBack []uint32                        // the subtransactions that were rolled back before begin was called
+	// begin starts sending the growing spill file to the other nodes. It is nil once it was called, or if the file is not to be sent early.
+	begin func(spill string) mtm.Follower
+	// rolledBack has the subtransactions that were rolled back before the early transfer to the other nodes began. They are reported when it begins.
+	rolledBack []uint32
 	to         mtm.Follower
 }
 
-// Follow makes w call begin once the payload is large, and report the spill file's growth to the Follower that begin returns. begin may be nil,
-// or return nil. w may be nil.
+// Follow arranges for a large transaction to be sent to the other nodes while it still runs. w calls begin once the transaction's spill file is
+// large, and reports the file's growth to the Follower that begin returns. begin may be nil, or return nil. w may be nil.
 func (w *Writer) Follow(begin func(spill string) mtm.Follower) {
 	if w != nil {
 		w.follow.begin = begin
 	}
 }
 
-// RolledBack reports to w's follower that a subtransaction was rolled back. The caller must still pass subxid to Finish. w may be nil.
+// RolledBack reports the rollback of a subtransaction to the Follower that sends the running transaction to the other nodes, if there is one. The
+// caller must still pass subxid to Finish. w may be nil.
 func (w *Writer) RolledBack(subxid uint32) {
 	switch {
 	case w == nil:
@@ -31,7 +36,8 @@ func (w *Writer) RolledBack(subxid uint32) {
 	}
 }
 
-// grew reports to the follower that the spill file has size bytes. It creates the follower when the file first reaches followFrom.
+// grew reports that the transaction's spill file now has size bytes, which can be sent to the other nodes before the commit. It starts that transfer
+// when the file first reaches followFrom bytes.
 func (f *following) grew(spill string, size int64) {
 	if f.begin != nil && size >= followFrom {
 		f.to, f.begin = f.begin(spill), nil

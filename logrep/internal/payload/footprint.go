@@ -11,7 +11,7 @@ import (
 // logicalHeader is the bytes of a logical message before its prefix: flags and LSN.
 const logicalHeader = 1 + 8
 
-// IsFootprint reports whether f holds an mtm.Footprint.
+// IsFootprint reports whether f holds an mtm.Footprint: the record of what the transaction locked or read without changing it.
 func (f Frame) IsFootprint() bool { return f.hasPrefix(mtm.FootprintPrefix) }
 
 // hasPrefix reports whether f holds a logical message with that prefix.

@@ -9,8 +9,11 @@ import (
 )
 
 const (
-	joinBytes = 64 << 10 // the largest payload to join with others; a larger one would gain nothing
-	emptyTail = 8        // the bytes of the end marker, and of an empty list of rolled-back subtransactions
+	// joinBytes is the size limit for a transaction's changes to be merged with those of others and applied together. Merging more would gain
+	// nothing.
+	joinBytes = 64 << 10
+	// emptyTail is the size of a payload's trailer if no subtransaction was rolled back: the end marker, and the empty list of such subtransactions.
+	emptyTail = 8
 )
 
 // Joinable reports whether p can be merged with other payloads: it is small, and holds only row changes, their settings, row locks and positions

@@ -9,7 +9,7 @@ import (
 // The kinds of frames that carry large objects. They are not logical messages, because a release that does not know a frame's kind refuses the
 // payload, whereas it would ignore an unknown message.
 const (
-	// KindObjects is a frame with a LargeObjects in JSON.
+	// KindObjects is the kind of a frame that describes, in JSON, large objects that the transaction has created, changed or removed (LargeObjects).
 	KindObjects = 'L'
 	// KindPages is a frame with rows for pg_largeobject. Each is the OID, the number of the page and the length of its data as uint32, and the data.
 	KindPages = 'G'

@@ -7,9 +7,12 @@ const PrefixLocal = "mtm.local"
 
 // The prefixes of the logical messages that mtm itself writes and interprets.
 const (
-	PrefixNote   = "mtm"        // metadata of the transaction: words like "wait=off"
-	PrefixDDL    = "mtm.ddl"    // a DDL statement (ddl.Message); the rows that the statement changed follow it
-	PrefixDDLEnd = "mtm.ddlend" // ends a DDL statement's rows, and may come twice; the content is the statement's scope
+	// PrefixNote is the prefix of the logical message with a transaction's metadata, as words like "wait=off".
+	PrefixNote = "mtm"
+	PrefixDDL  = "mtm.ddl" // a DDL statement (ddl.Message); the rows that the statement changed follow it
+	// PrefixDDLEnd is the prefix of the logical message that follows the rows which a DDL statement has changed, and may come twice. Its content is
+	// the statement's scope, which says for example that only temporary objects were changed.
+	PrefixDDLEnd = "mtm.ddlend"
 	// PrefixDDLBefore and PrefixDDLRun enclose the changes that event triggers make before the DDL statement itself has changed anything.
 	PrefixDDLBefore, PrefixDDLRun = "mtm.ddlbefore", "mtm.ddlrun"
 

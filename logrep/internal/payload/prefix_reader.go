@@ -14,7 +14,8 @@ type PrefixReader struct {
 	read    int64  // bytes taken from file
 	buf     []byte // the bytes that were read from file, but not consumed yet
 	skipped map[uint32]bool
-	newest  uint32 // the youngest subtransaction of a frame that was returned; 0: none
+	// newest is the ID of the youngest subtransaction whose changes the reader has returned, or 0. A younger one can still be rolled back harmlessly.
+	newest uint32
 }
 
 // The errors with which a PrefixReader stops.

@@ -19,7 +19,7 @@ const (
 
 // UserPrepareMessage is the content of "mtm.prepare": a row of mtm.prepared that was inserted.
 type UserPrepareMessage struct {
-	V        int    `json:"v"` // 1
+	V        int    `json:"v"` // the version of the message's format, always 1
 	GID      string `json:"gid"`
 	Name     string `json:"name"`
 	Owner    string `json:"owner"`
@@ -28,7 +28,7 @@ type UserPrepareMessage struct {
 
 // UserFinishMessage is the content of "mtm.finish": a row of mtm.prepared that was updated with the decision to commit or roll back.
 type UserFinishMessage struct {
-	V       int    `json:"v"` // 1
+	V       int    `json:"v"` // the version of the message's format, always 1
 	GID     string `json:"gid"`
 	Commits bool   `json:"commits"`
 }

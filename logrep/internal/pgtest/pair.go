@@ -18,7 +18,8 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// Pair is an origin (node 1) and a member (node 2) with all parts running; the test plays the coordinator.
+// Pair is a test fixture of two nodes: A captures the transactions that the test runs on it, and B applies them. There is no commit protocol, so the
+// test itself decides when to apply, commit or roll back.
 type Pair struct {
 	T       testing.TB
 	A, B    *Node
@@ -39,13 +40,14 @@ type Sink struct {
 	Blocks    chan [2]mtm.GID
 	Conflicts chan uint32
 	Refusals  chan Applied
-	Handled   bool // the value that Conflict returns
+	// Handled is the sink's answer when the applier reports that a local session blocks it: true claims that the test deals with that session.
+	Handled bool
 
 	mu   sync.Mutex
-	Seen map[mtm.GID]int // how often Applied was called for each transaction
+	Seen map[mtm.GID]int // how often the applier has reported a result for each transaction
 }
 
-// Captured is one call of Sink.Captured.
+// Captured is a transaction that capture has delivered to the test's Sink, with its WAL position and its changes.
 type Captured struct {
 	GID     mtm.GID
 	LSN     mtm.LSN
@@ -53,7 +55,7 @@ type Captured struct {
 	At      time.Time
 }
 
-// Applied is one call of Sink.Applied or Sink.Refused.
+// Applied is the result that the test's Sink has received for a transaction that was applied, or that capture refused. Err is nil on success.
 type Applied struct {
 	GID mtm.GID
 	Err *mtm.Error
@@ -135,7 +137,7 @@ func NewPair(t testing.TB, newCapture func(postgres.Config, *Sink) Capturer, set
 	return p
 }
 
-// Run runs parts until the test ends.
+// Run starts each of parts, such as a capture or an applier, in a goroutine, and stops them when the test ends.
 func (p *Pair) Run(parts ...func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var g errgroup.Group
@@ -148,7 +150,7 @@ func (p *Pair) Run(parts ...func(context.Context) error) {
 	})
 }
 
-// GID returns a new GID of the origin.
+// GID returns a new cluster-wide transaction name for a transaction of node 1, on which the test's statements run.
 func (p *Pair) GID() mtm.GID {
 	p.seq++
 	return mtm.GID{Origin: 1, Gen: 1, Seq: p.seq}

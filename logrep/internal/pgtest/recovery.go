@@ -23,7 +23,7 @@ type RecoverSink struct {
 	changed   chan struct{}
 }
 
-// NewRecoverSink returns a sink at position 0.
+// NewRecoverSink returns a RecoverSink, which records for a test how far a node has caught up on missed commits. It starts at position 0.
 func NewRecoverSink(t testing.TB) *RecoverSink {
 	return &RecoverSink{t: t, changed: make(chan struct{}, 1)}
 }

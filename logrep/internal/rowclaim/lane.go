@@ -26,16 +26,20 @@ const (
 type lane struct {
 	questions chan question
 	session   session
-	runners   map[string]bool // the OIDs of the roles for which keepRunner has been called
+	// runners has the OIDs of the roles for which this lane has already requested a permanent routine that runs queries with the role's rights.
+	runners map[string]bool
 }
 
-// question is a request to a lane: either for the keys of the rows that one transaction has locked in one file, or for a search by key.
+// question is a request to query a table: either for the keys of the rows that one transaction has locked in one data file, or for the TIDs of the
+// rows that have given keys.
 type question struct {
 	file      wal.File
 	places    []wal.TID
 	exclusive []uint32
-	search    [][]byte    // the parameters of searchSQL
-	answered  chan answer // has capacity 1, so that the lane never blocks
+	// search has the parameters of searchSQL if the request is to find rows by their key hashes. It is nil if the request is for the keys at given
+	// TIDs.
+	search   [][]byte
+	answered chan answer // receives the result; has capacity 1, so that the querying goroutine never blocks
 }
 
 // answer holds the keys for all TIDs that were requested in one file. Several callers share it, so it must not be modified. relation is 0 if the
@@ -43,7 +47,7 @@ type question struct {
 type answer struct {
 	relation uint32
 	table    mtm.TableName
-	ids      map[string]mtm.RowID // by TID
+	ids      map[string]mtm.RowID // maps each row's TID to the hash of its key, which identifies the row on all nodes
 	took     time.Duration
 	err      error
 }
@@ -65,7 +69,7 @@ func (l *lane) ask(ctx context.Context, q question) (answer, error) {
 	}
 }
 
-// run serves the lane's requests until ctx ends. It closes the session after idleLimit without a request.
+// run serves the queued requests for the keys of locked rows until ctx ends. It closes the database session after idleLimit without a request.
 func (l *lane) run(ctx context.Context) {
 	defer l.session.close()
 	idle := time.NewTimer(idleLimit)
@@ -123,7 +127,8 @@ func (l *lane) answerAll(ctx context.Context, questions []question) {
 	}
 }
 
-// read runs the query for q. It also returns the OID of the role with whose rights the rows were read, if any.
+// read queries one table for the TIDs and key hashes of the rows that q asks for. It also returns the OID of the role with whose rights the rows were
+// read, if any.
 func (l *lane) read(ctx context.Context, q question) (a answer, role string) {
 	results, err := l.session.run(ctx, func(b *pgconn.Batch) {
 		b.ExecParams("BEGIN", nil, nil, nil, nil)

@@ -12,10 +12,11 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// quickLimit bounds a query in the Namer's quick session, where other requests may be queued behind it.
+// quickLimit bounds a query for the keys of locked rows in the session that serves all tables not known to be slow. Other requests may be queued
+// behind the query.
 const quickLimit = 250 * time.Millisecond
 
-// maxSlow bounds the number of tables that a Namer remembers as slow. At the limit it forgets them all.
+// maxSlow bounds how many tables are remembered as slow to query for the keys of locked rows. At the limit, all of them are forgotten.
 const maxSlow = 1000
 
 // Namer finds the keys of locked rows. It is safe for concurrent use.
@@ -24,8 +25,10 @@ const maxSlow = 1000
 type Namer struct {
 	quick, slow *lane
 
-	mu        sync.Mutex
-	slowFiles map[wal.File]bool // the files whose last query was slow
+	mu sync.Mutex
+	// slowFiles has the data files of the tables whose last query for row keys was slow. They are queried in a separate session, so as not to delay
+	// others.
+	slowFiles map[wal.File]bool
 }
 
 // NewNamer returns a Namer, which serves requests only while Run is running.
@@ -33,7 +36,7 @@ func NewNamer(cfg postgres.Config) *Namer {
 	return &Namer{quick: newLane(cfg, quickLimit), slow: newLane(cfg, queryLimit), slowFiles: map[wal.File]bool{}}
 }
 
-// Run serves the requests of Name and Search until ctx ends.
+// Run runs the two database sessions that look up the keys of locked rows, for Name and Search, until ctx ends.
 func (n *Namer) Run(ctx context.Context) {
 	var other sync.WaitGroup
 	other.Go(func() { n.slow.run(ctx) })

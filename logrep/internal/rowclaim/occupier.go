@@ -36,12 +36,14 @@ var weakestConflicting = map[mtm.LockMode]mtm.RowLockMode{
 // Occupier locks rows in the local PostgreSQL on behalf of their holders on other nodes, in one transaction for all callers. It releases its
 // locks briefly whenever a session waits for them, so a row may be free at any moment. It is safe for concurrent use.
 type Occupier struct {
-	changed chan struct{} // capacity 1
+	// changed wakes the locking goroutine when a request to lock rows is added or withdrawn. It has capacity 1, so signals coalesce.
+	changed chan struct{}
 	session session
 	locked  map[mtm.LockedRow]bool // the rows that the open transaction has locked; nil if no transaction is open
 
-	mu          sync.Mutex
-	occupations map[*occupation]bool // the active requests; the value is false until the request's rows are locked
+	mu sync.Mutex
+	// occupations has the active requests to keep rows locked on behalf of other nodes. The value is false until the request's rows are being locked.
+	occupations map[*occupation]bool
 }
 
 // occupation is one active call of Occupy: the rows that one client's statement must find locked.
@@ -52,7 +54,7 @@ type occupation struct {
 	blocked atomic.Bool
 }
 
-// NewOccupier returns an Occupier, which locks rows only while Run is running.
+// NewOccupier returns an Occupier, which locks local rows on behalf of transactions on other nodes. It works only while Run is running.
 func NewOccupier(cfg postgres.Config) *Occupier {
 	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, occupations: map[*occupation]bool{}}
 }
@@ -183,7 +185,8 @@ func (o *Occupier) releaseForWaiters(ctx context.Context) {
 	}
 	if err == nil {
 		o.noteBlocked(results[0].Rows)
-		_, _ = o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams("ROLLBACK", nil, nil, nil, nil) }) // an error ends the session
+		// An error needs no handling here: it closes the session, which releases the row locks too.
+		_, _ = o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams("ROLLBACK", nil, nil, nil, nil) })
 	}
 	if o.locked = nil; await.Sleep(ctx, releasePause) == nil {
 		o.follow(ctx)

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// queryLimit bounds a query. Planning it may run a function of the table's owner.
+	// queryLimit bounds a query that reads or locks rows of a user's table. Even planning it may run a function of the table's owner.
 	queryLimit = 3 * time.Second
 	// lockLimit bounds the wait for a table lock. Waiting is futile, because whoever blocks it is itself waiting for the client's transaction.
 	lockLimit = 10 * time.Millisecond

@@ -30,7 +30,7 @@ type table struct {
 	Keys [][]string
 }
 
-// row holds one row's values for all columns of table.Keys, as text. nil is NULL.
+// row holds the key values of one locked row as text, for the columns of all unique indexes of its table, in the order of table.Keys. nil is NULL.
 type row []*string
 
 const (
@@ -95,7 +95,7 @@ func (f *Finder) connect(ctx context.Context) error {
 	return err
 }
 
-// begin takes a snapshot, and describes the tables in which txn has locks. All updates that the snapshot sees are in the WAL before flushed.
+// begin takes a snapshot, and describes the tables in which txn has row locks. flushed is a WAL position after all updates that the snapshot sees.
 func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, ddl bool) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
@@ -149,7 +149,7 @@ func array[T uint32 | wal.TID](list []T) []byte {
 	return append(b, '}')
 }
 
-// inSnapshot reports whether no query has failed since begin.
+// inSnapshot reports whether the transaction in which the keys of locked rows are read is still usable, because none of its queries has failed.
 func (f *Finder) inSnapshot() bool { return !f.conn.IsClosed() && f.conn.TxStatus() == 'T' }
 
 // read returns the keys of the rows that the snapshot sees at the TIDs of locks, by TID. The query runs with the rights of the table's owner.

@@ -19,11 +19,12 @@ import (
 )
 
 const (
-	// batchRows is how many rows one query reads, and one footprint names.
+	// batchRows is how many locked rows one query reads the keys of, and how many one message (mtm.Footprint) tells the other nodes to lock.
 	batchRows = 10_000
-	// queryLimit bounds a query. Planning it may run a function of the table's owner, and this node's commits wait meanwhile.
+	// queryLimit bounds a query for the keys of locked rows. Planning it may run a function of the table's owner, and this node's commits wait
+	// meanwhile.
 	queryLimit = 3 * time.Second
-	// beginLimit bounds the steps that run no user's code, including the time to connect.
+	// beginLimit bounds the steps around reading the keys of locked rows that run no user's code, such as connecting and taking the snapshot.
 	beginLimit = 20 * time.Second
 )
 
@@ -87,7 +88,8 @@ func hasKeyShare(locks wal.FileLocks) bool {
 	return slices.ContainsFunc(locks.Rows, func(l wal.RowLock) bool { return l.Strength == wal.KeyShare })
 }
 
-// lockTable emits the footprints for the row locks in table t, or an exclusive lock on the table if the rows cannot all be identified.
+// lockTable emits the locks that the other nodes must take for the transaction's row locks in table t: the rows by their keys, or the whole table in
+// EXCLUSIVE mode if the rows cannot all be identified.
 func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, emit func(mtm.Footprint) error) error {
 	whole := mtm.Footprint{Tables: []mtm.TableLock{{TableName: t.TableName, Mode: mtm.LockExclusive}}}
 	at := slices.IndexFunc(all, func(l wal.FileLocks) bool { return l.File.Node == t.Node && l.File.Tablespace == t.Tablespace })

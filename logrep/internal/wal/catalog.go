@@ -2,7 +2,7 @@ package wal
 
 import "slices"
 
-// CatalogOp is the kind of a CatalogEntry.
+// CatalogOp says what kind of event a CatalogEntry records, such as the insert of a catalog row or the creation of a data file.
 type CatalogOp uint8
 
 // The kinds of CatalogEntry. The first three are writes to a catalog, or to a table with user_catalog_table.
@@ -10,20 +10,25 @@ const (
 	Inserted CatalogOp = iota
 	Updated
 	Deleted
-	Created     // File is a new file of a logged relation
-	CreatedInit // File is the new init fork of an unlogged relation
-	Marked      // an inserted row looks like a row of mtm.said with markPrefix; the caller must check that File is that table
-	Paged       // the entry sums up writes to pg_largeobject
+	Created     // the transaction created a data file for a logged relation
+	CreatedInit // the transaction created the init fork of an unlogged relation
+	// Marked means that the transaction inserted what looks like one of mtm's marker rows, which show where DDL statements begin and end. The caller
+	// must check that the entry's File is the table mtm.said.
+	Marked
+	Paged // the entry sums up writes to pg_largeobject
 )
 
-// CatalogEntry is one event in a transaction's catalog log: a write to a catalog, the creation of a data file, or a mark of mtm.
+// CatalogEntry is one event that the WAL shows for a transaction: a write to a catalog, the creation of a data file, or one of the marker rows with
+// which mtm shows where DDL statements begin and end.
 type CatalogEntry struct {
 	Op       CatalogOp
 	File     File
-	Old, New TID    // the row's replaced version and its new version
-	Mark     string // the content of the row, if Op is Marked
-	Pages    *Pages // the summary of the writes, if Op is Paged
-	xid      uint32 // the transaction or subtransaction that made the entry
+	Old, New TID // the row's replaced version and its new version
+	// Mark is the text of a marker row, with which mtm shows where a DDL statement begins or ends. It is set only if Op is Marked.
+	Mark string
+	// Pages has the counts and block ranges of a run of writes to pg_largeobject. It is set only if Op is Paged.
+	Pages *Pages
+	xid   uint32 // the transaction or subtransaction that made the entry
 }
 
 // XID returns the ID of the transaction or subtransaction that made the entry.
@@ -51,7 +56,8 @@ func (l *catalogLog) add(e CatalogEntry) {
 // exceeded MaxCatalogBytes and the later ones are missing.
 func (t *Transaction) CatalogLog() (entries []CatalogEntry, whole bool) {
 	entries = slices.DeleteFunc(slices.Clone(t.catalog.entries), func(e CatalogEntry) bool { return t.aborted[e.xid] })
-	if n := len(entries); n > 0 && entries[n-1].Op == Paged { // the tracker may still add to the last entry's Pages
+	// Copy the last entry's summary of writes to pg_largeobject, because reading more WAL may still add to it.
+	if n := len(entries); n > 0 && entries[n-1].Op == Paged {
 		entries[n-1].Pages = entries[n-1].Pages.clone()
 	}
 	return entries, t.catalog.bytes <= MaxCatalogBytes
@@ -62,9 +68,9 @@ const noCommand = ^uint32(0)
 
 // newCID handles a NEW_CID record, which PostgreSQL writes before it inserts or deletes a row version in a catalog.
 func (k *tracker) newCID(r *record, c *cursor) {
-	c.take(8) // the top-level transaction, and the inserting command
+	c.take(8) // skip the ID of the top-level transaction, and the inserting command's ID (cmin)
 	deleted := c.u32() != noCommand
-	c.u32() // the combo id
+	c.u32() // skip the combo command ID
 	e := CatalogEntry{File: c.file(), xid: r.xid}
 	if tid := (TID{uint32(c.u16())<<16 | uint32(c.u16()), c.u16()}); deleted {
 		e.Op, e.Old = Deleted, tid
@@ -137,7 +143,8 @@ const (
 	longTextHead = 3 + 4
 )
 
-// marked handles an insert record. If the row looks like a mark or a Retirement in mtm.said, it adds the row to the transaction t.
+// marked handles an insert record. If the row looks like one that mtm's SQL code writes to the table mtm.said, to mark the start or end of a
+// statement or to log a dropped or renamed object, marked adds it to the transaction t.
 func (k *tracker) marked(t *Transaction, r *record) {
 	if len(r.blockData) <= contentAt {
 		return

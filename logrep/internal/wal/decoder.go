@@ -9,7 +9,7 @@ import (
 
 // format holds the details of the WAL format that differ between PostgreSQL's major versions.
 type format struct {
-	magic     uint16 // the first field of each page
+	magic     uint16 // XLOG_PAGE_MAGIC: the first field of each WAL page, which identifies the format's version
 	statsItem int    // bytes of an entry in a commit record's list of dropped statistics
 }
 
@@ -38,7 +38,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // layout holds the parameters of a server that are needed to parse its WAL pages.
 type layout struct {
 	magic                 uint16
-	pageSize, segmentSize mtm.LSN // powers of two
+	pageSize, segmentSize mtm.LSN // the sizes in bytes of a WAL page and of a WAL segment file; both are powers of two
 }
 
 // decoder splits the bytes of the WAL into records.
@@ -46,7 +46,7 @@ type decoder struct {
 	layout
 	at mtm.LSN // the position of the next byte that the decoder needs
 
-	// The record that is being read.
+	// These fields hold the WAL record that is being assembled, possibly from several pages: its parsed form, its buffered bytes and its checksum.
 	record      record
 	kept        []byte
 	total, seen int // the record's length, and how many of its bytes were read; both are 0 between records

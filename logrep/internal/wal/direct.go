@@ -7,8 +7,9 @@ import (
 	"mtm"
 )
 
-// Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such transactions that commit without
-// mtm: they were not prepared, and have no marker of a held-open transaction, of recovery or of a repair.
+// Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such transactions when they commit without
+// mtm, and so on this node alone. They were not prepared, and lack the marker that mtm writes into each transaction that it commits without PREPARE:
+// a client's that cannot be prepared (held open), or its own for recovery or repair.
 
 // recoveredPrefix begins the row of mtm.said that identifies a transaction of recovery or repair. openPrefix begins the logical message that
 // identifies a held-open transaction.
@@ -20,7 +21,8 @@ const (
 	maxUnsent     = 64
 )
 
-// vouched flags r's transaction as mtm's own work if r is the marker of a held-open transaction, of recovery or of a repair.
+// vouched flags r's transaction as committed by mtm, and not on a direct connection, if r is the marker that mtm writes into a transaction that it
+// does not prepare: a client's that stays open while the other nodes prepare it, or its own for recovery or repair.
 func (k *tracker) vouched(r *record) {
 	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(recoveredPrefix))
 	if t := k.owner(r); t != nil && (row || r.holdsOpen()) {
@@ -28,7 +30,8 @@ func (k *tracker) vouched(r *record) {
 	}
 }
 
-// holdsOpen reports whether r is the logical message that identifies a held-open transaction.
+// holdsOpen reports whether r is the logical message that identifies a held-open transaction: one that PostgreSQL cannot prepare, and that its
+// session keeps open while the other nodes prepare its changes.
 func (r *record) holdsOpen() bool {
 	return r.manager == managerMessage && len(r.data) > messageHeader && bytes.HasPrefix(r.data[messageHeader:], []byte(openPrefix))
 }

@@ -48,24 +48,29 @@ type mark struct {
 	xid      uint32
 	offset   uint16
 	kind     markKind
-	strength Strength // set only if kind is markLocked
+	strength Strength // the mode of the row lock; unset if the entry records an update or a delete
 }
 
 // version is a row version that a subtransaction has written.
 type version struct {
-	xid      uint32
-	file     File
-	tid, old TID // old is zero for an insert: offsets begin at 1
+	xid  uint32
+	file File
+	// tid is where the new row version is, and old is the version that it replaces. old is zero for an insert, since real offsets begin at 1.
+	tid, old TID
 }
 
-// heldLocks is a transaction's part of the lockTable.
+// heldLocks is what the WAL has shown of one open transaction's row locks, and of the row versions that it has written.
 type heldLocks struct {
-	table            *lockTable // nil until the transaction takes its first row lock
-	pages            map[page]struct{}
-	marks            int
-	unlisted         map[File]struct{} // files with locks beyond MaxRowLocks
-	written          []version
-	updatesTruncated bool // the transaction has made more than maxUpdates writes, so written lacks some updates
+	// table holds the row locks of all open transactions, by page. It is nil until this transaction takes its first row lock.
+	table *lockTable
+	pages map[page]struct{}
+	marks int
+	// unlisted has the data files in which the transaction has row locks that were not recorded one by one, because it has more than MaxRowLocks.
+	unlisted map[File]struct{}
+	written  []version
+	// updatesTruncated is true if the transaction has written too many rows (maxUpdates) to remember them all. A lock on one of its own row versions
+	// can then not always be traced back to the original row.
+	updatesTruncated bool
 }
 
 // lockTable holds the row locks of all open transactions. It is keyed by page, because an update must find other transactions' locks on its row.
@@ -73,8 +78,8 @@ type lockTable struct {
 	marks  map[page][]mark
 	multis multiCache
 
-	// vacant is the page that last lost all its marks, and vacatedBy is the transaction that had them. The page stays in the maps, because a
-	// bulk update locks and frees it again for each of its rows.
+	// vacant is the heap page that most recently lost its last recorded row lock, and vacatedBy is the transaction that held it. The page's empty
+	// entry stays in the maps, because a bulk update locks and frees the page again for each of its rows.
 	vacant    page
 	vacatedBy *Transaction
 }
@@ -137,7 +142,7 @@ func (l *lockTable) inserted(t *Transaction, r *record, c *cursor) {
 }
 
 func (l *lockTable) deleted(t *Transaction, r *record, c *cursor) {
-	c.u32() // xmax
+	c.u32() // skip the deleted row's xmax in the WAL record
 	l.changed(r.pages[0], mark{owner: t, xid: r.xid, offset: c.u16(), kind: markDeleted})
 }
 
@@ -200,7 +205,7 @@ func (l *lockTable) changed(p page, change mark) {
 	}
 }
 
-// keep replaces the marks of page p by left, which is what remains after some of t's marks were removed.
+// keep stores left as the recorded row locks and changes of heap page p, after the caller has removed some that belong to transaction t.
 func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	t.locks.marks -= len(l.marks[p]) - len(left)
 	if len(left) == 0 && (p != l.vacant || t != l.vacatedBy) {
@@ -210,7 +215,7 @@ func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	l.marks[p] = left
 }
 
-// forgetVacant removes the page l.vacant from the lock table and from its transaction's pages, unless the page has marks again.
+// forgetVacant removes the map entries of the heap page that most recently lost its last row lock, unless rows on it have been locked again.
 func (l *lockTable) forgetVacant() {
 	if l.vacatedBy != nil && len(l.marks[l.vacant]) == 0 {
 		delete(l.marks, l.vacant)
@@ -219,7 +224,7 @@ func (l *lockTable) forgetVacant() {
 	l.vacatedBy = nil
 }
 
-// release forgets the marks of a transaction that has ended.
+// release forgets the recorded row locks and changes of a transaction that has committed or aborted.
 func (l *lockTable) release(t *Transaction) {
 	for p := range t.locks.pages {
 		l.keep(p, t, slices.DeleteFunc(l.marks[p], func(m mark) bool { return m.owner == t }))

@@ -27,11 +27,11 @@ type Others interface {
 // Watch makes the reader report the events of other databases to others.
 func (r *Reader) Watch(others Others) { r.tracker.others = others }
 
-// Passed returns a WAL position up to which all events have been reported to Others.
+// Passed returns a WAL position up to which the reader has reported all commits in other databases, and all ends of mtm's prepared transactions.
 func (r *Reader) Passed() mtm.LSN { return max(r.tracker.passed, r.tracker.known) }
 
-// reportToOthers reports a record to k.others if it prepares or ends a transaction that matters to Others. It must see each record before the tracker
-// forgets the transaction that the record ends.
+// reportToOthers notifies the watcher k.others if r commits or prepares a writing transaction in another database, or ends one of mtm's prepared
+// transactions. It must see each record before the tracker forgets the transaction that the record ends.
 func (k *tracker) reportToOthers(r *record) {
 	if k.passed = r.end; k.others == nil {
 		return

@@ -20,10 +20,10 @@ const (
 	rangeBytes = 8
 )
 
-// Rows sums up row versions of pg_largeobject.
+// Rows sums up a set of row versions of pg_largeobject that a transaction has inserted or deleted: how many they are, and in which blocks.
 type Rows struct {
 	Count  int64
-	Blocks []Blocks // ranges that contain all of the versions, and may overlap
+	Blocks []Blocks // ranges of pg_largeobject's blocks that contain all of the counted rows; they may overlap
 }
 
 // add counts a row version in the given block, and reports whether that needed a new range.
@@ -46,7 +46,8 @@ func (p *Pages) clone() *Pages {
 	return &c
 }
 
-// addPage adds e, an insert or delete in pg_largeobject, to the log's last Paged entry, or starts a new Paged entry.
+// addPage counts e, an insert or delete in pg_largeobject, in the summary entry at the end of the log. It starts a new summary if the last entry is
+// of another kind or subtransaction.
 func (l *catalogLog) addPage(e CatalogEntry) {
 	if n := len(l.entries); n == 0 || l.entries[n-1].Op != Paged || l.entries[n-1].xid != e.xid {
 		l.add(CatalogEntry{Op: Paged, File: e.File, Pages: &Pages{}, xid: e.xid})

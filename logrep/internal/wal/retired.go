@@ -2,25 +2,30 @@ package wal
 
 import "slices"
 
-// Retirement records that a transaction may have renamed or dropped an object. It comes from an inserted row that looks like a row of mtm.said
-// with retirePrefix, or from a change of a shared catalog, for which no event trigger fires. The caller must check which table File is.
+// Retirement records that a transaction may have renamed or dropped an object, so that a concurrent transaction which uses the old name cannot be
+// replicated. It comes from an inserted row that looks like one that mtm's event trigger logs in mtm.said, or from a change of a shared catalog, for
+// which no event trigger fires. The caller must check which table File is.
 type Retirement struct {
-	File    File
-	Message string // what mtm.retire_names has written; empty for a shared catalog
+	File File
+	// Message identifies the renamed or dropped object, as the event trigger mtm.retire_names has logged it. It is empty for a change of a shared
+	// catalog.
+	Message string
 	xid     uint32 // the transaction or subtransaction that made the change
 }
 
-// retirePrefix is the prefix of the rows of mtm.said that hold a Retirement. It must be as long as markPrefix, since both are read at the same
-// offsets.
+// retirePrefix is the prefix of the rows in the table mtm.said that log a renamed or dropped object. It must be as long as markPrefix, since both are
+// read at the same offsets of an insert record.
 const retirePrefix = "mtm.name"
 
-// maxRetirement is the length of the longest Retirement.Message: a digit, a slash, and two names between blanks.
+// maxRetirement is the length of the longest message that logs a renamed or dropped object: a digit, a slash, and the names of the object and its
+// schema between blanks.
 const maxRetirement = 2 + 2*(1+63+1)
 
-// maxRetired is the least number of Retirements that are remembered, for all committed transactions together and for each open transaction.
+// maxRetired is how many of the latest renames and drops of objects are remembered at least, for all committed transactions together and for each
+// open transaction.
 const maxRetired = 1 << 16
 
-// retiredLog holds the latest Retirements of a series, and counts the earlier ones that it has dropped.
+// retiredLog holds the latest renames and drops of database objects, oldest first, and counts the earlier ones that it has discarded to bound memory.
 type retiredLog struct {
 	last      []Retirement
 	forgotten int
@@ -35,7 +40,7 @@ func (l *retiredLog) add(r Retirement) {
 	l.last = append(l.last, r)
 }
 
-// take appends the Retirements of t to the log, except those of aborted subtransactions. t may be nil.
+// take appends the renames and drops of objects that transaction t has made to the log, except those of aborted subtransactions. t may be nil.
 func (l *retiredLog) take(t *Transaction) {
 	if t == nil {
 		return
@@ -50,8 +55,8 @@ func (l *retiredLog) take(t *Transaction) {
 	}
 }
 
-// RetiredBeside lists the Retirements of other transactions that have committed since xid first wrote, or are about to commit. If whole is
-// false, some Retirements are missing.
+// RetiredBeside lists the renames and drops of objects that are concurrent with transaction xid: those of other transactions that have committed
+// since xid first wrote, or are about to commit. If whole is false, the list is incomplete.
 func (r *Reader) RetiredBeside(xid uint32) (all []Retirement, whole bool) {
 	k := r.tracker
 	t := k.open[xid]
@@ -70,5 +75,5 @@ func (r *Reader) RetiredBeside(xid uint32) (all []Retirement, whole bool) {
 	return beside.last, beside.forgotten == 0
 }
 
-// Retires reports whether t, which may be nil, may have Retirements.
+// Retires reports whether transaction t may have renamed or dropped a database object. t may be nil.
 func (t *Transaction) Retires() bool { return t != nil && t.retires.end() > 0 }

@@ -19,7 +19,7 @@ type RowLock struct {
 // FileLocks is a transaction's row locks in one table or partition.
 type FileLocks struct {
 	File File
-	Rows []RowLock // sorted by TID
+	Rows []RowLock // the locked row versions with their lock modes, sorted by TID
 	// Partial is true if the transaction had more than MaxRowLocks locks, so that Rows lacks some.
 	Partial bool
 	// Untraced is true if the transaction made too many updates to remember. A FOR UPDATE lock on a version that no other session sees may then

@@ -6,14 +6,17 @@ import (
 	"mtm"
 )
 
-// TakenLock is a record of a row lock. Unlike a RowLock, it is listed whatever the transaction has done to the row since.
+// TakenLock is a row lock as the WAL recorded it when it was taken. Unlike a RowLock, it is listed even if the transaction has since updated or
+// deleted the row.
 type TakenLock struct {
 	XID  uint32 // the transaction or subtransaction that took the lock
 	File File
 	RowLock
-	Earlier bool // the lock was taken before LockSpan.Since
+	// Earlier is true if the lock was taken before the WAL position from which the caller has asked for all of the transaction's locks
+	// (LockSpan.Since).
+	Earlier bool
 	at      mtm.LSN
-	multi   bool // the row has other locks too
+	multi   bool // the row's xmax is a multixact, because the row has other locks too
 }
 
 // takenLog holds a transaction's latest row locks, oldest first. It remembers at least mtm.MaxLockedRows of them.

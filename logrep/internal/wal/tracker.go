@@ -6,7 +6,7 @@ import (
 	"mtm"
 )
 
-// The kinds of records that matter, by resource manager.
+// These are PostgreSQL's codes (in xl_info) for the kinds of WAL record that the reader interprets, grouped by resource manager.
 const (
 	opMask = 0x70 // selects the kind from the info bits of the managers Xact, Heap and Heap2
 
@@ -46,25 +46,35 @@ type tracker struct {
 	format   format
 	pages    uint32                  // the filenode of pg_largeobject
 	objects  uint32                  // the filenode of pg_largeobject_metadata
-	open     map[uint32]*Transaction // by top-level id
-	subs     map[uint32]*Transaction // by the ids of subtransactions
+	open     map[uint32]*Transaction // the open and prepared transactions, by top-level transaction ID
+	subs     map[uint32]*Transaction // maps the ID of each subtransaction to its open top-level transaction
 	rows     lockTable
-	lastXID  uint32       // the transaction ID that owner looked up last, or 0
-	last     *Transaction // the cached result of that lookup
+	// lastXID and last cache the latest lookup of the transaction that wrote a WAL record. lastXID is the record's transaction ID, or 0.
+	lastXID uint32
+	last    *Transaction // the top-level transaction of the latest WAL record that was looked up, as a cache
 
-	ownerless []CatalogEntry // new files whose records name no transaction
-	retired   retiredLog     // the Retirements of committed transactions
+	// ownerless has the creations of data files whose WAL records have no transaction ID, until a later catalog update shows which subtransaction
+	// made them.
+	ownerless []CatalogEntry
+	// retired has the renames and drops of objects by committed transactions, to find the open transactions that may have used the old names.
+	retired retiredLog
 
-	known  mtm.LSN   // the slot's confirmed position at the start; transactions that end later were read from their first record
-	unsent []mtm.LSN // see Reader.Unsent
+	// known is the slot's confirmed position when the reader started. The reader has seen every transaction that ends later from its first record on.
+	known mtm.LSN
+	// unsent has the end positions of the transactions that committed changes of large objects on this node alone, until they are reported.
+	unsent []mtm.LSN
 
-	ownPrefix    []byte // see Reader.WatchOrigins
+	// ownPrefix begins the names of the transactions that this node prepares for its own clients, as opposed to those that it applies for other
+	// nodes.
+	ownPrefix    []byte
 	clientOrigin bool
 
-	others Others  // may be nil
-	passed mtm.LSN // the end of the last record
+	// others, if not nil, is notified of writing transactions in other databases, and of the ends of mtm's prepared transactions.
+	others Others
+	passed mtm.LSN // the end position of the last WAL record that was processed
 
-	changed func([]mtm.CatalogChange) // may be nil
+	// changed, if not nil, is called at each commit with the relations and other objects whose definitions the transaction may have changed.
+	changed func([]mtm.CatalogChange)
 }
 
 func newTracker(database uint32, f format) *tracker {
@@ -184,7 +194,7 @@ func (k *tracker) abortSub(xid uint32) {
 
 // endFlags reads the start of a commit or abort record, up to its list of subtransactions, and returns which parts it has.
 func endFlags(r *record, c *cursor) (flags uint32) {
-	c.take(8) // the time
+	c.take(8) // skip the timestamp of the commit or abort
 	if r.info&xactHasInfo != 0 {
 		flags = c.u32()
 	}

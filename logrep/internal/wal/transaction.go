@@ -16,11 +16,15 @@ type Transaction struct {
 	taken     takenLog
 	exclusive []exclusiveLock
 	catalog   catalogLog
-	vouched   bool // the transaction has the marker of a held-open transaction, of recovery or of a repair
-	prepared  bool
+	// vouched is true if the WAL shows that mtm commits this transaction without preparing it: it is a client's transaction that stays open while the
+	// other nodes prepare it, or mtm's own for recovery or repair.
+	vouched  bool
+	prepared bool
 
-	retires       retiredLog
-	retiredBefore int // the length of tracker.retired at the transaction's first record
+	retires retiredLog
+	// retiredBefore is how many renames and drops of objects other transactions had committed when this transaction wrote its first WAL record. Later
+	// ones are concurrent with this transaction, and may invalidate names that it has used.
+	retiredBefore int
 }
 
 type exclusiveLock struct{ xid, relation uint32 }
