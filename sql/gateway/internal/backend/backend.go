@@ -16,7 +16,7 @@ import (
 // Owner says who receives PostgreSQL's response to a message: the client or the gateway.
 type Owner uint8
 
-// The values of Owner.
+// The possible receivers of PostgreSQL's response to a message.
 const (
 	Client Owner = iota
 	// Exposed responses go to the gateway, except that an error goes to the client, because PostgreSQL skips the client's messages after it.
@@ -31,27 +31,28 @@ type Expect struct {
 	// Name is the prepared statement that a Parse or a Close of a statement refers to. For other messages, Name is the portal.
 	Name string
 
-	// The next three fields are set only for messages that came from the client.
+	// Traits describe the client's message, for example that it only reads. Traits, Prepared and Position are unset for the gateway's messages.
 	Traits Traits
 	// Prepared is the statement that a Parse defines or, for a Bind, the statement to which the portal was bound before.
 	Prepared *Prepared
 	// Position, if not nil, maps an error's position in the rewritten SQL back to the text that the client sent.
 	Position func(int) int
 
-	// The next three fields are set only for the gateway's own statements (plan.Step).
+	// Flags are the options of a statement that the gateway runs for itself (plan.Step), and Note receives that statement's result. Flags, Note and
+	// Err are unset for the client's messages.
 	Flags plan.StepFlags
 	Note  func(*plan.State, string)
 	// Err, if not nil, replaces the error that PostgreSQL returns for this message.
 	Err *mtm.Error
 }
 
-// EndsWithReady reports whether the answer ends with a ReadyForQuery.
+// EndsWithReady reports whether PostgreSQL ends this response with a ReadyForQuery, as it does for a Query, a Sync and a FunctionCall.
 func (e *Expect) EndsWithReady() bool { return e.Op == 'Q' || e.Op == 'S' || e.Op == 'F' }
 
 // Traits are flags that describe a message of the client.
 type Traits uint8
 
-// The values of Traits.
+// The flags that a client's message can have.
 const (
 	// Reads marks a statement whose text shows no write, whatever its command tag suggests.
 	Reads Traits = 1 << iota
@@ -74,7 +75,7 @@ type Prepared struct {
 // Mode says how PostgreSQL treats the messages that it receives.
 type Mode uint8
 
-// The values of Mode.
+// The ways in which PostgreSQL treats incoming messages. In mode Normal, it executes them.
 const (
 	Normal   Mode = iota
 	Skipping      // after an error, PostgreSQL discards messages up to the next Sync
@@ -86,7 +87,7 @@ type Line struct {
 	Mode Mode
 
 	out []byte
-	// released is the number of bytes at the start of out that may be written.
+	// released is the number of bytes at the start of the output buffer that may be written to PostgreSQL now. Later bytes are still being collected.
 	released int
 	// unsynced is true if extended-protocol messages were added since the last message that PostgreSQL answers with ReadyForQuery.
 	unsynced bool
@@ -201,7 +202,7 @@ func (l *Line) AddSync(owner Owner) {
 	}
 }
 
-// Release makes all messages that were added so far available to Take.
+// Release allows all messages that were queued so far to be written to PostgreSQL. Until then, they only collect in the buffer.
 func (l *Line) Release() { l.released = len(l.out) }
 
 // Due returns the number of released bytes that wait to be written to PostgreSQL.
@@ -210,7 +211,7 @@ func (l *Line) Due() int { return l.released }
 // maxSpare bounds the buffer that is kept between writes, in bytes.
 const maxSpare = 128 << 10
 
-// Take removes and returns the released bytes. The Line reuses spare as its next buffer.
+// Take removes and returns the bytes that are ready to be written to PostgreSQL. The Line reuses spare as its next buffer.
 func (l *Line) Take(spare []byte) []byte {
 	if cap(spare) > maxSpare {
 		spare = nil

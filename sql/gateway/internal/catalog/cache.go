@@ -22,20 +22,23 @@ import (
 // Version is an opaque value that changes whenever functions may have been created or altered. gateway.Config.Catalog supplies it.
 type Version = any
 
-// Cache holds the Snapshot that all sessions share.
+// Cache holds the gateway's copy of the definitions of the user's functions, triggers and views (a Snapshot), which all sessions share.
 type Cache struct {
 	conn    *own.Conn
 	version func() Version
-	changes Log // may be nil
+	// changes reports which catalog objects DDL has changed, so that a refresh reads only those. If it is nil, each refresh reads all objects.
+	changes Log
 	log     *slog.Logger
 	known   atomic.Pointer[Snapshot]
 	// audited is true once schema mtm is known to have the functions that audit writes to system catalogs.
 	audited atomic.Bool
-	// begun counts the refreshes that have started. Each starts with a Flush of the Log.
+	// begun counts the refreshes of the cached catalog that have started. A refresh sees all DDL that was committed before its start.
 	begun atomic.Uint64
-	// flushed is the value of begun for the last refresh that succeeded.
+	// flushed is the serial number of the last catalog refresh that succeeded. Settle uses it to tell whether a refresh that began after its call has
+	// finished.
 	flushed atomic.Uint64
-	// lookAt is the earliest time, in Unix nanoseconds, at which changes that brought no new Version are read again.
+	// lookAt is the earliest time, in Unix nanoseconds, of the next refresh for catalog changes that leave the catalog's Version unchanged, such as
+	// ANALYZE. It limits how often such changes are read.
 	lookAt atomic.Int64
 }
 
@@ -55,7 +58,8 @@ func (c *Cache) Known() *Snapshot { return c.known.Load() }
 const (
 	// retryAfter is how long the old Snapshot stays in use after the catalog could not be read.
 	retryAfter = 5 * time.Second
-	// flushLimit bounds the wait for Log.Flush. After a timeout, all objects are read instead of only the changed ones.
+	// flushLimit bounds the wait for the log of catalog changes to catch up with committed DDL. After a timeout, all objects are read instead of only
+	// the changed ones.
 	flushLimit = time.Second
 	// lookEvery is how often the Cache reads changes that bring no new Version: temporary objects, ANALYZE, and DDL that bypassed the gateway.
 	lookEvery = time.Second
@@ -82,7 +86,8 @@ func (c *Cache) Settle() *Snapshot {
 	return c.read(func(*Snapshot) bool { return c.flushed.Load() > before })
 }
 
-// read refreshes the Snapshot, unless enough accepts the cached one by the time the shared connection is free.
+// read reloads the cached catalog from PostgreSQL, over a connection that all sessions share. It skips the reload if the function enough accepts the
+// cached Snapshot once that connection is free, as when another session has just reloaded it.
 func (c *Cache) read(enough func(*Snapshot) bool) *Snapshot {
 	known := c.Known()
 	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) { return c.refresh(ctx, conn, enough) })
@@ -172,7 +177,7 @@ type Lessons struct {
 	Wary bool
 }
 
-// Learn records l in the shared Snapshot, so that all sessions benefit from it.
+// Learn records in the shared catalog cache why PostgreSQL unexpectedly refused a PREPARE TRANSACTION, so that other sessions avoid the same failure.
 func (c *Cache) Learn(l Lessons) {
 	for len(l.Suspects) > 0 || l.Wary {
 		old := c.Known()
@@ -187,20 +192,24 @@ func (c *Cache) Learn(l Lessons) {
 	}
 }
 
-// Check says which commits call mtm.check_commit().
+// Check says which commits call the SQL function mtm.check_commit(), which detects a transaction's writes to system catalogs so that they can be
+// audited.
 type Check uint8
 
-// The values of Check.
+// The sets of commits that are checked for writes to system catalogs: none, some or all.
 const (
 	// CheckNone means that no commit calls mtm.check_commit(), which does not exist before the cluster is created.
 	CheckNone Check = iota
-	// CheckSuspect means that a commit calls mtm.check_commit() if it may have written a system catalog in a way that the audit must know of.
+	// CheckSuspect means that a commit calls mtm.check_commit(), which detects writes to system catalogs, only if its transaction may have made such
+	// a write. This is the normal case.
 	CheckSuspect
-	// CheckAll means that every commit calls mtm.check_commit(), because schema mtm is not upgraded yet and lacks the audit and mtm.drawn.
+	// CheckAll means that every commit calls mtm.check_commit() to detect writes to system catalogs. It applies while the SQL functions in schema mtm
+	// are of an older version, which does not support checking only some commits.
 	CheckAll
 )
 
-// Check returns which commits must call mtm.check_commit(). It queries PostgreSQL on every call until it finds schema mtm upgraded.
+// Check returns which commits must call mtm.check_commit() to detect writes to system catalogs. That depends on the version of the SQL functions in
+// schema mtm, so Check queries PostgreSQL on every call until it finds them upgraded.
 func (c *Cache) Check() Check {
 	if c.conn == nil {
 		return CheckNone
@@ -218,5 +227,5 @@ func (c *Cache) Check() Check {
 	return CheckNone
 }
 
-// Uninstalled notes that schema mtm is gone.
+// Uninstalled records that schema mtm was dropped from the database, so that the next commit looks up again which of its functions exist.
 func (c *Cache) Uninstalled() { c.audited.Store(false) }

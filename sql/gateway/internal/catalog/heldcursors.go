@@ -45,8 +45,8 @@ var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
-// tableParts lists the system catalogs whose rows cannot make a read run new code, except through the objects that they depend on. The list
-// includes large objects.
+// tableParts lists the system catalogs that describe tables and their parts, such as defaults and triggers, and large objects. A new row in one of
+// them cannot make a query run new code, except through the objects that the row depends on.
 const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
 	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace,pg_catalog.pg_largeobject}'::pg_catalog.regclass[]::pg_catalog.oid[]"
 

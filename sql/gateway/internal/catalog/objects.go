@@ -16,7 +16,7 @@ import (
 const firstUserOID = 16384
 
 const (
-	// allSQL selects the OIDs of all objects that namesSQL can describe.
+	// allSQL selects the OIDs of all user-defined relations, functions, types and operators, for a full reload of the cached catalog.
 	allSQL = `SELECT oid FROM pg_class WHERE oid >= 16384 AND relkind IN ` + usedKinds + ` UNION SELECT oid FROM pg_proc WHERE oid >= 16384
 		UNION SELECT oid FROM pg_type WHERE oid >= 16384 AND typrelid = 0 UNION SELECT oid FROM pg_operator WHERE oid >= 16384`
 	usedKinds = "('r', 'p', 'v', 'm', 'f', 'c', 'S')"
@@ -51,14 +51,15 @@ const (
 //go:embed objects.sql
 var edgesSQL string
 
-// Kinds that edgesSQL returns in addition to those of package graph. objects.sql describes them.
+// The kinds of rows of objects.sql that state a property of a relation, instead of a dependency: it has a rule with a locking clause such as FOR
+// UPDATE, a deferrable trigger, or a virtual generated column under REPLICA IDENTITY FULL.
 const (
 	locksRows graph.Kind = 'l'
 	defers    graph.Kind = 'D'
 	virtual   graph.Kind = 'V'
 )
 
-// traitKinds maps the kinds of edgesSQL rows that describe a trait of an object, instead of an edge, to that trait.
+// traitKinds maps the rows of objects.sql that state a property of a table, such as having a deferrable trigger, to the flag that records it.
 var traitKinds = map[graph.Kind]graph.Traits{defers: graph.Defers, virtual: graph.Virtual}
 
 type nameRow struct {

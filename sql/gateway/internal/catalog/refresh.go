@@ -13,7 +13,7 @@ import (
 
 // Log reports which catalog objects have changed.
 type Log interface {
-	// Flush waits until Since would return every change that is committed now.
+	// Flush waits until the log contains every catalog change that is committed now.
 	Flush(ctx context.Context) error
 	// Since returns the changes after the given mark, in all databases, and the mark of the last change. whole is false if some are missing.
 	Since(mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool)
@@ -82,7 +82,7 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 // Private holds a session's temporary objects, which the shared Snapshot leaves out.
 type Private struct {
 	objects map[uint32]*graph.Object
-	// over and is cache the argument and the result of the last call of Over.
+	// over and is cache the last merge of a session's temporary objects into the shared catalog: over is the shared catalog, and is the result.
 	over, is *Index
 }
 

@@ -22,11 +22,13 @@ type Snapshot struct {
 	// version is the catalog's Version when the Snapshot was read.
 	version Version
 	mark    mtm.CatalogMark
-	// unseen has the changes before mark whose transactions were not yet visible when the Snapshot was read.
+	// unseen has the logged catalog changes whose transactions were not yet visible when the Snapshot was read. The next refresh reads their objects
+	// again.
 	unseen []mtm.CatalogChange
 	// unread is true if the catalog has changed and could not be read. Any statement is then assumed to have any effect.
 	unread bool
-	// builtins has the effects of built-in functions by OID, or is nil if the catalog was never read.
+	// builtins has the side effects of PostgreSQL's built-in functions, such as sending a notification, by OID. It is nil if the catalog was never
+	// read.
 	builtins map[uint32]statement.Effects
 	// suspects names the functions that are assumed to make a transaction unpreparable (see Lessons).
 	suspects []string
@@ -34,15 +36,17 @@ type Snapshot struct {
 	lockingViews map[string]statement.Clauses
 }
 
-// Index is a graph.Graph with a cache of the results of Walk.
+// Index is the dependency graph of the user's functions, views and triggers, with a cache of what is reachable from each node.
 type Index struct {
 	*graph.Graph
-	reached sync.Map // of *graph.Reach, by graph.Node
+	// reached caches, for each graph.Node that was looked up, the code and relations that it leads to (a *graph.Reach).
+	reached sync.Map
 }
 
 var nothing = &graph.Reach{}
 
-// Reach returns everything that is reachable from n. The result is shared, and must not be modified.
+// Reach returns the side effects and the relations that using the function, relation or name n may lead to, directly or indirectly. The result is
+// shared, and must not be modified.
 func (x *Index) Reach(n graph.Node) *graph.Reach {
 	if !x.Knows(n) {
 		return nothing
@@ -55,7 +59,7 @@ func (x *Index) Reach(n graph.Node) *graph.Reach {
 	return reach
 }
 
-// At returns the possible effects of all code that is reachable from n.
+// At returns the side effects, such as writes or locks, that using the function, relation or name n may have, directly or indirectly.
 func (x *Index) At(n graph.Node) graph.Facts { return x.Reach(n).Facts }
 
 // with returns an Index in which the given objects are added, replaced or removed. It returns x itself if nothing differs.

@@ -2,18 +2,21 @@ package graph
 
 import "mtm/sql/statement"
 
-// Facts describe the possible effects of a piece of SQL code, including all code that it reaches.
+// Facts describe the side effects that a piece of SQL code may have, such as writing, taking an advisory lock or sending a notification. They include
+// those of all functions, views and triggers that the code may run.
 type Facts struct {
-	// Direct has the effects of the functions that the code calls and the relations that it reads.
+	// Direct has the side effects, such as writing or taking an advisory lock, that the SQL code is likely to have: its own, and those of the
+	// functions that it calls and the views that it reads. Those of the triggers that it may fire are kept apart, in Fired.
 	Direct statement.Effects
-	// Fired has the less certain effects: of triggers and the like that the code's writes may fire, and of names that may be mere columns.
+	// Fired has the side effects, such as sending a notification, that the SQL code has only possibly: those of triggers, rules and defaults that its
+	// writes may run, and those of objects whose name in the code may be a mere column name.
 	Fired    statement.Effects
 	Commands statement.Commands
 	// Refused is true if the code may call a built-in function that fails in a read-only transaction.
 	Refused bool
 }
 
-// All returns the union of the Direct and Fired effects.
+// All returns every side effect that the SQL code may have, whether through its own calls (Direct) or through triggers and the like (Fired).
 func (f Facts) All() statement.Effects { return f.Direct | f.Fired }
 
 // May reports whether the code may have any of the effects e. Code that cannot be analyzed (statement.Obscure) may have every effect.

@@ -92,7 +92,8 @@ func builtin(name string, volatile bool) statement.Code {
 	return code
 }
 
-// Object builds the graph object for f, whose body is summarized by code. The object has the edges that lead from f's name to f.
+// Object builds the entry of function f in the dependency graph, given code, the analysis of its body. The entry has edges from f's name to f, so
+// that SQL which mentions the name is assumed to run f.
 func (f Function) Object(code statement.Code) *Object {
 	o := &Object{Code: &code, Traits: TraitsOf(code.Effects), Refused: f.Compiled() && f.Volatility == 'v' && f.Parallel == 'u'}
 	if !f.Trigger && (!f.Compiled() && code.Effects&(statement.Undoes|statement.Obscure) != 0 || code.Effects&statement.WritesLarge != 0) {
@@ -103,7 +104,8 @@ func (f Function) Object(code statement.Code) *Object {
 		o.Traits = 0 // the traits of a built-in count for the objects that use it
 		switch name {
 		case "set_config", "pg_logical_emit_message":
-			// These two get no edge from their name, because the lexer derives the effects of each call from its arguments.
+			// A call of set_config or pg_logical_emit_message is not looked up by name, because the lexer derives its side effects from its
+			// arguments.
 			return o
 		case "nextval":
 			n = NamedDraw
@@ -118,7 +120,8 @@ func (f Function) Object(code statement.Code) *Object {
 	return o
 }
 
-// TraitsOf returns the traits of an object whose own code has the given effects.
+// TraitsOf converts the side effects of a function's code to the flags that the graph counts per object: may run LOCK TABLE, may take an advisory
+// lock, may make PREPARE TRANSACTION fail.
 func TraitsOf(effects statement.Effects) (traits Traits) {
 	for effect, trait := range map[statement.Effects]Traits{
 		statement.LocksTable: LocksTables, statement.SessionLock | statement.TransactionLock: TakesAdvisory, statement.Unpreparable: Unprepares,
@@ -140,7 +143,8 @@ var (
 	anySetting = Node{Kind: Call, OID: 3}
 )
 
-// Given returns the objects that every graph contains: NamedDraw, ForeignServer, anySetting and the view pg_settings.
+// Given returns the artificial objects that every dependency graph contains. They represent nextval() on a known sequence, access to a foreign
+// server, and the view pg_settings, whose update may change any setting.
 func Given() map[uint32]*Object {
 	const settingsView = 4
 	return map[uint32]*Object{

@@ -16,10 +16,12 @@ import (
 	"mtm/sql/statement"
 )
 
-// Kind says what a Node is, and how it comes to run code.
+// Kind says what a node of the dependency graph stands for: a function, a type, or a relation that is accessed in a certain way. The kind decides
+// which further code may run; for example, only a write to a table fires its triggers.
 type Kind byte
 
-// The values of Kind. Some imply others: Fill and Change imply Write, and Write implies Use.
+// The kinds of nodes in the dependency graph. A relation has one node for each kind of access, and some kinds imply others: inserting or updating
+// (Fill, Change) implies writing (Write), which implies mentioning the relation (Use).
 const (
 	// Call is a function that is called.
 	Call Kind = 'f'
@@ -31,9 +33,9 @@ const (
 	Fill Kind = 'd'
 	// Change is a relation whose rows are updated or deleted. It leads along the foreign keys that reference the relation.
 	Change Kind = 'c'
-	// Scan is a relation whose rows the session's own process may read.
+	// Scan is a relation whose rows are read by the session's own backend, never by parallel workers, so that its statistics counters show the read.
 	Scan Kind = 's'
-	// Query is a relation whose rows parallel workers may read too.
+	// Query is a relation whose rows a query reads, possibly in parallel workers, whose reads the session's statistics counters do not show.
 	Query Kind = 'q'
 	// Heirs leads to the partitions and inheritance children of a table, which are treated like the table itself.
 	Heirs Kind = 'h'
@@ -41,7 +43,7 @@ const (
 	Type Kind = 't'
 	// Field is an operator, or a function that is called in field notation (x.f).
 	Field Kind = 'o'
-	// Events leads to the event triggers.
+	// Events is the node that stands for an event such as DDL. Its edges lead to the functions of the user's event triggers.
 	Events Kind = 'e'
 	// Anywhere leads to code that any statement may run without naming it: user-defined casts and standard operators between built-in types.
 	Anywhere Kind = '*'
@@ -54,32 +56,35 @@ type Node struct {
 	Name string
 }
 
-// Edge says that From may run To.
+// Edge is a dependency between two catalog objects or names: using From may run or access To, as a write to a table runs its trigger function.
 type Edge struct{ From, To Node }
 
-// Traits are flags that describe an Object.
+// Traits are flags for the properties of a relation or function that matter to the gateway, such as being temporary or taking advisory locks.
 type Traits uint16
 
-// The values of Traits.
+// The properties that a relation or function can have.
 const (
-	Sequence      Traits = 1 << iota // a sequence
-	Cached                           // a sequence with CACHE above 1
-	Temporary                        // a temporary relation
-	Defers                           // a relation with a deferrable user trigger
-	Traps                            // code that may trap an error, or write a large object where no write is expected
-	LocksTables                      // code that may run LOCK TABLE
-	TakesAdvisory                    // code that may take an advisory lock
-	Unprepares                       // code that may make PREPARE TRANSACTION fail
-	Virtual                          // a table with a virtual generated column and REPLICA IDENTITY FULL
+	Sequence  Traits = 1 << iota // a sequence
+	Cached                       // a sequence with CACHE above 1
+	Temporary                    // a temporary relation
+	Defers                       // a relation with a deferrable user trigger
+	// Traps marks code that could hide a write in a read-only transaction: it may catch the error, or write a large object, which raises none in
+	// PostgreSQL 15.
+	Traps
+	LocksTables   // code that may run LOCK TABLE
+	TakesAdvisory // code that may take an advisory lock
+	Unprepares    // code that may make PREPARE TRANSACTION fail
+	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL
 )
 
 // Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at
 // the referenced table.
 type Object struct {
-	Edges   []Edge
-	Traits  Traits
-	Code    *statement.Code // the summary of a function's body; nil for other objects
-	Refused bool            // see Facts.Refused
+	Edges  []Edge
+	Traits Traits
+	Code   *statement.Code // the summary of a function's body; nil for other objects
+	// Refused is true for a built-in or C function that is assumed to fail in a read-only transaction.
+	Refused bool
 }
 
 // Replaces reports whether old, the previous object with this OID, is a user-defined function, type or operator. PostgreSQL alters those without
@@ -146,7 +151,8 @@ func (g *Graph) With(objects map[uint32]*Object) *Graph {
 	return &next
 }
 
-// tally adds by to the counter of each trait of o, and returns o's edges. o may be nil.
+// tally adds by (1 or -1) to the graph's counts of objects with each of o's properties, as o enters or leaves the graph. It returns o's edges. o may
+// be nil.
 func (g *Graph) tally(o *Object, by int) []Edge {
 	if o == nil {
 		return nil
@@ -159,7 +165,7 @@ func (g *Graph) tally(o *Object, by int) []Edge {
 	return o.Edges
 }
 
-// Any reports whether an object has one of those traits.
+// Any reports whether any relation or function in the database has one of the given properties, such as taking advisory locks.
 func (g *Graph) Any(traits Traits) bool {
 	for bit, n := range g.count {
 		if n > 0 && traits&(1<<bit) != 0 {

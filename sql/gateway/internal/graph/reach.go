@@ -16,11 +16,13 @@ type Reach struct {
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
-	// Traits is the union of the reached relations' traits. Defers counts only for relations that are written.
+	// Traits has the properties, such as being temporary, of all relations that the code may use. A deferrable trigger (Defers) counts only if its
+	// table may be written.
 	Traits Traits
 }
 
-// Roots calls visit for each node that code refers to. likely is true if the name appears in a position where it would really run that node.
+// Roots calls visit for each name in the SQL code that may mean a function, relation or operator; a search of the graph starts from these. likely is
+// false if the name's position makes that meaning improbable, as when it may be a mere column name.
 func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	each := func(kind Kind, names []string, likely bool) {
 		for _, name := range names {
@@ -37,7 +39,8 @@ func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	visit(Node{Kind: Anywhere}, true)
 }
 
-// Sources calls visit for each name of a relation whose rows code may read. These nodes add nothing to the code's Facts.
+// Sources calls visit for each name of a relation whose rows the SQL code may read. These nodes serve only to list the relations that are read, and
+// add no side effects.
 func Sources(code *statement.Code, visit func(n Node)) {
 	for _, name := range code.Queried {
 		visit(Node{Kind: Query, Name: name})
@@ -60,7 +63,7 @@ func (n Node) stored() Node {
 	return n
 }
 
-// Knows reports whether n may lead to anything. Most words of a statement are not the names of objects.
+// Knows reports whether n may refer to a catalog object, so that a search from n is worthwhile. Most words of a statement name no object.
 func (g *Graph) Knows(n Node) bool {
 	return n.OID != 0 && (n.Kind == Call || n.Kind.ofRelation()) || n.Name == statement.AnyName || len(g.links.get(n.stored())) > 0
 }
@@ -86,14 +89,16 @@ type way uint8
 
 const (
 	direct way = 1 << iota
-	// anywhere means reached through an Anywhere node. A plain write in such code is left for the read-only default to catch; otherwise every read
-	// would need a transaction block.
+	// anywhere marks code that any statement may run without naming it, such as a user-defined cast. A write in such code is not predicted, and is
+	// left for default_transaction_read_only to catch; otherwise every read would need a transaction block.
 	anywhere
-	// fired means reached through a write, or through a name that is computed or may be a mere column.
+	// fired marks code that only possibly runs: the triggers and rules of a written table, or an object whose name is computed or may be a mere
+	// column.
 	fired
 )
 
-// As returns f unchanged if the name that led to it is likely to mean that code. Otherwise it moves the Direct effects to Fired.
+// As returns the side effects f unchanged if likely is true, that is, if the name in the SQL text probably means the object that has them. Otherwise
+// it downgrades them from likely (Direct) to merely possible (Fired).
 func (f Facts) As(likely bool) Facts {
 	if likely {
 		return f

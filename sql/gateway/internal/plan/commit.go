@@ -17,9 +17,11 @@ type Request struct {
 	Age uint64
 	// TwoPhase is true if the transaction is part of a client's own two-phase commit. It then goes to all nodes, whatever it has written.
 	TwoPhase bool
-	// Prelude, if not nil, prepares the block under another name. The cluster then commits a second transaction, which announces the prepared one.
+	// Prelude is set for a client's own PREPARE TRANSACTION. It prepares the client's transaction locally; the cluster then commits a second
+	// transaction, which announces the prepared one to the other nodes.
 	Prelude Prelude
-	// Order, if not nil, is an instruction to finish a client's prepared transaction, and is all that this transaction does.
+	// Order, if not nil, tells all nodes to commit or roll back a transaction that a client has prepared earlier (COMMIT PREPARED or ROLLBACK
+	// PREPARED). The committing transaction then does nothing else.
 	Order *mtm.Order
 }
 
@@ -28,7 +30,7 @@ type Request struct {
 type Prelude interface {
 	// Prepare returns the steps that prepare the client's open block.
 	Prepare(gid mtm.GID) []Step
-	// Announce returns the steps that begin the announcing transaction and write the announcement.
+	// Announce returns the statements that begin a second transaction, which tells the other nodes about the one that the client has prepared.
 	Announce(gid mtm.GID) []Step
 	// Undo returns the step that rolls back the transaction that Prepare has prepared.
 	Undo(gid mtm.GID) Step
@@ -37,7 +39,7 @@ type Prelude interface {
 // Mode says whether a transaction block commits on all nodes or only locally.
 type Mode uint8
 
-// The values of Mode.
+// The ways in which a transaction block can commit.
 const (
 	// Unknown means that PostgreSQL must be asked what the block wrote (see State.Writes).
 	Unknown Mode = iota
@@ -73,9 +75,10 @@ type Wrote string
 const (
 	WroteNothing Wrote = "nothing" // the transaction has no transaction ID
 	WroteTable   Wrote = "table"   // the transaction wrote a replicated table, or ran DDL in a function
-	WroteLarge   Wrote = "large"   // as WroteTable, and it may also have written a large object
-	WroteCursor  Wrote = "holds"   // the transaction has declared a cursor WITH HOLD
-	WroteElse    Wrote = "else"
+	// WroteLarge means that the transaction must be replicated, and may also have written a large object.
+	WroteLarge  Wrote = "large"
+	WroteCursor Wrote = "holds" // the transaction has declared a cursor WITH HOLD
+	WroteElse   Wrote = "else"
 )
 
 // Mode returns how the block must commit, given PostgreSQL's report w of what it wrote. Its deferred triggers must have run.
@@ -108,7 +111,8 @@ var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS
 // is assumed to have written one, because committing on all nodes is always correct.
 const maxAsked = 64
 
-// written returns the parameters of wroteSQL. They include tables that seem to be only read, in case the analysis missed a write.
+// written returns the parameters of the query that asks whether a transaction has written a replicated table (wroteSQL), chiefly the tables to check.
+// Those include tables that seem to be only read, in case the analysis missed a write.
 func (r *Reach) written() []string {
 	tables := r.Relations(graph.Use)
 	if len(tables) > maxAsked {
@@ -120,12 +124,13 @@ func (r *Reach) written() []string {
 	return []string{r.Condition(!r.Defines), OIDs(tables), "false"}
 }
 
-// emitSQL makes a transaction that only locks visible to logical decoding. Its first column is the isolation level.
+// emitSQL writes a logical message, so that logical decoding sees the transaction even if it has only taken locks. The query's first column is the
+// transaction's isolation level.
 var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +
 	`COALESCE(pg_catalog.current_setting('mtm.wait_peer_commits', true), '') || ` +
 	`CASE pg_catalog.current_setting('transaction_isolation') WHEN 'serializable' THEN ' isolation=serializable' ELSE '' END)`)
 
-// The steps of a commit.
+// The SQL statements that the gateway runs in a client's session in order to commit its transaction.
 var (
 	// Characteristics returns the open transaction's isolation level and modes as SQL text, with which AND CHAIN begins the next transaction.
 	Characteristics = Declare("characteristics", Qualify(`SELECT ' ISOLATION LEVEL ' || pg_catalog.current_setting('transaction_isolation') `+
@@ -165,7 +170,8 @@ var (
 
 	writes        = Declare("locks", "SELECT "+wroteSQL)
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
-	// writesDrawn also counts the use of a sequence as a write to a table, if the other nodes must learn of that use.
+	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. Using a sequence counts as a write to a
+	// table, if the other nodes must learn of that use.
 	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
@@ -192,9 +198,9 @@ var (
 // Writes returns the query that asks PostgreSQL what the open transaction has written. The query's result is a Wrote.
 func (s *State) Writes() Step { return writes.With(s.Reach().written()...) }
 
-// LastWrites returns steps that run the deferred triggers, and then yield a Wrote. If the transaction's writes to system catalogs must be audited,
-// a blank and its ID follow. The audit is needed because logical decoding (capture) never sees a transaction that commits on this node alone, and
-// so cannot refuse those writes.
+// LastWrites returns statements that run the deferred triggers, and then report what the transaction has written (a Wrote). If its writes to system
+// catalogs must be audited, a blank and its ID follow. The audit is needed because logical decoding never sees a transaction that commits on this
+// node alone, and so cannot refuse those writes.
 func (s *State) LastWrites(check catalog.Check) []Step {
 	r := s.Reach()
 	steps := s.NoteSequences(r.runDeferred())
@@ -243,7 +249,8 @@ func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	return doubt.With(r.Condition(true), strconv.FormatBool(certain), OIDs(watched), strconv.FormatBool(onlyByKeys)), true
 }
 
-// Holds interprets the result of Doubt's query, and reports whether the transaction must be held open instead of prepared.
+// Holds reports whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must stay open during its commit instead. answer is
+// the result of the query from Doubt: "t", "f", or a list of the relations that the transaction has locked.
 func (s *State) Holds(answer string) bool {
 	for lock := range strings.FieldsSeq(answer) {
 		if oid, err := strconv.ParseUint(lock[1:], 10, 32); err == nil && s.Node.Catalog.Unprepares(uint32(oid), graph.Kind(lock[0])) {
@@ -275,9 +282,11 @@ type Closing struct {
 	Check    catalog.Check
 	Reach    *Reach
 
-	// Before runs ahead of the step that emits the transaction's logical message and returns its isolation level.
+	// Before has the statements that run first when a transaction is about to be prepared, ahead of the one that writes its logical message to the
+	// WAL.
 	Before []Step
-	// After runs behind the step that returns the isolation level. If one of these steps returns a row, that row replaces the result.
+	// After has the last statements before PREPARE TRANSACTION. If one of them returns a row, that row replaces the transaction's isolation level as
+	// the result that the gateway reads.
 	After []Step
 	// Prepared, if not nil, is called with the result of the closing steps once the transaction is prepared, before the cluster is told. It may
 	// return a warning for the client.
@@ -291,7 +300,8 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}
-	// mtm.check_commit() tells the audit which new catalog rows are local to this node: those of a temporary schema, or of a database's settings.
+	// mtm.check_commit() marks the new system catalog rows that are local to this node, so that the check for unreplicated catalog writes accepts
+	// them: those of a temporary schema, or of a database's settings.
 	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
 		return append(append(c.Before, emitChecked), c.After...)
 	}
@@ -313,10 +323,11 @@ func (s *State) Refused(e *mtm.Error, suspects []string, level string, catalogs 
 	if strings.Contains(e.Msg, "PREPARE") {
 		l.Suspects = suspects
 	}
-	// After a notification, only the retry is marked as unpreparable, and not the whole session.
+	// If a NOTIFY made PREPARE TRANSACTION fail, only this transaction's retry is expected to fail too. Any other cause marks the whole session.
 	s.Temporary, s.Block.Temporary = s.Temporary || !l.Wary, true
 	return l
 }
 
-// AccessPrefix starts the result of a serializable transaction's Closing steps, if that result reports what the transaction has read.
+// AccessPrefix starts the result of a serializable transaction's last query before PREPARE TRANSACTION, if that result lists what the transaction has
+// read instead of giving its isolation level.
 const AccessPrefix = "access "

@@ -18,10 +18,12 @@ const maxCalls = 5000
 // TakesLock is the set of effects that mean taking an advisory lock, at session or transaction level.
 const TakesLock = statement.SessionLock | statement.TransactionLock
 
-// asked has the effects that a commit checks with PostgreSQL if the transaction ran code that cannot be analyzed (statement.Obscure).
+// asked has the side effects that a transaction is assumed to have had if it ran code that cannot be analyzed: table locks, advisory locks, writes to
+// large objects and use of sequences. The commit then asks PostgreSQL whether they really happened.
 const asked = statement.LocksTable | statement.TransactionLock | statement.WritesLarge | statement.Draws
 
-// remember merges the effects and names of code into kept. If a list would exceed maxCalls, kept becomes statement.Obscure.
+// remember adds the side effects of a statement's code, and the names that it mentions, to the running summary kept. If a list of names would exceed
+// maxCalls, kept is marked as able to do anything (statement.Obscure).
 func remember(kept *statement.Code, code statement.Code) {
 	kept.Effects, kept.Commands = kept.Effects|code.Effects, kept.Commands|code.Commands
 	add := func(to *[]string, names []string) {
@@ -46,9 +48,10 @@ func remember(kept *statement.Code, code statement.Code) {
 
 // keptCode accumulates code that the shared catalog Snapshot does not contain, such as prepared statements, and caches its possible effects.
 type keptCode struct {
-	code  statement.Code
-	any   bool
-	by    *catalog.Snapshot // the Snapshot from which facts was computed, or nil if facts is stale
+	code statement.Code
+	any  bool
+	// by is the version of the catalog from which the cached side effects in facts were computed, or nil if they must be computed again.
+	by    *catalog.Snapshot
 	facts graph.Facts
 }
 
@@ -100,7 +103,7 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	case st == LargeCall.Statement:
 		return graph.Facts{}
 	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any):
-		// An unread statement may do anything, unless it is a Bind of a statement that SQL's PREPARE has defined.
+		// A statement whose text the gateway has not analyzed may do anything, unless it runs a statement whose code is known from SQL's PREPARE.
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
 		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
@@ -143,7 +146,7 @@ func (s *State) noteEffects(st Statement) {
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
 		if st.Kind != statement.Session {
-			// The kind Session means PREPARE here, whose code Planner.Read has already recorded.
+			// The only session command that stores code is PREPARE, whose code was already recorded when its text was parsed (Planner.Read).
 			b.defined.add(st.Body)
 		}
 		return
@@ -240,7 +243,8 @@ func (s *State) mayWrite(read Statement) bool {
 // privateCode is the code of a session's temporary objects, which the shared catalog Snapshot lacks. Any statement of the session may run this
 // code.
 type privateCode struct {
-	// named has the code of every statement that may have created a temporary object.
+	// named summarizes every statement of the session that may have created a temporary object: its side effects, and the functions and tables that
+	// it names.
 	named keptCode
 	// stored has the definitions of the session's temporary views, functions, triggers and defaults.
 	stored keptCode

@@ -2,8 +2,8 @@ package plan
 
 import "mtm/sql/statement"
 
-// Feature extends the plans of one session with extra steps. Its methods must not block: work that waits belongs in a Job. Observe may be called
-// while one of the feature's Jobs runs.
+// Feature is a plug-in of a session, such as cluster-wide locking, that adds the gateway's own SQL around the client's statements and commits. Its
+// methods must not block: work that waits belongs in a Job. Observe may be called while one of the feature's Jobs runs.
 type Feature interface {
 	// Statement may change or extend the plan of a statement. It is called at least once before each run of the statement.
 	Statement(p *Plan)
@@ -22,25 +22,25 @@ type Event struct {
 	Stmts []*statement.Statement
 }
 
-// EventKind says what has happened.
+// EventKind says what has happened in a session, such as a completed statement or the end of a transaction.
 type EventKind uint8
 
-// The kinds of Event.
+// The events of a session about which its plug-ins (Feature) are notified.
 const (
 	Parsed     EventKind = iota // the client has sent Text, which consists of Stmts
 	Completed                   // a statement of the client has succeeded, with the tag Text
 	Undone                      // the transaction or a subtransaction may have ended
-	NoSnapshot                  // the session has no snapshot now
+	NoSnapshot                  // the session holds no MVCC snapshot now, so its next statement takes a new one
 	Notified                    // a notification has come on the channel Text
 )
 
-// Moment says when a chore would run.
+// Moment is a point in a session at which a plug-in (Feature) may run housekeeping work.
 type Moment uint8
 
-// The moments for chores.
+// The points in a session at which housekeeping work may run.
 const (
-	// AfterTransaction is when the gateway has committed or rolled back a transaction, but has not told the client yet. A chore at this moment must
-	// not use its Conn.
+	// AfterTransaction is when the gateway has committed or rolled back a transaction, but has not told the client yet. Housekeeping work at this
+	// moment must not use the session's connection (Conn).
 	AfterTransaction Moment = iota
 	// BetweenRequests is when the client's last request is fully answered.
 	BetweenRequests
@@ -61,10 +61,11 @@ func (Passive) Observe(Event) {}
 // Chore implements Feature.
 func (Passive) Chore(*State, Moment) Job { return nil }
 
-// Planner makes the plans of one session.
+// Planner decides, for each statement of one session, whether to forward, refuse or replace it, and which SQL of the gateway's runs around it.
 type Planner struct {
 	State
-	Features []Feature // their steps run in this order
+	// Features are the session's plug-ins, such as cluster-wide locking. The statements that they add run in the order of this slice.
+	Features []Feature
 }
 
 // Observe passes e to every feature.

@@ -57,7 +57,7 @@ type ReadOnlyDefault struct {
 // NewReadOnlyDefault returns the ReadOnlyDefault of a session that starts with the given value.
 func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on, on} }
 
-// Undo restores the value from before the open transaction.
+// Undo reverts the client's default_transaction_read_only to its value from before the open transaction, as a rollback does.
 func (r *ReadOnlyDefault) Undo() { r.Current = r.atIdle }
 
 // EndTransaction keeps the client's default_transaction_read_only as the last transaction set it, or reverts it after a rollback. It also notices

@@ -5,8 +5,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// Fixture loaders enable or disable the triggers of all tables in one Query. If such statements qualify as light DDL (package schema, light.sql),
-// they are announced and locked as one statement, so the other nodes need no message for each.
+// Tools that load test fixtures enable or disable the triggers of all tables in one Query. Where possible, the gateway replicates such a series and
+// locks its tables as one statement, so the other nodes need no message for each ("light DDL": package schema, light.sql).
 
 // maxJoined is the most ENABLE or DISABLE TRIGGER statements that Join merges, so that all their tables can be locked in advance.
 const maxJoined = 500

@@ -15,9 +15,9 @@ import (
 // Sending says which transactions are checked for large objects.
 type Sending uint8
 
-// The values of Sending.
+// The policies for checking transactions for changes to large objects, which logical decoding does not replicate by itself.
 const (
-	// SendsNone checks no transaction, because nothing is available to send large objects.
+	// SendsNone checks no transaction for changes to large objects, because this gateway has no means to replicate them.
 	SendsNone Sending = iota
 	// ChecksLikely checks the transactions whose code may have written a large object.
 	ChecksLikely

@@ -11,11 +11,12 @@ import (
 // Place says in what kind of block a statement would run.
 type Place uint8
 
-// The values of Place.
+// The kinds of transaction block in which a statement can run.
 const (
 	// Outside means that no transaction block is open.
 	Outside Place = iota
-	// Wrapping is the block that the gateway opens around a Wrapped request. The statement was first planned as Outside.
+	// Wrapping is the transaction block that the gateway opens around a client's autocommit request, so that it can commit the writes on all nodes.
+	// The statement was first planned as if no block were open.
 	Wrapping
 	// Implicit is a block that the gateway has opened within a Query, where PostgreSQL would use an implicit transaction block.
 	Implicit
@@ -44,17 +45,20 @@ func (p Place) Open() bool { return p != Outside && p != FailedOne }
 // Action is what the session does with a statement.
 type Action uint8
 
-// The values of Action.
+// The things that a session can do with a client's statement.
 const (
-	Send       Action = iota // forward the statement to PostgreSQL
-	Refuse                   // answer with Plan.Refusal
-	Begin                    // forward a BEGIN that opens a block
-	BeginAgain               // run a BEGIN inside an open block as a Step, and answer with Plan.Tag
-	Commit                   // commit the block
-	Abort                    // forward a ROLLBACK
-	Mend                     // forward a statement that may end or recover a failed block, and then read the new status
-	Rechain                  // end a failed block, begin the next one, and answer with Plan.Tag
-	Replace                  // run Plan.Instead, and answer with Plan.Tag
+	Send   Action = iota // forward the statement to PostgreSQL
+	Refuse               // answer with Plan.Refusal
+	Begin                // forward a BEGIN that opens a block
+	// BeginAgain handles a BEGIN inside an open transaction block: the gateway runs it as its own statement, and sends the client the command tag.
+	BeginAgain
+	Commit // commit the block
+	Abort  // forward a ROLLBACK
+	Mend   // forward a statement that may end or recover a failed block, and then read the new status
+	// Rechain emulates AND CHAIN in a failed block: the gateway rolls the block back, begins the next one, and answers ROLLBACK.
+	Rechain
+	// Replace runs the gateway's own code (Plan.Instead) in place of the client's statement, and answers with the command tag Plan.Tag.
+	Replace
 )
 
 // Plan describes how the session handles one statement: the action, and the steps that run before and after it.
@@ -71,20 +75,24 @@ type Plan struct {
 	Warning *mtm.Error
 	Tag     string
 
-	// Early runs before any statement of the request. If it returns an error, the statement is refused.
+	// Early, if not nil, is work of the gateway that runs before any statement of the client's request. If it returns an error, the statement is
+	// refused.
 	Early Job
 	// Before and After run around the statement, in its transaction.
 	Before []Step
 	After  []Step
-	// Trial, if not nil, may have the statement undone and repeated. If it is nil, the first run is final.
+	// Trial, if not nil, checks each run of the statement, and may have it undone and repeated, as when SELECT FOR UPDATE has locked a row that
+	// another node has locked too. If Trial is nil, the first run is final.
 	Trial Trial
-	// Instead runs in place of the statement when Action is Replace. It may return ErrDeclined if the statement is Alone.
+	// Instead is the gateway's code that runs in place of the client's statement when Action is Replace. If the statement is the only one of its
+	// transaction, Instead may return ErrDeclined to have it run normally.
 	Instead Job
 	// Finally runs after the request has been answered, before its ReadyForQuery.
 	Finally Job
 }
 
-// ErrDeclined is returned by a Plan.Instead job that has done nothing. The session then runs the statement normally.
+// ErrDeclined is returned by code that was to run in place of a client's statement (Plan.Instead), if it has done nothing. The session then sends the
+// statement to PostgreSQL as usual.
 var ErrDeclined = &mtm.Error{Code: "XX000", Msg: "declined"}
 
 var warnNoBlock = &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}
@@ -194,7 +202,8 @@ func (p *Plan) control() {
 	case p.Where == Outside:
 		p.Action = Begin
 		if wants := p.State.NeedsReadWrite(p.Statement); wants && !p.Writable {
-			// The client's read-only default has changed since it prepared this BEGIN.
+			// The client has changed default_transaction_read_only since it prepared this BEGIN, so the access mode in the prepared text must be
+			// corrected.
 			p.After = append(p.After, readWrite)
 		} else if !wants && p.Writable {
 			p.After = append(p.After, readOnly)

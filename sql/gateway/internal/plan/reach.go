@@ -20,17 +20,20 @@ const maxSnapshots = 8
 
 // ran records the code that a transaction block has run, from which Reach lists the relations that the block may have used.
 type ran struct {
-	code     statement.Code
-	types    []uint32            // the OIDs of the user-defined types of the block's parameters
-	by       []*catalog.Snapshot // the catalog snapshots whose definitions PostgreSQL may have used
-	queries  bool                // the block has run a statement other than DDL that runs no code
-	defines  bool                // the block has run DDL that runs no code
-	fills    bool                // a statement has named a table as the target of a write
-	executes bool                // the block has run a statement that PREPARE has defined
+	code  statement.Code
+	types []uint32            // the OIDs of the user-defined types of the block's parameters
+	by    []*catalog.Snapshot // the catalog snapshots whose definitions PostgreSQL may have used
+	// queries is true once the transaction has run a query, a write, or any other statement that may run user code, as opposed to only plain DDL.
+	queries bool
+	// defines is true if the transaction has run plain DDL that executes no user code, such as DROP or GRANT, before any query.
+	defines  bool
+	fills    bool // a statement has named a table as the target of a write
+	executes bool // the block has run a statement that PREPARE has defined
 	unlisted bool
 }
 
-// addSnapshot records that PostgreSQL may use the definitions in known from now on.
+// addSnapshot records that the transaction may run functions and triggers as the cached catalog known defines them. Its commit lists the relations
+// that it may have used under each recorded version of the catalog.
 func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	switch n := len(r.by); {
 	case n > 0 && r.by[n-1] == known:
@@ -51,7 +54,7 @@ func (r *ran) addSnapshot(known *catalog.Snapshot) {
 // still run the definitions of this moment later on.
 func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 
-// noteReach adds st, whose effects are facts, to the code from which the block's relations are listed.
+// noteReach records the code of st, whose side effects are facts, so that the commit can list the relations that the transaction may have used.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
 	switch {
@@ -151,11 +154,13 @@ func (s *State) KnowsTemporary(schema uint32, objects *catalog.Private) {
 // Reach describes the effects that a transaction block's code may have had, and the relations and sequences that it may have used.
 type Reach struct {
 	graph.Facts
-	Traits graph.Traits // the union of the reached relations' traits
-	// Listed is true if the lists of relations and sequences are complete, provided that the SQL condition Listed also holds. If false, the lists
-	// are empty.
+	// Traits has the properties of all relations that the transaction may have used, such as being temporary or having a deferrable trigger.
+	Traits graph.Traits
+	// Listed is true if the gateway could predict, from the transaction's code, all relations and sequences that it may have used; queries must still
+	// test the SQL condition Listed. If false, the lists are empty, and the commit must read pg_locks instead.
 	Listed bool
-	// Defines is true if the block has run only DDL that runs no code. The lists omit the relations that this DDL has locked.
+	// Defines is true if the transaction has run nothing but DDL that executes no user code. The predicted lists of the relations that it used omit
+	// those that this DDL has locked.
 	Defines bool
 
 	ran    ran
@@ -164,8 +169,8 @@ type Reach struct {
 	latest *catalog.Index
 }
 
-// Reach returns what the open block may have used. A block without any client statement belongs to a Job, whose code is unknown, so its Reach is
-// not Listed.
+// Reach predicts, from the code that the open transaction has run, its side effects and the relations and sequences that it may have used. A
+// transaction without any client statement is the gateway's own, whose code is not recorded, so its relations count as unknown.
 func (s *State) Reach() *Reach {
 	b := &s.Block
 	b.ran.addSnapshot(s.Node.Catalog)
@@ -187,7 +192,8 @@ func (s *State) reachOf(r ran) *Reach {
 	}
 	var objects *catalog.Private
 	if t := &s.temporary; !t.stale {
-		// If the temporary objects are stale, found.schema stays 0, so the SQL condition Listed holds only in a session without a temporary schema.
+		// If the session's temporary objects may have changed since they were read, found.schema stays 0. Queries then trust the predicted list of
+		// relations only if the session has no temporary schema (see Listed).
 		objects, found.schema = t.objects, t.schema
 	}
 	for _, known := range r.by {
@@ -241,14 +247,14 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 // Counted reports whether PostgreSQL's statistics counters cover all that the block did, that is, its code cannot have turned track_counts off.
 func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
-// MayHave reports whether the block may have had any of the given effects. If the block is not Listed, it also returns true when any object in the
-// catalog has the trait.
+// MayHave reports whether the transaction may have had any of the given side effects, such as taking an advisory lock. If the relations that it used
+// are unknown, MayHave also returns true when any object in the database has the corresponding property, trait.
 func (r *Reach) MayHave(effects statement.Effects, trait graph.Traits) bool {
 	return r.All()&effects != 0 || !r.Listed && r.latest.Any(trait)
 }
 
-// Outgrown reports whether the code of r, which must be Listed, reaches more sequences under the latest catalog than r lists. If tables is true,
-// additional tables count too.
+// Outgrown reports whether concurrent DDL lets the transaction's code use more sequences than the earlier prediction r lists. If tables is true,
+// additional tables count too. r must be a complete prediction (Listed).
 func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
@@ -277,12 +283,14 @@ func (s *State) Unsettled() bool {
 	return true
 }
 
-// Listed is the SQL condition under which a Reach's lists can be trusted: track_counts is on, and the session's temporary schema is the expected
-// one. $1 comes from Reach.Condition. Steps that use Listed put each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
+// Listed is the SQL condition under which a query may trust the gateway's prediction of the relations that a transaction used, instead of reading
+// pg_locks: track_counts is on, and the session's temporary schema is the expected one. $1 comes from Reach.Condition. Queries that use Listed put
+// each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
 const Listed = "(SELECT pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid)"
 
-// Condition returns the parameter $1 of the SQL condition Listed. The value makes the condition false unless r is Listed and holds is true, by
-// which the caller says that the lists suffice for its query.
+// Condition returns the parameter $1 of the SQL condition Listed, by which a query chooses between the predicted list of the transaction's relations
+// and a search of pg_locks. The value is the OID of the session's temporary schema. If the list is incomplete, or the caller passes false because its
+// query needs more than the list, the value makes the condition false.
 func (r *Reach) Condition(holds bool) string {
 	if !r.Listed || !holds {
 		return "1" // no schema has this OID

@@ -41,7 +41,7 @@ func Refused(e *mtm.Error) Statement {
 	return Statement{Statement: &statement.Statement{Kind: statement.Refused, Code: e.Code, Why: e.Msg, Hint: e.Hint}}
 }
 
-// Splitter is statement.Split, or a cache of it.
+// Splitter splits a query string into classified statements, and returns false if it cannot. It is statement.Split, or a cache of its results.
 type Splitter func(text string) ([]*statement.Statement, bool)
 
 // Read splits text into statements, and appends at least one to stmts. PostgreSQL is later sent their Source, with State.Patches applied.
@@ -129,7 +129,7 @@ func (st Statement) Kept() Statement {
 // Own returns the text of st alone, as the client sent it. It is empty if the lexer did not read the statement, or if Kept has dropped the text.
 func (st Statement) Own() string {
 	if st.End > len(st.Source) {
-		// The cached offsets may come from a text that differs from this one in its digits.
+		// The statement's offsets come from a cache that ignores digits, so they may belong to a longer text than this one.
 		return st.Source
 	}
 	return st.Text(st.Source)

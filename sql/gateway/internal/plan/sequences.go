@@ -7,9 +7,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn returns a FROM item whose column d is the result of mtm.drawn, which reports the transaction's use of sequences. The item has no row if the
-// session has read the page of no listed sequence, and so has used none. $1 is the parameter of Listed, and State.Draws supplies the three
-// parameters from $n on.
+// Drawn returns an SQL FROM item whose column d describes the transaction's use of sequences, for the other nodes (the result of mtm.drawn). The item
+// has no row if the session's statistics show that it has read none of the sequences that its code can reach, and so has used none. $1 comes from
+// Reach.Condition, and State.Draws supplies the three parameters from $n on.
 //
 // The candidate sequences are passed in the setting mtm.drawn_from, which is empty if they are not listed. A schema that is not upgraded yet
 // ignores the setting. The item avoids joins, because PostgreSQL would JIT-compile the query if the session had disabled the join method.
@@ -20,8 +20,9 @@ func Drawn(n int, standing, mayLock string) string {
 		`FROM (%s OFFSET 0) s (used) WHERE used <> '{}' OFFSET 0) m (d)`, standing, mayLock, used))
 }
 
-// Draws returns the three parameters of Drawn: whether the lists of sequences suffice, the sequences whose use shows in the page-read counters, and
-// those whose use may not show there.
+// Draws returns three parameters for the query that asks PostgreSQL which sequences the transaction has used (see Drawn). The first is false if the
+// transaction may have called setval(), whose sequence cannot be predicted. The second lists the sequences that its code can reach, and whose use
+// would show in the session's page-read statistics. The third lists those whose use may not show there, such as sequences with CACHE above 1.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
 	for _, oid := range r.Sequences() {

@@ -22,11 +22,12 @@ const maxSettings, maxValues = 200, 64 << 10
 type savedSettings struct {
 	// values maps a setting's name to "x" plus its value in hexadecimal, or to "" if the session has not set it.
 	values map[string]string
-	// changed is true if a setting may have changed since values was read.
+	// changed is true if the session may have changed a setting since the gateway last read and saved their values, so that it must read them again.
 	changed bool
-	// stale is true if values may be wrong, because a transaction that has already ended may have changed a setting.
+	// stale is true if the saved values of the session's settings may be out of date, because a transaction that has already ended may have changed
+	// one. They cannot be used to undo an aborted transaction's SETs then.
 	stale bool
-	// partial is true if the session may have changed settings that are missing from values.
+	// partial is true if the session may have changed settings whose names the gateway does not know, and whose values it therefore has not saved.
 	partial bool
 }
 

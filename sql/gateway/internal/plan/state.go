@@ -10,7 +10,7 @@ import (
 // Status is the transaction status that a ReadyForQuery message reports.
 type Status byte
 
-// The values of Status.
+// The transaction statuses of PostgreSQL's protocol: no transaction, in a transaction block, and in a failed block.
 const (
 	Idle    Status = 'I'
 	InBlock Status = 'T'
@@ -54,7 +54,8 @@ type Node struct {
 	Catalog      *catalog.Snapshot
 	ClusterLocks bool // advisory locks, row locks and SERIALIZABLE are enforced across nodes
 	LastingLocks bool // the session holds a cluster-wide session-level advisory lock
-	Refuses      bool // the node does not serve this client
+	// Refuses is true if the node currently refuses this client's reads and writes.
+	Refuses      bool
 	LargeObjects Sending
 	Lags         bool // the node may lack acknowledged commits, so the session must wait for them before it reads
 }
@@ -74,30 +75,35 @@ type Block struct {
 	// Locked is true if the block has run LOCK TABLE.
 	Locked  bool
 	Effects statement.Effects
-	// Commands has the notable commands that the block's code, including triggers, is known to contain.
+	// Commands flags the commands that need special handling, such as LISTEN or setval(), that the transaction's statements, functions or triggers
+	// contain.
 	Commands statement.Commands
 
-	tags         tags
-	defined      keptCode          // the code of the functions, triggers and rules that the block has created
-	called       []string          // the user functions that the block's statements call by name
-	fired        statement.Effects // see graph.Facts.Fired
+	tags    tags
+	defined keptCode // the code of the functions, triggers and rules that the block has created
+	called  []string // the user functions that the block's statements call by name
+	// fired has the side effects, such as notifications, that the transaction may have had indirectly, through triggers and the like.
+	fired        statement.Effects
 	firstCatalog *catalog.Snapshot // the catalog snapshot at the block's first read or write
 	ran          ran
 
-	sets        []string // the settings that the block may have changed for the session
-	setsUnknown bool     // the block may also have changed settings that are not in sets
+	sets []string // the settings that the block may have changed for the session
+	// setsUnknown is true if the transaction may have changed settings whose names the gateway does not know, and so cannot restore after an abort.
+	setsUnknown bool
 }
 
 // tags is a set of flags that summarize which kinds of statements a block has run, mostly taken from their command tags.
 type tags uint8
 
 const (
-	tagRan    tags = 1 << iota // a statement that may have written
-	tagWrote                   // a statement that is known to have written
-	tagForgot                  // RESET, which may have cleared mtm.ddl_nested, the record of DDL in a function
-	tagAlters                  // ALTER, DO or CALL
-	tagLocks                   // TRUNCATE or LOCK TABLE
-	tagSet                     // a statement that may have changed a setting
+	tagRan   tags = 1 << iota // the transaction has run a statement that may have written
+	tagWrote                  // the transaction has run a statement that is known to have written
+	// tagForgot means that the transaction has run RESET. That may have cleared the setting mtm.ddl_nested, which records DDL inside a function, so
+	// PostgreSQL can no longer show that the transaction has nothing to replicate.
+	tagForgot
+	tagAlters // the transaction has run ALTER, DO or CALL, which may write system catalogs
+	tagLocks  // the transaction has run TRUNCATE or LOCK TABLE
+	tagSet    // the transaction has run a statement that may have changed a setting
 )
 
 func (b *Block) saw(t tags) bool { return b.tags&t != 0 }
@@ -112,7 +118,7 @@ func (b *Block) LocksTables() bool { return b.DDL || b.saw(tagLocks) }
 func (s *State) Ready(status Status) {
 	s.Status, s.Began = status, status != Idle
 	if status == Idle {
-		if s.Block.saw(tagSet) { // a SET LOCAL ends
+		if s.Block.saw(tagSet) { // the end of the transaction reverts any SET LOCAL, which counts as a change of settings
 			s.SetCount++
 		}
 		s.Block, s.saved.stale = Block{}, s.saved.stale || s.saved.changed && !s.Undone
@@ -175,7 +181,7 @@ func (s *State) Runs(st Statement) {
 	case statement.Session:
 		b.ReadOnly = false // a SET may make the block writable
 		s.ReadOnly.note(st)
-	case statement.Unknown: // such as a call by the fast-path interface
+	case statement.Unknown: // the gateway has no text to analyze, as for a fast-path FunctionCall, so assume a write
 		b.ReadOnly = false
 		b.Effects |= statement.WritesLarge
 		b.tags |= tagRan

@@ -30,13 +30,14 @@ type Step struct {
 // StepFlags are options that say how the session runs a Step.
 type StepFlags uint8
 
-// The flags of a Step.
+// The options for a statement that the gateway runs in a client's session.
 const (
 	// Token makes the session append a token as the last parameter. The token authenticates the logical message that the step emits.
 	Token StepFlags = 1 << iota
 	// Ends marks a step that ends the transaction, which may already be aborted.
 	Ends
-	// UsersCode marks a step that may run user code and has no parameters. Its errors keep their CONTEXT, which cannot leak a token.
+	// UsersCode marks a statement of the gateway's that may run user code, such as deferred triggers. Its errors keep their CONTEXT field, which is
+	// otherwise removed because it could show a secret token among the parameters. Such a statement must have no parameters.
 	UsersCode
 	// Silent keeps the step's notices from the client.
 	Silent
@@ -91,7 +92,7 @@ func (s Step) Noting(note func(s *State, value string)) Step {
 	return s
 }
 
-// General-purpose steps, which belong to no single feature.
+// Short SQL statements that several parts of the gateway run in a client's session.
 var (
 	Rollback      = Declare("rollback", "ROLLBACK").Flagged(Ends)
 	GuardOn       = Declare("guard_on", "SET default_transaction_read_only = on")
@@ -119,7 +120,8 @@ func Array(texts []string) string {
 	return "{" + strings.Join(quoted, ",") + "}"
 }
 
-// Job is a feature's work that may block, on PostgreSQL or on other nodes. The session's driver runs the Job while the session does nothing else.
+// Job is work that a session's plug-in (Feature) does in Go, and that may block on PostgreSQL or on other nodes. The session does nothing else while
+// a Job runs.
 type Job func(ctx context.Context, c Conn) *mtm.Error
 
 // Conn is what a Job may do with its session. Once the connection to PostgreSQL has ended, each method fails.
@@ -147,11 +149,12 @@ type Conn interface {
 	State() State
 }
 
-// Wait is something that Conn.Await waits for.
+// Wait describes a wait of a session outside PostgreSQL, such as for a lock on another node: Run blocks until it is over. See Conn.Await.
 type Wait struct {
 	Run   func(context.Context) *mtm.Error
-	Every time.Duration     // how often Check is called, or 0 for never
-	Check func() *mtm.Error // may use the Conn, and ends the wait if it returns an error
+	Every time.Duration // how often Check is called, or 0 for never
+	// Check is called periodically during the wait, and may run SQL in the session. If it returns an error, the wait ends.
+	Check func() *mtm.Error
 }
 
 // Timeout is the error of a statement that exceeded lock_timeout ("lock") or statement_timeout ("statement").

@@ -10,11 +10,12 @@ import (
 // Trial controls a statement that may have to run several times, such as SELECT FOR UPDATE. The session withholds each run's response, and undoes
 // and repeats the run until Judge accepts it. The methods that take no context must not block.
 type Trial interface {
-	// Steps returns the statements that run before and after each run. before must have a Note.
+	// Steps returns the gateway's SQL statements that run before and after each run of the client's statement. before must have a result callback
+	// (Note).
 	Steps() (before, behind Step)
 	// Judge is called after each run. It returns nil to accept the run, or ErrAgain to have it undone and repeated.
 	Judge(ctx context.Context, c Conn, run Run) *mtm.Error
-	// Prepare is called before each repetition.
+	// Prepare is called after a run of the client's statement was undone, before the statement runs again. An error fails the statement.
 	Prepare(ctx context.Context, c Conn) *mtm.Error
 	// Abandon is called when the statement has finally failed.
 	Abandon(ctx context.Context, c Conn) *mtm.Error
@@ -25,12 +26,13 @@ type Trial interface {
 // Run tells Trial.Judge how a run of the statement ended, and whether it can be repeated.
 type Run uint8
 
-// The values of Run.
+// The ways in which one run of a repeatable statement, such as SELECT FOR UPDATE, can end.
 const (
 	Repeatable Run = iota
-	// Last is a run that cannot be repeated, so Judge must not return ErrAgain.
+	// Last is a run of a statement that cannot be undone and repeated, so Trial.Judge must accept it or fail it, and must not return ErrAgain.
 	Last
-	// Rehearsal is a run whose response was too long to buffer. If Judge accepts it, the statement runs once more, as Last.
+	// Rehearsal is a run of a statement whose response was too long to buffer, and was discarded. If Trial.Judge accepts the run, the statement runs
+	// one last time, and that response streams to the client.
 	Rehearsal
 	// Erring is a run that has failed and was undone. If Judge returns nil, the client gets the run's error.
 	Erring
@@ -39,7 +41,7 @@ const (
 // ErrAgain is returned by Trial.Judge to have the statement's run undone and repeated.
 var ErrAgain = &mtm.Error{Code: "XX000", Msg: "the statement is to run again"}
 
-// The savepoint commands with which the session undoes or keeps a run of a Trial.
+// The savepoint commands with which the session undoes or keeps one run of a statement that it may have to repeat, such as SELECT FOR UPDATE.
 var (
 	BeginTrial = Declare("trial", "SAVEPOINT _mtm_trial")
 	UndoTrial  = Declare("trial_undo", "ROLLBACK TO _mtm_trial")

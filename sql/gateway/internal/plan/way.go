@@ -11,7 +11,7 @@ import (
 // Form is how the client has sent a request.
 type Form uint8
 
-// The values of Form.
+// The two forms of a client's request: the simple and the extended query protocol.
 const (
 	Query Form = iota // one simple-protocol message, whose statements PostgreSQL runs as one transaction
 	Batch             // extended-protocol messages up to a Sync
@@ -20,17 +20,18 @@ const (
 // Way is the strategy by which the session sends the statements of one request to PostgreSQL.
 type Way uint8
 
-// The values of Way.
+// The strategies for sending a client's request to PostgreSQL.
 const (
 	// Forward sends the statements unchanged.
 	Forward Way = iota
-	// Guarded sends the statements under the read-only default, and holds back the response. If they try to write, they run again as Wrapped.
+	// Guarded sends the statements outside a transaction block, with default_transaction_read_only on, and holds back the response. If they fail
+	// because they try to write, they run again in a writable block that the gateway opens (Wrapped).
 	Guarded
 	// Unguarded turns the read-only default off first, for a statement that PostgreSQL refuses both in a block and in a read-only transaction.
 	Unguarded
 	// Wrapped runs the statements in a block that the gateway opens and commits, and retries after a conflict.
 	Wrapped
-	// Stepwise handles the statements one at a time, each according to its Action.
+	// Stepwise sends the statements one at a time, because the gateway must act between them, as for BEGIN, COMMIT or DDL.
 	Stepwise
 )
 
@@ -54,7 +55,8 @@ func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone boo
 // Way chooses how a request is sent to PostgreSQL. plans must come from PlanAll. repeatable is true if the request's messages can be sent again.
 func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	for i := range plans {
-		// Mark the reads that may write before any return, because NeedsBlock relies on the marks too.
+		// Mark every read that may write before the checks below can return, because the decision to open a block (NeedsBlock) relies on the marks
+		// too.
 		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(p.Statement)) {
 			p.MarkWrote()
 		}
@@ -124,7 +126,8 @@ func Plain(st Statement) bool {
 
 // Attempt holds the options for the next run of a request that the gateway wraps in its own transaction block.
 type Attempt struct {
-	// AtOnce sends PREPARE TRANSACTION in the same write as the statement. The statement therefore holds a commit permit while it runs.
+	// AtOnce sends PREPARE TRANSACTION together with the client's statement, which saves a round trip. The session must then obtain the node's
+	// permission to commit first, and holds it while the statement runs.
 	AtOnce bool
 	// Once is true if the request cannot be retried, because the client's data is not buffered or a rollback would not undo all its effects.
 	Once bool
@@ -132,7 +135,9 @@ type Attempt struct {
 	Hold bool
 
 	temporary bool // the session was known to use temporary objects
-	bare      bool // the statement is run in a form that touches fewer temporary objects (see Fallback)
+	// bare is true if the retry avoids temporary objects, which PREPARE TRANSACTION refuses: a function is created without checking its body, or
+	// REFRESH MATERIALIZED VIEW runs without CONCURRENTLY.
+	bare bool
 }
 
 // IsDML reports whether plans describe exactly one INSERT, UPDATE, DELETE or MERGE.
@@ -140,15 +145,16 @@ func IsDML(plans []Plan) bool {
 	return len(plans) == 1 && plans[0].Kind == statement.Write && plans[0].Has(statement.PlainDML)
 }
 
-// FirstAttempt chooses the options for the first run of a Wrapped request.
+// FirstAttempt decides how an autocommit request first runs in the gateway's transaction block: whether it may be retried, and whether PREPARE
+// TRANSACTION is sent together with its statement.
 func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	a := Attempt{Once: !repeatable}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
 		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
-	// AtOnce is never used the first time that a statement is seen: a slow one would be cancelled and repeated, which wastes the sequence values
-	// that it took.
+	// PREPARE TRANSACTION is never sent together with a statement that the gateway sees for the first time. If that statement were slow, it would be
+	// cancelled and repeated, which wastes the sequence values that it took.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
@@ -158,7 +164,8 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	return a
 }
 
-// Steps returns the steps that this attempt runs before first, the request's first statement.
+// Steps returns the gateway's SQL to run before first, the request's first statement. That SQL turns check_function_bodies off, if this attempt
+// retries the creation of a function whose body names a temporary object.
 func (a *Attempt) Steps(first Statement) []Step {
 	if a.bare && first.Has(statement.Routine) {
 		return []Step{noBodies}
@@ -224,10 +231,10 @@ func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 	return bound || read
 }
 
-// Use is what a message of a Batch does with a statement.
+// Use says whether an extended-protocol message parses, binds or executes its statement.
 type Use uint8
 
-// The values of Use.
+// The extended-protocol messages that refer to a statement.
 const (
 	Parse Use = iota
 	Bind

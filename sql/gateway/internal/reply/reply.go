@@ -9,7 +9,7 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Sizes, in bytes.
+// The limits on how much output is buffered for a client. Sizes are in bytes.
 const (
 	// WriteAt is the amount of output that is written to the client without waiting for more.
 	WriteAt = 16 << 10
@@ -17,7 +17,8 @@ const (
 	readLimit = 16 << 10
 	// answerLimit is how much of any other response is held back.
 	answerLimit = 1 << 20
-	// cancelHold is added to readLimit or answerLimit while a cancel request for the statement is in flight.
+	// cancelHold is how many more bytes of a response are held back from the client while a cancel request is in flight, so that the cancelled
+	// statement can still be retried unnoticed.
 	cancelHold = 1 << 20
 
 	// maxSentNotices is how many sent notices are remembered per request. A retry of the request sends any further ones a second time.
@@ -27,10 +28,10 @@ const (
 // Hold says which output a Buffer holds back from the client.
 type Hold uint8
 
-// The values of Hold.
+// The policies for holding a response back from the client, so that its request can be retried unnoticed. None holds nothing back.
 const (
 	None Hold = iota
-	// Answer holds back all output, up to readLimit.
+	// Answer holds back the response to a read, up to readLimit bytes, so that the read can be retried unnoticed if it turns out to write.
 	Answer
 	// Complete holds back all output up to answerLimit. Beyond that limit, it still holds back each CommandComplete and what follows it.
 	Complete
@@ -52,13 +53,15 @@ type Buffer struct {
 	// spilled is true if output that should have been held back was released early.
 	spilled bool
 	// extra is the number of bytes that may be held back beyond the usual limit.
-	extra  int
-	stage  stage
-	failed bool // see Failed
+	extra int
+	stage stage
+	// failed is true if the response to the client's current request contains an ErrorResponse.
+	failed bool
 
 	// sent has the checksums of the notices that were sent ahead of a held-back response, so that a retry does not send them again.
 	sent []uint32
-	// raised is how many of the notices in sent the current attempt has raised.
+	// raised counts the notices that the current attempt of a request has raised and that the client already has, so that a retry can skip
+	// duplicates.
 	raised int
 }
 
@@ -108,7 +111,8 @@ func (b *Buffer) add(msg []byte) {
 	}
 }
 
-// AddComplete appends a CommandComplete. Under the hold Complete, the message is held back even if earlier output had to be released.
+// AddComplete appends a CommandComplete to the client's output. While a commit's outcome is pending (the policy Complete), the message is held back
+// even if earlier rows had to be sent, because the client would take it as proof of the commit.
 func (b *Buffer) AddComplete(msg []byte) {
 	if b.stage.on {
 		b.completeStaged(msg)
@@ -171,7 +175,7 @@ func (b *Buffer) SendNotices() {
 	}
 }
 
-// Hold releases all held-back output, and applies h to the output that follows.
+// Hold lets all output that was held back go to the client, and sets the policy h for holding back the output that follows.
 func (b *Buffer) Hold(h Hold) {
 	b.free, b.hold, b.holding, b.spilled, b.extra = len(b.buf), h, h != None, false, 0
 }
@@ -196,7 +200,8 @@ func (b *Buffer) HoldMore() bool {
 	return !b.spilled
 }
 
-// Intact reports whether all output since the last call of Hold is still held back.
+// Intact reports whether the whole response since the last call of Hold is still held back from the client, so that the request can be retried
+// unnoticed.
 func (b *Buffer) Intact() bool { return b.holding && !b.spilled }
 
 // Drop discards the held-back output.
@@ -216,7 +221,7 @@ func (b *Buffer) DropResults() {
 		}
 	}
 	b.buf = b.buf[:first]
-	b.Leased = b.Leased && (left || !b.Intact()) // no lease is needed once all results are gone
+	b.Leased = b.Leased && (left || !b.Intact()) // the node needs its permission to serve reads (its lease) only if the client still gets results
 }
 
 // DropLastComplete removes the last CommandComplete that is held back.

@@ -6,12 +6,12 @@ import "slices"
 // Buffer's output.
 type stage struct {
 	on bool
-	// spills says what happens to data beyond answerLimit: it moves to the output if true, and is discarded if false.
+	// spills says what happens to a buffered response that exceeds answerLimit bytes: it goes on to the client if true, and is discarded if false.
 	spills bool
-	// overflow is true once the response has exceeded answerLimit.
+	// overflow is true once the statement's response has outgrown the buffer (answerLimit bytes), so that part of it was passed on or discarded.
 	overflow bool
 	data     []byte
-	// complete is the run's CommandComplete.
+	// complete is the CommandComplete of the statement's current run. The client gets it only if the run is kept.
 	complete []byte
 	// asides are asynchronous messages, which follow the response whether or not the run is kept.
 	asides []byte
@@ -27,7 +27,7 @@ func (b *Buffer) Lost() bool { return b.stage.overflow && !b.stage.spills }
 // Streamed reports whether part of the staged response has already moved to the output because it grew too large.
 func (b *Buffer) Streamed() bool { return b.stage.overflow && b.stage.spills }
 
-// Accept ends staging, and appends the staged response to the output.
+// Accept keeps a statement's run: it appends the response that was buffered since Stage to the client's output, and ends that buffering.
 func (b *Buffer) Accept() {
 	st := b.stage
 	b.stage = stage{}

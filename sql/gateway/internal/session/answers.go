@@ -49,7 +49,8 @@ func (s *Session) PieceFromBackend(b []byte) {
 type answers struct{ *Session }
 
 func (s answers) take(msg []byte, instead *mtm.Error) error {
-	// The placeholder is for messages that arrive while no response is expected: PostgreSQL is disconnecting, or an error comes late after a Flush.
+	// Messages can arrive while no response is expected: PostgreSQL is disconnecting, or an error comes late after a Flush. They are matched with a
+	// dummy expected response.
 	e := &backend.Expect{Op: 'E'}
 	if !s.pg.Idle() {
 		e = &s.pg.Owed()[0]
@@ -261,7 +262,8 @@ func (s answers) keep(owner backend.Owner, cause *mtm.Error, msg []byte) {
 		r.err, r.raw = cause, msg
 	}
 	if s.trial != nil {
-		// If the error turns out to be final, trial.fail raises it again for the client.
+		// The statement may be undone and run again, so the client does not get the error yet. If the error turns out to be final, trial.fail sends
+		// it.
 		return
 	}
 	if (owner == backend.Client || owner == backend.Exposed && first) && (!r.catch || !first || !s.out.Intact()) {

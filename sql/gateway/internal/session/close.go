@@ -9,11 +9,12 @@ import (
 
 // ending records why a session is ending, and what its client must still be told.
 type ending struct {
-	// cause is nil while the session is alive. Once it is set, PostgreSQL is unreachable, and closer.lost replaces the next state that needs it.
+	// cause is why the session is ending, or nil while it is alive. Once cause is set, PostgreSQL counts as unreachable, and the session shuts down
+	// (closer.lost) as soon as it would need PostgreSQL.
 	cause error
 	// fatal is the FATAL message for the client. If it is nil, the message is derived from cause.
 	fatal []byte
-	// eviction is the error that was passed to Session.Evict, or nil.
+	// eviction is the error with which the node has asked the session to end, for example at shutdown (Session.Evict), or nil.
 	eviction *mtm.Error
 	// answer, if not nil, reports a finished commit's outcome to the client. It is set while follow-up statements run, such as the BEGIN of AND
 	// CHAIN, in case the connection is lost then.
@@ -30,7 +31,7 @@ func (e *ending) lose(cause error) {
 
 func (e *ending) leave() { e.lose(wire.ErrLeft) }
 
-// closer groups the states that end a session.
+// closer groups the methods of the session's state machine that disconnect from PostgreSQL and tell the client why the session ends.
 type closer struct{ *Session }
 
 // cut closes the connection to PostgreSQL. The client gets e as a FATAL error or, if e is nil, an error that the connection was lost.
@@ -48,7 +49,7 @@ func (s closer) fail(e *mtm.Error) {
 	s.then(s.lost)
 }
 
-// evict ends the session if Evict was called. It does nothing yet if a commit is under way that must first learn its outcome.
+// evict ends the session if the node has asked for that (Evict), for example at shutdown. A commit that is under way first learns its outcome.
 func (s closer) evict() {
 	if s.end.eviction == nil || s.end.cause != nil || s.commit != nil && s.commit.phase >= preparing {
 		return

@@ -31,8 +31,9 @@ type commit struct {
 type outcome struct {
 	verdict verdict
 	err     *mtm.Error
-	held    bool   // the transaction was held open
-	answer  result // the response to a failed PREPARE TRANSACTION
+	// held is true if the transaction stayed open during its commit on all nodes, because PostgreSQL could not prepare it.
+	held   bool
+	answer result // the response to a failed PREPARE TRANSACTION
 }
 
 type verdict uint8
@@ -70,7 +71,8 @@ func (c *commit) ask(next func(value string), steps ...plan.Step) {
 	}, steps...)
 }
 
-// call has the driver make a blocking call, and passes the result to next. If the call fails, the commit is aborted instead.
+// call has a blocking operation performed outside the state machine, such as a catalog lookup, and passes the result to next. If the operation fails,
+// the commit is aborted instead.
 func (c *commit) call(call Call, next func(Result)) {
 	c.s.call(call, func(r Result) {
 		if r.Err != nil {

@@ -29,19 +29,22 @@ type conflict struct {
 	rollbackDue     bool
 	replacing       bool // the ROLLBACK of an aborted idle block was sent, and is not answered yet
 	unreportedError *mtm.Error
-	stalled         time.Time // when the running COPY FROM STDIN was first asked to end
+	// stalled is when the gateway first tried to abort the running COPY FROM STDIN, which ignores cancel requests while it waits for data.
+	stalled time.Time
 
 	// since is the age (start time) of the client's first attempt if its last attempt lost a conflict, and otherwise 0.
 	since uint64
 	// lostAt is when the client last lost a conflict.
 	lostAt time.Time
-	// losses counts the attempts that have lost since the first one.
+	// losses counts the conflicts with other nodes that the client has lost in a row. Repeated losses postpone the abort of its next attempt.
 	losses int
-	// lostTo is the winner of the last conflict, or the client's own losing transaction. Session.yield waits for it, and then clears it.
+	// lostTo identifies the client's last lost conflict, by the winning transaction or by the client's own losing one. The retry first waits for the
+	// remote transactions that change the same rows (Session.yield), and then clears lostTo.
 	lostTo mtm.GID
 	// yieldTimedOut is true if the last wait for conflicting remote transactions timed out.
 	yieldTimedOut bool
-	// sparedTo is the time until which requests to abort the open transaction are ignored.
+	// sparedTo is the time until which remote transactions may not abort the open one. A client that keeps losing conflicts gets this time to reach
+	// its commit.
 	sparedTo time.Time
 }
 
@@ -49,7 +52,8 @@ const (
 	// retryWithin is how soon after a lost conflict a client's next transaction counts as a retry. A retry keeps the age of the first attempt, so
 	// that it wins eventually.
 	retryWithin = 5 * time.Second
-	// patience is how long a session's abort is postponed for each conflict that it has lost, up to patienceMax in total.
+	// patience is how long a remote transaction's request to abort the session's transaction is postponed, for each conflict that the client has lost
+	// in a row. patienceMax bounds the total.
 	patience, patienceMax = 10 * time.Millisecond, 60 * time.Millisecond
 	// copyPatience is how long a COPY FROM STDIN may outlast its abort: PostgreSQL heeds no cancel request while it waits for data.
 	copyPatience = 500 * time.Millisecond
@@ -112,14 +116,15 @@ func (c *conflict) stalls(now time.Time) bool {
 	return now.Sub(c.stalled) > copyPatience
 }
 
-// mustReport reports whether st must be answered with unreportedError. A ROLLBACK need not, since the client would send that after the error
-// anyway. In a block that had already failed, only the statements that PostgreSQL accepts there get the error: otherwise the client would take its
-// COMMIT as done.
+// mustReport reports whether st must fail with the error of a conflict that aborted the transaction while the client was idle. A ROLLBACK need not,
+// since the client would send that after the error anyway. In a block that had already failed, only the statements that PostgreSQL accepts there get
+// the error: otherwise the client would take its COMMIT as done.
 func (c *conflict) mustReport(st plan.Statement, status plan.Status) bool {
 	return c.unreportedError != nil && st.Kind != statement.Rollback && (status != plan.Failed || st.EndsBlock() || st.Kind == statement.Savepoint)
 }
 
-// takeUnreported returns and clears unreportedError if st must be answered with it. A ROLLBACK clears the error without reporting it.
+// takeUnreported returns and clears the error of a conflict that aborted the transaction while the client was idle, if st must fail with it. A
+// ROLLBACK clears the error without reporting it.
 func (c *conflict) takeUnreported(st plan.Statement, status plan.Status) (e *mtm.Error) {
 	if c.mustReport(st, status) {
 		e = c.unreportedError
@@ -187,14 +192,17 @@ func (s *Session) yield(next func(*mtm.Error)) {
 // Pace measures how long commits take on the node, from the response to PREPARE TRANSACTION to the outcome. The session's timeouts scale with it,
 // so that they span a few commits on a slow machine too.
 type Pace struct {
-	Commit  time.Duration // the moving average of the duration of commits
-	MinSlow time.Duration // gateway.Config.SlowStatement
+	Commit time.Duration // the moving average of the duration of commits
+	// MinSlow is the least time for which a statement may run with permission to commit, before it is cancelled and run again without that permission
+	// (gateway.Config.SlowStatement).
+	MinSlow time.Duration
 }
 
 // After returns the new moving average for p.Commit, after one more commit that took d.
 func (p Pace) After(d time.Duration) time.Duration { return p.Commit + (d-p.Commit)/16 }
 
-// yieldQuiet and yieldMax are the lower bounds of the two durations that Pace.Turn returns.
+// yieldQuiet and yieldMax time the retry after a lost conflict. The retry waits until no other node has changed its rows for yieldQuiet, but at most
+// for yieldMax. Pace.Turn raises both if commits are slow.
 const yieldQuiet, yieldMax = 10 * time.Millisecond, 200 * time.Millisecond
 
 // Turn returns how long a client that has lost a conflict waits before its retry: until no other node has changed its rows for quiet, but at most
@@ -203,7 +211,8 @@ func (p Pace) Turn() (quiet, limit time.Duration) {
 	return min(max(2*p.Commit, yieldQuiet), 10*yieldQuiet), min(max(10*p.Commit, yieldMax), 5*yieldMax)
 }
 
-// Long returns how long a transaction must have run to count as long-running, so that its age counts from its start.
+// Long returns how long a transaction must have run to count as long-running. In conflicts, where the older transaction wins, such a transaction is
+// ranked by its start instead of by its commit.
 func (p Pace) Long() time.Duration { return min(max(4*p.Commit, 100*time.Millisecond), time.Second) }
 
 // slow returns the threshold for a slow operation: the average duration of a commit, clamped between least and 25 times least.

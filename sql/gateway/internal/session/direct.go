@@ -11,7 +11,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// direct groups the states of a request that runs without a transaction block of the gateway's around it.
+// direct runs a client's request without opening a transaction block around it, as for a read or a statement in the client's own block.
 type direct struct {
 	*Session
 	way plan.Way
@@ -22,7 +22,7 @@ func (s direct) start() {
 		s.send()
 		return
 	}
-	s.ask(func() { // a user's event trigger may write
+	s.ask(func() { // the statement may fire a user's event trigger, which may write, so ask whether one exists
 		if s.result.value == "f" {
 			s.send()
 			return
@@ -43,8 +43,8 @@ func (s direct) send() {
 	s.sendRequest(s.request.messages, nil, func() { s.sync(backend.Exposed, s.answered) })
 }
 
-// sendRequest sends the messages of a request that is not Stepwise, preceded by the Before steps of its plans and followed by their After steps.
-// The steps in first run before all of those.
+// sendRequest sends a request's messages to PostgreSQL all together, with the gateway's own SQL that its plans put before and after them. The
+// statements in first go ahead of everything.
 func (s *Session) sendRequest(messages []message, first []plan.Step, next func()) {
 	r := &s.request
 	var after []plan.Step
@@ -64,8 +64,8 @@ func (s *Session) sendRequest(messages []message, first []plan.Step, next func()
 	})
 }
 
-// sendMessages sends the request's messages. If the request has a single statement with a plan.Trial, that statement runs as a trial, which can
-// undo and repeat it.
+// sendMessages sends the request's messages to PostgreSQL. A single statement that may have to be undone and repeated, such as SELECT FOR UPDATE, is
+// sent through Session.try, which does that.
 func (s *Session) sendMessages(messages []message, next func()) {
 	plans := s.request.plans
 	if len(plans) != 1 || plans[0].Trial == nil || !plans[0].Where.Open() {
@@ -105,7 +105,8 @@ func (s direct) answered() {
 	s.finish()
 }
 
-// replace runs the job that takes the place of the request's only statement, which is its last message.
+// replace runs the gateway's own code (Plan.Instead) in place of the request's only statement. The messages before that statement, such as its Parse
+// and Bind, still go to PostgreSQL.
 func (s direct) replace() {
 	r := &s.request
 	sender{s.Session}.sendAll(r.messages[:len(r.messages)-1], func() {
@@ -122,7 +123,8 @@ func (s direct) replace() {
 func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
 	case plan.ErrDeclined:
-		// Run the statement normally, as a simple Query, whose response looks like that to an Execute and a Sync.
+		// The gateway's replacement has declined, so send the client's statement to PostgreSQL after all. It goes as a simple Query, whose response
+		// looks like that to an Execute and a Sync.
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
 		r.plans[0].Action = plan.Send
 		if way := s.plan.Way(r.form, r.plans, false); way == plan.Unguarded || way == plan.Forward {

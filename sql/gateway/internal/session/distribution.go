@@ -25,33 +25,36 @@ type distribution struct {
 	suspects  []string
 	holds     bool // PostgreSQL would refuse to prepare the transaction, so it is held open
 	cursors   bool // the held-open transaction has declared a cursor WITH HOLD
-	// statement, if not nil, queues the transaction's statements once the permit is granted, so that PREPARE TRANSACTION goes out in the same
-	// write.
+	// statement, if not nil, queues the client's statements only after the node has permitted the commit, so that they and PREPARE TRANSACTION reach
+	// PostgreSQL in one round trip.
 	statement func(next func())
 	next      func(outcome)
 
-	gid     mtm.GID
-	phase   phase
-	since   time.Time // when the permit was granted or, in phase waiting, when the transaction was reported
+	gid   mtm.GID
+	phase phase
+	// since is when the commit's current wait began, for its timeouts: when the node permitted the commit or, in phase waiting, when the transaction
+	// was reported as prepared or held open.
+	since   time.Time
 	closing plan.Closing
 	slow    slowWatch
 	givenUp bool
 
 	restore    []plan.Step // the steps that undo the transaction's SETs if it is aborted
 	restorable bool
-	redefined  bool // concurrent DDL made the list of used relations incomplete (see recheck)
-	prepared   bool // PostgreSQL has prepared the transaction, and so has kept its SETs
+	// redefined is true if concurrent DDL may have let the transaction use relations that its commit did not check. The commit then fails.
+	redefined bool
+	prepared  bool // PostgreSQL has prepared the transaction, and so has kept its SETs
 
 	held
 }
 
-// phase says how far a distribution has come.
+// phase says how far a commit on all nodes has come.
 type phase uint8
 
 const (
-	permitted phase = iota // the permit is granted, and the statement may still be running
-	preparing              // all that precedes PREPARE TRANSACTION is done
-	waiting                // the transaction is reported as prepared or held open
+	permitted phase = iota // the node has permitted the commit, and the client's statement may still be running
+	preparing              // the client's statements are done, and PREPARE TRANSACTION is next or running
+	waiting                // the transaction is prepared or held open, and awaits the cluster's decision
 )
 
 // history is what the session remembers about its current and recent transactions.
@@ -62,18 +65,22 @@ type history struct {
 	onlyBegan bool
 	// opening is the BEGIN with which the open block can be restarted. It is zero once the block has run anything else.
 	opening plan.Step
-	// retreated is when a trial last undid a run of its statement.
+	// retreated is when the session last undid a statement such as SELECT FOR UPDATE, in order to release its row locks and run it again.
 	retreated time.Time
 	committed mtm.GID
 	// live is the last transaction that committed or may have committed.
 	live mtm.GID
 
-	staleSnapshot bool // the open transaction may have taken a snapshot without a lease
+	// staleSnapshot is true if the open transaction may have taken its snapshot while the node was not allowed to serve reads (had no lease). The
+	// snapshot may lack commits of other nodes, so the transaction's reads are refused.
+	staleSnapshot bool
 }
 
 func (s *Session) distribute(d *distribution) {
 	d.s = s
-	s.await(forCancels, d.request) // wait for cancel requests in flight before asking for the permit, not while holding it
+	// Wait for cancel requests in flight before asking for permission to commit, because a change of cluster membership waits for every permitted
+	// commit.
+	s.await(forCancels, d.request)
 }
 
 func (d *distribution) request() {
@@ -134,7 +141,8 @@ func (d *distribution) permitted(r Result) {
 	d.prepare()
 }
 
-// close runs the transaction's plan.Closing steps and then last (usually PREPARE TRANSACTION), and enters next when all are answered.
+// close runs the gateway's final statements in the transaction (plan.Closing) and then last, which is usually PREPARE TRANSACTION. It calls next when
+// PostgreSQL has answered them all.
 func (d *distribution) close(next func(), last ...plan.Step) {
 	s := d.s
 	d.closing = plan.Closing{GID: d.gid, TwoPhase: d.TwoPhase}
@@ -143,8 +151,8 @@ func (d *distribution) close(next func(), last ...plan.Step) {
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, func() { d.recheck(asked, known, next) }) })
 }
 
-// recheck sets d.redefined if the closing steps, which were built from the catalog snapshot known, asked about too few relations. That can happen
-// when a statement waited for concurrent DDL.
+// recheck finds out whether concurrent DDL let the transaction use relations that its final queries did not check, and sets d.redefined if so. asked
+// lists the checked relations, which were predicted from the cached catalog known. The prediction can be outdated if a statement waited for the DDL.
 func (d *distribution) recheck(asked *plan.Reach, known *catalog.Snapshot, next func()) {
 	s := d.s
 	if s.result.err != nil || !asked.Listed || asked.Defines || known.Settled() {
@@ -223,7 +231,8 @@ func (d *distribution) answered() {
 	}
 }
 
-// notPrepared returns the permit with a report that the commit has failed. unknown is true if a prepared transaction may be left in PostgreSQL.
+// notPrepared tells the node's commit coordinator that the transaction was not prepared, which ends its permission to commit. unknown is true if a
+// prepared transaction may be left in PostgreSQL nevertheless.
 func (d *distribution) notPrepared(r result, unknown bool) {
 	s := d.s
 	if r.err == nil {
@@ -260,7 +269,7 @@ func (d *distribution) awaitOutcome() {
 
 func (d *distribution) decided(r Result) {
 	s, e := d.s, d.explain(r.Err)
-	s.commit, s.out.Leased = nil, false // the outcome is final, so reporting it needs no read lease
+	s.commit, s.out.Leased = nil, false // the outcome is final, so the client may learn it even if the node may no longer serve reads
 	s.conflict.noteOutcome(d.gid, d.Age, e, s.env.Now())
 	if e == nil || !mtm.SafeToRetry(e) {
 		s.history.live = d.gid
@@ -309,7 +318,7 @@ func (d *distribution) restoreSettings(o outcome, left int) {
 	}
 }
 
-// giveUp asks the driver to abort the commit, if that is still possible.
+// giveUp requests that the cluster abort the commit in progress, if it is not decided yet. The client has cancelled or disconnected.
 func (d *distribution) giveUp() { d.givenUp, d.s.cancel.signals.GiveUp = true, d.gid }
 
 // beyondAbort reports whether the transaction has finished its statements, so that a conflict no longer cancels it, and is left to the commit

@@ -10,46 +10,52 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Effects lists what the session asks its driver to do, in the order of the fields. Each effect is returned only once. Outgoing bytes are fetched
-// separately, by ToBackend and ToClient, because each connection accepts them at its own pace.
+// Effects lists the I/O that the session's state machine asks its driver (the code in package gateway that runs it) to do, in the order of the
+// fields. Each request is returned only once. Outgoing bytes are fetched separately, by ToBackend and ToClient, because each connection accepts them
+// at its own pace.
 type Effects struct {
 	Signals
 	// Call is the blocking operation to perform, or nil. The driver passes its result to Session.Return.
 	Call Call
 }
 
-// Signals are the actions that the driver must take at once, even while a Call is in progress.
+// Signals are the urgent actions that a session requests, such as disconnecting or cancelling. They must be carried out at once, even while a
+// blocking operation (Call) is in progress.
 type Signals struct {
 	Disconnect bool // close the connection to PostgreSQL
 	// Cancels is the number of cancel requests to send to PostgreSQL. The driver calls CancelSent after each.
 	Cancels int
-	// Slow is true if one of the cancel requests holds a slot from Env.MayCancelSlow, which is released once the request is sent.
+	// Slow is true if one of the cancel requests is for a statement that has run too long with permission to commit. The node limits how many of
+	// those are sent at a time (Env.MayCancelSlow), so the sender must release the slot afterwards.
 	Slow bool
 	// GiveUp, if not zero, is a commit to abort, if that is still possible.
 	GiveUp mtm.GID
 }
 
-// Call is a blocking operation that the driver performs for the session. There is one at a time, except that a running Job's requests may cause
-// nested calls.
+// Call is a blocking operation, such as waiting for a commit's outcome, that is performed for the session's state machine, which does no I/O itself.
+// There is one at a time, except that a plug-in's running Job may cause nested calls.
 type Call interface{ call() }
 
-// The implementations of Call.
+// The blocking operations that a session can ask to have performed for it.
 type (
-	// Admit asks whether the node may run a statement, and refreshes the catalog if Catalog is set. Result.OK is true if the response may be sent
-	// only while the node holds its read lease.
+	// Admit asks whether the node may run a statement, and refreshes the cached catalog if Catalog is set. Result.OK is true if the response may be
+	// sent only while the node holds its lease, the permission of a majority to serve reads.
 	Admit struct {
 		Lease, Write, DDL, Catalog bool
 
-		// Snapshot asks for the read lease only at this moment, for a snapshot that the transaction may keep.
+		// Snapshot asks whether the node may serve reads (holds its lease) at this moment only, because the transaction is about to take a snapshot
+		// that later statements may read from.
 		Snapshot bool
-		// Brief shortens Snapshot's wait for the lease, as for a query about the cluster's status.
+		// Brief shortens the wait for the node's permission to serve reads (its lease) before a snapshot is taken. It is set for queries such as
+		// mtm.status(), which must answer even while the node is in trouble.
 		Brief bool
 	}
 	// CatchUp waits until the node has finished the commits that it lags behind on. Optional is true if the request may run even without that,
 	// because it reads no table and keeps no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect fetches what a commit needs from the catalog cache: Result.Check, and Result.OK, which is true if the gateway reads the catalog. If
-	// DDL is set, it also returns the effects of event triggers in Result.Events; otherwise it refreshes the catalog.
+	// Inspect fetches what a commit needs from the catalog cache. Result.Check says whether to check for writes to system catalogs, and Result.OK is
+	// true if the gateway reads the catalog at all. If DDL is set, Result.Events has the side effects of event triggers; otherwise the cache is
+	// refreshed.
 	Inspect struct{ DDL bool }
 	// Settle brings the catalog up to date, also with DDL whose commit has not been reported yet.
 	Settle struct{}
@@ -67,8 +73,9 @@ type (
 
 	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
-		Age   uint64
-		Order *mtm.Order // see plan.Request
+		Age uint64
+		// Order, if not nil, is the COMMIT PREPARED or ROLLBACK PREPARED of a client's prepared transaction that this commit carries to all nodes.
+		Order *mtm.Order
 	}
 	// Report tells the coordinator how PREPARE TRANSACTION ended after a Permit. Err is nil if the transaction is prepared. Result.Err is a warning
 	// for the client.
@@ -77,11 +84,13 @@ type (
 		Err *mtm.Error
 		// Unknown is true if the transaction may be prepared despite Err, for example because the connection broke before PostgreSQL answered.
 		Unknown bool
-		// Before, if not nil, is called before the report is made, and returns the warning for the client.
+		// Before, if not nil, is called just before the commit coordinator is told that the transaction is prepared. It returns a warning for the
+		// client, or nil.
 		Before  func() *mtm.Error
 		Lessons catalog.Lessons
 	}
-	// Held replaces Report for a transaction that is held open instead of prepared. The coordinator's orders for it arrive through Session.Order.
+	// Held tells the commit coordinator that a transaction which PostgreSQL cannot prepare is ready to commit, and stays open in its session. The
+	// coordinator's orders to commit or abort it arrive through Session.Order.
 	Held struct {
 		GID mtm.GID
 		XID uint64
@@ -108,8 +117,9 @@ type (
 	Yield struct{ GID mtm.GID }
 	// Pause sleeps before a request or statement is retried.
 	Pause struct {
-		For    time.Duration
-		Refill bool // also wait until a new sequence range is allocated
+		For time.Duration
+		// Refill is true if the node ran out of values for a sequence, so that the retry must also wait until the node is allocated a new range.
+		Refill bool
 	}
 	// AwaitWinner waits for the transaction against which a request lost a conflict, as PostgreSQL would wait for its lock. Result.OK is true if
 	// that transaction was seen to end.
@@ -118,7 +128,7 @@ type (
 		// Waited is the time already spent waiting for this winner, and Passed is the time since the request began.
 		Waited, Passed time.Duration
 	}
-	// Run executes a feature's plan.Job.
+	// Run executes blocking work of one of the session's plug-ins (plan.Feature), which may run SQL in the session meanwhile.
 	Run struct{ Job plan.Job }
 )
 
@@ -141,7 +151,8 @@ func (Pause) call()         {}
 func (AwaitWinner) call()   {}
 func (Run) call()           {}
 
-// Interruptible reports whether the driver must end the call c early when View.Interrupted becomes true.
+// Interruptible reports whether the blocking operation c must end early when the client cancels, or the transaction or session is aborted
+// (View.Interrupted).
 func Interruptible(c Call) bool {
 	switch c.(type) {
 	case CatchUp, Permit, Yield:
@@ -150,7 +161,8 @@ func Interruptible(c Call) bool {
 	return false
 }
 
-// Result is the result of a Call, or of a request that a Job makes through Jobs.
+// Result is what a blocking operation (Call) returns to the session, or what the session returns to a plug-in's Job. Each operation sets only some
+// fields.
 type Result struct {
 	Err     *mtm.Error
 	OK      bool
@@ -162,13 +174,14 @@ type Result struct {
 	Parts   Parts
 }
 
-// Parts returns the next argument for plan.SendLarge on each call, and "" after the last one.
+// Parts iterates over a transaction's changes to large objects. Each call returns the next piece to write to the WAL (plan.SendLarge), or "" after
+// the last.
 type Parts func(context.Context) (string, error)
 
 // Order is the coordinator's instruction to a session about a transaction that the session holds open during its commit.
 type Order uint8
 
-// The values of Order.
+// The instructions for a transaction that stays open during its commit, because PostgreSQL cannot prepare it.
 const (
 	OrderConfirm Order = iota // confirm that the transaction is still open and has not failed
 	OrderCommit
@@ -178,7 +191,7 @@ const (
 // Counter identifies one of the gateway's statistics counters.
 type Counter uint8
 
-// The counters; gateway.Stats says what they mean.
+// The gateway's statistics counters, such as the numbers of statements, retries and commits. gateway.Stats describes each.
 const (
 	Statements Counter = iota
 	Wrapped
@@ -195,12 +208,14 @@ const (
 	Counters // the number of counters
 )
 
-// calls tracks the Calls that have not returned yet: either a single one, or a running Job and the call that its request has caused.
+// calls tracks the blocking operations that the session has requested and that have not returned yet. There is either a single one, or a plug-in's
+// running Job and one operation on that Job's behalf.
 type calls struct {
 	due     Call
 	returns []func(Result)
 	job     jobState
-	answer  Result // the result of the Job's last request
+	// answer is the result of the last request, such as an SQL query, that a plug-in's running Job has made to the session.
+	answer Result
 
 	interruptible bool // the session is waiting outside PostgreSQL, where a cancel request to PostgreSQL has no effect
 }
@@ -249,13 +264,15 @@ func (s *Session) Deadline() time.Time {
 
 // View is the part of a session's state that its driver may read.
 type View struct {
-	Closed       bool
-	Interrupted  bool // the interruptible wait in progress must end
-	WantsInput   bool // more of the client's bytes may be read
-	AtRest       bool // the session is idle until the client sends more
-	InBlock      bool
-	Runs         bool // PostgreSQL has yet to send a response
-	LastAnswer   bool // the only outstanding ReadyForQuery ends PostgreSQL's last response
+	Closed bool
+	// Interrupted is true if a wait outside PostgreSQL must end, because the client has cancelled, or the transaction or session is being aborted.
+	Interrupted bool
+	WantsInput  bool // more of the client's bytes may be read
+	AtRest      bool // the session is idle until the client sends more
+	InBlock     bool
+	Runs        bool // PostgreSQL has yet to send a response
+	// LastAnswer is true if the next ReadyForQuery from PostgreSQL will end all its responses, because nothing is queued behind it.
+	LastAnswer   bool
 	SessionLocks bool // the session may hold advisory locks beyond its transactions
 }
 
@@ -286,15 +303,20 @@ func (s *Session) Waiting() string {
 	return ""
 }
 
-// Standing is the part of a session's state by which its conflicts are decided and its locks are ordered.
+// Standing describes a session's transaction to the code that resolves lock conflicts between nodes: its age, its kinds of locks, and how far its
+// commit has come.
 type Standing struct {
-	TableLock bool    // the open transaction has run DDL, TRUNCATE or LOCK TABLE
-	HasPermit bool    // the session holds a commit permit, and is not yet waiting for the outcome
-	FirstTry  uint64  // the age of the client's first attempt if this is a retry, or else 0
-	Commit    mtm.GID // the commit that is in progress
-	Held      mtm.GID // equal to Commit while that transaction is held open
-	Last      mtm.GID // the last transaction that committed
-	LastLive  mtm.GID // the last transaction that committed or may have committed
+	TableLock bool // the open transaction has run DDL, TRUNCATE or LOCK TABLE
+	// HasPermit is true from when the node permits the session's commit until the transaction is reported as prepared, or as failed.
+	HasPermit bool
+	// FirstTry is the timestamp of the client's first attempt, in Unix microseconds, if the transaction is a retry after a lost conflict, or else 0.
+	// The older transaction wins a conflict.
+	FirstTry uint64
+	Commit   mtm.GID // the commit that is in progress
+	// Held names the committing transaction if it stays open in the session because PostgreSQL cannot prepare it. Otherwise Held is zero.
+	Held     mtm.GID
+	Last     mtm.GID // the last transaction that committed
+	LastLive mtm.GID // the last transaction that committed or may have committed
 
 	Tentative bool      // the running statement would release its row locks and run again, rather than fail
 	Retreated time.Time // when the session last undid a statement to release its locks, or lost a conflict
@@ -302,7 +324,7 @@ type Standing struct {
 	Cancelled bool      // the client has cancelled the request
 }
 
-// Standing returns the session's current Standing.
+// Standing returns what the resolution of lock conflicts between nodes needs to know about the session's transaction at this moment.
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
 	if st.Retreated = s.history.retreated; s.trial != nil {

@@ -9,10 +9,11 @@ import (
 // transaction, the session finishes all its work, and emits a logical message that makes PostgreSQL decode it while it is still open. The session
 // then holds the transaction open until the coordinator orders a commit or a rollback.
 
-// held is the extra state of a distribution whose transaction cannot be prepared, and is held open instead.
+// held is the extra state of a commit on all nodes whose transaction PostgreSQL cannot prepare, and which stays open in the session instead.
 type held struct {
-	xid             uint64  // the transaction's ID while it is held open, or else 0
-	orders          []Order // the coordinator's orders that are not carried out yet
+	xid uint64 // the transaction's ID while it is held open, or else 0
+	// orders are the commit coordinator's instructions (confirm, commit or abort) for the open transaction that are not carried out yet.
+	orders          []Order
 	sentCommit      bool
 	runsCursorQuery bool       // COMMIT is running the query of a cursor WITH HOLD, which the client may cancel
 	failure         *mtm.Error // the error of the local COMMIT, or nil

@@ -35,7 +35,7 @@ func (s *Session) Written(ok bool) {
 // HangUp reports whether the client's hang-up is to be passed on to PostgreSQL: a statement runs, and no commit is under way.
 func (s *Session) HangUp() bool {
 	pass := !s.pg.Idle() && s.commit == nil
-	s.cancel.byClient = s.cancel.byClient || pass // it is not run again
+	s.cancel.byClient = s.cancel.byClient || pass // count the hang-up as a cancel request, so that the interrupted statement is not retried
 	return pass
 }
 
@@ -64,8 +64,8 @@ func (s *Session) Order(gid mtm.GID, o Order) {
 	}
 }
 
-// Tick runs the timed work that is due at Deadline, and has an idle session check Env.Dismissal. unread is true if a write to the client is
-// blocked.
+// Tick runs the session's timers, which send delayed notices and cancel slow commits. It also has an idle session check whether the node wants it to
+// end. unread is true if a write to the client is blocked.
 func (s *Session) Tick(unread bool) {
 	now := s.env.Now()
 	if !s.noticesDue.IsZero() && !now.Before(s.noticesDue) {
@@ -85,7 +85,9 @@ type cancellation struct {
 	signals  Signals
 	inFlight int  // the number of cancel requests that have not reached PostgreSQL yet
 	byClient bool // the client has cancelled the current request
-	slow     bool // the gateway has cancelled the statement, because it held a commit permit for too long
+	// slow is true if the gateway has cancelled the statement because it ran too long with permission to commit, which blocks changes of cluster
+	// membership.
+	slow bool
 }
 
 // send asks the driver to send a cancel request to PostgreSQL.

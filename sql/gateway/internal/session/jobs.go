@@ -11,10 +11,11 @@ import (
 // nothing deliver their result later, through Answer.
 type Jobs struct{ s *Session }
 
-// Jobs returns the interface through which a running plan.Job makes requests to s.
+// Jobs returns the interface through which a plug-in's blocking work (a plan.Job) runs SQL, commits or rolls back in the session s.
 func (s *Session) Jobs() Jobs { return Jobs{s} }
 
-// jobState says whether the Job that runs waits for the session.
+// jobState says whether a plug-in's blocking work (a plan.Job) is running by itself, waits for the session to serve a request, or has its answer
+// ready.
 type jobState uint8
 
 const (
@@ -26,7 +27,8 @@ const (
 // errLost is the result of a Job's request when the connection to PostgreSQL has ended.
 var errLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost"}
 
-// serve starts to handle a Job's request by entering state, or fails the request if the connection to PostgreSQL is gone.
+// serve starts to handle a request of a plug-in's Job, such as an SQL query, by making state the session's next state. It fails the request if the
+// connection to PostgreSQL is gone.
 func (j Jobs) serve(state func()) {
 	j.s.calls.job, j.s.history.opening = jobAsks, plan.Step{}
 	if j.s.then(state); j.s.end.cause != nil {
@@ -53,10 +55,11 @@ func (j Jobs) Answer() (Result, bool) {
 	return j.s.calls.answer, true
 }
 
-// Ask starts plan.Conn.Ask: it runs steps and a Sync, hidden from the client.
+// Ask starts to run SQL statements for a plug-in's Job, followed by a Sync. The client sees neither results nor errors (plan.Conn.Ask).
 func (j Jobs) Ask(steps []plan.Step) { j.serve(func() { j.s.ask(j.answerAsked, steps...) }) }
 
-// Probe starts plan.Conn.Probe: it runs steps without a Sync, and an error goes to the client.
+// Probe starts to run SQL statements for a plug-in's Job between the client's messages, without a Sync. An error goes to the client
+// (plan.Conn.Probe).
 func (j Jobs) Probe(steps []plan.Step) {
 	j.serve(func() {
 		j.s.result.value = ""

@@ -22,15 +22,19 @@ type request struct {
 	size     int    // the size of a Query message, in bytes
 	messages []message
 	stmts    []plan.Statement // the statements that the messages run
-	plans    []plan.Plan      // the plans of stmts, made before any of them has run
+	// plans say how the gateway will handle each statement in stmts, such as forwarding or refusing it. They are made before any statement has run.
+	plans []plan.Plan
 
-	vetoes  map[int]*mtm.Error // refusals that the plans do not show, by index in stmts
-	script  *script            // nil unless the request runs as plan.Stepwise
+	// vetoes has the errors for statements that were refused after planning, for example because the node is not up to date, by index in stmts.
+	vetoes map[int]*mtm.Error
+	// script tracks the progress of a request whose statements are sent one at a time (plan.Stepwise). It is nil for other requests.
+	script  *script
 	finally []plan.Job
 
 	// apart is true if the request is a pipeline's first statement, which runs by itself without a Sync from the client (see runsApart).
 	apart bool
-	// skipped is true after a statement that ran apart has failed. All messages up to the next Sync are then dropped.
+	// skipped is true after a pipeline's first statement, such as VACUUM, has run by itself and failed. The client's messages up to the next Sync are
+	// then dropped, as PostgreSQL would do.
 	skipped bool
 }
 
@@ -39,17 +43,18 @@ type end byte
 
 const (
 	atLimit end = 0   // a size limit was reached, and more messages follow
-	atFlush end = 'H' // the client waits for the answers
-	atSync  end = 'S' // the request is complete
+	atFlush end = 'H' // the client sent Flush, and waits for the responses so far
+	atSync  end = 'S' // the request is complete, as after a Sync or a simple Query
 )
 
 // message describes one protocol message of the client, within a request.
 type message struct {
 	executed bool // for a Parse or Bind: the next Execute runs the same statement
 	typ      byte
-	at, n    int  // the offset and length of the message in request.bytes
-	long     bool // only the start is buffered, and the rest is still in the input
-	from, to int  // the range of request.stmts that the message runs
+	at, n    int // the offset and length of the message in request.bytes
+	// long is true if the message is streamed: only its start is buffered, and the rest has yet to be read from the client.
+	long     bool
+	from, to int // the range of request.stmts that the message runs
 	owner    backend.Owner
 	traits   backend.Traits
 
@@ -224,8 +229,8 @@ func (n names) deallocated() {
 
 var (
 	unknown = &backend.Prepared{Statement: plan.Unread}
-	// noUnnamed refuses a Bind of an unnamed statement that the client should not have. PostgreSQL may still have one that a Query should have
-	// dropped.
+	// noUnnamed refuses a Bind of the unnamed prepared statement when, from the client's point of view, there is none. PostgreSQL may still have one,
+	// if the gateway handled the client's Query, which should have dropped it, in another way.
 	noUnnamed = &backend.Prepared{Statement: plan.Refused(&mtm.Error{Code: codeNoStatement, Msg: "unnamed prepared statement does not exist"})}
 )
 
@@ -338,7 +343,8 @@ func (s sender) send(m *message) {
 		// Record the portal again, because an earlier message may have ended a transaction, which drops all portals.
 		e.Prepared, s.names.portals[m.name] = m.was, m.prepared
 	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name:
-		// A Describe inherits Brief only from a preceding message with the same name. Describing another statement may wait for a lock.
+		// A Describe counts as unable to wait for a lock (Brief) only if it follows a BEGIN or ROLLBACK message with the same name. Describing
+		// another statement may wait for a lock.
 		e.Traits |= owed[len(owed)-1].Traits & backend.Brief
 	}
 	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
@@ -346,7 +352,7 @@ func (s sender) send(m *message) {
 	}
 }
 
-// runs records that stmts are about to run, and returns the traits of the message that runs them.
+// runs records the side effects that stmts may have, as they are about to be sent. It returns flags for their message, such as that it only reads.
 func (s sender) runs(stmts []plan.Statement) backend.Traits {
 	traits := backend.Reads
 	if len(stmts) > 1 || stmts[0].Kind != statement.Begin {
@@ -400,7 +406,7 @@ func patched(source string, from, to int, patches []statement.Patch) (text strin
 	}
 	return statement.Apply(source[:to], patches)[from:], func(n int) int {
 		n += wire.Characters(source[:from])
-		before, done := 0, 0 // characters and bytes of source
+		before, done := 0, 0 // how much of source the loop has passed, in characters and in bytes
 		for _, p := range patches {
 			if before += wire.Characters(source[done:p.At]); n-1 < before {
 				break

@@ -13,7 +13,8 @@ type loneBind struct {
 	bytes []byte
 }
 
-// noteBind keeps Session.loneBind up to date. m is about to be sent.
+// noteBind saves a copy of m, which is about to be sent, if it is a client's Bind without its Execute, so that the statement can be repeated later.
+// Any other client message but a Describe discards the copy.
 func (s *Session) noteBind(m *message) {
 	r := &s.request
 	switch {

@@ -17,7 +17,7 @@ const (
 	maxMessages = 1000
 )
 
-// receiver groups the states that read the client's messages.
+// receiver groups the methods of the session's state machine that read the client's messages and start its requests.
 type receiver struct{ *Session }
 
 // mayBegin reports whether the next message may be read: a request begins when the driver has taken the answer to the one before.
@@ -59,7 +59,8 @@ func (s receiver) awaitInput() {
 func (s receiver) startPendingWork() bool {
 	c, st := &s.conflict, &s.plan.State
 	between := !s.request.begun
-	// Between requests, a leftover c.cause means that the cancel request came too late for its statement, so the block must still be rolled back.
+	// Between requests, a conflict error that is still pending means that the cancel request came too late for its statement. The transaction must
+	// still be rolled back, to release its locks.
 	cause, aborted := c.cause, c.rollbackDue && s.pg.Idle() || between && c.cause != nil && st.Status == plan.InBlock
 	if aborted || between {
 		c.cause, c.rollbackDue = nil, false
@@ -111,7 +112,8 @@ func (s receiver) guardAgain() {
 	})
 }
 
-// message handles the client's next message, and reports whether the session is still in the state receive.
+// message handles the client's next protocol message. It returns true if the session can go on reading messages, and false if it has begun other work
+// or must wait.
 func (s receiver) message(typ byte, size int) bool {
 	r := &s.request
 	gathers := typ == 'P' || typ == 'B' || typ == 'D' || typ == 'E' || typ == 'C'
@@ -153,7 +155,7 @@ func (s receiver) message(typ byte, size int) bool {
 	return false
 }
 
-// begin begins a request, unless one is under way.
+// begin starts a new client request in the given protocol form, and resets the per-request state. It does nothing if a request is already under way.
 func (s receiver) begin(form plan.Form) {
 	if r := &s.request; !r.begun {
 		if s.plan.Status == plan.Idle || s.history.onlyBegan {

@@ -9,7 +9,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// check starts to process the gathered messages: it checks that the node may run them, plans them, and chooses their plan.Way.
+// check starts to process the client's buffered messages: it checks that the node may run them, plans their statements, and chooses how to send them
+// to PostgreSQL. e says why the buffering stopped.
 func (s receiver) check(e end) {
 	r := &s.request
 	if r.end = e; e == atSync {
@@ -43,7 +44,8 @@ func (s receiver) admitAll() {
 	s.admitRequest(s.bound.planAll)
 }
 
-// admission returns the Admit call that checks whether the node may run stmts. The result is zero if no check is needed.
+// admission returns what the node must confirm before it runs stmts, such as that it may serve reads or accept writes. The result is zero if no check
+// is needed.
 func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) {
 	for _, st := range stmts {
 		if where == plan.FailedOne && !st.Controls() {
@@ -87,8 +89,8 @@ func (s receiver) planAll(denied *mtm.Error) {
 	s.vet(0, s.denial(denied))
 }
 
-// vet checks the plans from index first on for refusals, and runs their Early jobs. In a simple Query, one refusal rejects all statements before
-// any has run.
+// vet checks whether the request's statements from index first on must be refused, and runs the gateway's work that must precede the request
+// (Plan.Early). In a simple Query, one refusal rejects all statements before any has run.
 func (s receiver) vet(first int, denied *mtm.Error) {
 	r := &s.request
 	for i := first; i < len(r.plans); i++ {

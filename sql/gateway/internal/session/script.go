@@ -12,8 +12,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// script runs a plan.Stepwise request, one statement at a time according to the Action of its plan. Statements outside the client's blocks run in
-// an Implicit block, as they would in PostgreSQL.
+// script runs a client's request one statement at a time, because the gateway must act between them, as for BEGIN, COMMIT or DDL. Statements outside
+// the client's transaction blocks run in a block that the gateway opens (plan.Implicit), like PostgreSQL's implicit transaction.
 //
 // The statements of a Query are sent one by one, each as its own Query, and each is waited for. The messages of a Batch are pipelined, so the field
 // where predicts the kind of block in which they will run. Before that changes, confirm makes sure that nothing has failed. A Batch may arrive in
@@ -25,13 +25,17 @@ type script struct {
 	plan  plan.Plan // the plan of the current statement
 	age   uint64
 
-	lagging *mtm.Error // the error for the first message that may read, if the node failed to catch up (see catchUp)
+	// lagging is set if the node lacks commits of other nodes, and the wait for them has failed. The first message that may read gets this error.
+	lagging *mtm.Error
 
-	noJoin      bool // PostgreSQL has ruled out merging ENABLE or DISABLE TRIGGER statements (see join)
-	failed      bool // the rest of the request is skipped
-	fresh       bool // the Implicit block has run nothing yet
-	ended       bool // a block has ended in this request
-	unconfirmed bool // something was run, or sent, that may still fail
+	// noJoin is true once a query has shown that this request's ENABLE or DISABLE TRIGGER statements must be replicated one by one, and not merged.
+	noJoin bool
+	failed bool // the rest of the request is skipped
+	// fresh is true if the gateway has opened a transaction block for the request, and no statement has run in it yet.
+	fresh bool
+	ended bool // a block has ended in this request
+	// unconfirmed is true if messages were pipelined to PostgreSQL whose success is not known yet, so that an error may still arrive.
+	unconfirmed bool
 }
 
 func newScript(s *Session) *script {
@@ -110,7 +114,8 @@ func (sc *script) openBlock() {
 	s.then(sc.next)
 }
 
-// join merges the next ENABLE or DISABLE TRIGGER statements into one, if the query plan.AreLight allows that.
+// join merges consecutive ENABLE or DISABLE TRIGGER statements of a Query into one, so that they are replicated together. It first asks PostgreSQL
+// whether that is safe (plan.AreLight).
 func (sc *script) join() {
 	s, r := sc.s, &sc.s.request
 	s.result = result{}
@@ -209,7 +214,7 @@ func (sc *script) refuse(e *mtm.Error) {
 	sc.s.then(sc.next)
 }
 
-// act enters the first state of the statement's Action.
+// act starts to carry out what was planned for the current statement: to begin, commit or roll back a block, or to forward or replace the statement.
 func (sc *script) act() {
 	p := &sc.plan
 	var state func()
@@ -258,7 +263,8 @@ func (sc *script) send() {
 	})
 }
 
-// try runs a statement that has a plan.Trial, between the Before and After steps of its plan. The trial may undo and repeat the statement.
+// try runs a statement that may have to be undone and repeated, such as SELECT FOR UPDATE, between the gateway's own SQL that its plan puts before
+// and after it.
 func (sc *script) try() {
 	s, p := sc.s, &sc.plan
 	s.run(p.Before, backend.Exposed, func() {
@@ -300,7 +306,8 @@ func (sc *script) synced() {
 	sc.next()
 }
 
-// moveTo records the kind of block in which the next statement will run. An Implicit block stays Implicit until it ends.
+// moveTo records the kind of transaction block in which the next statement will run. A block that the gateway has opened keeps its kind (Implicit)
+// until it ends, although PostgreSQL reports it like a client's.
 func (sc *script) moveTo(where plan.Place) {
 	sc.ended = sc.ended || where == plan.Outside && sc.where != plan.Outside
 	if sc.where != plan.Implicit || where == plan.Outside {
@@ -332,7 +339,7 @@ func (sc *script) begin() {
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
 		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
-			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // the session may have waited for a conflict's winner
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // BEGIN may have waited for a conflicting transaction, and no snapshot is taken yet
 			s.history.opening = s.plan.Reopening(p.Statement)
 		}
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
@@ -374,7 +381,8 @@ func (sc *script) commit() {
 	s := sc.s
 	s.out.Hold(reply.None)
 	s.await(forTaken, func() {
-		// Flush earlier results first: they may be sent only under the read lease, whereas the commit's response needs no lease.
+		// Earlier results were written to the client first, because they may be sent only while the node may serve reads (holds its lease). The
+		// commit's response must reach the client even without that.
 		s.commitBlock(commit{Request: plan.Request{Age: sc.age}, chain: sc.plan.Has(statement.Chain), forwards: true, next: sc.committed})
 	})
 }
@@ -453,7 +461,8 @@ func (sc *script) interrupted() {
 	sc.restart()
 }
 
-// endBlock commits the Implicit block at the end of the request, or rolls it back after an error.
+// endBlock commits the transaction block that the gateway opened for the request, once the request has ended. After an error, it rolls the block
+// back.
 func (sc *script) endBlock() {
 	s := sc.s
 	told := func(e *mtm.Error) {

@@ -20,7 +20,8 @@ type Env interface {
 	Pace() Pace
 	// Dismissal returns the error with which the session must end before it runs anything more, or nil. idle is true if it has no transaction.
 	Dismissal(idle bool) *mtm.Error
-	// MayCancelSlow tries to take one of the node's few slots for cancelling a slow statement, and reports whether it got one (see Signals.Slow).
+	// MayCancelSlow reports whether the session may cancel a slow statement now. The node allows only a few such cancel requests at a time, and a
+	// true result reserves one of those slots.
 	MayCancelSlow() bool
 	Count(Counter)
 }
@@ -31,7 +32,8 @@ type Config struct {
 	Features []plan.Feature
 	Settings plan.Settings
 	ReadOnly bool // the client's default_transaction_read_only
-	Retries  int  // how often a Wrapped request is run again after a conflict
+	// Retries is how often an autocommit request is run again after it has lost a conflict, before the client gets the error.
+	Retries int
 }
 
 // Session is the state machine for one client and its connection to PostgreSQL. It is not safe for concurrent use.
@@ -39,8 +41,10 @@ type Session struct {
 	env     Env
 	retries int
 
-	next  func() // the state that runs next
-	waits wait   // the event that next waits for
+	// next is the session's next state: the function that runs once the awaited event has occurred.
+	next func()
+	// waits is the event, such as a response from PostgreSQL, that must occur before the session's next state runs.
+	waits wait
 	calls calls
 	bound bound
 
@@ -53,9 +57,11 @@ type Session struct {
 	result   result
 	conflict conflict
 	cancel   cancellation
-	commit   *distribution // the commit in progress; nil unless the session has a permit or awaits an outcome
-	trial    *trial        // the statement that is running under a plan.Trial, or nil
-	loneBind *loneBind     // the last Bind, if it came without its Execute, or else nil
+	// commit is the commit on all nodes that is in progress, from when the node permits it until its outcome is known. Otherwise it is nil.
+	commit *distribution
+	// trial is the running statement if it may have to be undone and repeated, such as SELECT FOR UPDATE, or else nil.
+	trial    *trial
+	loneBind *loneBind // the last Bind, if it came without its Execute, or else nil
 	history  history
 	end      ending
 
@@ -84,16 +90,16 @@ type wait uint8
 
 const (
 	forNothing wait = iota
-	forClient       // more bytes from the client, or pending work such as an abort
-	forTaken        // the driver has taken all output that is due to the client
-	forRelay        // a long message of the client has been forwarded completely
-	forReady        // every outstanding ReadyForQuery
-	forAnswers      // every outstanding response, or an error after which PostgreSQL skips the rest
-	forCopy         // every outstanding response, an error, or the start of COPY FROM STDIN
-	forOrder        // the coordinator's order for the held-open transaction
-	forCancels      // all cancel requests have reached PostgreSQL
-	forReturn       // the result of a Call
-	forEver         // the session is closed
+	forClient       // wait for more bytes from the client, or for pending work such as an abort
+	forTaken        // wait until all output that is due to the client has been taken for writing
+	forRelay        // wait until a long message of the client has been forwarded to PostgreSQL completely
+	forReady        // wait until PostgreSQL has sent every outstanding ReadyForQuery
+	forAnswers      // wait for all of PostgreSQL's responses, or for an error after which it skips the rest
+	forCopy         // wait for all of PostgreSQL's responses, an error, or the start of COPY FROM STDIN
+	forOrder        // wait for the commit coordinator's next order about a transaction that stays open during its commit
+	forCancels      // wait until all cancel requests have reached PostgreSQL
+	forReturn       // wait for the result of a blocking operation (Call)
+	forEver         // the session is closed, and never runs again
 )
 
 // await makes next the session's next state, to be entered when the event w has occurred.
@@ -121,7 +127,8 @@ func (s *Session) advance() {
 		case !relaying && usesBackend && s.pg.Mode == backend.CopyIn && receiver{s}.copyMessage():
 		default:
 			if s.waits == forReady && s.pg.Mode == backend.Skipping && !relaying {
-				s.pg.AddSync(backend.Gateway) // a step has failed, and PostgreSQL has skipped the Query behind it
+				// One of the gateway's statements has failed, so PostgreSQL skips the Query behind it. Only a Sync makes it send a ReadyForQuery.
+				s.pg.AddSync(backend.Gateway)
 			}
 			if usesBackend || relaying {
 				s.pg.Release()
@@ -155,21 +162,22 @@ func (s *Session) waitIsOver() bool {
 
 // result is what PostgreSQL has answered since the session last cleared it.
 type result struct {
-	err   *mtm.Error // the first error
-	raw   []byte     // err as an ErrorResponse message
-	shown bool       // err was forwarded to the client
+	err   *mtm.Error // the first error that PostgreSQL has returned, or nil
+	raw   []byte     // the first error, encoded as an ErrorResponse message
+	shown bool       // the first error was already forwarded to the client
 	catch bool       // withhold the client's first error while its whole response is held back, to allow a retry
 
 	done  bool   // a statement of the client is complete
-	tag   string // the command tag of the gateway's last step
-	value string // the first column of the last row of a step
-	ended bool   // a step has just ended the transaction, and its ReadyForQuery has not arrived yet
+	tag   string // the command tag of the last statement that the gateway ran for itself
+	value string // the first column of the last row that a query of the gateway's own has returned
+	ended bool   // the gateway's COMMIT or PREPARE TRANSACTION is complete, but its ReadyForQuery has not arrived yet
 }
 
-// failure is the result of a step that has failed with e.
+// failure returns the result that the session would have recorded if PostgreSQL had answered one of the gateway's statements with the error e.
 func failure(e *mtm.Error) result { return result{err: e, raw: wire.AppendError(nil, 'E', "ERROR", e)} }
 
-// run queues steps for PostgreSQL, and then enters next. A step that is a Job is executed at its position, unless an earlier message has failed.
+// run queues the gateway's own SQL statements for PostgreSQL, and then calls next. A step that is Go code (a Job) instead of SQL is executed at its
+// position, unless an earlier message has failed.
 func (s *Session) run(steps []plan.Step, owner backend.Owner, next func()) {
 	for i, step := range steps {
 		if step.Job == nil {
@@ -193,7 +201,7 @@ func (s *Session) willSkip() bool {
 	return s.pg.Mode == backend.Skipping || len(owed) > 0 && owed[len(owed)-1].Err != nil
 }
 
-// add queues steps for PostgreSQL. None of them may be a Job.
+// add queues the gateway's own SQL statements for PostgreSQL; owner says who receives their responses. None of the steps may be Go code (a Job).
 func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 	for _, step := range steps {
 		if step.Flags&plan.Token != 0 {
@@ -246,7 +254,7 @@ func (s *Session) rollback(next func()) {
 	s.askUntil(plan.Rollback, func() bool { return s.plan.Status == plan.Idle && !s.plan.Began }, func() { s.chores(0, next) })
 }
 
-// chores runs the after-transaction jobs of the features from index first on, and then enters next.
+// chores runs the housekeeping that the session's plug-ins, from index first on, have to do after a transaction has ended, and then calls next.
 func (s *Session) chores(first int, next func()) {
 	for i := first; i < len(s.plan.Features); i++ {
 		if job := s.plan.Features[i].Chore(&s.plan.State, plan.AfterTransaction); job != nil {

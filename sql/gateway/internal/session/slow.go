@@ -6,8 +6,9 @@ import (
 	"mtm"
 )
 
-// A change of cluster membership waits for all commit permits, and a statement that holds a permit may be waiting for a lock that only the change
-// would free. To break that deadlock, such a statement is cancelled after a while, and run again without a permit.
+// A change of cluster membership waits for all commits that the node has permitted. A statement that got this permission in advance may be waiting
+// for a lock that only the change would free. To break that deadlock, such a statement is cancelled after a while, and run again without the
+// permission.
 
 // errSlow is the cause with which a slow statement is cancelled. A client sees it only if the statement cannot be retried because part of the
 // response was sent, which happens when the client is slow to read its rows.
@@ -16,8 +17,8 @@ var errSlow = &mtm.Error{
 	Detail: "The client did not read the result rows.", Hint: "The transaction might succeed if retried.",
 }
 
-// unreadLimit is for how many ticks a statement that holds a commit permit may wait for its client to read rows, before it is cancelled. Such a
-// statement has already done its work.
+// unreadLimit is for how many timer ticks a statement that already has permission to commit may wait for its client to read rows, before it is
+// cancelled. The limit is generous, because such a statement has already done its work.
 const unreadLimit = 50
 
 // slowWatch cancels a statement that holds a commit permit for too long. It repeats the cancel request with backoff, because one that arrives

@@ -34,8 +34,9 @@ func (s *Session) keepsSnapshot() bool {
 	return open && (slices.ContainsFunc(r.stmts, takesSnapshot) || slices.ContainsFunc(r.messages, message.takesSnapshot))
 }
 
-// admitRequest checks that the node may run the gathered messages, and enters next with the refusal or nil. If they only take a snapshot that the
-// transaction keeps, a missing lease does not refuse them, but marks the snapshot as stale.
+// admitRequest checks that the node may run the client's buffered messages, and calls next with the refusal or nil. Messages that only take a
+// snapshot, such as a Parse, run even if the node may not serve reads (has no lease). The snapshot is then marked as stale, so that the transaction's
+// later reads are refused.
 func (s *Session) admitRequest(next func(*mtm.Error)) {
 	r := &s.request
 	if len(r.stmts) > 0 && (r.stmts[0].Kind == statement.Rollback || r.stmts[0].Kind == statement.Commit) {
@@ -53,8 +54,8 @@ func (s *Session) admitRequest(next func(*mtm.Error)) {
 	})
 }
 
-// denial returns the error with which the request's reads are refused, or nil. That is the node's refusal ofNode, or else errStaleSnapshot if the
-// transaction's snapshot was taken without a lease.
+// denial returns the error with which the request's reads are refused, or nil. That is ofNode if the node refuses them now, or else errStaleSnapshot
+// if the transaction took its snapshot while the node was not allowed to serve reads.
 func (s *Session) denial(ofNode *mtm.Error) *mtm.Error {
 	switch {
 	case ofNode != nil && s.request.form == plan.Batch:

@@ -13,8 +13,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// trial runs one statement of an open block under its plan.Trial, which may have it undone and repeated. The client sees only the response of the
-// accepted run, or one error. After an error, the block is aborted as it would be without the trial.
+// trial runs one statement of an open block that may have to be undone and repeated, such as a SELECT FOR UPDATE that locks a row which another node
+// has locked. The client sees only the response of the accepted run, or one error. After an error, the block is aborted as usual.
 //
 //	run → ran → judge → accept
 //	 ↑     ↓      ↓
@@ -30,7 +30,7 @@ type trial struct {
 	undo    undo
 	opening plan.Step // the BEGIN with which the block can be restarted
 	phase   trialPhase
-	// last is true if the current run cannot be repeated.
+	// last is true if the statement's current run cannot be undone and repeated, for example because the client already has some of its rows.
 	last bool
 	// entered is true once the first run has begun, which means that the client's Parse and Bind, and the savepoint, have succeeded.
 	entered bool
@@ -44,7 +44,7 @@ type trial struct {
 	reported map[string][]byte // the last ParameterStatus of each setting that a run has changed
 }
 
-// undo says how a run is undone.
+// undo says how a statement's run is undone so that it can be repeated: not at all, by restarting the transaction, or by a savepoint.
 type undo uint8
 
 const (
@@ -55,21 +55,26 @@ const (
 	bySavepoint
 )
 
-// trialPhase says whether a run may hold locks that it would give up rather than fail.
+// trialPhase says whether a repeatable statement, such as SELECT FOR UPDATE, currently holds row locks that it would release for a conflicting remote
+// transaction by undoing its run, instead of failing.
 type trialPhase uint8
 
 const (
-	settled   trialPhase = iota // no run holds locks that it would give up
-	tentative                   // a run that can be undone is in progress
-	judged                      // the run has ended, and is being judged or undone
+	// settled means that the statement cannot release locks by undoing a run, so a conflict aborts its whole transaction.
+	settled trialPhase = iota
+	// tentative means that the statement is running, and would be undone and repeated after a conflict with a remote transaction.
+	tentative
+	// judged means that the statement's run has ended, and the gateway is deciding whether to keep it, or is undoing it.
+	judged
 )
 
 // firstRetreat and longestRetreat bound the backoff before a statement that was cancelled for a remote transaction runs again. During the pause,
 // its transaction can win or lose conflicts like any other.
 const firstRetreat, longestRetreat = 2 * time.Millisecond, 100 * time.Millisecond
 
-// try starts a trial of messages[at], whose plan is p. Of the outstanding messages, only the statement's own Parse and Bind, and the gateway's
-// steps, may still fail. next is entered when PostgreSQL has answered everything, with Session.result set as for any other statement.
+// try runs the statement of messages[at], whose plan is p, so that it can be undone and repeated, as SELECT FOR UPDATE may need. Of the outstanding
+// messages, only the statement's own Parse and Bind, and the gateway's SQL, may still fail. next is called when PostgreSQL has answered everything,
+// with Session.result set as for any other statement.
 func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 	if s.willSkip() {
 		s.sync(backend.Exposed, next)
@@ -104,8 +109,8 @@ func (n names) hasPortalBut(m *message) bool {
 	return false
 }
 
-// run sends one run of the statement, between the trial's steps. rebind is true if an earlier run has used up the portal, so the Bind is sent
-// again.
+// run sends the client's statement to PostgreSQL once, between the gateway's queries that decide whether this run is kept (plan.Trial.Steps). rebind
+// is true if an earlier run has used up the portal, so the Bind is sent again.
 func (t *trial) run(rebind bool) {
 	s := t.s
 	if s.result.done = false; !t.last {
@@ -135,7 +140,8 @@ func (t *trial) ran() {
 		t.phase = judged
 	}
 	if t.preemptedBy = nil; preemptedBy != nil && s.conflict.cause == preemptedBy {
-		// The cancel request came too late for this run. The abort is requested again if it is still needed.
+		// The cancel request, sent for a conflicting remote transaction, came too late to stop this run of the statement. The abort is requested
+		// again if it is still needed.
 		s.conflict.cause = nil
 	}
 	switch e := s.result.err; {
@@ -144,7 +150,7 @@ func (t *trial) ran() {
 	case e == preemptedBy && t.entered && !t.last:
 		t.retreats++
 		t.again(mtm.Backoff(firstRetreat, longestRetreat, t.retreats))
-	case s.result.done: // the statement succeeded, but the trial's step after it failed
+	case s.result.done: // the client's statement succeeded, but the gateway's query after it failed
 		s.out.Discard()
 		t.fail(e)
 	case t.entered && !t.last && dependsOnData(e) && !t.of.Sure():
@@ -209,7 +215,8 @@ func (t *trial) judge() {
 	})
 }
 
-// call runs job, and preserves the statement's Session.result across it. next receives the job's error, or that of a pending abort.
+// call runs job, a blocking callback that judges or prepares a run of the client's statement, and keeps the statement's recorded result from being
+// overwritten. next receives the job's error, or that of a conflict that has aborted the transaction meanwhile.
 func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	s, answer := t.s, t.s.result
 	s.call(Run{job}, func(r Result) {
@@ -221,7 +228,8 @@ func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	})
 }
 
-// steps runs the given steps, and passes their error to next. The statement's Session.result is preserved.
+// steps runs SQL of the gateway's, such as ROLLBACK TO SAVEPOINT, and passes its error to next. The recorded result of the client's statement is
+// preserved.
 func (t *trial) steps(next func(*mtm.Error), steps ...plan.Step) {
 	s, answer := t.s, t.s.result
 	s.pg.AddFence(backend.Gateway) // close the portal that a failed step may have left open
@@ -259,7 +267,7 @@ func (t *trial) end() {
 	}
 }
 
-// again undoes the run, and begins the next after a pause.
+// again undoes the last run of the client's statement, which releases its row locks, and runs the statement again after the given pause.
 func (t *trial) again(pause time.Duration) {
 	s := t.s
 	s.out.Discard()
@@ -326,8 +334,8 @@ func (t *trial) fail(e *mtm.Error) {
 	}
 }
 
-// absorbs reports whether the trial handles a request to abort the transaction, by undoing only the current run. A running statement is cancelled
-// anew on every call, because a cancel request that arrives between two statements is lost.
+// absorbs reports whether a conflict with the remote transaction by is resolved by undoing only the current statement, instead of aborting the whole
+// transaction. A running statement is cancelled anew on every call, because a cancel request that arrives between two statements is lost.
 func (t *trial) absorbs(by Winner) bool {
 	if t == nil || t.phase == settled || by.GID.IsZero() {
 		return false

@@ -26,8 +26,9 @@ type wrapped struct {
 	opened     bool // the BEGIN of the current attempt has succeeded
 	repeated   bool // the request has been retried, for whatever reason
 	retries    int  // the number of retries after conflicts, which alone count against Config.Retries
-	waits      int  // the number of retries after waiting for a winner to end, which do not count
-	awaited    awaitedWinner
+	// waits counts the retries that followed a wait for the conflicting transaction to end. They do not count against the limit Config.Retries.
+	waits   int
+	awaited awaitedWinner
 }
 
 // startWrapped runs the current request, which has not been sent yet, in a transaction block of the gateway's.
@@ -228,7 +229,7 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 	now := s.env.Now()
 	s.call(AwaitWinner{Lost: lost, Waited: w.awaited.begin(*lost.Winner, now), Passed: now.Sub(w.began)}, func(r Result) {
 		if s.conflict.since > 0 {
-			// The wait belongs to the attempt, so the retry keeps its age however long the wait took.
+			// Treat the conflict as lost only now, so that the retry keeps the priority of the first attempt, however long it waited for the winner.
 			s.conflict.lostAt = s.env.Now()
 		}
 		if r.Err != nil {
@@ -260,7 +261,8 @@ type awaitedWinner struct {
 	since  time.Time
 }
 
-// begin notes a wait for winner, and returns how long it has been waited for already.
+// begin records that the request starts to wait for the conflicting transaction winner. It returns how long ago the request first waited for that
+// same transaction, which counts against lock_timeout.
 func (a *awaitedWinner) begin(winner mtm.Winner, now time.Time) time.Duration {
 	if winner.Advisory {
 		winner.Began = 0 // an advisory lock outlasts its holder's transactions, so ignore which one is running
