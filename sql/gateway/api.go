@@ -21,12 +21,12 @@ import (
 
 // These types are shared between the gateway's internal packages and the rest of mtm. Those packages document the fields and methods.
 type (
-	// Access says who may connect, and how.
+	// Access holds the gateway's rules for client connections: pg_hba.conf-style rules, TLS certificates and connection limits.
 	Access = hba.Access
 	// Order is an instruction to a session about its held-open transaction, which is one that PostgreSQL cannot prepare.
 	Order session.Order
 
-	// Locks is the cluster's lock manager.
+	// Locks is the cluster's lock manager, which grants sessions the advisory locks and table locks that hold on all nodes.
 	Locks advisory.Locks
 	// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node.
 	Reservation tablelock.Reservation

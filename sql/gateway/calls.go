@@ -13,9 +13,9 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// mayCall reports whether a goroutine in role r may make the call c itself, instead of starting a worker. The goroutine that reads the client
-// makes calls that usually return at once. The goroutine that reads PostgreSQL may wait for a prepared transaction while PostgreSQL owes no
-// answer, because not even the end of the connection would end that wait.
+// mayCall reports whether a goroutine in role r may itself make c, a blocking call that the session's state machine has requested, instead of
+// starting a worker goroutine. The goroutine that reads the client makes calls that usually return at once. The goroutine that reads PostgreSQL may
+// wait for the outcome of a commit while PostgreSQL owes no answer, because not even the end of the connection would end that wait.
 func (d *driver) mayCall(r role, c session.Call) bool {
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:
@@ -26,7 +26,8 @@ func (d *driver) mayCall(r role, c session.Call) bool {
 	return r == worker
 }
 
-// call performs c, and passes the result to the session. The caller holds mu, which is released during the call.
+// call performs c, an operation that the session's state machine has requested because it may block (such as waiting for the outcome of a commit),
+// and passes the result back to the state machine. The caller holds mu, which is released during the call.
 func (d *driver) call(c session.Call) {
 	ctx := d.ctx
 	if session.Interruptible(c) {
@@ -122,7 +123,8 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 // jobConn implements plan.Conn.
 type jobConn struct{ d *driver }
 
-// request submits a job's request to the session by calling give, and waits for the answer.
+// request lets a job (gateway code that runs as part of a client's request) use the client's session, for example to run a query or to commit. give
+// submits the operation to the session's state machine, and request waits for its result.
 func (c jobConn) request(give func(session.Jobs)) (string, *mtm.Error) {
 	d := c.d
 	d.mu.Lock()

@@ -20,12 +20,13 @@ type DatabaseCommand database.Command
 type Databases interface {
 	// Find returns the named database, or nil if it is not replicated. Find waits while the database is being changed.
 	Find(ctx context.Context, name string) (*Database, *mtm.Error)
-	// Enter is called after the PostgreSQL process pid has logged in. It fails unless the process is in the database that Find returned. The
-	// caller calls leave when the session ends.
+	// Enter is called after the PostgreSQL process pid has logged in to the database name. It fails unless the process is in the very database that
+	// was looked up before the login (found, the result of Find). The caller calls leave when the session ends.
 	Enter(ctx context.Context, found *Database, name string, pid int32) (leave func(), _ *mtm.Error)
 	// Names lists the replicated databases, in the server's encoding.
 	Names(ctx context.Context) ([]string, *mtm.Error)
-	// Concerns reports, cheaply, whether there is any command that Run might execute on all nodes.
+	// Concerns reports, cheaply, whether a CREATE, DROP or ALTER DATABASE might have to run on all nodes. It is false if only the main database is
+	// replicated, and new databases are not replicated automatically.
 	Concerns() bool
 	// Run executes a command on all nodes, or returns false if the command concerns only this node. An error with SQLSTATE 00000 is a notice.
 	Run(context.Context, DatabaseCommand) (taken bool, _ *mtm.Error)
@@ -41,10 +42,16 @@ type served struct {
 	conf    Config
 	catalog *catalog.Cache
 	lookups *own.Conn
-	signals *own.Conn // holds the advisory locks that sessions look or wait for
+	// signals is a separate connection to PostgreSQL that holds advisory locks as signals to clients' backends: a backend polls for such a lock to
+	// learn the answer to its cluster-wide lock request, or blocks on one while its session waits in the gateway.
+	signals *own.Conn
 	busy    *rowlock.Busy
-	audit   Audit        // nil if catalog writes are not checked
-	founder Founder      // nil if the gateway does not emulate mtm.init_cluster()
+	// audit checks whether a transaction that is about to commit on this node alone has written catalogs, and so must commit on all nodes or be
+	// refused. It is nil if catalog writes are not checked.
+	audit Audit
+	// founder creates a cluster when a client calls mtm.init_cluster() before that function exists. It is nil if the gateway does not
+	// emulate the call.
+	founder Founder
 	large   LargeObjects // nil if large objects are not replicated
 }
 
@@ -106,7 +113,8 @@ func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in
 	return in, leave, e
 }
 
-// roleOwner is implemented by a Databases whose Run also handles the statements of a dump that is being restored.
+// roleOwner is an optional interface of the manager of replicated databases. A manager that implements it also handles the statements of a dump that
+// is being restored. OwnsRole reports whether mtm itself depends on the named PostgreSQL role.
 type roleOwner interface{ OwnsRole(name string) bool }
 
 func (f *features) databaseFeature() database.Feature {

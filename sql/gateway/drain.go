@@ -25,17 +25,20 @@ type drainer struct {
 	on     atomic.Bool // the node is being drained; written under mu
 	strict atomic.Bool // logins are refused while the node is not online: see RefuseUnlessOnline
 
-	mu   sync.Mutex // taken before a session's locks
+	// mu guards open, the sessions that a drain must end. In the lock order, mu comes before the mutexes of any session.
+	mu   sync.Mutex
 	open map[*login.Login]*drainee
 }
 
 // drainee holds the functions by which a drain ends one session: between two transactions (endIfIdle), or at once (cut).
 type drainee struct {
-	endIfIdle func() // must not block
+	// endIfIdle ends the session if it is between two transactions. It must not block.
+	endIfIdle func()
 	cut       context.CancelCauseFunc
 }
 
-// Drain begins or ends a drain. It does not block.
+// Drain begins (on) or ends a drain for maintenance, in which the gateway refuses new sessions and ends each open one between two
+// transactions. Drain does not block.
 func (s *Server) Drain(on bool) {
 	d := &s.drain
 	d.mu.Lock()

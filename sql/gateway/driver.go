@@ -19,7 +19,8 @@ type driver struct {
 	db    *served
 	srv   *Server
 	login *login.Login
-	// ctx lasts as long as the session. It is stored because goroutines that do not belong to the session make the session's calls too.
+	// ctx lasts as long as the client's session. It is stored, and not passed as an argument, because goroutines from outside the session can also
+	// start blocking operations on the session's behalf.
 	ctx      context.Context
 	features features
 	pacing   pacing
@@ -33,8 +34,9 @@ type driver struct {
 	stopWait func() // ends the session's current wait outside PostgreSQL; nil if there is none
 	timer    *time.Timer
 	timerAt  time.Time // when timer fires; zero if it is stopped
-	workers  int       // the number of calls and worker goroutines in progress
-	closed   bool      // the session has ended, and takes no more input
+	// workers counts the session's helper goroutines and blocking operations that are in progress. The session is torn down only when none is left.
+	workers int
+	closed  bool // the session has ended, and takes no more input
 }
 
 // writer is the writing half of a connection.
@@ -44,18 +46,21 @@ type writer struct {
 	spare  []byte
 }
 
-// role says which blocking operations a goroutine may perform itself when it carries out the session's effects.
+// role classifies the goroutine that has just passed an input to a session's state machine. It determines which of the resulting socket writes and
+// blocking calls the goroutine may perform itself, and which it must leave to a new goroutine.
 type role uint8
 
 const (
-	// A bystander must not block at all.
+	// bystander is the role of a goroutine that must not block on the session's I/O at all, such as a timer's, or one that aborts the session's
+	// transaction from outside.
 	bystander role = iota
-	// A backendReader may wait for the client and for a commit. It writes to PostgreSQL only what cannot block, because PostgreSQL may itself be
-	// waiting for this goroutine to read.
+	// backendReader is the role of the goroutine that reads PostgreSQL's messages. It may wait for a write to the client and for a commit. It writes
+	// to PostgreSQL only what cannot block, because PostgreSQL may itself be waiting for this goroutine to read.
 	backendReader
-	// A clientReader may wait for writes to both sides, and for calls during which the client need not be watched.
+	// clientReader is the role of the goroutine that reads the client's messages. It may wait for writes to the client and to PostgreSQL, and for
+	// those short operations during which the client's connection need not be watched.
 	clientReader
-	// A worker may wait for anything.
+	// worker is the role of a helper goroutine that reads neither the client nor PostgreSQL, and so may block on any write or call of the session.
 	worker
 )
 
@@ -65,8 +70,8 @@ const safeWrite = 16 << 10
 // lastWrite is the timeout for the final writes of a session that is being terminated.
 const lastWrite = time.Second
 
-// input passes an input to the session by calling give under mu, and carries out the effects in role r. It does nothing once the session is
-// closed.
+// input feeds an event to the session's state machine by calling give under mu. It then performs the socket writes and blocking calls that result, as
+// far as a goroutine in role r may block on them. It does nothing once the session is closed.
 func (d *driver) input(r role, give func(*session.Session)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -76,7 +81,7 @@ func (d *driver) input(r role, give func(*session.Session)) {
 	}
 }
 
-// view returns the session's current View, under mu.
+// view returns a snapshot of the session's state, such as whether it is idle, in a transaction block or closed. It takes mu.
 func (d *driver) view() session.View {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -89,8 +94,8 @@ func (d *driver) standing() session.Standing {
 	return d.session.Standing()
 }
 
-// carryOut performs the writes and calls that the session has asked for, and starts a worker for those that role r must not wait for. The caller
-// holds mu, which is released during waits.
+// carryOut performs the socket writes and blocking calls that the session's state machine has asked for. It starts a worker goroutine for those that
+// the calling goroutine, in role r, must not wait for. The caller holds mu, which is released during waits.
 func (d *driver) carryOut(r role) {
 	for wrote := false; ; {
 		e := d.session.Effects()
@@ -125,7 +130,7 @@ func (d *driver) carryOut(r role) {
 	}
 }
 
-// spawn runs f in a worker, with mu held. The caller holds mu.
+// spawn starts a helper goroutine that runs f with mu held, and then performs the session's pending writes and calls. The caller holds mu.
 func (d *driver) spawn(f func()) {
 	d.workers++
 	go func() {

@@ -12,9 +12,12 @@ import (
 // exits lets only a few PostgreSQL processes end at a time. A process needs milliseconds of a processor to end. When an application
 // with 500 connections stops, all those processes together would keep mtmd from running, and the other nodes would exclude this one.
 type exits struct {
-	turns    *semaphore.Weighted
-	patience time.Duration // how long a session waits for its turn, before it ends without one
-	longest  time.Duration // how long one turn lasts if the process does not end
+	turns *semaphore.Weighted
+	// patience is how long an ending session queues for a turn, that is, for one of the few slots in which PostgreSQL processes may exit. After that
+	// it ends its process without a turn.
+	patience time.Duration
+	// longest is how long an exiting PostgreSQL process may keep its turn (its slot among the few concurrent exits), before the next process gets it.
+	longest time.Duration
 }
 
 func newExits() exits {

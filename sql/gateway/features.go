@@ -44,17 +44,25 @@ type features struct {
 	listen   listen.Feature
 	virtual  virtual.Feature
 
-	// clusterLocks caches Config.ClusterLocks, which may wait for PostgreSQL and therefore must not be called under the session's lock.
+	// clusterLocks caches whether advisory locks, row locks and SERIALIZABLE hold across nodes. Finding that out (Config.ClusterLocks) may wait for
+	// PostgreSQL, and therefore must not happen under the session's mutex.
 	clusterLocks atomic.Bool
 	admin        atomic.Bool // the client is an operator, and is served even while the node is not online
-	stopped      atomic.Bool // the session's restore of a dump must not continue: see stoppedRestore
-	verified     bool        // the client does not claim to be an operator, or its claim was checked
-	ending       sync.Once   // calls Config.Ending at most once
-	hangUp       sync.Once   // starts watchHangUp
+	// stopped is set if the session is restoring a dump and has failed to empty the main database. The session must then end, because the restore
+	// would add its rows to the old ones.
+	stopped atomic.Bool
+	// verified is false only while a client that claims to be an operator has not yet been checked for membership in the role mtm_admin.
+	verified bool
+	// ending makes the session pause at most once (in Config.Ending) before its PostgreSQL process is ended in a shutdown or a drain. The pause keeps
+	// all processes from exiting at the same time.
+	ending sync.Once
+	// hangUp starts, at most once, the periodic check whether the client has disconnected during a statement. Only sessions that may have
+	// client_connection_check_interval set need the check.
+	hangUp sync.Once
 }
 
-// newDriver assembles a session: its state machine, its features and its timer. The features add their steps to a plan in the order of the add
-// calls.
+// newDriver assembles a client's session: its state machine, its timer, and its features, which are the modules for cluster-wide locks, DDL, LISTEN
+// and so on. The features add their internal SQL around a client's statement in the order in which they are added here.
 func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *driver {
 	d := &driver{srv: srv, db: db, login: l, ctx: ctx}
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
@@ -69,7 +77,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
 		Parsed: func(name string) *statement.Query { return d.session.Parsed(name) },
 	}
-	wantsLeader, _ := l.WantsLeader() // the login has checked the value
+	wantsLeader, _ := l.WantsLeader() // only an invalid mtm.route fails, which was refused during the login
 	f.drawn.Routed = wantsLeader && !l.ClaimsAdmin
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
 	f.listen = listen.Feature{Channels: conf.Channels}
@@ -117,7 +125,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	return d
 }
 
-// refresh updates the cached value of Config.ClusterLocks. It is called before each input of the client, each statement and each commit.
+// refresh updates the session's cached flag that says whether advisory locks, row locks and SERIALIZABLE hold across nodes. It is called before each
+// input of the client, each statement and each commit.
 func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.clusterLocks()) }
 
 // close releases the session's cluster-wide locks and its LISTEN subscriptions.
@@ -135,8 +144,10 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 	conf, body := &f.d.db.conf, msg[5:]
 	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
-	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask": // schema.AskNotice, AskMessage
-		if conf.Asked != nil { // a client that forges this notice only makes mtmd look for a request in vain
+	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask":
+		// This notice (schema.AskNotice, AskMessage) means that a function of schema mtm has submitted a request for mtmd to answer.
+		// Asked makes mtmd look for requests that SQL functions have submitted. A client that forges the notice only makes it look in vain.
+		if conf.Asked != nil {
 			conf.Asked()
 		}
 		return nil, true

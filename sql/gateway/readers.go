@@ -12,18 +12,21 @@ import (
 
 // Readers is notified when sessions begin and cease to use PostgreSQL. A node that no session uses may lag behind acknowledged commits.
 type Readers interface {
-	// Enter registers a reader, and reports whether the node lags. The node falls no further behind until Leave is called. Neither method blocks.
+	// Enter registers a session that is about to read, and reports whether this node has yet to finish commits that other nodes have acknowledged.
+	// The node falls no further behind until Leave is called. Neither method blocks.
 	Enter() (lags bool)
 	Leave()
-	// CatchUp waits until the node no longer lags. It is called between Enter and Leave.
+	// CatchUp waits until this node has finished the commits that other nodes have acknowledged, so that a reader sees them. It is called between
+	// Enter and Leave.
 	CatchUp(ctx context.Context) error
 }
 
-// SetReaders sets the Readers that sessions register with, and must be called before Run.
+// SetReaders sets the registry that sessions notify before they read, so that the node first finishes the acknowledged commits of other nodes. It
+// must be called before Run.
 func (s *Server) SetReaders(r Readers) { s.readers = r }
 
-// read registers a reader and waits until the node has caught up, for logins and replication connections, which have no driver. The caller must
-// call done even after an error.
+// read registers a reader, and waits until the node has finished the acknowledged commits of other nodes. It is for logins and replication
+// connections; ordinary sessions register for each request. The caller must call done even after an error.
 func (s *Server) read(ctx context.Context) (done func(), err error) {
 	if s.readers == nil {
 		return func() {}, nil
@@ -48,14 +51,17 @@ func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 	return l.Authenticate(ctx, s.refuses)
 }
 
-// reading says whether a session is registered with Readers. A session is registered from the first byte of a request until it is idle again,
-// because a request may take many snapshots. driver.mu guards the fields.
+// reading says whether a session is registered as a reader, which keeps the node from falling behind the acknowledged commits of other
+// nodes. A session is registered from the first byte of a request until it is idle again, because a request may take many snapshots.
+// driver.mu guards the fields.
 type reading struct {
 	entered bool
-	lags    bool // the node lagged when the session registered, and is not known to have caught up
+	// lags is set if the node had unfinished commits of other nodes when the session's request began, and is not known to have finished them since.
+	lags bool
 }
 
-// startReading registers the session with Readers, unless it is registered already. It is called before each input of the client.
+// startReading registers the session as a reader, unless it is one already, so that the node falls no further behind the acknowledged commits of
+// other nodes. It is called before each input of the client.
 func (d *driver) startReading() {
 	if r := &d.reading; d.srv.readers != nil && !r.entered {
 		r.entered, r.lags = true, d.srv.readers.Enter()
@@ -94,8 +100,8 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 
 var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
-// catchUp waits until the node has finished the acknowledged commits of other nodes. An operator, or an Optional call, waits only for briefWait,
-// and then continues with a warning.
+// catchUp waits until the node has finished the acknowledged commits of other nodes. An operator's session, or a request that reads no table
+// (c.Optional), waits only for briefWait, and then continues with a warning.
 func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 	limited, lenient := ctx, c.Optional || d.features.admin.Load()
 	if lenient {
@@ -108,7 +114,8 @@ func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 		d.input(bystander, func(*session.Session) { d.reading.lags = false })
 	case !lenient || ctx.Err() != nil:
 		return err
-	case limited.Err() != nil: // any other error means that the node is not online, and then it promises no fresh data
+	case limited.Err() != nil:
+		// The client is warned of stale data only after a timeout. Any other error means that the node is not online, and promises no fresh data.
 		jobConn{d}.Warn(errLags)
 	}
 	return nil

@@ -20,9 +20,11 @@ type Client struct {
 	TLS  *ClientTLS // nil: not encrypted
 
 	// Via, Method and Trusted are set only for a client that another gateway relays.
-	Via     mtm.NodeID // the node of the relaying gateway
-	Method  hba.Method // the method that the relaying gateway's hba rule demands; empty if it has no rules
-	Trusted bool       // the relaying gateway would admit the client without a password; this one must agree
+	Via    mtm.NodeID // the node of the relaying gateway
+	Method hba.Method // the method that the relaying gateway's hba rule demands; empty if it has no rules
+	// Trusted is set if the relaying gateway would admit the client without a password. The leader admits a client without one only if
+	// both nodes would.
+	Trusted bool
 }
 
 // ClientTLS is the state of a client's TLS connection: its Version and Cipher, its SCRAM Binding, and the client's Certificates, unverified.
@@ -57,7 +59,8 @@ type Route struct {
 type Forwarded struct {
 	*net.UnixConn
 	Client Client
-	Route  Route // Route.Relay is nil, because this node is the leader
+	// Route says when the relayed session must end because the leader changes. Its Relay is nil, because this node is the leader.
+	Route Route
 }
 
 // RemoteAddr implements net.Conn.
@@ -75,7 +78,7 @@ func (f *Forwarded) Close() error {
 	return f.UnixConn.Close()
 }
 
-// ErrLeaderChanged is the cause with which a Route's Term ends.
+// ErrLeaderChanged ends the sessions that were routed to the leader, when another node becomes the leader. It is the cause of a Route's Term ending.
 var ErrLeaderChanged = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because the leader has changed", Hint: "Connect again."}
 
 // relayed returns the description of the client that the relaying gateway has sent, or nil if the client connected to this gateway directly.

@@ -63,9 +63,9 @@ func (s *Server) Sessions() []OpenSession {
 	return list
 }
 
-// Owns reports whether pid is the PostgreSQL process of a session of this gateway. Nobody else may terminate such a process: a session that Doom
-// did not abort may be about to prepare, and its client would get 08007 for a transaction whose outcome is known. A logical replication
-// connection never prepares, so Owns returns false for it, as for a direct connection.
+// Owns reports whether pid is the PostgreSQL process of a session of this gateway. Nobody else may terminate such a process: a session that the
+// gateway itself has not aborted (see Doom) may be about to prepare, and its client would get 08007 (outcome unknown) for a transaction whose outcome
+// is known. A logical replication connection never prepares, so Owns returns false for it, as for a direct connection.
 func (s *Server) Owns(pid int32) bool {
 	o := s.find(pid)
 	return o != nil && !o.login.Logical
@@ -86,17 +86,22 @@ type Standing struct {
 	Direct             bool    // the process is not a session of the gateway; no other field is set
 	TableLock          bool    // the transaction has run DDL, TRUNCATE or LOCK TABLE
 	SessionLock        bool    // the session holds a cluster-wide session-level advisory lock, as migration tools do, which cannot retry
-	KeepsAdvisoryLocks bool    // aborting the transaction would not release the session's advisory locks
-	Committing         bool    // the transaction has been admitted to commit, and has its permit
-	FirstTry           uint64  // the age (a timestamp) of the client's first attempt, if this is a retry; otherwise 0
-	Commit             mtm.GID // the commit that is under way; zero: none
+	KeepsAdvisoryLocks bool    // the session may hold an advisory lock that is cluster-wide, or that an abort would not release
+	Committing         bool    // the node has admitted the transaction to commit, and the session is not yet waiting for the outcome
+	FirstTry           uint64  // if the client is retrying after a conflict, the timestamp of its first attempt (older wins); otherwise 0
+	Commit             mtm.GID // the global ID of the transaction that the session is committing, or zero
 
-	Tentative bool      // the statement may hold row locks that the cluster has not granted; Doom only makes it run again
-	Retreated time.Time // when the session last released such tentative row locks, or lost a conflict
-	Aborted   bool      // Doom has begun to abort the transaction, which may still hold its locks
+	// Tentative is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks. Aborting the
+	// session (Doom) then only undoes the statement and runs it again.
+	Tentative bool
+	// Retreated is when the session last undid a statement to release its row locks, or lost a conflict. A lock wait that was observed
+	// earlier may be over by now.
+	Retreated time.Time
+	// Aborted is set once the gateway has begun to abort the transaction, which may still hold its locks.
+	Aborted bool
 }
 
-// Standing describes the session of PostgreSQL process pid.
+// Standing returns the facts that decide whether the session of PostgreSQL process pid wins a lock conflict with a remote transaction.
 func (s *Server) Standing(pid int32) Standing {
 	o := s.find(pid)
 	if o == nil || o.driver == nil {
@@ -113,15 +118,16 @@ func (s *Server) Standing(pid int32) Standing {
 // RowTitle says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
 type RowTitle uint8
 
-// These are the values of RowTitle. RowsEntitled means that the statement may keep its row locks.
+// These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. RowsEntitled means
+// that the statement may keep its row locks.
 const (
-	RowsUndecided = RowTitle(rowlock.Undecided) // the check is still under way; ask again
+	RowsUndecided = RowTitle(rowlock.Undecided) // it is not known yet whether the statement may keep its row locks; ask again
 	RowsEntitled  = RowTitle(rowlock.Entitled)
-	RowsIntruding = RowTitle(rowlock.Intruding) // another session holds the cluster-wide lock on one of the rows
+	RowsIntruding = RowTitle(rowlock.Intruding) // the statement has locked a row whose cluster-wide lock another session holds
 )
 
-// RowTitle reports whether the session of PostgreSQL process pid may keep its row locks against the remote transaction blocked, which it was
-// seen to block later than the time after. It does not wait.
+// RowTitle reports whether the statement of PostgreSQL process pid may keep its row locks, or has locked a row that another session holds
+// cluster-wide. blocked is a remote transaction that was seen waiting for the statement, at some moment later than after. RowTitle does not wait.
 func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) RowTitle {
 	if d := s.driverOf(pid); d != nil {
 		return RowTitle(d.features.rows.Title(blocked, after))
@@ -170,7 +176,8 @@ func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 // RetryWaits lists the sessions, by PostgreSQL process, that wait for the transaction that they lost against before their statement is retried.
 func (s *Server) RetryWaits() map[int32]mtm.Winner { return s.winners.List() }
 
-// EndRetryWait fails the statement of session pid with cause, and reports true, if it is one of RetryWaits.
+// EndRetryWait fails the statement of session pid with cause, if the session has lost a conflict and is waiting for the winning transaction to end
+// before it retries. It reports whether the session was waiting.
 func (s *Server) EndRetryWait(pid int32, cause *mtm.Error) bool { return s.winners.End(pid, cause) }
 
 // Rival is a remote transaction that is being applied on this node, and needs a lock that a local session holds. It is already prepared on its
@@ -182,10 +189,10 @@ type Rival struct {
 	Cancel func() error // makes PostgreSQL cancel the session's statement before it returns; if nil, Config.Cancel is used
 }
 
-// Doom aborts the transaction of the session whose PostgreSQL process is pid, because it blocks rival. One kind of client is spared for a
-// moment, so that it can reach its commit, where age decides: a client whose first attempt is older than rival's, and that has recently lost
-// more than once or has waited in vain for its turn. Doom returns false if there is no such session, or the session is in no transaction.
-// Otherwise the transaction will end or be prepared, or already has, and the caller must check again.
+// Doom aborts the transaction of the session whose PostgreSQL process is pid, because it holds a lock that the remote transaction rival needs. One
+// kind of client is spared for a moment, so that it can reach its commit, where the older transaction wins: a client whose first attempt is older
+// than rival's, and that has recently lost more than one conflict or has waited in vain for its turn to retry. Doom returns false if there is no such
+// session, or the session is in no transaction. Otherwise the transaction will end or be prepared, or already has, and the caller must check again.
 func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	if d := s.driverOf(pid); d != nil {
 		d.cancelling(rival.Cancel, func(m *session.Session) {
@@ -223,7 +230,7 @@ func (s *Server) EndAll(cause *mtm.Error) {
 	}
 }
 
-// errStuck is for the client of a transaction that EndStuck ends.
+// errStuck is the error for a client whose transaction is aborted because its PREPARE TRANSACTION took long and delayed a membership change.
 var errStuck = mtm.Conflict("The transaction delayed a change of cluster membership: its deferred triggers were slow or waited for a lock.")
 
 // EndStuck aborts the transactions whose PREPARE TRANSACTION takes long. A transaction whose PREPARE PostgreSQL has not begun yet may survive.
@@ -273,7 +280,7 @@ func (s *Server) cancelBackend(key login.Key) {
 	}
 }
 
-// oldestMark returns a value of Certifier.Mark that precedes the snapshots of all open transactions.
+// oldestMark returns a logical time of the checker of SERIALIZABLE conflicts (Certifier.Mark) that precedes the snapshots of all open transactions.
 func (s *Server) oldestMark() uint64 {
 	oldest := s.conf.Certifier.Mark()
 	for _, o := range s.all() {

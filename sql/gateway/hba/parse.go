@@ -202,11 +202,11 @@ func (r *Rule) setOption(option string) error {
 		r.Cert = VerifyCA
 	case "clientcert=verify-full":
 		r.Cert = VerifyFull
-	case "clientname=CN": // the default
+	case "clientname=CN": // the user's name is compared with the certificate's common name by default
 	default:
 		name, value, _ := strings.Cut(option, "=")
 		if value != "" && !strings.HasPrefix(name, "client") {
-			option = name // the value may be a password
+			option = name // the error message must not quote the value, which may be a password
 		}
 		return fmt.Errorf("the option %.70q is not supported: only clientcert=verify-ca and clientcert=verify-full are", option)
 	}

@@ -16,11 +16,11 @@ type Method string
 // These are the authentication methods of rules. The method cert is parsed as Trust with VerifyFull, which is what it means in PostgreSQL.
 const (
 	Reject   Method = "reject"        // the client is refused
-	Trust    Method = "trust"         // any method that PostgreSQL chooses, or none at all
-	Password Method = "password"      // a password in any form
-	MD5      Method = "md5"           // MD5 or SCRAM
-	SCRAM    Method = "scram-sha-256" // SCRAM only
-	GSS      Method = "gss"           // Kerberos
+	Trust    Method = "trust"         // PostgreSQL may authenticate the client by any method, or by none
+	Password Method = "password"      // PostgreSQL must ask the client for a password: cleartext, MD5 or SCRAM
+	MD5      Method = "md5"           // PostgreSQL must authenticate the client by MD5 or SCRAM
+	SCRAM    Method = "scram-sha-256" // PostgreSQL must authenticate the client by SCRAM
+	GSS      Method = "gss"           // PostgreSQL must authenticate the client by GSSAPI (Kerberos)
 )
 
 // CertCheck is what a rule demands of the client's certificate.
@@ -30,7 +30,7 @@ type CertCheck uint8
 const (
 	NoCert     CertCheck = iota
 	VerifyCA             // a trusted authority must have signed the certificate
-	VerifyFull           // as VerifyCA, and the certificate's common name must be the user's name
+	VerifyFull           // a trusted authority must have signed the certificate, and its common name must be the user's name
 )
 
 // transport is a rule's connection type, the first field of its line: host, hostssl or hostnossl.
@@ -42,7 +42,7 @@ const (
 	onlyPlain
 )
 
-// addressKind says how a rule names its addresses.
+// addressKind says what the address field of a pg_hba.conf rule has: an address range, or one of the keywords all, samehost and samenet.
 type addressKind uint8
 
 const (
@@ -61,7 +61,7 @@ type Rule struct {
 	transport        transport
 	databases, users field
 	addresses        addressKind
-	prefix           netip.Prefix // the address range, if addresses is inPrefix
+	prefix           netip.Prefix // the range of client addresses that the rule matches; unused for all, samehost and samenet
 }
 
 // NeedsTLS reports whether the rule is for TLS connections only.

@@ -23,7 +23,7 @@ type Client struct {
 
 // ClientTLS is the state of a client's TLS connection.
 type ClientTLS struct {
-	Version, Cipher uint16              // as in crypto/tls
+	Version, Cipher uint16              // the negotiated TLS version and cipher suite, as constants of crypto/tls
 	Binding         []byte              // the SCRAM channel binding of the gateway's certificate; nil if none is offered
 	Certificates    []*x509.Certificate // the chain that the client sent, its own certificate first; not verified
 }
@@ -44,7 +44,7 @@ func (a *Login) handshake(ctx context.Context, conn net.Conn, direct bool) error
 			SessionTicketsDisabled: true, // as in PostgreSQL: a resumed session would outlive a reload of the certificates
 		}
 		if conf.ClientCAs = a.access.ClientCAs; conf.ClientCAs != nil {
-			conf.ClientAuth = tls.RequestClientCert // checkRules verifies the certificate
+			conf.ClientAuth = tls.RequestClientCert // the handshake only collects the client's certificate; checkRules verifies it later
 		}
 	}
 	secure := tls.Server(conn, conf)

@@ -148,7 +148,8 @@ func (r *authRelay) awaitAnswer(code uint32) error {
 		}
 		done <- err
 	}()
-	_, _, _ = r.FromBackend.Header() // the caller gets any error again when it reads the header
+	// This read only waits for PostgreSQL's next message. The caller gets any error again when it reads the header.
+	_, _, _ = r.FromBackend.Header()
 	close(woken)
 	_ = r.Conn.SetReadDeadline(time.Unix(1, 0))
 	err := <-done

@@ -31,8 +31,8 @@ var knownSettings = []string{
 // ClusterDefaults are the cluster-wide values of settings, for sessions in which neither the server, the database, the role nor the client sets
 // them. An empty string means that the cluster has no default.
 type ClusterDefaults struct {
-	Route        string // mtm.route
-	SequenceMode string // mtm.sequence_mode
+	Route        string // the default of mtm.route: whether sessions run on the "local" node or on the "leader"
+	SequenceMode string // the default of mtm.sequence_mode: how the nodes share the values of a new sequence
 }
 
 // settings maps the names of settings to their values. A missing setting has PostgreSQL's built-in default.
@@ -60,8 +60,9 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
-// serverSQL returns when the server last loaded its configuration files, whether schema mtm is installed, Defaults.TracksGIDs and
-// Defaults.Virtual.
+// serverSQL returns four facts for a login: when the server last loaded its configuration files, whether schema mtm is installed,
+// whether commits must be kept out of pg_stat_statements (before PostgreSQL 17), and whether tables with virtual generated columns
+// need mtm's workaround (from PostgreSQL 18).
 const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
 	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
 	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
@@ -184,7 +185,9 @@ type Defaults struct {
 	Serializable bool // default_transaction_isolation is serializable
 	ChecksClient bool // client_connection_check_interval is not 0
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
-	Virtual      bool // the server has virtual generated columns, and schema mtm can allow changes of their tables
+	// Virtual is set if the server has virtual generated columns (PostgreSQL 18), and schema mtm has the workaround that lets sessions update and
+	// delete rows of replicated tables with such a column and no key.
+	Virtual bool
 }
 
 // applyDefaults sets a.Defaults from the session's initial settings, and returns the startup packet for PostgreSQL.

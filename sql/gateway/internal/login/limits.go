@@ -48,7 +48,7 @@ type limits struct {
 	pending   map[netip.Addr][]*ticket // the unauthenticated connections of each address, oldest first; no list is empty
 	npending  int
 	clients   int
-	operators []*ticket // the holders of operator slots, oldest first
+	operators []*ticket // the connections in the extra slots that operators get beyond MaxClients, oldest first
 	serial    uint64
 }
 
@@ -151,7 +151,8 @@ func (t *ticket) settle() {
 	t.dropPending()
 }
 
-// state returns the connection's slot, and whether it was closed to make room.
+// state returns which kind of slot the connection has under the limit on clients (none, ordinary or an operator's), and whether the gateway has
+// closed the connection to make room for another.
 func (t *ticket) state() (slot slotKind, displaced bool) {
 	t.limits.mu.Lock()
 	defer t.limits.mu.Unlock()
@@ -205,7 +206,7 @@ func (t *ticket) removeFrom(list []*ticket) []*ticket {
 const operatorSQL = `SELECT EXISTS (SELECT FROM pg_roles u WHERE u.rolname = $1::text::name
 	AND (u.rolsuper OR pg_has_role(u.oid, to_regrole($2)::oid, 'MEMBER')))`
 
-// confirmSlot refuses an authenticated client that has an operator's slot and is no operator.
+// confirmSlot refuses an authenticated client that got one of the extra connection slots for operators, but whose role turns out to be no operator's.
 func (g *Gate) confirmSlot(ctx context.Context, a *Login) *mtm.Error {
 	if slot, _ := a.ticket.state(); slot != operatorSlot {
 		return nil

@@ -45,7 +45,8 @@ type Gate struct {
 	files       atomic.Pointer[serverSettings]
 }
 
-// Place describes a replicated database other than Gate.Database. Its fields mean the same as those of Gate.
+// Place is what a login needs of a replicated database other than the main one: the gateway's own superuser connection to it (Own), and a function to
+// call if the database turns out to have no schema mtm (Uninstalled).
 type Place struct {
 	Own         *own.Conn
 	Uninstalled func()
@@ -76,9 +77,11 @@ type Login struct {
 	Settings    plan.Settings
 	Key         Key
 
-	// Find returns the Place of the named database, or nil if the database is not replicated. The caller may set Find before Admit.
+	// Find returns the gateway's handle on the named database, or nil if the database is not replicated. It is asked only about databases other than
+	// the main one. The caller may set Find before Admit.
 	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
-	// Behind returns why this node may lack a replicated database, or nil if it has them all. The caller sets it together with Find.
+	// Behind returns the reason why this node is not online, and so may not yet have a database that the cluster replicates, or nil if it has them
+	// all. The caller sets it together with Find.
 	Behind func() *mtm.Error
 
 	gate     *Gate
@@ -88,10 +91,13 @@ type Login struct {
 	who      Identity
 	verified *x509.Certificate // the client's certificate; nil if it sent no valid one
 	rule     *hba.Rule         // the rule that admitted the client; nil if there are no rules
-	unasked  func() *mtm.Error // refuses a client that PostgreSQL asks for no credentials: see unaskedRefusal
-	values   settings
+	// unasked decides whether the client may log in if PostgreSQL asks it for no credentials. It returns the error for the client, or
+	// nil to admit it.
+	unasked func() *mtm.Error
+	values  settings
 
-	packet, hello []byte // the client's startup packet, without its length; and the one to send to PostgreSQL
+	// packet is the client's startup packet, without its length. hello is the startup packet that the gateway sends to PostgreSQL in its place.
+	packet, hello []byte
 	out           []byte // bytes that are queued for the client
 }
 

@@ -22,7 +22,8 @@ const (
 const roomSQL = `SELECT current_setting('max_connections')::int,
 	(SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'), (` + operatorSQL + `)`
 
-// room is PostgreSQL's connection limit and usage at a login. used includes that login, so concurrent logins cannot overlook each other.
+// room holds max_connections (limit) and the number of client backends (used) at the time of a login. used includes that login, so concurrent logins
+// cannot overlook each other. operator is set if the client's role is a superuser or a member of mtm_admin.
 type room struct {
 	limit, used int
 	operator    bool

@@ -43,7 +43,8 @@ func (a *Login) untrustedForward() *mtm.Error {
 func (a *Login) HandOver() (packet []byte, about Client) {
 	about = a.Client
 	about.Method, about.Trusted = a.method(), a.unasked() == nil
-	a.ticket.settle() // from now on the leader counts the connection as unauthenticated
+	// The client is not authenticated yet, but from now on it counts against the leader's limit on such connections, and not against this node's.
+	a.ticket.settle()
 	_ = a.Backend.Close()
 	_ = a.Conn.SetDeadline(time.Time{}) // the leader enforces the startup timeout
 	return plainPacket(a.packet), about

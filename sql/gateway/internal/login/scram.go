@@ -6,7 +6,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	_ "crypto/sha512" // for channelBinding
+	_ "crypto/sha512" // registers SHA-384 and SHA-512, which channel binding uses to hash some certificates
 	"crypto/subtle"
 	"crypto/tls"
 	"crypto/x509"
@@ -88,10 +88,13 @@ type scramBridge struct {
 	keys    scramKeys
 	binding []byte // the channel binding data; nil if the client is not offered channel binding
 
-	header       string // the GS2 header of the client's first message; empty until that arrives
-	transcript   string // the part that both sides sign alike: the first message of each
-	clientSigned string // the whole text that the client signs
-	serverSigned string // the whole text that PostgreSQL signs
+	header string // the GS2 header of the client's first message; empty until that arrives
+	// transcript is the start of SCRAM's AuthMessage, which is the same for the client and PostgreSQL: the first message of each.
+	transcript string
+	// clientSigned is SCRAM's AuthMessage as the client signs it, with the client's channel binding.
+	clientSigned string
+	// serverSigned is SCRAM's AuthMessage as PostgreSQL signs it, without channel binding.
+	serverSigned string
 }
 
 // mechanisms returns the list of SASL mechanisms to offer the client.
@@ -102,7 +105,7 @@ func (b *scramBridge) mechanisms() (list []byte) {
 	return append(wire.CString(list, scramPlain), 0)
 }
 
-// clientFirst translates a SASLInitialResponse.
+// clientFirst checks the client's first SCRAM message (SASLInitialResponse), and rewrites it for PostgreSQL as one without channel binding.
 func (b *scramBridge) clientFirst(body []byte) ([]byte, *mtm.Error) {
 	name, rest, ok := wire.Cut(body)
 	if !ok || len(rest) < 4 || int(binary.BigEndian.Uint32(rest)) != len(rest)-4 {
@@ -132,7 +135,7 @@ func (b *scramBridge) clientFirst(body []byte) ([]byte, *mtm.Error) {
 // serverFirst adds PostgreSQL's challenge to the transcript. The client gets the challenge unchanged.
 func (b *scramBridge) serverFirst(body []byte) { b.transcript += "," + string(body) }
 
-// clientFinal translates the SASLResponse with the client's proof.
+// clientFinal checks the channel binding in the client's last SCRAM message, and rewrites the message and its proof for PostgreSQL, without binding.
 func (b *scramBridge) clientFinal(body []byte) ([]byte, *mtm.Error) {
 	signed, encoded, _ := strings.Cut(string(body), ",p=")
 	channel, rest, _ := strings.Cut(signed, ",")

@@ -14,9 +14,11 @@ import (
 
 // Limits of the gateway's own connection.
 const (
-	useLimit   = 15 * time.Second // the timeout of one use, including the wait for other users
-	idleLimit  = 30 * time.Second // how long the connection may be idle before it is closed
-	briefLimit = 2 * time.Second  // how long a running session waits for a lookup
+	// useLimit is the timeout of one use of the gateway's own connection to PostgreSQL, including the wait for other goroutines to finish with it.
+	useLimit  = 15 * time.Second
+	idleLimit = 30 * time.Second // how long the connection may be idle before it is closed
+	// briefLimit is how long a client's session, which may hold locks, waits for a query on the gateway's own connection.
+	briefLimit = 2 * time.Second
 )
 
 // Conn is the gateway's own superuser connection, for what cannot be read in a client's session: the rules of pg_hba.conf, settings that the
@@ -72,7 +74,7 @@ func LookUp[T any](o *Conn, f func(context.Context, *pgx.Conn) (T, error)) (valu
 	}
 }
 
-// Holds runs a query that returns one boolean, with the timeout of LookUp.
+// Holds runs a query that returns one boolean on the gateway's own connection, and returns that value. It fails after the short timeout briefLimit.
 func (o *Conn) Holds(query string) (bool, error) {
 	return LookUp(o, func(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
 		err = conn.QueryRow(ctx, query).Scan(&is)

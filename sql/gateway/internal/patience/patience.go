@@ -17,7 +17,9 @@ type Wait struct {
 	Run    func(context.Context) *mtm.Error
 	Detail string // the DETAIL of the error if the wait times out
 
-	Waited, Passed time.Duration // the time already spent waiting for this lock, and since the statement began
+	// Waited is the time already spent waiting for this lock, and counts against lock_timeout. Passed is the time since the statement began, and
+	// counts against statement_timeout.
+	Waited, Passed time.Duration
 }
 
 // blockAfter is how long a wait may last before the session is made to block in PostgreSQL too. There pg_cancel_backend() can end the wait, and

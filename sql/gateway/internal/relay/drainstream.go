@@ -20,12 +20,15 @@ type Client struct {
 
 	mu       sync.Mutex
 	up, down frames
-	owed     int  // how many ReadyForQuery messages the server has yet to send
-	syncs    int  // how many of owed are for Syncs since the last Execute or Query; a COPY FROM STDIN ignores those Syncs
+	owed     int // how many ReadyForQuery messages the server has yet to send
+	// syncs counts the client's Sync messages since its last Execute or Query. A COPY FROM STDIN ignores such Syncs, so the ReadyForQuery messages
+	// that were expected for them never come.
+	syncs    int
 	unsynced bool // the client has sent extended-protocol messages since its last Sync
-	status   byte // the transaction status of the last ReadyForQuery, or streaming
-	writing  bool
-	ended    bool
+	// status is the transaction status of the last ReadyForQuery, or 'W' (streaming) once a replication stream has begun.
+	status  byte
+	writing bool
+	ended   bool
 }
 
 // streaming is the message type of CopyBothResponse, which starts a replication stream. A drain ends a stream at once: it has no end to wait
@@ -38,7 +41,8 @@ var ErrDrained = &mtm.Error{
 	Detail: "No transaction was open, and no further statement has run.", Hint: "Connect to another node.",
 }
 
-// Watch wraps conn in a Client. owed is how many ReadyForQuery messages the server has yet to send.
+// Watch wraps a relayed client's connection in a Client, which can end the session between two transactions while draining returns true. owed is how
+// many ReadyForQuery messages the server has yet to send.
 func Watch(conn net.Conn, draining func() bool, owed int) *Client {
 	return &Client{Conn: conn, draining: draining, owed: owed, status: 'I'}
 }

@@ -20,10 +20,14 @@ var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:
 // sharedWatch watches a session of an unreplicated database. It warns of changes to roles and privileges, which stay on this node, and keeps the
 // session from removing a replicated database.
 type sharedWatch struct {
-	database string                                   // the name of the main replicated database
-	others   func(text string) ([]string, *mtm.Error) // lists the other replicated databases: Protected.Others
-	named    atomic.Bool                              // the last text that the client sent matches sharedText
-	zeroed   atomic.Bool                              // passLongText has overwritten a message, whose error is still to come
+	database string // the name of the main replicated database
+	// others lists the replicated databases besides the main one, or returns an error that refuses the client's statement text.
+	others func(text string) ([]string, *mtm.Error)
+	// named is set if the client's last statement text seems to change a server-wide object, such as a role or a grant on a database.
+	named atomic.Bool
+	// zeroed is set after the gateway has overwritten a very long query with zeros, because it might drop or alter a database. PostgreSQL's error for
+	// that message is still to come, and gets a warning with the reason.
+	zeroed   atomic.Bool
 	restorer *restorer
 }
 
@@ -62,8 +66,8 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	})
 }
 
-// copier may handle the next message of src, which has the given type and size, and possibly further ones. taken reports whether it has consumed
-// the message.
+// copier is a hook in the loop that relays protocol messages from src to dst. It may handle the next message, which has the given type and size, and
+// possibly further ones. taken reports whether it has consumed the message, which is otherwise copied unchanged.
 type copier func(dst *bufio.Writer, src *wire.Reader, typ byte, size int) (taken bool, _ error)
 
 // copyMessages copies messages from src to dst until either side ends. look sees up to wire.ReadBuffer bytes of each message, and returns bytes

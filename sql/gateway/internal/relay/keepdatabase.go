@@ -20,10 +20,12 @@ import (
 // database.
 type Protected struct {
 	Home string
-	// Others lists the other replicated databases, or refuses text. It is called for statements that may be about a database, and may be nil.
+	// Others lists the replicated databases besides the main one, or returns an error that refuses the client's statement text. It is called for
+	// statements that may be about a database, and may be nil.
 	Others func(text string) (names []string, refusal *mtm.Error)
 
-	// Restore offers the cluster a statement of a dump that is being restored, as database.Feature.Run does. It may be nil.
+	// Restore lets the cluster execute a statement of a dump that is being restored, such as CREATE DATABASE. taken is false if the statement should
+	// just run on this node. Restore may be nil.
 	Restore func(context.Context, database.Command) (taken bool, _ *mtm.Error)
 }
 
@@ -45,7 +47,8 @@ func raising(e *mtm.Error) string {
 // passText copies a Query or Parse of size bytes to dst. If the statement may remove a replicated database, a statement that fails is sent
 // instead.
 func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) error {
-	if src.Buffered() < size { // the rest of the message may take long to arrive
+	// Earlier messages are flushed first, because the rest of this one may take long to arrive.
+	if src.Buffered() < size {
 		if err := dst.Flush(); err != nil {
 			return err
 		}
@@ -79,7 +82,7 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 	return err
 }
 
-// databaseWord is a cheap filter: every statement that sharedWatch.refusal refuses contains this word.
+// databaseWord is a cheap filter: every statement that could create, drop, rename or close a replicated database contains this word.
 var databaseWord = regexp.MustCompile(`(?i)database`)
 
 func (w *sharedWatch) refusal(text []byte) *mtm.Error {
@@ -119,7 +122,8 @@ func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int
 	var window []byte
 	zeroed := false
 	for size -= 5; size > 0 && err == nil; {
-		// The last piece is never a short one, so that there is something left to replace.
+		// A long query is forwarded in pieces. The last piece is never a short one, so that if it completes a command on a database, there is still
+		// something left to overwrite with zeros.
 		n := min(size, wire.ReadBuffer/2)
 		if size-n < statement.DatabaseCommandSpan {
 			n = size

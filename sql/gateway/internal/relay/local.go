@@ -13,7 +13,9 @@ import (
 type localWatch struct {
 	node     mtm.NodeID
 	database string
-	excluded func(database string) bool // reports whether the database is local on purpose; nil if no warning is due
+	// excluded reports whether an operator has excluded the database from replication on purpose, so that a write to it needs no warning. It is nil
+	// if warnings are off, and after the session's first write.
+	excluded func(database string) bool
 }
 
 var (

@@ -19,7 +19,8 @@ import (
 
 // Cluster holds the functions by which a logical replication connection consults its node. In an unreplicated database they are all nil.
 type Cluster struct {
-	// Read is called before each SQL query, and waits if the node lags. done is called after the query, even if Read failed. See gateway.Readers.
+	// Read is called before each SQL query, and waits until this node has finished the acknowledged commits of other nodes. done is called after the
+	// query, even if Read failed. See gateway.Readers.
 	Read func(context.Context) (done func(), err error)
 	// Lease is called before each message, to check that the node may still serve reads. It must be cheap. An error ends the session.
 	Lease func(ctx context.Context, write bool) error
@@ -34,7 +35,7 @@ type walsender struct {
 	cluster Cluster
 
 	queries chan string
-	answers chan answer // closed when PostgreSQL is no longer read
+	answers chan answer // gets a summary of each query's result; closed when the goroutine that reads PostgreSQL ends
 	last    answer
 	hidden  atomic.Bool // the running query is the gateway's own, so the client must not see its results
 

@@ -83,7 +83,8 @@ func (w *walsender) command(ctx context.Context, c statement.Replication, text s
 	switch {
 	case w.cluster.Feeds == nil, c.Action == statement.OtherAction:
 	case c.Action == statement.DropsSlot:
-		defer func() { _ = w.cluster.Feeds(ctx, c) }() // if this call fails, the node notices the dropped slot by itself
+		// Feeds tells the node of the dropped replication slot. If the call fails, the node notices by itself.
+		defer func() { _ = w.cluster.Feeds(ctx, c) }()
 	case statement.FiltersOrigins(text):
 		e = errOrigins
 	default:

@@ -18,15 +18,21 @@ import (
 // session offers the cluster those statements of a restore that concern the cluster. The goroutine that reads the client queries PostgreSQL
 // about the session, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and answers the client.
 
-// restorer passes the cluster the statements of a restore that concern it, for one session of an unreplicated database.
+// restorer watches a session of an unreplicated database for statements of a dump that is being restored. It hands those that may concern all nodes,
+// such as CREATE DATABASE, to the cluster instead of this node's PostgreSQL.
 type restorer struct {
 	protected Protected
 	login     *login.Login
 	client    *Client
-	likely    bool // the client has mentioned standard_conforming_strings, which every dump sets
+	// likely is set once the session may be restoring a dump: the client has mentioned standard_conforming_strings, which every dump sets.
+	likely bool
 
-	asked chan statement.DumpCommand // holds the statement while PostgreSQL is queried about the session
-	taken chan bool                  // says whether the cluster handled the statement; closed when PostgreSQL is no longer read
+	// asked passes a statement that may come from a dump to the goroutine that reads PostgreSQL. It holds the statement while a query finds out
+	// whether the session really is restoring a dump.
+	asked chan statement.DumpCommand
+	// taken tells the goroutine that reads the client whether the cluster has handled a statement of a dump, which is otherwise relayed to
+	// PostgreSQL. It is closed when the goroutine that reads PostgreSQL ends.
+	taken chan bool
 }
 
 func newRestorer(l *login.Login, client *Client, protected Protected) *restorer {
@@ -62,8 +68,8 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	return taken, nil
 }
 
-// intercept is called before each message of PostgreSQL. If offer is waiting for the result of its query, intercept consumes that result, offers
-// the statement to the cluster, and returns true.
+// intercept is called before each message of PostgreSQL. If the gateway has just queried whether the session is restoring a dump, intercept consumes
+// the result and returns true. During a restore it also lets the cluster handle the client's pending statement, and answers the client.
 func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.Reader) (bool, error) {
 	if len(r.asked) == 0 {
 		return false, nil
@@ -115,7 +121,8 @@ func readAnswer(dst *bufio.Writer, src *wire.Reader) (value string, _ error) {
 	}
 }
 
-// replyTo returns the messages that report a result of Protected.Restore to the client.
+// replyTo returns the protocol messages that tell the client the result of the dump's statement c: an error, a warning or a notice, and a
+// CommandComplete if the cluster has executed the statement (taken).
 func replyTo(c statement.DumpCommand, taken bool, result *mtm.Error) (out []byte) {
 	switch {
 	case result == nil:
@@ -145,7 +152,8 @@ func (w *Client) markBusy() bool {
 	return true
 }
 
-// unmarkBusy undoes markBusy, for the case that the client gets no ReadyForQuery from the gateway itself.
+// unmarkBusy takes back the ReadyForQuery that markBusy made the session expect, so that a drain can end the idle session again. It is for the case
+// that the gateway does not answer the client's statement itself.
 func (w *Client) unmarkBusy() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

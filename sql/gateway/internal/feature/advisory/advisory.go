@@ -28,7 +28,8 @@ type Locks interface {
 	// Release releases a lock, without blocking. No other session gets the lock until all members have finished the transaction named by after,
 	// which is the session's last transaction that was admitted to commit, or zero.
 	Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID)
-	// ReleaseAll does what Release does, for every lock that the session holds or waits for.
+	// ReleaseAll releases every cluster-wide lock that the session of process pid holds, and withdraws its waiting requests, without blocking. No
+	// other session gets the locks until all members have finished the transaction named by after.
 	ReleaseAll(pid int32, after mtm.GID)
 }
 
@@ -50,8 +51,11 @@ type Owner interface {
 const advisoryNotice = "MTM02"
 
 const (
-	repostAfter  = time.Second // how long the backend has to read the answer to its lock request, before the first repost
-	releaseRetry = time.Second // the pause before a retry, if the backend's locks could not be read
+	// repostAfter is how long a backend has to notice the answer to its lock request, before the gateway signals the answer a second time.
+	repostAfter = time.Second
+	// releaseRetry is the pause before the gateway tries again to release cluster-wide locks, if it could not read which ones the
+	// backend still holds.
+	releaseRetry = time.Second
 )
 
 // lockLevels is a bit set that says whether a lock was requested at session level, at transaction level, or both.
@@ -69,7 +73,8 @@ type Feature struct {
 	Owner   Owner
 	Locks   Locks       // nil if all advisory locks are local to the node
 	Enabled func() bool // reports whether advisory locks currently hold across nodes
-	// Redirects returns the value that Enabled had when the statement that is being parsed arrived. It does not block.
+	// Redirects reports whether advisory locks were cluster-wide when the statement that is being parsed arrived, so that its calls of lock functions
+	// are redirected to those of schema mtm. It does not block.
 	Redirects func() bool
 	Signals   Signals
 
@@ -77,22 +82,29 @@ type Feature struct {
 	hidden atomic.Bool
 	// unredirected is set once the client has sent a call of a lock function that was not redirected to schema mtm.
 	unredirected atomic.Bool
-	// used is set once the session has requested a lock, or may have taken one unnoticed. Until then the fields under mu are not read.
-	used    atomic.Bool
-	holding atomic.Bool // held is not empty
-	lasting atomic.Bool // held has a session-level lock
+	// used is set once the session has requested an advisory lock, or may have taken one without asking the gateway. Until then the session skips all
+	// tracking of advisory locks, and does not read the fields under mu.
+	used atomic.Bool
+	// holding is set while the session holds any cluster-wide advisory lock. It can be read without a mutex.
+	holding atomic.Bool
+	// lasting is set while the session holds a cluster-wide advisory lock at session level, which outlasts its transactions.
+	lasting atomic.Bool
 	// hiddenUnlock is set while the running request may release a lock without notifying the gateway.
 	hiddenUnlock atomic.Bool
-	// recheck is set when a call of recheckSessionLocks is due. Only the goroutine that calls Answer uses it.
+	// recheck is set after the session may have released advisory locks. When it is next idle, the gateway checks whether any session-level lock
+	// remains. Only the goroutine that reads PostgreSQL's messages uses the field.
 	recheck bool
 
-	// mu is held during queries on Signals, and during calls of Owner. A change of held needs both mutexes, so heldMu alone is enough to read it.
+	// mu guards the state of the session's advisory locks, and stays locked during queries of PostgreSQL and calls into the session. heldMu lets code
+	// that must not wait for those read held, the cluster-wide locks that the session has. A change of held needs both mutexes.
 	mu, heldMu sync.Mutex
 	held       map[mtm.AdvisoryLock]lockLevels
 	request    *lockRequest // the request that the backend waits for, or whose lock it is about to take locally
-	unlocks    bool         // any lock may have ended since the backend's locks were read
-	undone     bool         // transaction-level locks may have ended since the backend's locks were read
-	closed     bool         // the session has ended
+	// unlocks is set if the backend may have released an advisory lock of either level since the gateway last checked which locks it holds.
+	unlocks bool
+	// undone is set if a commit or a rollback may have released transaction-level advisory locks since the gateway last checked the backend's locks.
+	undone bool
+	closed bool // the session has ended
 }
 
 // Holds reports whether the session holds any cluster-wide advisory lock (some), and whether one of them is at session level (lasting).
@@ -106,13 +118,17 @@ type lockRequest struct {
 	try    bool
 
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the goroutine has ended; the fields below may be read then
-	answer int64         // the advisory lock key that Signals takes as the answer: ticket if granted, else ticket+1
-	posts  int           // how many times Signals has taken that key
+	// done is closed when the goroutine that acquires the lock and answers the backend has ended. Only then may answer and posts be read.
+	done chan struct{}
+	// answer is the key of the advisory lock that the gateway's own connection takes to signal the result to the backend, which polls for it. The key
+	// is the request's ticket number if the lock was granted, and ticket+1 if it is busy.
+	answer int64
+	// posts counts how often the gateway has taken the advisory lock that signals its answer to the backend. It must unlock as many times.
+	posts int
 }
 
-// parseLockRequest parses the text of an "acquire" notice. Any client can forge one, but gains nothing that the lock functions would not give
-// it.
+// parseLockRequest parses the "acquire" notice by which a lock function of schema mtm asks the gateway for a cluster-wide advisory lock. Any client
+// can forge such a notice, but gains nothing that calling the lock functions would not give it.
 func parseLockRequest(text string) (*lockRequest, bool) {
 	f := strings.Fields(text)
 	if len(f) != 7 || f[0] != "acquire" {
@@ -162,14 +178,16 @@ func (a *Feature) Notice(notice []byte) bool {
 	return true
 }
 
-// note records that any lock (unlocks), or a transaction-level one (undone), may have ended.
+// note records that the backend may have released advisory locks, so that the gateway must check which cluster-wide locks to release. unlocks stands
+// for locks of either level, and undone for transaction-level ones.
 func (a *Feature) note(unlocks, undone bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.unlocks, a.undone = a.unlocks || unlocks, a.undone || undone
 }
 
-// beginRequest serves r in a goroutine, for which endRequest waits.
+// beginRequest starts a goroutine that acquires the cluster-wide advisory lock that a backend asks for in r, and signals the result to the backend.
+// endRequest stops that goroutine, and waits for it.
 func (a *Feature) beginRequest(r *lockRequest) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel, r.done = cancel, make(chan struct{})
@@ -183,7 +201,9 @@ func (a *Feature) beginRequest(r *lockRequest) {
 		if r.answer = r.ticket; !granted {
 			r.answer++
 		}
-		for e == nil && ctx.Err() == nil { // post again until the answer is read: the connection that holds its key may have broken
+		// The gateway signals its answer by holding an advisory lock on its own connection. That connection may break, so it takes the lock again at
+		// intervals until the backend has seen the answer.
+		for e == nil && ctx.Err() == nil {
 			if e = a.Signals.postAnswer(r.answer); e == nil {
 				r.posts++
 				select {
@@ -230,8 +250,8 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 	return true, nil
 }
 
-// endRequest ends the open lock request, if any, and withdraws its answer. taken means that the backend holds the local lock if the request was
-// granted.
+// endRequest stops serving the backend's pending request for an advisory lock, if any, and releases the lock by which the gateway signalled its
+// answer. taken means that the backend has seen the answer, and holds the lock in PostgreSQL if the request was granted.
 func (a *Feature) endRequest(taken bool) {
 	a.mu.Lock()
 	r := a.request
@@ -259,7 +279,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	if typ == 'Z' {
 		a.endRequest(false)
 		last, unlocks := a.Owner.AnswersLast(), a.hiddenUnlock.Load()
-		if last { // otherwise the statement that unlocks may still follow this ReadyForQuery
+		// In a pipeline, a statement that releases an advisory lock may still follow this ReadyForQuery. Only the last one clears the flag.
+		if last {
 			a.hiddenUnlock.Store(false)
 		}
 		a.note(unlocks, msg[5] != 'T')
@@ -279,7 +300,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	default:
 		return
 	}
-	if !more { // in a pipeline no ReadyForQuery need follow
+	// In a pipeline no ReadyForQuery need follow a commit or a rollback, so its locks are released as soon as no further message is buffered.
+	if !more {
 		a.releaseEnded(0)
 	}
 }
@@ -341,7 +363,8 @@ func (a *Feature) releaseEnded(status byte) {
 	}
 }
 
-// mustRead reports whether only the backend can tell which locks have ended; mu is held.
+// mustRead reports whether the gateway must query PostgreSQL to learn which of the session's advisory locks have been released, or can infer that
+// from status, the session's transaction status. The caller holds mu.
 func (a *Feature) mustRead(status byte) bool {
 	for _, levels := range a.held {
 		if a.unlocks && (levels&levelSession != 0 || status != 'I') || levels&levelTransaction != 0 && (levels&levelSession != 0 || status != 'I') {
@@ -377,7 +400,8 @@ func (a *Feature) removeEnded(local []mtm.AdvisoryLock, read bool, status byte) 
 	return ended
 }
 
-// noteHeld updates the atomic flags holding and lasting after a change of held. The caller holds mu.
+// noteHeld updates the atomic flags that say whether the session has any cluster-wide advisory lock, and any at session level. It is called after the
+// set of held locks has changed. The caller holds mu.
 func (a *Feature) noteHeld() {
 	lasting := false
 	for _, levels := range a.held {

@@ -25,10 +25,12 @@ func emitSQL(from string) string {
 }
 
 var (
-	// footprint emits the backend's advisory locks, except those listed in $1. It emits nothing if no lock remains.
+	// footprint writes the advisory locks that the backend holds into a logical message, so that the other nodes take them when they apply the
+	// transaction. It leaves out the locks listed in $1, and emits nothing if no lock remains.
 	footprint = plan.Declare("advisory", emitSQL(plan.Qualify("pg_catalog.pg_locks WHERE locktype = 'advisory' AND granted AND pid = pg_catalog.pg_backend_pid() "+
 		"AND pg_catalog.concat_ws(' ', classid, objid, objsubid, mode) <> ALL ($1::pg_catalog.text[])")))
-	// granted emits the locks listed in $1, without reading pg_locks. That suffices for a session whose locks were all granted by the cluster.
+	// granted writes the advisory locks listed in $1 into a logical message for the other nodes, without reading pg_locks. That suffices for a
+	// session that got all its advisory locks from the cluster's lock manager, so that the gateway knows them.
 	granted = plan.Declare("advisory_granted", emitSQL("(SELECT l[1], l[2], l[3], l[4] FROM "+
 		"(SELECT pg_catalog.string_to_array(pg_catalog.unnest($1::pg_catalog.text[]), ' ')) t (l)) l (classid, objid, objsubid, mode)"))
 )

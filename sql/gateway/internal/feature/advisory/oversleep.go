@@ -16,7 +16,7 @@ const overdue = 2 * time.Second
 // granted meanwhile.
 func overslept(conn *own.Conn, pid int32) *mtm.Error {
 	sleeps, _ := conn.Holds(fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_get_activity(%d) WHERE wait_event = 'PgSleep')", pid))
-	if !sleeps { // also if the query has failed; the caller checks again later
+	if !sleeps { // also if the lookup in PostgreSQL has failed: the caller checks again later
 		return nil
 	}
 	return mtm.Conflict("The session did not wake up from its wait for a lock. The server's clock may have been set back.")

@@ -22,7 +22,8 @@ type Signals struct {
 	Log  *slog.Logger
 }
 
-// postTries limits the attempts of postAnswer. An attempt can fail because the backend that polls for the answer holds the key for a moment.
+// postTries limits the gateway's attempts to take the advisory lock that signals its answer to a backend's lock request. An attempt can fail because
+// the backend, which polls for that lock, holds it for a moment.
 const postTries = 1000
 
 // postAnswer takes the advisory lock by which a waiting backend learns the answer to its request.
@@ -78,7 +79,7 @@ func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) (
 // backendLocks reads the advisory locks that a PostgreSQL process holds.
 func (s Signals) backendLocks(pid int32) (locks []mtm.AdvisoryLock, err error) {
 	if s.Conn == nil {
-		return nil, nil // without a connection postAnswer has failed every request, so no lock was taken
+		return nil, nil // without its own connection the gateway has failed every lock request, so no lock was taken
 	}
 	err = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		rows, _ := conn.Query(ctx, "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' AND granted AND pid = $1", pid)

@@ -12,11 +12,13 @@ import (
 
 // Analyze holds the ANALYZE statements of one transaction, and the identity and settings of the session that ran them.
 type Analyze struct {
-	Statements     []string // in ClientEncoding; each names at most one table
+	// Statements are the texts of the ANALYZE statements, in ClientEncoding. Each names at most one table.
+	Statements     []string
 	ClientEncoding string
 	SessionUser    string
-	Role           string            // the setting role; "none" means SessionUser
-	Settings       map[string]string // the session's settings that ANALYZE depends on
+	// Role is the session's value of the setting role (SET ROLE). The value "none" means that the statements run as SessionUser.
+	Role     string
+	Settings map[string]string // the session's settings that ANALYZE depends on
 }
 
 // Feature collects the ANALYZE statements of one session, and has the other nodes repeat them after each transaction.
@@ -54,7 +56,8 @@ func (f *Feature) Statement(p *plan.Plan) {
 	if len(tables) == 0 {
 		tables = []string{""}
 	}
-	for _, table := range tables { // one statement per table, because the other nodes lack a temporary table
+	// Each table gets an ANALYZE of its own, so that a temporary table, which the other nodes lack, does not make the rest fail there.
+	for _, table := range tables {
 		if text := verb + table; a.bytes <= maxBytes && !slices.Contains(a.statements, text) {
 			if a.bytes += len(text); a.bytes <= maxBytes {
 				a.statements = append(a.statements, text)

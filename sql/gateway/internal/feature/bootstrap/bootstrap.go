@@ -22,7 +22,7 @@ type Founder interface {
 // Feature intercepts a client's call of mtm.init_cluster() on a node without a cluster, and has the Founder create the cluster.
 type Feature struct {
 	plan.Passive
-	Founder Founder // nil if the call is not emulated
+	Founder Founder // creates the cluster; nil if the gateway does not emulate mtm.init_cluster()
 }
 
 const result = "SELECT ''::pg_catalog.void AS init_cluster"
@@ -64,7 +64,8 @@ type arguments struct {
 	Peers []string `json:"peers"`
 }
 
-// evaluate has PostgreSQL evaluate the expressions self and peers.
+// evaluate has PostgreSQL evaluate self and peers, the SQL expressions that a client has passed to mtm.init_cluster() as the addresses of this node
+// and of the others. Only a superuser may do so.
 func evaluate(c plan.Conn, self, peers string) (call arguments, e *mtm.Error) {
 	if superuser, e := c.Ask(plan.Once("SELECT pg_catalog.current_setting('is_superuser')")); e != nil {
 		return call, plan.Bare(e)

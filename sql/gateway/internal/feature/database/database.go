@@ -13,25 +13,32 @@ import (
 // Command is a CREATE, DROP or ALTER DATABASE, or a statement of a dump that is being restored, with what the cluster must know of its session.
 type Command struct {
 	statement.DatabaseCommand
-	Role    string     // current_user
-	Current string     // the session's database
-	Refusal *mtm.Error // the error to return if the command concerns the cluster; nil if it may run
+	Role    string // the session's current_user
+	Current string // the session's database
+	// Refusal is set if the statement may not run where it was sent, such as in a transaction block. The client gets this error only if the statement
+	// is about a replicated database.
+	Refusal *mtm.Error
 
-	Restores statement.DumpStep // the statement's step in a restore; 0 if it is only a DatabaseCommand, outside a restore
-	Text     string             // the statement, in UTF-8
-	Relayed  bool               // the session's database is not replicated
-	Single   bool               // the statement is from pg_dump, and not from the first part of pg_dumpall's output
+	// Restores says what the statement does as part of a dump that is being restored, such as creating a role or a tablespace. It is 0 if the session
+	// is not restoring a dump.
+	Restores statement.DumpStep
+	Text     string // the statement, in UTF-8
+	Relayed  bool   // the session's database is not replicated
+	// Single is set if a restored statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's.
+	Single bool
 }
 
 // Feature passes a session's CREATE, DROP and ALTER DATABASE, and the server-wide statements of a restore, to the cluster.
 type Feature struct {
 	plan.Passive
-	// Concerns reports, cheaply, whether there is any command that Run might execute on all nodes.
+	// Concerns reports, cheaply, whether a CREATE, DROP or ALTER DATABASE might have to run on all nodes. It is false if only the main database is
+	// replicated, and new databases are not replicated automatically.
 	Concerns func() bool
 	// Run executes a command on all nodes, or returns false if the command concerns only this node. In both cases the error may be just a notice
 	// or a warning (see IsRemark).
 	Run func(context.Context, Command) (taken bool, _ *mtm.Error)
-	// OwnsRole reports whether mtm depends on a role. It may be nil.
+	// OwnsRole reports whether mtm itself depends on the named PostgreSQL role, such as mtm_admin. If it is nil, restores of dumps get
+	// no special handling.
 	OwnsRole func(name string) bool
 }
 
@@ -66,7 +73,8 @@ func (f Feature) ofDump(p *plan.Plan) {
 	})
 }
 
-// command plans p if it is a statement.DatabaseCommand, such as CREATE DATABASE, and reports whether it is one.
+// command reports whether the statement p is a command on a database, such as CREATE DATABASE. If so, it arranges that the cluster is asked first, to
+// run the command on all nodes or to refuse it.
 func (f Feature) command(p *plan.Plan) bool {
 	text := p.Own()
 	parsed, found := statement.ParseDatabaseCommand(text)
@@ -109,7 +117,8 @@ func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 	}
 }
 
-// ask has PostgreSQL check the syntax of text and describe the session, and returns the resulting Command.
+// ask has PostgreSQL check the syntax of the client's statement text, and report the session's role, its database, and whether it is restoring a
+// dump. It returns the parsed statement together with those facts.
 func ask(c plan.Conn, text string) (Command, *mtm.Error) {
 	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly|plan.Silent), plan.Once(Question, text))
 	command, _ := Read(answer)

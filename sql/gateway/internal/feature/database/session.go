@@ -17,17 +17,18 @@ const restoringSQL = `(SELECT COALESCE(names OPERATOR(pg_catalog.@>) '{client_en
 	FROM (SELECT pg_catalog.array_agg(name) FROM pg_catalog.pg_settings
 		WHERE source = 'session' AND name OPERATOR(pg_catalog.!~) 'transaction_') s (names))`
 
-// Question is the query that returns the session's properties for Read, each as UTF-8 in hex. $1 is the client's statement.
+// Question is the query for what the cluster must know before it runs the client's statement $1 on all nodes: the session's role and database, the
+// statement itself, whether a dump is being restored, transaction_read_only and row_security. Each value is UTF-8 in hex. Read parses the result.
 var Question = plan.Qualify(`SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(part, 'UTF8'), 'hex'), ' ')
 	FROM pg_catalog.unnest(ARRAY[current_user::pg_catalog.text, pg_catalog.current_database()::pg_catalog.text, $1::pg_catalog.text,
 		` + restoringSQL + `::pg_catalog.text, pg_catalog.current_setting('transaction_read_only'), pg_catalog.current_setting('row_security')]) part`)
 
-// Read parses the result of the query Question. readOnly is PostgreSQL's transaction_read_only. In a replicated database that is not the
-// client's own value, because the gateway keeps sessions read-only by default.
+// Read builds a Command from the result of the query Question, which describes a client's statement and its session. readOnly is PostgreSQL's
+// transaction_read_only. In a replicated database that is not the client's own value, because the gateway keeps sessions read-only by default.
 func Read(answer string) (c Command, readOnly bool) {
 	var parts [6]string
 	for i, field := range strings.SplitN(answer, " ", len(parts)) {
-		part, _ := hex.DecodeString(field) // PostgreSQL has encoded it
+		part, _ := hex.DecodeString(field) // the field comes from PostgreSQL's encode(), so it is valid hex
 		parts[i] = string(part)
 	}
 	parsed := statement.ParseDumpCommand(parts[2])

@@ -24,10 +24,10 @@ const ddlSettings = `'settings', mtm.ddl_settings($3::pg_catalog.text), 'planner
 // recorded.
 const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
 
-// Variants of ddlMessage.
+// These are variants of ddlMessage, the query that announces a DDL statement so that the other nodes can replay it.
 var (
-	// ddlUnlessTemp also announces whether the statement's target $4 is a temporary relation, which the event triggers may not report. If the
-	// target is temporary, the event triggers need only report whether any other affected object is permanent.
+	// ddlUnlessTemp is the query that announces a DDL statement to the other nodes, and adds whether its target $4 is a temporary relation, which the
+	// event triggers may not report. If the target is temporary, the event triggers need only report whether any other affected object is permanent.
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
 		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
@@ -48,7 +48,8 @@ var (
 		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($5::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
 		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($5, ', ')) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
-	// ddlLight omits the settings, because none affects a statement that only enables or disables triggers: see light.sql of package schema.
+	// ddlLight is the query that announces to the other nodes a DDL statement that only enables or disables triggers. It omits the session's
+	// settings, because none affects such a statement: see light.sql of package schema.
 	ddlLight   = strings.Replace(ddlMessage, ddlSettings, "'light', true", 1)
 	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $4::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+

@@ -6,9 +6,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// A sequence of mode block, or one that cycles, has narrower bounds on each node than the user gave it. These steps restore the user's bounds
-// while code runs that calls PostgreSQL's own setval(), and narrow them again afterwards. They do nothing if schema mtm is not upgraded yet and
-// lacks mtm.lift_bounds.
+// A sequence that cycles, or whose values the nodes allocate in blocks, has narrower bounds on each node than the user gave it. These statements
+// restore the user's bounds while code runs that calls PostgreSQL's own setval(), and narrow them again afterwards. They do nothing if schema mtm is
+// not upgraded yet and lacks mtm.lift_bounds.
 var (
 	liftBlocks, restoreBlocks = plan.Declare("lift_blocks", liftSQL("true, false")), plan.Declare("restore_blocks", liftSQL("false, false"))
 	liftAll, restoreAll       = plan.Declare("lift_bounds", liftSQL("true, true")), plan.Declare("restore_bounds", liftSQL("false, true"))
@@ -23,8 +23,9 @@ var errOwnBounds = &mtm.Error{
 	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
 }
 
-// OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that the violated
-// bounds are this node's narrower ones. The client then gets 40001, and its retry runs with the bounds lifted.
+// OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that
+// the value violated only the narrower bounds that mtm gives the sequence on this node. The client then gets 40001, and its retry runs
+// with the bounds that the user defined.
 func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	if lifted := f.lifts.Swap(false); lifted || !own {
 		return nil
@@ -33,9 +34,9 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	return errOwnBounds
 }
 
-// Statement implements plan.Feature. It lifts this node's narrower sequence bounds around code that calls setval(). Lifting locks sequences, so
-// for a function, which may run often, it happens only after a setval() has failed. A DO block gets the bounds of block sequences lifted at
-// once.
+// Statement implements plan.Feature. mtm narrows the bounds of some sequences on each node, and Statement restores the user's bounds around code that
+// calls setval(). That locks the sequences, so for a function, which may run often, it happens only after a setval() has failed. For a DO block it
+// happens at once, for the sequences whose values the nodes allocate in blocks.
 func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {

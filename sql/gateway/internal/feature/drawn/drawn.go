@@ -18,7 +18,8 @@ type Writer struct {
 	XIDLimit uint64 // the node's transactions may commit only with IDs below this; 0 means no limit
 }
 
-// standing is the argument of mtm.drawn that says whether the session was routed to the current leader, to a former leader, or not at all.
+// standing says whether a committing session was routed to the current leader, to a former leader, or not at all. It is an argument of mtm.drawn, the
+// SQL function that reports how far the transaction has advanced sequences.
 type standing string
 
 const (
@@ -37,28 +38,32 @@ var (
 // this node's sequence bounds for setval().
 type Feature struct {
 	plan.Passive
-	Routed bool // the session has mtm.route = leader
+	Routed bool // the session has mtm.route = leader, so it runs on the node that was the elected leader at its login
 
 	writer atomic.Pointer[Writer]
-	lifts  atomic.Bool // a setval() has exceeded this node's narrower bounds since the session's last commit
+	// lifts is set if a setval() has failed, since the session's last commit, on the narrower bounds that mtm gives a sequence on this node. The
+	// retry then runs with the bounds that the user defined.
+	lifts atomic.Bool
 }
 
-// Note records whether the node is the leader. It is called when the session has its commit permit, because a change of leader waits for such
-// commits.
+// Note records whether the node is the leader, for the session's next commit. It is called once the transaction has been admitted to commit, because
+// a change of leader waits for admitted commits.
 func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
 	f.lifts.Store(false)
 	w := f.writer.Load()
-	if w == nil || c.Check != catalog.CheckSuspect { // schema mtm is not upgraded yet
+	// Sequence positions are not reported if the leader's state is unknown, or if schema mtm is an older version that is not upgraded yet.
+	if w == nil || c.Check != catalog.CheckSuspect {
 		return
 	}
 	if r := c.Reach; r.Traits&graph.Defers != 0 || !r.Listed && c.State.Node.Catalog.Any(graph.Defers) {
 		c.Before = append(c.Before, plan.Immediate, plan.FireDeferred) // deferred triggers may call nextval(), so they run first
 	}
 	is := other
-	if f.Routed && w.Leads { // a session that was not routed may have used a sequence before its node became the leader
+	// Only a session that was routed to the leader counts as the leader's. Any other may have used a sequence before its node became the leader.
+	if f.Routed && w.Leads {
 		is = leader
 	} else if f.Routed {
 		is = former

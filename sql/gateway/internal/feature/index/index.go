@@ -23,8 +23,8 @@ import (
 type HiddenIndex struct {
 	ID     string `json:"-"`      // 16 hex digits, with which the name of the hidden index ends
 	PID    int32  `json:"-"`      // the PostgreSQL process of the session that waits for the index
-	Schema string `json:"schema"` // quoted
-	Table  string `json:"table"`  // quoted, with its schema
+	Schema string `json:"schema"` // the name of the index's schema, quoted for use in SQL
+	Table  string `json:"table"`  // the name of the index's table, schema-qualified and quoted for use in SQL
 
 	// Text is the client's statement without CONCURRENTLY. The fields after it are the role and the settings under which it runs.
 	Text        string            `json:"text"`
@@ -32,7 +32,7 @@ type HiddenIndex struct {
 	SessionUser string            `json:"session_user"`
 	SearchPath  string            `json:"search_path"`
 	Settings    map[string]string `json:"settings"`
-	LockTimeout time.Duration     `json:"lock_timeout"` // 0: none
+	LockTimeout time.Duration     `json:"lock_timeout"` // the session's lock_timeout; 0 means no limit
 }
 
 // indexJob is one CREATE INDEX CONCURRENTLY or DROP INDEX CONCURRENTLY of the client.
@@ -41,12 +41,13 @@ type indexJob struct {
 	StatementTimeout time.Duration `json:"statement_timeout"`
 	IdleTimeout      time.Duration `json:"idle_session_timeout"`
 
-	text  string // Text, in the client's encoding
+	text  string // the client's statement without CONCURRENTLY, in the client's encoding
 	index statement.Index
 }
 
 const (
-	// indexPlan returns an indexJob as JSON in hex, or no row if the statement cannot run concurrently. It takes indexJob.arguments(text).
+	// indexPlan checks whether a CREATE INDEX or DROP INDEX can run concurrently on all nodes, and returns no row if not. Otherwise it returns the
+	// table and the session's role, settings and timeouts, as JSON in hex for an indexJob. Its parameters are indexJob.arguments(text).
 	indexPlan = `SELECT pg_catalog.encode(pg_catalog.convert_to((place::pg_catalog.jsonb OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
 		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($4)) OPERATOR(pg_catalog.||) (
@@ -69,7 +70,8 @@ func (j *indexJob) tag() string {
 	return "CREATE INDEX"
 }
 
-// arguments returns the three arguments of mtm.concurrent_table, followed by more.
+// arguments returns the parameters for the queries about a concurrent CREATE INDEX or DROP INDEX: the command tag, the target (the table to index, or
+// the index to drop), the name of a new index, and last the string more.
 func (j *indexJob) arguments(more string) []string {
 	if j.index.Drop {
 		return []string{j.tag(), j.index.Name, "", more}
@@ -81,7 +83,7 @@ func (j *indexJob) arguments(more string) []string {
 type Feature struct {
 	plan.Passive
 	PID int32
-	// Build and Drop are the methods of gateway.Indexes, which do the slow work on all members.
+	// Build and Drop do the slow work on all nodes: they build or drop an index concurrently, while it is hidden from users. See gateway.Indexes.
 	Build func(context.Context, HiddenIndex) (release func(), err *mtm.Error)
 	Drop  func(context.Context, HiddenIndex)
 }
@@ -123,7 +125,8 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 	})
 	if e == nil {
 		e = job.publish(c)
-	} else if RejectsDefinition(e.Code) { // without CONCURRENTLY the statement fails at once too, with all fields of the error
+	} else if RejectsDefinition(e.Code) {
+		// If the index's definition was rejected, the statement runs without CONCURRENTLY. It then fails at once too, with all fields of the error.
 		e = plan.ErrDeclined
 	}
 	if release != nil {

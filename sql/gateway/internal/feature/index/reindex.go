@@ -19,8 +19,8 @@ type Reindex struct {
 	Settings string `json:"settings,omitempty"`
 }
 
-// settingsSQL is the part of a query after SELECT that returns Reindex.Settings. Its %s is an array of the names of the session's custom
-// settings.
+// settingsSQL is the part of a query after SELECT that returns, as a JSON object, the session's settings that an index's functions may read during
+// REINDEX. Its %s is an array of the names of the session's custom settings.
 const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, pg_catalog.current_setting(n, true))) FROM (
 	SELECT pg_catalog.unnest('{timezone,datestyle,intervalstyle,extra_float_digits,bytea_output,lc_monetary,lc_numeric,lc_time,default_text_search_config,
 		timezone_abbreviations,xmlbinary,xmloption,array_nulls,quote_all_identifiers,standard_conforming_strings,transform_null_equals}'::pg_catalog.text[])
@@ -29,8 +29,8 @@ const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, p
 	WHERE pg_catalog.textlike(n, '%%.%%') AND NOT pg_catalog.starts_with(n, 'mtm.')
 		AND coalesce(pg_catalog.array_position(pg_catalog.pg_settings_get_flags(n), 'NO_SHOW_ALL'), 0)::bool) names (n)`
 
-// Reindexing makes the other nodes run a REINDEX CONCURRENTLY that has succeeded on this node. Its functions are Everywhere and ReindexFailed of
-// gateway.Config.
+// Reindexing makes the other nodes run a REINDEX CONCURRENTLY that has succeeded on this node. Everywhere runs the statement on those nodes, and
+// returns their failures. Failed is called if the statement fails or is cancelled on this node.
 type Reindexing struct {
 	plan.Passive
 	Everywhere func(context.Context, Reindex) []*mtm.Error

@@ -44,8 +44,8 @@ type Feature struct {
 	held map[string]bool // the channels that the session has subscribed to by Channels.Listen
 }
 
-// lacks reports whether the session has yet to subscribe to channel. It is false for a name that may differ between the client's encoding and
-// UTF-8.
+// lacks reports whether the session has yet to subscribe to the other nodes' notifications on channel. It is false for a non-ASCII name unless the
+// client uses UTF-8, because the name may then differ between the two encodings.
 func (f *Feature) lacks(channel string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -15,7 +15,7 @@ type Busy struct {
 	count  int
 }
 
-// maxBusy limits the rows in a Busy. When the limit is exceeded, all rows are forgotten.
+// maxBusy limits the rows in a Busy, the cache of rows that were found locked in the cluster. When the limit is exceeded, the cache is emptied.
 const maxBusy = 2 * mtm.MaxLockedRows
 
 func (b *Busy) add(rows []mtm.LockedRow) {

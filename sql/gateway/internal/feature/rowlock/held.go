@@ -14,13 +14,14 @@ import (
 
 // locked lists the rows that a transaction has locked in PostgreSQL since some WAL position, and has no cluster-wide locks for yet.
 type locked struct {
-	rows  []mtm.LockedRow
-	xids  map[claim]uint64 // the subtransaction that locked each row
-	whole bool             // rows is complete, and fits within the transaction's limit of cluster-wide locks
+	rows []mtm.LockedRow
+	xids map[claim]uint64 // the subtransaction that locked each row
+	// whole is false if rows omits some locked rows, because not all were found or the transaction has reached its limit of cluster-wide locks.
+	whole bool
 }
 
-// span selects the row locks that the transaction has taken since from, and also its earlier ones of mode from.weakest or stronger that may lack
-// a cluster-wide lock. The caller holds mu.
+// span says in which part of the WAL to look for the transaction's row locks. It selects those taken since the position from, and also the earlier
+// ones of mode from.weakest or stronger that may lack a cluster-wide lock. The caller holds mu.
 func (f *Feature) span(from logMark) mtm.LockSpan {
 	span := mtm.LockSpan{XID: uint32(from.xid), Since: from.at, Weakest: from.weakest}
 	if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
@@ -29,8 +30,8 @@ func (f *Feature) span(from logMark) mtm.LockSpan {
 	return span
 }
 
-// find reads from the WAL the rows that the transaction has locked in span(from), and has no cluster-wide locks for. With undone, it includes
-// the locks taken since from that were rolled back.
+// find reads from the WAL the rows that the transaction has locked in PostgreSQL and has no cluster-wide locks for: those locked since the position
+// from, and earlier ones of mode from.weakest or stronger. With undone, it includes the locks taken since from that were rolled back.
 func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, error) {
 	f.mu.Lock()
 	span := f.span(from)
@@ -42,8 +43,9 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 	return f.unheld(from.xid, rows, whole), err
 }
 
-// earlierRoom is the number of cluster-wide row locks up to which a transaction also takes them for rows that earlier statements locked. The
-// rest of mtm.MaxLockedRows is reserved for the transaction's locking clauses.
+// earlierRoom limits the cluster-wide locks for rows that a transaction's earlier statements have locked, for example by foreign key
+// checks. They are taken only while the transaction has fewer cluster-wide row locks than this. The rest of its quota,
+// mtm.MaxLockedRows, is reserved for clauses such as FOR UPDATE.
 const earlierRoom = mtm.MaxLockedRows / 10
 
 // unheld picks the rows in taken for which the transaction has no cluster-wide lock, as far as its limits allow. The caller holds mu.
@@ -72,7 +74,7 @@ func (f *Feature) holds(row mtm.LockedRow) bool {
 // add records that the transaction was granted cluster-wide locks on rows, which are among those of l. The caller holds mu.
 func (f *Feature) add(l locked, rows []mtm.LockedRow) {
 	for _, row := range rows {
-		if f.held[claimOf(row)] { // a concurrent call of Claim has already recorded the row
+		if f.held[claimOf(row)] { // another goroutine, in Claim, has recorded this cluster-wide lock meanwhile
 			continue
 		}
 		if xid := l.xids[claimOf(row)]; len(f.steps) == 0 || f.steps[len(f.steps)-1].xid != xid {
@@ -154,8 +156,8 @@ func (f *Feature) releaseAll() {
 	}
 }
 
-// release releases the cluster-wide row locks of the steps for which ended is true. During a commit it does nothing, and returns false. The
-// caller holds mu.
+// release releases the cluster-wide row locks of the subtransactions (steps) for which ended is true. During a commit it does nothing, and returns
+// false. The caller holds mu.
 func (f *Feature) release(ended func(step) bool) bool {
 	committing, after := f.Committing()
 	if committing {

@@ -51,17 +51,19 @@ type Rows interface {
 
 // SoleLocker knows whether this node is the only one that runs statements with a locking clause, and which rows the other nodes have locked.
 type SoleLocker interface {
-	// Alone calls note and returns true if no other node runs locking statements. Before another node may begin to run them, Feature.Claim is
-	// called. Alone does not wait.
+	// Alone calls note and returns true if no other node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put off.
+	// Before another node may begin to run such statements, Feature.Claim is called to take the postponed locks. Alone does not wait.
 	Alone(note func()) bool
-	// Join waits until no other node considers itself the only one that runs locking statements.
+	// Join announces that this node runs statements such as SELECT FOR UPDATE. It waits until no other node skips cluster-wide row locks in the
+	// belief that it is the only node to run them.
 	Join(ctx context.Context) *mtm.Error
 	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
 	// not answer.
 	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
 	// GoFirst gives the statement of process pid priority over other nodes' locking statements on the table of the row at, until ctx ends.
 	GoFirst(ctx context.Context, pid int32, at mtm.LockedRow)
-	// Precedences lists the statements of other nodes that currently have priority on a table. It does not wait.
+	// Precedences lists the locking statements of other nodes that kept losing rows to other sessions, and so currently have priority
+	// on a table. It does not wait.
 	Precedences() []Precedence
 }
 
@@ -83,7 +85,9 @@ type Feature struct {
 	stored  stored
 	trial   *trial // the session's latest statement with a locking clause
 	screens screens
-	behind  atomic.Pointer[Precedence] // the other node's statement that the session is waiting for, or nil
+	// behind is the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
+	// kept losing its rows to other sessions.
+	behind atomic.Pointer[Precedence]
 
 	holding atomic.Bool // the transaction has cluster-wide row locks, or rows that still need them
 	mu      sync.Mutex
@@ -96,7 +100,8 @@ type Feature struct {
 	unclaimed logMark
 }
 
-// logMark is a WAL position within the transaction xid. It applies to the row locks of mode weakest and stronger modes.
+// logMark is a WAL position that divides the row locks of transaction xid into earlier and later ones, to record which of them have cluster-wide
+// locks. It covers only the row locks of mode weakest or stronger.
 type logMark struct {
 	xid     uint64
 	at      mtm.LSN

@@ -13,36 +13,46 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// A slow locking statement may block a remote transaction before it has asked for its cluster-wide row locks. As long-running work, the
-// statement could get the remote transaction refused, which is right only if that transaction does not hold the row cluster-wide. Therefore the
-// running statement is "screened" first: the gateway takes the cluster-wide locks for the rows that it has locked so far.
+// A slow SELECT FOR UPDATE may block the apply of another node's transaction before it has asked for its cluster-wide row locks. Long-running work
+// wins conflicts, so the statement could get that transaction aborted, which is right only if the transaction does not hold the row cluster-wide.
+// Therefore the running statement is "screened" first: the gateway takes the cluster-wide locks for the rows that it has locked so far.
 
 // Title says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
 type Title uint8
 
-// These are the values of Title. Entitled means that the statement may keep its row locks.
+// These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. Entitled means that
+// the statement may keep its row locks.
 const (
-	Undecided Title = iota // the check is still under way
+	Undecided Title = iota // it is not known yet whether other sessions hold the statement's rows cluster-wide
 	Entitled
-	Intruding // another session holds the cluster-wide lock on one of the rows
+	Intruding // the statement has locked a row whose cluster-wide lock another session holds
 )
 
-// screenLimit is the timeout of one screening. After a timeout the statement counts as Entitled, so that it can finish.
+// screenLimit is the timeout for checking whether other sessions hold cluster-wide locks on the rows that a running statement has locked so far.
+// After a timeout the statement may keep its row locks, so that it can finish.
 const screenLimit = 5 * time.Second
 
-// screens lets other goroutines find out whether the session's running locking statement may keep its rows. The zero value is ready to use.
+// screens lets other goroutines find out whether the session's running statement, such as SELECT FOR UPDATE, may keep the rows that it has locked in
+// PostgreSQL, or has locked one that another session holds cluster-wide. The zero value is ready to use.
 type screens struct {
 	mu      sync.Mutex
-	running *trial            // the statement that PostgreSQL is executing, or nil
-	title   Title             // the Title of a run that is being checked by Judge, or was found Intruding
-	active  bool              // a run is executing, or is being checked by Judge
-	ended   time.Time         // when active last became false
-	against map[mtm.GID]Title // the Title against each remote transaction that the run blocks
-	done    chan struct{}     // closed when the goroutine of serve has ended; nil if there is none
+	running *trial // the statement that PostgreSQL is executing, or nil
+	// title is Intruding once the statement is known to have locked a row whose cluster-wide lock another session holds, and otherwise Undecided.
+	title Title
+	// active is set from the start of an execution of a locking statement until that execution is accepted or undone. Meanwhile the statement may
+	// have rows locked in PostgreSQL without their cluster-wide locks.
+	active bool
+	// ended is when an execution of a locking statement was last accepted or undone. A lock conflict that was observed earlier may be gone by now.
+	ended time.Time
+	// against records, for each remote transaction that waits for a row of the running statement, whether the statement may keep its row locks.
+	against map[mtm.GID]Title
+	// done is closed when the background goroutine that checks the running statement's row locks has ended. It is nil if no such goroutine runs.
+	done chan struct{}
 }
 
-// Title reports whether the session's statement may keep its row locks against the remote transaction blocked, which it was seen to block later
-// than the time after. If necessary, Title starts a check in the background and returns Undecided. Any goroutine may call it.
+// Title reports whether the session's statement may keep its row locks in PostgreSQL, or has locked a row that another session holds cluster-wide.
+// blocked is a remote transaction that was seen waiting for the statement, at some moment later than after. If necessary, Title starts a check in the
+// background and returns Undecided. Any goroutine may call it.
 func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	s := &f.screens
 	s.mu.Lock()
@@ -68,7 +78,8 @@ func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	return title
 }
 
-// serve calls t.screen until each remote transaction that t blocks has a result from a call that began after the transaction was blocked.
+// serve checks, in the background, whether other sessions hold cluster-wide locks on the rows that the running statement t has locked. It repeats the
+// check until each remote transaction that waits for t has a result from a check that began after its wait did.
 func (s *screens) serve(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,14 +101,16 @@ func (s *screens) serve(t *trial) {
 	s.done = nil
 }
 
-// begin records that a run of the statement t is starting. It does not wait.
+// begin records that PostgreSQL is starting to execute the locking statement t, whose row locks other goroutines may then ask about.
+// It does not wait.
 func (s *screens) begin(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running, s.active = t, true
 }
 
-// judging records that the run has finished executing, and has the given title until end is called. It waits for a screening that is under way.
+// judging records that PostgreSQL has finished executing the locking statement, whose cluster-wide row locks are now being requested. Until end is
+// called, title is the answer to whether the statement may keep its rows. judging waits for a background check that is under way.
 func (s *screens) judging(title Title) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +123,7 @@ func (s *screens) judging(title Title) {
 	s.title, s.against = title, nil
 }
 
-// end records that the run was accepted or undone.
+// end records that an execution of the locking statement is over: it was accepted, or it was rolled back and has released its rows.
 func (s *screens) end() {
 	s.judging(Undecided)
 	s.mu.Lock()
@@ -118,8 +131,8 @@ func (s *screens) end() {
 	s.active, s.ended = false, time.Now()
 }
 
-// screen takes the cluster-wide locks for the rows that the running statement has locked so far. If a lock is denied, screen returns Intruding,
-// and the next run waits for that row or skips it.
+// screen takes the cluster-wide locks for the rows that the running statement has locked in PostgreSQL so far. If another session holds one of them,
+// screen returns Intruding, and the statement's next execution waits for that row or skips it.
 func (t *trial) screen() Title {
 	if t.Sure() {
 		return Entitled
@@ -146,8 +159,8 @@ func (t *trial) screen() Title {
 
 const xidSQL = "SELECT coalesce(max(backend_xid::text::int8), 0) FROM pg_stat_get_activity($1)"
 
-// lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and has no cluster-wide locks for. The WAL position
-// at which the running statement began is not known yet, so the search starts at the end of the last accepted run.
+// lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and has no cluster-wide locks for. The WAL position at
+// which the running statement began is not known yet, so the search of the WAL starts where the previous locking statement ended.
 func (f *Feature) lockedSoFar(ctx context.Context, weakest mtm.LockMode) ([]mtm.LockedRow, error) {
 	xid, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (xid uint32, err error) {
 		err = conn.QueryRow(ctx, xidSQL, f.PID).Scan(&xid)

@@ -11,28 +11,46 @@ import (
 )
 
 const (
-	// stuckLimit is how long a statement is repeated while it keeps locking rows that it should have skipped. Then the statement fails.
+	// stuckLimit is how long a statement with SKIP LOCKED or NOWAIT is repeated while it keeps locking rows that it should have skipped, because
+	// other nodes hold them. Then the statement fails.
 	stuckLimit = time.Second
 
-	firstSearch           = 4        // how many runs must be denied a row before trial.search first searches
-	pagesPerRun, maxPages = 32, 2048 // the pages that a search covers in each direction: per denied run, and at most
+	// firstSearch is how many executions of a SKIP LOCKED statement must hit rows that other nodes hold, before the gateway looks such
+	// rows up in bulk.
+	firstSearch = 4
+	// pagesPerRun and maxPages size the search for rows that other nodes hold, around a row that a statement could not lock. It covers pagesPerRun
+	// table pages in each direction for each failed execution of the statement, and at most maxPages.
+	pagesPerRun, maxPages = 32, 2048
 )
 
 // skipping is what a statement with SKIP LOCKED or NOWAIT knows of the rows that other nodes have locked. Before the statement is repeated, a
 // helper session locks ("occupies") those rows on this node, so that PostgreSQL skips them or fails.
 type skipping struct {
-	denied  []mtm.LockedRow                // the rows whose cluster-wide locks the last run was denied
-	runs    uint32                         // how many runs were denied a row
-	found   map[mtm.TableName]uint32       // the value of runs at the last search in each table
-	tables  map[mtm.TableName]mtm.LockMode // the tables in which any run was denied a row, with the lock mode
-	tried   map[mtm.LockedRow]bool         // the rows that the helper session was asked to lock for the last run
-	stuck   time.Time                      // since when the runs have been denied only rows in tried
-	blocked bool                           // the latest run has waited for a row that the helper session locked
-	leave   func() bool                    // releases the helper session's locks; nil if it has none
+	// denied lists the rows that the statement's last execution locked in PostgreSQL, but whose cluster-wide locks other sessions hold or await.
+	denied []mtm.LockedRow
+	// runs counts the executions of the statement that were undone because another session had the cluster-wide lock on one of their rows.
+	runs uint32
+	// found records, for each table, how many executions of the statement had been undone when the table was last searched for rows that other nodes
+	// hold. The next search is due when that number has doubled.
+	found map[mtm.TableName]uint32
+	// tables lists the tables in which the statement has hit a row that another session holds cluster-wide, with the lock mode that it asked for.
+	tables map[mtm.TableName]mtm.LockMode
+	// tried has the rows, held elsewhere in the cluster, that a helper session was asked to lock on this node so that the last
+	// execution would skip them.
+	tried map[mtm.LockedRow]bool
+	// stuck is when the statement last hit a row that was not yet known to be held elsewhere. Since then it has only locked rows that it should have
+	// skipped. It fails when that has lasted for stuckLimit.
+	stuck time.Time
+	// blocked is set if the latest execution waited for a row that a helper session had locked to make it skip the row. One of the statement's
+	// locking clauses then lacks SKIP LOCKED and NOWAIT.
+	blocked bool
+	// leave releases the rows that a helper session has locked on this node to make the statement skip them, and reports whether the statement has
+	// waited for one. It is nil if no rows are locked that way.
+	leave func() bool
 }
 
-// noteDenied records the rows that the next run must skip. If the last run should already have skipped them all, noteDenied returns a pause
-// before the next run, or an error once that has lasted for stuckLimit.
+// noteDenied records the rows that a SKIP LOCKED statement must skip in its next execution, because other sessions hold them cluster-wide. If the
+// last execution should already have skipped them all, noteDenied returns a pause before the next, or an error once that has lasted for stuckLimit.
 func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 	if len(t.skip.denied) == 0 {
 		return 0, nil
@@ -53,8 +71,9 @@ func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 	return time.Since(t.skip.stuck) / 10, nil
 }
 
-// occupy makes a helper session lock rows on this node, so that the next run skips them. They are the rows that the last run was denied, and the
-// rows of the same tables in the Busy cache that are still locked in the cluster.
+// occupy makes a helper session lock, in this node's PostgreSQL, rows that other sessions hold cluster-wide, so that the next
+// execution of a SKIP LOCKED statement skips them. They are the rows that the last execution could not get, and the rows of the same
+// tables in the Busy cache that are still held.
 func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	time.Sleep(pause)
 	t.search(ctx)
@@ -62,7 +81,8 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	for _, row := range t.skip.denied {
 		keys[row.Key] = true
 	}
-	// Identical rows of a table without a primary key share one lock key, so all tried rows with a denied key are kept.
+	// Rows that a helper session locked for the last execution are forgotten, unless their cluster-wide lock was denied again. The comparison is by
+	// lock key, because identical rows of a table without a primary key share one.
 	maps.DeleteFunc(t.skip.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] })
 	for _, row := range t.skip.denied {
 		t.skip.tried[row] = true
@@ -88,8 +108,9 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	return wire.AsError(err)
 }
 
-// search adds to the Busy cache the rows near the last denied one that other nodes have locked, so that the statement need not discover them one
-// by one. A search takes about as long as all runs so far, so a table is searched again only when the number of runs has doubled.
+// search looks for rows that other nodes have locked, near a row that the statement has just failed to get, and caches them in Busy. A SKIP LOCKED
+// statement then need not discover them by one execution each. A search takes about as long as all executions so far, so a table is searched again
+// only when their number has doubled.
 func (t *trial) search(ctx context.Context) {
 	if len(t.skip.denied) == 0 {
 		return
@@ -109,14 +130,15 @@ func (t *trial) search(ctx context.Context) {
 	}
 }
 
-// waits releases the helper session's row locks, and reports whether the statement waits for a locked row instead of skipping it or failing.
+// waits reports whether the statement waits for a locked row, instead of skipping it (SKIP LOCKED) or failing (NOWAIT). It first releases the rows
+// that a helper session has locked to make the statement skip them.
 func (t *trial) waits() bool {
 	t.skip.blocked = t.vacate() || t.skip.blocked
 	return t.skip.blocked || !t.skipsOrFails
 }
 
-// vacate releases the helper session's row locks. It reports whether the statement has waited for one, which shows that one of its clauses does
-// not skip.
+// vacate releases the rows that a helper session has locked on this node to make the statement skip them. It reports whether the statement has waited
+// for one instead, which shows that one of its locking clauses lacks SKIP LOCKED and NOWAIT.
 func (t *trial) vacate() (blocked bool) {
 	leave := t.skip.leave
 	t.skip.leave = nil

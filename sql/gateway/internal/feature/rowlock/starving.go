@@ -16,44 +16,58 @@ import (
 // take their first row of that table.
 
 const (
-	starvingRuns  = 3                      // the consecutive futile runs after which a statement may get priority
-	starvingAfter = 100 * time.Millisecond // how long those runs must have lasted in all
-	// leadFactor times the time for which a statement has been losing is how long its priority lasts at most. Each period of priority is
-	// therefore longer than the last, up to MaxPrecedence.
+	// starvingRuns is how many executions of a locking statement must lose their rows to other sessions, without progress, before the statement may
+	// get priority over those of other nodes.
+	starvingRuns = 3
+	// starvingAfter is how long a locking statement must have been losing its rows to other sessions before it may get priority over other nodes.
+	starvingAfter = 100 * time.Millisecond
+	// leadFactor sets how long a statement that keeps losing rows gets priority over other nodes: at most this many times as long as it has been
+	// losing. Each period of priority is therefore longer than the last, up to MaxPrecedence.
 	leadFactor = 4
 	// MaxPrecedence is the longest time for which one statement's priority can make the locking statements of other nodes wait.
 	MaxPrecedence = 30 * time.Second
 )
 
-// denial says whether a run of a statement made progress although it was denied a cluster-wide row lock.
+// denial classifies an execution of a locking statement by whether it was denied a cluster-wide row lock, and if so, whether it still made progress.
 type denial uint8
 
 const (
 	notDenied denial = iota
-	advancing        // the run used the row that the statement last waited for, if any, and now waits for another
-	futile           // the run skips the denied row, or did not use the row that the statement waited for
+	// advancing means that a statement's execution was denied a row lock but made progress: it locked the row that the statement last waited for, if
+	// any, and now waits for another.
+	advancing
+	// futile means that a statement's execution was denied a row lock and made no progress: it must skip that row, or it no longer selected the row
+	// that the statement had waited for.
+	futile
 )
 
-// starvation tracks a statement's futile runs since it last made progress, and gives the statement priority over other nodes if it keeps losing
-// rows.
+// starvation counts how often a locking statement has been repeated without progress because other sessions took its rows. If the statement keeps
+// losing rows, starvation gives it priority over the statements of other nodes.
 type starvation struct {
 	latest denial
-	at     mtm.LockedRow  // the row that was denied last
-	waited *mtm.LockedRow // the row that the statement waited for last
+	// at is the last row whose cluster-wide lock the statement was denied. If the statement gets priority, it gets it on this row's table.
+	at mtm.LockedRow
+	// waited is the last row for whose cluster-wide lock the statement has waited, or nil.
+	waited *mtm.LockedRow
 	runs   int
 	since  time.Time
 
-	skipped map[mtm.LockKey]bool // the rows that the statement had to skip; not updated once moving is set
-	// moving is set once a row that the statement skipped or waited for is gone. The runs are then losing races, and not just discovering which
-	// rows are locked.
+	// skipped has the rows that a SKIP LOCKED statement had to skip because other sessions held them. It serves to notice when one of them is
+	// released, and is not updated after that.
+	skipped map[mtm.LockKey]bool
+	// moving is set once a row that the statement skipped has been released, or one that it waited for is no longer selected. The statement is then
+	// losing races against other sessions, and not just discovering which rows are locked.
 	moving bool
 
-	lead time.Duration // the length of the statement's latest period of priority
-	over chan struct{} // closed when that period has ended; nil if none has begun
+	// lead is the time limit of the latest period in which the statement had priority over other nodes' locking statements.
+	lead time.Duration
+	// over is closed when the statement's priority over other nodes' locking statements has ended. It is nil if the statement has had no priority.
+	over chan struct{}
 	stop context.CancelFunc
 }
 
-// note records that a run locked rows in PostgreSQL, and was denied the cluster-wide lock on denied. It may be called again for the same run.
+// note records that an execution of the statement locked rows in PostgreSQL, but did not get the cluster-wide lock on the row denied, and decides
+// whether the execution made progress. waits is false for SKIP LOCKED and NOWAIT. note may be called again for the same execution.
 func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool) {
 	h.latest, h.at = futile, denied
 	if waits && (h.waited == nil || slices.ContainsFunc(rows, func(row mtm.LockedRow) bool { return row.Key == h.waited.Key })) {
@@ -61,8 +75,8 @@ func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool
 	}
 }
 
-// skips records the denied rows that the statement must skip, and sets moving if a row that it skipped is no longer among those that others
-// hold.
+// skips records the rows, denied, that a SKIP LOCKED statement must skip. held has the rows that other sessions still hold. If a row that was skipped
+// earlier is no longer among them, skips notes that the statement is losing races for rows (moving).
 func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
 	if h.moving {
 		return
@@ -80,7 +94,8 @@ func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) 
 	h.moving = len(gone) > 0
 }
 
-// count accounts for the latest run: progress resets h and ends any priority, and a futile run is counted.
+// count is called before a locking statement is repeated. If the last execution made progress, count resets the record of lost rows and ends any
+// priority over other nodes. If it lost its row without progress, count adds it to the record.
 func (h *starvation) count() {
 	switch h.latest {
 	case notDenied:
@@ -142,9 +157,9 @@ type Precedence struct {
 	Over  <-chan struct{} // closed when the priority ends
 }
 
-// preceded reports whether the run must be repeated after another node's statement that has priority on a table of rows. A statement waits for
-// at most one such statement. It does not wait if it holds cluster-wide locks in that table, because the other statement may be waiting for
-// those.
+// preceded reports whether this execution of a locking statement must be undone, to yield to another node's statement that kept losing its rows and
+// now has priority on the table of one of rows. A statement yields at most once. It does not yield if it holds cluster-wide locks in that table,
+// because the other statement may be waiting for those.
 func (t *trial) preceded(rows []mtm.LockedRow) bool {
 	if t.behind != nil || t.starvation.leads() {
 		return false
@@ -166,7 +181,8 @@ func (t *trial) hasKey(matches func(mtm.LockKey) bool) bool {
 	return slices.ContainsFunc(slices.AppendSeq(slices.Collect(maps.Keys(t.kept)), maps.Keys(t.f.held)), func(c claim) bool { return matches(c.key) })
 }
 
-// Behind returns the other node's statement with priority that the session is waiting for, or nil. Any goroutine may call it.
+// Behind returns the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
+// kept losing its rows to other sessions. Any goroutine may call Behind.
 func (f *Feature) Behind() *Precedence { return f.behind.Load() }
 
 // awaitPrecedence waits until the priority of t.behind, another node's statement, has ended. It returns at once if there is no such statement.

@@ -7,14 +7,17 @@ import (
 	"mtm/sql/statement"
 )
 
-// maxStored limits the number of names in stored, and the number of names that each stored query uses.
+// maxStored limits how many prepared statements, cursors and views a session remembers the locking clauses (such as FOR UPDATE) of. It also limits
+// the names that each of them may refer to.
 const maxStored = 1000
 
 // stored remembers the locking clauses of a session's prepared statements and cursors, and of its views, which the cached catalog may lack.
 // Queries with the same name are merged into one.
 type stored struct {
 	byName map[string]*statement.Query
-	others statement.Clauses // the combined locking clauses of the queries that exceeded maxStored
+	// others combines the locking clauses of the prepared statements, cursors and views that were too many to remember by name. Every query of the
+	// session is assumed to have these clauses.
+	others statement.Clauses
 }
 
 func (s *stored) note(q *statement.Query, known *catalog.Snapshot) {

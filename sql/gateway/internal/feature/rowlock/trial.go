@@ -17,7 +17,8 @@ const (
 	// releaseLag is how long a statement with SKIP LOCKED or NOWAIT still waits for a cluster-wide row lock if it cannot be repeated. The lock's
 	// previous holder releases it only just after PostgreSQL has released the row.
 	releaseLag = 250 * time.Millisecond
-	// maxErrors limits the repetitions of a statement that fails after locking different rows each time.
+	// maxErrors limits how often a locking statement is repeated after it has failed with an error. Such a statement is repeated if it locked rows
+	// without having their cluster-wide locks beforehand, because it may have read outdated versions of them.
 	maxErrors = 5
 )
 
@@ -35,15 +36,23 @@ type trial struct {
 	f            *Feature
 	skipsOrFails bool         // the statement has SKIP LOCKED or NOWAIT
 	weakest      mtm.LockMode // the weakest mode among the statement's locking clauses
-	errors       int          // how many runs failed, and were repeated although no row was denied
-	run          run          // the latest execution of the statement
+	// errors counts the executions that failed with an error, and were repeated because they may have read outdated versions of the rows they locked.
+	errors int
+	run    run // the latest execution of the statement
 
-	kept           map[claim]mtm.LockedRow // the cluster-wide locks granted for the current run, or for one that was undone
-	neededNewLocks bool                    // the latest run locked a row whose cluster-wide lock it did not have beforehand
-	awaited        *mtm.LockedRow          // the row whose cluster-wide lock to wait for before the next run, or nil
-	skip           skipping
-	starvation     starvation
-	behind         *Precedence // the other node's statement with priority that this one has yielded to, or nil
+	// kept has the cluster-wide row locks that the statement was granted, also in executions that were undone. They pass to the transaction when an
+	// execution is accepted.
+	kept map[claim]mtm.LockedRow
+	// neededNewLocks is set if the latest execution locked a row in PostgreSQL before it had the row's cluster-wide lock.
+	neededNewLocks bool
+	// awaited is a row that another session holds cluster-wide. The statement waits for that lock before it is executed again. It is
+	// nil if there is none.
+	awaited    *mtm.LockedRow
+	skip       skipping
+	starvation starvation
+	// behind is the locking statement of another node that this one has yielded to, or nil. That statement has priority on a table, because it kept
+	// losing its rows to other sessions.
+	behind *Precedence
 }
 
 // Steps implements plan.Trial.
@@ -100,7 +109,8 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		t.planRetry(rows, denied, waits)
 		return plan.ErrAgain
 	}
-	// A failed run is repeated if it needed new locks, because the rows' previous holder may have committed since the run read them.
+	// A statement that failed with an error is repeated if it locked rows before it had their cluster-wide locks. The rows' previous holder may have
+	// committed since the statement read them, so the error may be due to outdated data.
 	if t.keepOnly(rows); run == plan.Erring && t.neededNewLocks && t.errors < maxErrors {
 		t.errors++
 		return plan.ErrAgain
@@ -119,9 +129,11 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	return nil
 }
 
-// planRetry arranges that the next run waits for the first of the denied rows, or, if waits is false, skips them all.
+// planRetry prepares to repeat a statement that locked rows in PostgreSQL, but did not get the cluster-wide locks on those in denied. The next
+// execution waits for the first denied row, or, if waits is false (SKIP LOCKED, NOWAIT), skips them all.
 func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
-	if t.starvation.note(rows, denied[0], waits); waits { // a waiting PostgreSQL would hold only the rows before the denied one
+	// A statement that waits for a row in PostgreSQL holds only the rows that it locked before. So only those keep their cluster-wide locks.
+	if t.starvation.note(rows, denied[0], waits); waits {
 		t.awaited, rows = &denied[0], rows[:slices.Index(rows, denied[0])]
 	} else {
 		t.skip.denied = denied
@@ -132,7 +144,8 @@ func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
 // Sure implements plan.Trial.
 func (t *trial) Sure() bool { return t.f.Sole.Alone(func() {}) }
 
-// try asks for the cluster-wide locks on those rows that are not in t.kept yet, without waiting for their holders, and returns the denied rows.
+// try asks for the cluster-wide locks on those of rows that the statement has not been granted yet, without waiting for their holders. It returns the
+// rows that other sessions hold or await.
 func (t *trial) try(ctx context.Context, rows []mtm.LockedRow) (denied []mtm.LockedRow, e *mtm.Error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), t.has)
 	if len(rows) == 0 {
@@ -154,7 +167,7 @@ func (t *trial) has(row mtm.LockedRow) bool {
 	return kept
 }
 
-// keepOnly releases the cluster-wide locks in t.kept, except those on rows.
+// keepOnly releases the cluster-wide row locks that the statement has been granted so far, except those on rows.
 func (t *trial) keepOnly(rows []mtm.LockedRow) {
 	if len(t.kept) == 0 {
 		return
@@ -175,7 +188,7 @@ func (t *trial) keepOnly(rows []mtm.LockedRow) {
 func (t *trial) release(rows []mtm.LockedRow) {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
-	// Locks in f.held, which a concurrent Feature.Claim may have taken, must stay.
+	// Cluster-wide locks that belong to the transaction as a whole (f.held) must stay. Another goroutine may have just taken them in Claim.
 	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 {
 		t.f.Rows.Release(t.f.PID, rows, mtm.GID{})
 	}
@@ -228,7 +241,8 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	if e != nil || len(t.skip.tables) == 0 {
 		return e
 	}
-	if t.run.passed() < releaseLag { // the session's timeouts are hardly ever this short, so they need not be read
+	// A wait this early in the statement ignores lock_timeout and statement_timeout. They are hardly ever so short, and reading them costs a query.
+	if t.run.passed() < releaseLag {
 		return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return t.occupy(ctx, pause) }})
 	}
 	return patience.Await(ctx, c, patience.Wait{

@@ -17,13 +17,15 @@ import (
 
 // Certifier checks SERIALIZABLE transactions against those of other nodes. No method blocks.
 type Certifier interface {
-	// Mark returns the current logical time, which never decreases.
+	// Mark returns the certifier's current logical time, which never decreases. A session notes it before it takes a snapshot, to bound which commits
+	// of other nodes the snapshot may lack.
 	Mark() uint64
-	// Certify aborts gid if it conflicts with a remote transaction, now or later. The snapshot of gid was taken after Mark returned since.
-	// pending lists the clients' own prepared transactions that the snapshot shows as prepared but not yet ended. Certify is called between
-	// Commits.Permit and Commits.Prepared, and Commits.Wait reports the abort.
+	// Certify aborts the serializable transaction gid if the tables that it read and wrote (access) conflict with a remote transaction, now or later.
+	// since is a logical time (see Mark) from before gid took its snapshot. pending lists the transactions that clients have prepared themselves, and
+	// that the snapshot shows as not yet ended. Certify is called between Commits.Permit and Commits.Prepared, and Commits.Wait reports the abort.
 	Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID)
-	// Abort is called instead of Certify, and aborts a transaction that cannot be checked.
+	// Abort aborts a serializable transaction that cannot be checked for conflicts, because its reads were not collected. It is called
+	// instead of Certify.
 	Abort(gid mtm.GID, cause *mtm.Error)
 }
 
@@ -82,19 +84,23 @@ var serializableWarning = &mtm.Error{
 // Feature has one session's SERIALIZABLE transactions certified against those of other nodes, or warns the client if certification is off.
 type Feature struct {
 	plan.Passive
-	Certifier Certifier     // nil if SERIALIZABLE holds only within this node
-	Oldest    func() uint64 // returns the least Since of all open transactions, or the current mark if there are none
-	Elsewhere func() bool   // reports whether other nodes have recently committed SERIALIZABLE transactions
-	Likely    bool          // the session has asked for SERIALIZABLE; other sessions skip the footprint query
+	Certifier Certifier // nil if SERIALIZABLE holds only within this node
+	// Oldest returns a logical time of the Certifier that precedes the snapshots of all open transactions on this node, or the current
+	// time if none is open.
+	Oldest    func() uint64
+	Elsewhere func() bool // reports whether other nodes have recently committed SERIALIZABLE transactions
+	// Likely is set once the session has asked for SERIALIZABLE. Only then do its commits run the query that lists the tables read and written.
+	Likely bool
 
 	since  atomic.Uint64
 	warned bool
 }
 
-// Since returns a value of Certifier.Mark from before the open transaction took its snapshot.
+// Since returns a logical time of the Certifier from before the open transaction took its snapshot. The snapshot may lack later remote commits.
 func (f *Feature) Since() uint64 { return f.since.Load() }
 
-// Statement implements plan.Feature. An imported snapshot may be that of any open transaction, so importing one moves Since back to the oldest.
+// Statement implements plan.Feature. SET TRANSACTION SNAPSHOT may import the snapshot of any open transaction, so the importing transaction is then
+// checked for serialization conflicts as if its snapshot were as old as the oldest open one.
 func (f *Feature) Statement(p *plan.Plan) {
 	if p.Has(statement.ImportsSnapshot) && f.Certifier != nil {
 		p.Before = append(p.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error {
@@ -126,7 +132,9 @@ func (f *Feature) Closing(c *plan.Closing) {
 		return
 	}
 	if f.Likely {
-		r := c.Reach // if DDL has committed since the transaction began, its snapshot may lack an index
+		// The reads and writes come from statistics counters where possible, and otherwise from pg_locks. The counters are not used if DDL has
+		// committed since the transaction began, because its snapshot may lack an index.
+		r := c.Reach
 		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
 	}
@@ -146,8 +154,8 @@ func (f *Feature) warn(level string) *mtm.Error {
 	return serializableWarning
 }
 
-// certify passes a prepared transaction to the Certifier, if it is serializable. answer is its isolation level, or the result of the query
-// access.
+// certify has the prepared transaction gid checked for serialization conflicts with other nodes, if it is serializable. answer is what PostgreSQL
+// returned at commit: the isolation level, or the encoded list of the tables that the transaction read and wrote.
 func (f *Feature) certify(gid mtm.GID, answer string) {
 	if answer == "read committed" || answer == "repeatable read" || answer == "read uncommitted" {
 		return

@@ -12,8 +12,9 @@ import (
 // while it waits for a long transaction. Therefore it locks "gently": it waits for its table locks only briefly, pauses, and tries again.
 
 const (
-	// gentleLockTimeout is how long one attempt of lockGently waits for the other nodes, and then again for this node. Together that is less than
-	// the time for which a pending table lock on another node lets all writers pass.
+	// gentleLockTimeout is how long one attempt of DETACH PARTITION CONCURRENTLY waits for its table locks on the other nodes, and
+	// then again on this node. Together that is less than the time for which another node lets writers overtake a pending table lock,
+	// so that they do not queue behind it.
 	gentleLockTimeout = 100 * time.Millisecond
 	gentlePause       = 400 * time.Millisecond
 )
@@ -24,8 +25,8 @@ var (
 	tryLocks = plan.Declare("try_locks", "SELECT mtm.try_locks($1::pg_catalog.text[], $2::pg_catalog.text)")
 )
 
-// lockGently replaces lockStep for DETACH PARTITION CONCURRENTLY. It makes short attempts, with pauses in between, so that writers do not queue
-// behind it. Unlike lockStep, it also locks the tables on this node.
+// lockGently locks the tables of DETACH PARTITION CONCURRENTLY on all nodes. It makes short attempts, with pauses in between, so that writers do not
+// queue behind it. Unlike lockStep, which serves other statements, it also locks the tables on this node.
 func (f *Feature) lockGently(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
 	if want.timeout > 0 {
 		var cancel context.CancelFunc

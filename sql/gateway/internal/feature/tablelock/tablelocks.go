@@ -26,27 +26,33 @@ import (
 // Reservation is the set of table locks that the other members hold on behalf of one transaction of this node. The locks are taken in steps,
 // numbered from 0. A member that cannot hold them is skipped. Only one goroutine uses a Reservation.
 type Reservation interface {
-	// Lock waits until all members hold the tables, or until ctx ends. The error is 55P03, with nowait, or 40P01.
+	// Lock waits until all other members have locked the tables for the transaction's statement number step, or until ctx ends. It fails with 55P03
+	// (lock not available) if nowait is set and a table is in use, and with 40P01 in a deadlock.
 	Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error
 	// Bind tells the members the transaction's GID before it is prepared, so that they apply its changes under these locks.
 	Bind(gid mtm.GID)
-	// Keep releases the locks of all steps from number steps on. Keep(0) ends the reservation.
+	// Keep retains the table locks of the transaction's first steps locking statements, and releases those of later ones. Keep(0) ends
+	// the reservation.
 	Keep(steps int)
 }
 
 // Feature takes and releases table locks on the other nodes, for the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
-	PID     int32
-	Locks   advisory.Locks // if nil, table locks reach the other nodes only at commit, in the footprint
+	PID int32
+	// Locks is the cluster's lock manager. If it is nil, statements lock tables on this node only, and the other nodes take the locks when they apply
+	// the committing transaction.
+	Locks   advisory.Locks
 	Reserve func(pid int32) Reservation
 	Own     *own.Conn
 	Log     *slog.Logger
 
-	reservation Reservation     // nil while steps is empty
-	steps       [][]lockedTable // the tables that each statement has locked in advance
-	gid         mtm.GID         // the transaction's GID, once it is committing
-	stale       atomic.Bool     // a rollback or a commit may have released some of the tables in PostgreSQL
+	// reservation is the set of table locks that the other nodes hold for the open transaction, or nil if no statement has locked tables there.
+	reservation Reservation
+	// steps lists, for each locking statement of the transaction in order, the tables that were locked on the other nodes before the statement ran.
+	steps [][]lockedTable
+	gid   mtm.GID     // the transaction's GID, once it is committing
+	stale atomic.Bool // a rollback or a commit may have released some of the tables in PostgreSQL
 }
 
 const (
@@ -81,8 +87,8 @@ func (f *Feature) Statement(p *plan.Plan) {
 	}})
 }
 
-// Closing implements plan.Feature. It tells the members that hold the reservation under which GID the transaction commits. It also emits the
-// table locks that the transaction's changes do not imply, such as those of LOCK TABLE.
+// Closing implements plan.Feature. It tells the nodes that hold table locks for the transaction under which global ID it commits. It also writes into
+// a logical message the table locks that the transaction's changes do not imply, such as those of LOCK TABLE, so that the other nodes take them.
 func (f *Feature) Closing(c *plan.Closing) {
 	if r := f.reservation; r != nil && f.gid != c.GID {
 		f.gid = c.GID
@@ -171,7 +177,9 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 		case e != nil && e.Code == mtm.CodeNotSupported: // a member runs an older release, without these locks
 			return false, nil
 		case e != nil || got:
-		case f.uses(table): // the lock's holder may be waiting for this session, which PostgreSQL would let go first
+		case f.uses(table):
+			// The transaction already has a lock on the table, so the holder of the cluster-wide lock may be waiting for it. PostgreSQL would let this
+			// session go first, so the statement continues without cluster-wide locks.
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
@@ -205,8 +213,8 @@ func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	return e
 }
 
-// keep releases the locks of all steps from number steps on. It releases the reservations before the lock manager's locks, so that the next
-// holder finds the tables free.
+// keep retains the cluster-wide table locks of the transaction's first steps locking statements, and releases those of later ones. It unlocks the
+// tables on the other nodes before it releases the lock manager's locks, so that the next holder finds the tables free.
 func (f *Feature) keep(steps int) {
 	if len(f.steps) <= steps {
 		return

@@ -19,10 +19,10 @@ import (
 
 // lockPlan lists the tables that one statement must lock in the cluster, and says how to wait for them.
 type lockPlan struct {
-	tables  []lockedTable // sorted by inKeyOrder
+	tables  []lockedTable // in the order in which all sessions lock tables: by schema, name, and then strongest mode first
 	nowait  bool
 	gentle  bool          // wait for the lock manager without joining a lock queue in PostgreSQL
-	timeout time.Duration // 0: none
+	timeout time.Duration // the limit of the wait for the locks, from lock_timeout or statement_timeout; 0 means none
 	expired *mtm.Error    // the client's error when timeout expires
 }
 
@@ -40,7 +40,7 @@ func (t lockedTable) lockSQL() string {
 	return "LOCK TABLE ONLY " + t.Quoted + " IN " + t.Mode.SQL() + " MODE"
 }
 
-// maxLockedTables bounds the tables that one statement locks in advance.
+// maxLockedTables limits how many tables are locked on the other nodes before one statement runs.
 const maxLockedTables = 1000
 
 // namedTables resolves the tables that a statement of process $5 will lock, and returns a JSON array of lockedTable, in hex. $1 has the names,
@@ -130,9 +130,9 @@ func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lock
 
 const waitedDetail = "It waited for a table lock in the cluster."
 
-// resolveOutside runs namedTables on the gateway's own connection, with the session's role and search_path. In the session, the query would take
-// the transaction's snapshot, which LOCK TABLE must precede. If the query fails, the client's statement either meets the same error or locks
-// only on this node. steps run in the session first.
+// resolveOutside looks up the tables that a LOCK TABLE names on the gateway's own connection, with the session's role and search_path. In the
+// session, the query would take the transaction's snapshot, which LOCK TABLE must precede. If the query fails, the client's statement either meets
+// the same error or locks only on this node. steps are queries to run in the session first.
 func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]string) (string, *mtm.Error) {
 	var path, role, user string
 	if _, e := c.Probe(append(steps, show("search_path", &path), show("role", &role), show("session_authorization", &user))...); e != nil || f.Own == nil {
@@ -142,7 +142,7 @@ func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]strin
 		role = user
 	}
 	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (found string, err error) {
-		batch := &pgx.Batch{} // one transaction
+		batch := &pgx.Batch{} // a batch runs as one transaction, so the local settings apply to the lookup and end with it
 		batch.Queue("SELECT set_config('role', $1, true), set_config('search_path', $2, true)", role, path)
 		batch.Queue(namedTables.Text, params[0], params[1], params[2], params[3], params[4]).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
 		err = conn.SendBatch(ctx, batch).Close()
@@ -186,8 +186,8 @@ func (f *Feature) uses(table lockedTable) bool {
 	return err != nil && f.Own != nil || slices.ContainsFunc(held, func(l heldLock) bool { return l.OID == table.OID })
 }
 
-// stepsHeld returns the number of steps up to the last one whose tables the session still has a lock on in PostgreSQL. If the lookup fails, it
-// counts all steps.
+// stepsHeld returns how many of the transaction's locking statements must keep their cluster-wide table locks after a rollback to a savepoint. It
+// counts up to the last statement that still has a table locked in PostgreSQL. If the lookup fails, it counts all statements.
 func (f *Feature) stepsHeld() int {
 	held, err := f.heldHere()
 	n := len(f.steps)

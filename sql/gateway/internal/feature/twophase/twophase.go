@@ -18,9 +18,11 @@ import (
 // Feature replaces a client's PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED with their cluster-wide equivalents.
 type Feature struct {
 	plan.Passive
-	Announce func(mtm.GID) // gateway.Commits.Announce
-	Retries  int           // how often COMMIT PREPARED and ROLLBACK PREPARED are retried after a conflict
-	Retried  func()        // counts one retry in the gateway's statistics
+	// Announce tells the node that the session is about to prepare a client's own two-phase transaction, and that the transaction with the given ID
+	// will then make it known to the other nodes. See gateway.Commits.Announce.
+	Announce func(mtm.GID)
+	Retries  int    // how often COMMIT PREPARED and ROLLBACK PREPARED are retried after a conflict
+	Retried  func() // counts one retry in the gateway's statistics
 }
 
 // maxGID is PostgreSQL's GIDSIZE, in bytes.
@@ -95,7 +97,8 @@ func (f Feature) finish(c plan.Conn, name string, commit bool) *mtm.Error {
 	}
 }
 
-// prelude implements plan.Prelude for the transaction that the client calls name.
+// prelude supplies the SQL for a client's PREPARE TRANSACTION: it prepares the transaction under a name that mtm chooses, and announces it to the
+// other nodes under name, the client's own identifier. It implements plan.Prelude.
 type prelude struct {
 	name     string
 	announce func(mtm.GID)

@@ -23,12 +23,13 @@ var (
 	}
 )
 
-// Feature calls mtm.allow_changes before each statement that may change rows of a table with a virtual generated column and no key.
+// Feature calls mtm.allow_changes before each statement that may change rows of a table with a virtual generated column and no key. The call works
+// around PostgreSQL 18's refusal to update or delete rows of such a table while it is published for replication.
 type Feature struct {
 	plan.Passive
 
-	// allowed is set if the running statement is plain DML, and mtm.allow_changes has just found that PostgreSQL accepts changes of all its
-	// tables.
+	// allowed is set if the running statement is plain DML, and a check just before it (mtm.allow_changes) found that PostgreSQL would not refuse to
+	// change any of its tables for a virtual generated column. If PostgreSQL refuses all the same, the client gets 40001 and can retry.
 	allowed atomic.Bool
 }
 

@@ -14,8 +14,10 @@ import (
 
 // Waits tracks the sessions that wait for the transaction that they lost a conflict against, before they retry. The zero value is ready to use.
 type Waits struct {
-	Await   func(context.Context, mtm.Winner) error // waits until the winner has ended: gateway.Config.AwaitWinner
-	Refused func() *mtm.Error                       // says why the node does not serve: gateway.Commits.Refused
+	// Await waits until the long-running transaction that a statement has lost a conflict against has ended. If it is nil, sessions do not wait.
+	Await func(context.Context, mtm.Winner) error
+	// Refused returns why the node serves no clients at present, or nil if it does. An error ends a session's wait.
+	Refused func() *mtm.Error
 
 	mu   sync.Mutex
 	open map[int32]wait // the waits in progress, by PostgreSQL process ID
@@ -28,8 +30,10 @@ type wait struct {
 
 // Loss describes a conflict that a statement has lost.
 type Loss struct {
-	Err            *mtm.Error    // the statement's error, whose field Winner must be set
-	Waited, Passed time.Duration // the time already spent waiting for this winner, and since the statement began
+	Err *mtm.Error // the statement's error, whose field Winner must be set
+	// Waited is the time already spent waiting for the transaction that won the conflict, and counts against lock_timeout. Passed is the time since
+	// the statement began, and counts against statement_timeout.
+	Waited, Passed time.Duration
 }
 
 // Wait makes the session of process pid wait for the winner of loss, as PostgreSQL would wait for the winner's lock. seen reports whether the
