@@ -20,37 +20,56 @@ import (
 const (
 	firstPause = 10 // firstPause is the backoff before a transaction's third attempt, in milliseconds. The second attempt has none.
 	maxPause   = 500
-	// freeTries is how many attempts a member may fail to apply before their duration counts against Config.CarryFor, as the time
-	// between attempts does.
+	// freeTries is how many attempts to commit a transaction a member may fail to apply before the attempts' own duration counts against the time
+	// limit for retries (Config.CarryFor). The time between attempts always counts.
 	freeTries = 2
 )
 
 // CarryPlant holds bugs that the simulator can inject into the rules for proposing a transaction again, to check that it finds them.
 type CarryPlant struct {
-	SentAsPart   bool // SentAsPart reuses a transaction that was sent under its own GID, and aborted, as a part of a group (breaks R1).
-	Undecided    bool // Undecided sends the parts of a group again while the group's offer is still being withdrawn (breaks R2).
-	Survivors    bool // Survivors commits a transaction with the votes of only those members that are still connected (breaks S5).
-	NoDonor      bool // NoDonor lets a transaction enter a later generation on a node that is not a donor (breaks R3).
-	TellsAborted bool // TellsAborted reports a transaction as aborted while its origin may still propose it again (breaks R4).
-	OwnGen       bool // OwnGen does not record the generation of a group's parts, so they are assumed to have the group's.
-	MixedGens    bool // MixedGens puts transactions of different generations into one group.
-	LostAborts   bool // LostAborts fails a transaction when a peer is lost, instead of proposing it again.
-	AsConflict   bool // AsConflict fails a transaction when a member refuses it because of that member's own fault.
-	WithOld      bool // WithOld proposes transactions again although a node runs an older release that does not support it.
+	// SentAsPart is an injected bug: a transaction that was sent under its own GID, and aborted, is sent again inside a group (breaks R1).
+	SentAsPart bool
+	// Undecided is an injected bug: the transactions of a group are sent again before the abort of that group is decided (breaks R2).
+	Undecided bool
+	// Survivors is an injected bug: a transaction commits with the votes of only those members that are still connected (breaks S5).
+	Survivors bool
+	// NoDonor is an injected bug: a node that may have missed commits proposes its transaction again in a later generation (breaks R3).
+	NoDonor bool
+	// TellsAborted is an injected bug: a node reports a transaction as aborted while its origin may still propose it again (breaks R4).
+	TellsAborted bool
+	// OwnGen is an injected bug: a group of transactions does not record the generation in which they began, so they are assumed to be of the
+	// generation in which the group is sent.
+	OwnGen     bool
+	MixedGens  bool // MixedGens is an injected bug: transactions that began in different generations are committed together as one group.
+	LostAborts bool // LostAborts is an injected bug: a client's commit fails when a peer is lost, instead of being proposed again.
+	// AsConflict is an injected bug: a client's commit fails, instead of being proposed again, when a member refuses it because
+	// of that member's own fault.
+	AsConflict bool
+	// WithOld is an injected bug: transactions are proposed again although a node runs an older release that does not support that.
+	WithOld bool
 }
 
 // attempts is the origin's record of its attempts to commit one transaction, each in a different group. Times are in milliseconds.
 type attempts struct {
-	count      uint64
-	cause      *mtm.Error  // cause is why the last attempt was aborted.
-	refusers   mtm.NodeSet // refusers are the members that refused an attempt because of a fault of their own.
-	began      uint64      // began is when the first attempt was sent.
-	left       uint64      // left is when the last attempt was sent, or when its duration was last added to waited.
-	outvotedAt uint64      // outvotedAt is when a majority first prepared an attempt that some member could not apply.
+	count uint64
+	// cause is why the last attempt to commit the transaction was aborted. The client may get this error when the retries time out.
+	cause *mtm.Error
+	// refusers are the members that voted against an attempt to commit the transaction because of a fault of their own, not a conflict.
+	refusers mtm.NodeSet
+	began    uint64 // began is when the transaction was first sent to the other members for their votes.
+	// left is when the transaction was last sent to the members or, if later, when the time since then was last charged to
+	// its time limit for retries.
+	left uint64
+	// outvotedAt is when a majority first prepared the transaction while some member could not apply it. If that lasts, this node
+	// asks to exclude the member.
+	outvotedAt uint64
 	notBefore  uint64
-	fewest     int    // fewest is the smallest number of members that a generation has had while the transaction waited.
-	waited     uint64 // waited is the time counted against Config.CarryFor so far, without the current wait.
-	since      uint64 // since is when the current wait began, or 0 if the transaction is not waiting.
+	// fewest is the smallest number of members that the cluster has had while the transaction waited to be sent. Each new low restarts the
+	// transaction's time limit for retries.
+	fewest int
+	// waited is how much of its time limit for retries (Config.CarryFor) the transaction has used up, not counting the current wait.
+	waited uint64
+	since  uint64 // since is when the transaction began its current wait to be sent to the members, or 0 if it is not waiting.
 }
 
 // carryPossible reports whether this node may propose a transaction again after another node's failure. All configured nodes must
@@ -67,7 +86,8 @@ func (n *Node) mayEnter(t *txn) bool {
 	return n.carryPossible() && donor && !n.m.Detached() && !n.ofEarlierEpoch(t.gid)
 }
 
-// unsent reports whether t is a client's transaction of this node that no other node knows by its GID.
+// unsent reports whether t is an undecided transaction of a client of this node that was never sent to other nodes under its own GID. It may have
+// been sent inside a group, which has a different GID.
 func (t *txn) unsent() bool {
 	return t.coord != nil && t.coord.permitted && !t.coord.isGroup && !t.journaled && t.outcome == undecided
 }
@@ -125,7 +145,8 @@ func (a *attempts) leaves(now uint64) {
 	a.count, a.began, a.left = a.count+1, cmp.Or(a.began, now), now
 }
 
-// refusedBy records, in each part of group t, that member has refused the group with the error why.
+// refusedBy records that member has voted against t, a group of clients' transactions, with the error why. Each of those transactions keeps the
+// record, because they are retried separately.
 func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	for _, p := range t.coord.parts {
 		a := &p.coord.attempts
@@ -138,8 +159,8 @@ func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	}
 }
 
-// again queues a part of an aborted group to be proposed again, with backoff (R2). The part is sent in a group of its own and without a
-// one-round-trip offer, so the origin can abort it without asking another node.
+// again queues transaction p for another attempt to commit, with backoff, after the group in which it was sent has been aborted (R2). p is then sent
+// alone and by the protocol with two round trips, so this node can abort it without asking another node.
 func (n *Node) again(p *txn) {
 	c := p.coord
 	c.joinable, c.offerable = false, false

@@ -2,32 +2,41 @@ package coordinator
 
 import "mtm"
 
-// Latency probes and Forget messages each cost a journal sync, which would delay the sync of a commit. While one-round-trip commits keep
-// arriving, this background work ("chores") therefore shares the sync of an offer or a vote. A probe then writes to PostgreSQL while that commit
-// waits for other nodes.
+// Latency probes and Forget messages (which let nodes discard finished transactions) each cost a journal sync, which would delay the sync of a
+// commit. While one-round-trip commits keep arriving, this background work ("chores") therefore shares the sync of a commit's vote. A probe then
+// writes to PostgreSQL while that commit waits for other nodes.
 
-// choresWait is how many milliseconds after the journal sync of an offer or a vote background work waits to share the next such sync.
+// choresWait is how many milliseconds after a commit's journal sync background work, such as a latency probe, is deferred. The work can then share
+// the sync of the next commit, instead of delaying that commit with a sync of its own.
 const choresWait = 200
 
-// chores defers latency probes and Forget messages until they can share the journal sync of a commit.
+// chores defers background work that needs a journal sync until it can share the sync of a commit. The work is latency probes, and the Forget
+// messages that let nodes discard finished transactions.
 type chores struct {
-	syncs   bool          // syncs is true if the current step has journaled an offer or a vote.
-	until   uint64        // until is the time up to which probes and Forget messages are deferred.
-	forgets []mtm.Message // forgets are the received Forget messages that are deferred. To the protocol they merely arrive late.
+	// syncs is true if handling the current event has journaled a vote on a commit, so that background work can share that journal sync.
+	syncs bool
+	until uint64 // until is the time up to which background work, such as a latency probe, waits to share the journal sync of a commit.
+	// forgets are received Forget messages, which let this node discard finished transactions. They wait here to share a commit's journal sync; to
+	// the protocol they merely arrive late.
+	forgets []mtm.Message
 
-	stalledEnd uint64 // stalledEnd is the time up to which nothing is deferred, because this node has recently stalled.
+	// stalledEnd is the time up to which latency probes and other background work do not wait to share a commit's journal sync. It is set after this
+	// node has stalled, so that the probes measure further stalls.
+	stalledEnd uint64
 }
 
-// noteDelay stops deferring probes for one measurement window if a step on this node has taken millis, and that reaches Config.SlowAfter. Probes
-// that were tied to commits would run only between the stalls of a node that stalls intermittently, and miss them.
+// noteDelay takes millis, the duration of some work on this node. If that counts as slow (Config.SlowAfter), latency probes stop waiting for a
+// commit's journal sync, for one measurement window. Probes that were tied to commits would run only between the stalls of a node that stalls
+// intermittently, and miss them.
 func (n *Node) noteDelay(millis uint64) {
 	if millis >= n.cfg.SlowAfter {
 		n.chores.until, n.chores.stalledEnd = 0, n.now+n.paceWindow()
 	}
 }
 
-// doChores handles the deferred Forget messages, starts a probe and sends this node's Forget, as far as each is due. It is called after each
-// tick, and after each step that journals an offer or a vote.
+// doChores runs the background work that is due, unless it should wait to share a commit's journal sync. It starts a latency probe, and
+// handles and sends the Forget messages that let nodes discard finished transactions. It is called after each tick, and after each event
+// that journals a vote on a commit.
 func (n *Node) doChores() {
 	c := &n.chores
 	if !c.syncs && n.now < c.until {

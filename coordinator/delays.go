@@ -34,7 +34,8 @@ func (d *delays) add(sample delay) {
 	d.all[0], d.count = sample, min(d.count+1, paceSamples)
 }
 
-// drop zeroes the samples that have symptom s. It is called when the cause of that symptom has ended.
+// drop zeroes the latency samples whose cause is s, such as a slow catch-up. It is called when that cause has ended, so that the samples no
+// longer make the node look slow.
 func (d *delays) drop(s mtm.Symptom) {
 	for i := range d.all {
 		if d.all[i].symptom == s {
@@ -43,7 +44,7 @@ func (d *delays) drop(s mtm.Symptom) {
 	}
 }
 
-// known reports whether the window has enough samples to serve as a baseline for other nodes.
+// known reports whether there are enough latency samples for other nodes' delays to be compared with them.
 func (d *delays) known() bool { return d.count >= usualShare }
 
 // reached returns the highest delay that at least share of the samples reach, with the most frequent symptom among those samples.
@@ -69,7 +70,8 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	// For these symptoms each sample is the age of one ongoing condition, so the largest sample is its duration.
+	// These symptoms are ongoing conditions: catching up, refusing transactions, a frozen backend, failing probes. Each sample is the condition's
+	// age, so report the largest, which is its duration.
 	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing {
 		usual.millis = d.reached(1).millis
 	}
@@ -100,7 +102,7 @@ func (d *delays) loaded(floor uint64) bool {
 	return d.count-quiet >= loadedShare && (slow < lateShare || 4*slow < 3*quiet)
 }
 
-// busy reports whether clients' statements were running in at least busyShare of the samples.
+// busy reports whether the node counts as busy with clients: their statements were running in at least busyShare of the latency samples.
 func (d *delays) busy() bool {
 	count := 0
 	for _, s := range d.all[:d.count] {

@@ -12,14 +12,16 @@ import (
 // No transaction crosses into a later epoch (F4). One kept node, the source, ends all transactions before it enters the forced generation. The
 // other kept nodes learn those outcomes by recovery, and Paxos ballots no longer count for them.
 
-// Seal is the event for the first step of a forced quorum, on each kept node. The node durably votes for Gen, and from then on ignores the lost
-// nodes. Seal has no effect while a lost node is connected; Node.Survivor shows whether it took effect.
+// Seal is the event for the first step of a forced quorum, by which an operator lets a minority continue without the lost nodes. Each
+// remaining node durably votes for Gen, and from then on ignores the lost nodes. Seal has no effect while a lost node is connected;
+// Node.Survivor shows whether it took effect.
 type Seal struct {
 	Gen mtm.Generation
 }
 
-// Force is the event for the second step of a forced quorum, sent to the source node once all members of Gen are sealed for it. The source
-// commits the transactions in Commit, aborts all others in doubt, and enters Gen. The event is not persisted: after a restart, plan again.
+// Force is the event for the second step of a forced quorum, by which an operator lets a minority continue. It goes to the node from which the
+// others will recover, once all members of Gen have voted for Gen (see Seal). That node commits the transactions in Commit, aborts all others in
+// doubt, and enters Gen. The event is not persisted: after a restart, plan again.
 type Force struct {
 	Gen    mtm.Generation
 	Commit []mtm.GID
@@ -58,12 +60,13 @@ func (n *Node) stepForce(ev Event) {
 
 func (n *Node) sealed() bool { return n.m != nil && n.m.Sealed() }
 
-// ofEarlierEpoch reports whether transaction gid began before a forced quorum, which then decides its outcome in place of its acceptors.
+// ofEarlierEpoch reports whether transaction gid began before an operator forced a quorum. The forced quorum, not Paxos, then decides its outcome.
 func (n *Node) ofEarlierEpoch(gid mtm.GID) bool {
 	return n.m != nil && mtm.Epoch(gid.Gen) < n.m.Epoch()
 }
 
-// driveForce advances a pending Force: it ends all transactions, and then enters the forced generation. It reports whether it has entered.
+// driveForce advances an operator's forced quorum on the node that carries it out: it commits or rolls back all transactions, and then enters the
+// forced generation. It reports whether it has entered.
 func (n *Node) driveForce() bool {
 	if n.forcing == nil {
 		return false
@@ -83,8 +86,8 @@ func (n *Node) driveForce() bool {
 	return true
 }
 
-// endEarlierEpochs decides all in-doubt transactions of earlier epochs. One commits if this node holds it, and it is listed in commit or a
-// majority has accepted it. Commits that this node has only heard of become aborts, since no recovery will deliver them.
+// endEarlierEpochs decides all in-doubt transactions from before a forced quorum. One commits if this node has its changes, and it is listed in
+// commit or a majority has accepted it. Commits that this node has only heard of become aborts, since no recovery will deliver them.
 func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return n.ofEarlierEpoch(t.gid) }) {
 		if t.local == localMissed {
@@ -116,8 +119,8 @@ func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	}
 }
 
-// receiveAcrossEpochs handles the messages that must bypass the commit protocol after a forced quorum: those about transactions of earlier
-// epochs, and all that reach a sealed or superseded node. It reports whether it has consumed m.
+// receiveAcrossEpochs handles the messages that must bypass the commit protocol because an operator has forced a quorum: those about transactions
+// from before it, and all that reach a node which still waits for the forced generation or was left out of it. It reports whether it has consumed m.
 func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	if n.m == nil || n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
 		return false
@@ -128,8 +131,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		// Keep a Prepare of the forced generation: the source may enter that generation and commit before this node hears of it, and a spilled
-		// payload is not sent again.
+		// While this node waits to enter a forced generation, keep that generation's transactions: another node may enter it first and begin to
+		// commit, and a large payload that was spilled to a file is not sent again.
 		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
 		if !ahead || !n.keep(b) {
 			n.drop(b.Payload)
@@ -137,8 +140,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
-		// Ignore new commits, because recovery delivers them in the right order. Take aborts: recovery may be unable to begin
-		// without one (see txn.returns).
+		// For a transaction from before a forced quorum, ignore news of a commit that this node lacks, because recovery delivers commits in the
+		// right order. Accept news of an abort: recovery may be unable to begin without it (see txn.returns).
 		trusted := !n.m.Detached() && n.m.OnlinePeers().Has(m.From)
 		if trusted && (!b.Commit || n.finished(gid) || n.isForgotten(gid)) {
 			n.onDecided(m.From, b)

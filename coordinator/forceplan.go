@@ -8,7 +8,8 @@ import (
 	"mtm"
 )
 
-// This file plans a forced quorum from what the kept nodes report. It changes nothing.
+// This file plans a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. From the kept nodes' reports
+// it picks the new generation and the outcomes of in-doubt transactions. It changes nothing.
 
 // Survivor is the state that a kept node reports so that a forced quorum can be planned.
 type Survivor struct {
@@ -16,33 +17,36 @@ type Survivor struct {
 	State     mtm.RecGeneration
 	Connected mtm.NodeSet // Connected are the nodes that the node is connected to, including itself.
 	Serves    bool        // Serves is true if the node and all other members are online, and the node has a read lease.
-	Forcing   bool        // Forcing is true while the node carries out a Force event.
-	Dropped   bool
-	Leaving   bool // Leaving is true if the node is drained, or being stopped.
+	// Forcing is true while the node is ending its in-doubt transactions in order to enter a generation that an operator has forced.
+	Forcing bool
+	Dropped bool
+	Leaving bool // Leaving is true if an operator has taken the node out of service (mtmctl drain), or the node is shutting down.
 	// Truncated is true if the node needs a fresh copy, because the other nodes' journals no longer have what it lacks.
 	Truncated bool
-	Missed    int                  // Missed counts the commits that the node has heard of but does not have. It may lack more.
-	Held      []HeldTxn            // Held lists the node's in-doubt transactions, in ascending order.
-	Evidence  map[mtm.GID]Evidence // Evidence is what the node knows of the outcomes of Held, and of the transactions that it was asked about.
+	Missed    int       // Missed counts the commits that the node has heard of but does not have. It may lack more.
+	Held      []HeldTxn // Held lists the node's in-doubt transactions, in ascending order.
+	// Evidence is what the node knows of the outcomes of its in-doubt transactions, and of the other transactions that it was asked about.
+	Evidence map[mtm.GID]Evidence
 }
 
 // HeldTxn is a transaction that a node holds prepared, without an outcome.
 type HeldTxn struct {
 	GID    mtm.GID
-	ReadBy mtm.GID   // ReadBy is a committed transaction that may have seen this one's changes, or zero if none is known.
-	Parts  mtm.Parts // Parts names the clients' transactions inside this one, if it is a group.
+	ReadBy mtm.GID   // ReadBy is a committed transaction that may have seen the changes of this in-doubt one, or zero if none is known.
+	Parts  mtm.Parts // Parts names the clients' transactions that this one commits together, if it is a group of several.
 }
 
 // Evidence is what a node knows of a transaction's outcome.
 type Evidence struct {
-	// Outcome is the result of Node.Outcome. The caller fills in outcomes that only the journal still has (Node.InJournal).
+	// Outcome is "committed", "aborted", "in progress", or "" if the node does not know (Node.Outcome). The caller fills in outcomes that only the
+	// journal still has (Node.InJournal).
 	Outcome        string
 	Finished       bool       // Finished is true if the transaction has ended on the node, even if Outcome does not say how.
 	Accepted       mtm.Ballot // Accepted is the Paxos ballot at which the node last accepted an outcome, or zero if it accepted none.
 	AcceptedCommit bool
 }
 
-// Sealed reports whether the node has voted for a forced generation that it has not entered.
+// Sealed reports whether the node is in the middle of an operator's forced quorum: it has voted for the forced generation, and has not entered it.
 func (s Survivor) Sealed() bool { return mtm.Epoch(s.State.Vote.Num) > mtm.Epoch(s.State.Gen.Num) }
 
 // Survivor returns this node's state for planning a forced quorum, with its evidence about the transactions in ask. The result may be relied on
@@ -72,7 +76,8 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
-		// A vote on an offer counts as accepting commit at ballot 0, and the origin's undecided offer as accepting abort.
+		// In a one-round-trip commit, a member's yes vote counts as accepting commit at Paxos ballot 0. On the node that ran the transaction, one
+		// that is still undecided counts as accepting abort.
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) {
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
@@ -89,15 +94,16 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 // node for a forced quorum does not stop that commit.
 func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
-// superseded reports whether a part of group g is now in a later group, is tracked on its own, or has finished. Then g was aborted (R2), and must
-// not commit that part.
+// superseded reports whether g, a group of transactions that commit as one, is obsolete: one of them is now in a later group, is tracked on its own,
+// or has finished. Then g was aborted (R2), and must not commit that transaction.
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
 		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
 	})
 }
 
-// HeldBy lists what any of the nodes holds in doubt, ascending. PlanForce needs each node's evidence about all of it.
+// HeldBy lists, in ascending order, the transactions that are in doubt on any of the nodes that remain in a forced quorum. To decide them, PlanForce
+// needs to be told what each node knows of each.
 func HeldBy(kept []Survivor) (gids []mtm.GID) {
 	for _, s := range kept {
 		for _, h := range s.Held {
@@ -110,10 +116,13 @@ func HeldBy(kept []Survivor) (gids []mtm.GID) {
 
 // ForcePlan is the plan for a forced quorum: the new generation, its source node, and the outcomes of the transactions in doubt.
 type ForcePlan struct {
-	Last     mtm.Generation // Last is the newest generation that any kept node knows.
-	Done     bool           // Done is true if a quorum of exactly the kept nodes is already forced. Gen, Source and Verdicts are then not set.
-	Gen      mtm.Generation // Gen is the generation to force, for the Seal and Force events.
-	Source   mtm.NodeID     // Source is the node that gets the Force event. The other kept nodes recover from it.
+	Last mtm.Generation // Last is the newest generation that is known to any of the nodes that remain in the forced quorum.
+	// Done is true if an earlier run has already forced a quorum of exactly the remaining nodes. Gen, Source and Verdicts are then not set.
+	Done bool
+	// Gen is the new generation that the operator forces, which consists of only the remaining nodes. The Seal and Force events carry it.
+	Gen mtm.Generation
+	// Source is the node that ends the in-doubt transactions and enters the forced generation first. The other remaining nodes recover from it.
+	Source   mtm.NodeID
 	Verdicts []Verdict
 }
 
@@ -127,15 +136,22 @@ type Verdict struct {
 // Reason names the evidence on which a Verdict commits or aborts a transaction.
 type Reason string
 
-// The reasons for a Verdict. Only ReasonKnown and ReasonNeverAgreed guarantee that it matches any decision that the lost nodes made.
+// These are the reasons why a forced quorum commits or aborts an in-doubt transaction. Only ReasonKnown and ReasonNeverAgreed guarantee that the
+// outcome matches any decision that the lost nodes made.
 const (
-	ReasonKnown       Reason = "known"        // A kept node knows the transaction's outcome.
-	ReasonNeverAgreed Reason = "never_agreed" // The source never prepared the transaction, or its origin is kept and never precommitted it.
-	ReasonAccepted    Reason = "accepted"     // The verdict is the outcome that a kept node accepted at the highest ballot.
-	ReasonNotAccepted Reason = "not_accepted" // No kept node accepted an outcome for the transaction.
+	// ReasonKnown means that one of the nodes that remain in the forced quorum knows the transaction's outcome.
+	ReasonKnown Reason = "known"
+	// ReasonNeverAgreed means that the lost nodes cannot have committed the transaction: the node from which the others recover never prepared it,
+	// or the node that ran it remains and never precommitted it.
+	ReasonNeverAgreed Reason = "never_agreed"
+	// ReasonAccepted means that a forced quorum takes the outcome that a remaining node accepted at the highest Paxos ballot.
+	ReasonAccepted Reason = "accepted"
+	// ReasonNotAccepted means that a forced quorum aborts the transaction, because no remaining node has accepted an outcome for it in Paxos.
+	ReasonNotAccepted Reason = "not_accepted"
 )
 
-// Force returns the event that makes the source node carry out the plan.
+// Force returns the event that carries out the planned forced quorum on node p.Source: the generation to enter, and the
+// in-doubt transactions to commit.
 func (p ForcePlan) Force() Force {
 	f := Force{Gen: p.Gen}
 	for _, v := range p.Verdicts {
@@ -146,9 +162,9 @@ func (p ForcePlan) Force() Force {
 	return f
 }
 
-// PlanForce plans a forced quorum of the kept nodes, or returns why it is refused. kept must not be empty. The verdicts are final if all nodes
-// were sealed before they reported. In that case the plan's Gen belongs to a further attempt, and the caller must use the generation that the
-// nodes are sealed for instead.
+// PlanForce plans how the nodes in kept, which must not be empty, continue without the lost nodes (a forced quorum), or returns why they may not.
+// The planned outcomes of in-doubt transactions are final if all nodes had voted for a forced generation (see Seal) before they reported. In that
+// case the plan's Gen belongs to a further attempt, and the caller must use the generation that the nodes voted for instead.
 func PlanForce(kept []Survivor) (ForcePlan, error) {
 	var p ForcePlan
 	var keep mtm.NodeSet
@@ -201,7 +217,7 @@ func mayKeep(s Survivor, keep mtm.NodeSet, last mtm.Generation) error {
 }
 
 // needsForce returns an error if a quorum must not be forced: the cluster can elect a generation by itself, or a node that would be given up is
-// still connected. begun is true if an earlier attempt has sealed a node.
+// still connected. begun is true if a node has already voted for a forced generation in an earlier, unfinished attempt.
 func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bool) error {
 	electable := !begun && slices.ContainsFunc(kept, func(s Survivor) bool { return mtm.Epoch(s.State.LastOnline) == mtm.Epoch(last.Num) })
 	for _, s := range kept {

@@ -48,7 +48,7 @@ func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 	return g
 }
 
-// txnOrPart returns the transaction or group part named gid, or nil if this node does not track it.
+// txnOrPart returns the transaction named gid, whether it commits on its own or as a part of a group, or nil if this node does not track it.
 func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
 
 // groupOf returns the group, of any origin, whose outcome decides transaction gid, or nil. If several groups contain gid, it returns the newest,
@@ -62,7 +62,8 @@ func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	return g
 }
 
-// abortPart marks part p as failed with why, and tries to abort its group. If the group commits all the same, so does p.
+// abortPart marks transaction p as failed with why, and tries to abort the group of transactions with which p commits as one. If the group
+// commits all the same, so does p.
 func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	p.failure = cmp.Or(p.failure, why)
 	if g := p.coord.group; g.outcome == aborted {
@@ -98,7 +99,8 @@ func (n *Node) finishedPart(p *txn) {
 	}
 }
 
-// haveParts records that this node's PostgreSQL has committed the parts of a group, of any origin.
+// haveParts adds the clients' transactions inside a group (its parts) to the set of transactions that this node's PostgreSQL has committed. The
+// group may come from any node.
 func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	for _, gid := range parts.Of(group) {
 		if gid.Seq > n.forgotten[gid.Origin] {
@@ -108,8 +110,9 @@ func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	}
 }
 
-// settleGroup follows up on a group of this node that is finished here. It splits an aborted group, answers the clients of a committed one once
-// the members that they wait for show it, and forgets the group when all members have finished it.
+// settleGroup follows up on a group of this node's transactions that has been committed or rolled back here. It splits an aborted group. For a
+// committed one, it answers each client once no read on the members that the client waits for can miss the commit. It forgets the group when all
+// members have finished it.
 func (n *Node) settleGroup(g *txn) {
 	c := g.coord
 	over := c.done.Contains(n.holdersOf(g))

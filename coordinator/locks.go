@@ -94,7 +94,8 @@ func (n *Node) tellLocks(ev Event) {
 	}
 }
 
-// enterLocks moves the lock manager to the node's current generation. A resulting LocksLost precedes the OpenGate of that generation.
+// enterLocks moves the manager of cluster-wide locks to the node's current generation. If sessions lose their locks by that, the driver learns of it
+// (LocksLost) before commits are admitted again (OpenGate).
 func (n *Node) enterLocks() {
 	n.locks.Enter(n.gen, n.m == nil || n.m.IsDonor())
 	n.takeLocks()

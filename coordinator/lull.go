@@ -7,8 +7,9 @@ package coordinator
 // (a lull), for at most Patience milliseconds; a later StepOut may shorten that wait. Status.Out shows when the node has left.
 type StepOut struct{ Patience uint64 }
 
-// StepIn undoes StepOut at any stage: the node recovers, and asks to be a member again. Life is the node's new incarnation number. It must differ
-// from the Incarnation of every process of this node, past and future, and from every other Life. StepIn has no effect after Leave.
+// StepIn makes a node that is leaving its generation for planned work (StepOut), or has left it, catch up and ask to be a member again. Life is the
+// node's new incarnation number. It must differ from the Incarnation of every process of this node, past and future, and from every other Life.
+// StepIn has no effect once the node is shutting down (Leave).
 type StepIn struct{ Life uint64 }
 
 func (StepOut) event() {}
@@ -20,16 +21,17 @@ type outing uint8
 const (
 	outingNone    outing = iota
 	outingWaits          // The node waits for the members to pause their commits (a lull).
-	outingLeaves         // The node is leaving its generation, or has left it, and its process keeps running.
-	outingStopped        // The node got a Leave event and is shutting down, which StepIn cannot undo.
+	outingLeaves         // The node is leaving its generation for planned work, or has left it, and its process keeps running.
+	outingStopped        // The node is shutting down (a Leave event), so it can no longer be told to rejoin the cluster (StepIn).
 )
 
 // planned is a node's state for planned generation changes, before which the members pause new commits (a lull).
 type planned struct {
-	outing  outing
-	outBy   uint64 // outBy is when the node stops waiting for a lull, and leaves without one.
-	lull    bool   // lull is true while any node asks for a pause in commits, so that the commit gate is closed.
-	closing bool   // closing is true if the last CloseGate was issued only for a lull.
+	outing outing
+	outBy  uint64 // outBy is when a node that is to leave its generation stops waiting for the members to pause their commits, and leaves anyway.
+	// lull is true while any node asks for a pause in commits before a planned membership change. This node then admits no new commit.
+	lull    bool
+	closing bool // closing is true if this node last stopped admitting commits (CloseGate) only to pause them for a planned membership change.
 }
 
 func (n *Node) stepOut(ev StepOut) {
@@ -50,8 +52,8 @@ func (n *Node) stepIn(ev StepIn) {
 	}
 }
 
-// driveLull pauses commits while any node asks for a lull. After a StepOut, it also starts leaving the generation once this node's own lull is
-// granted, or the wait for it has timed out.
+// driveLull pauses commits while any node asks for such a pause (a lull) before a planned membership change. If this node was asked to leave its
+// generation (StepOut), it starts to leave once all members have paused, or the wait for that has timed out.
 func (n *Node) driveLull() {
 	p := &n.planned
 	n.keepLull()

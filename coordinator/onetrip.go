@@ -24,7 +24,8 @@ func (n *Node) oneTripPossible() bool {
 	}
 	for _, t := range n.txns {
 		if t.open && (!t.accepted.IsZero() || t.coord != nil && t.coord.asked) {
-			// If the session that holds t open is lost, this node must be able to abort, on its own, the transactions that then take t's rows.
+			// Use two round trips while transaction t, which cannot be prepared, commits from an open session. If that session is lost, t's row
+			// locks go with it, and this node must be able to abort, on its own, the transactions that then take those rows.
 			return false
 		}
 	}

@@ -16,15 +16,19 @@ import (
 
 // Times are in milliseconds.
 const (
-	outvoteAfter = 1000   // outvoteAfter is how long a transaction is retried before the origin asks to exclude the member that cannot apply it.
-	accusedFor   = 3000   // accusedFor is how long after a member's last refusal the origin keeps asking to exclude it. An election takes less.
-	returnLimit  = 1200   // returnLimit is how long commits wait for a rejoined member to catch up. Excluding it again takes the rest of 2 s.
+	outvoteAfter = 1000 // outvoteAfter is how long a transaction is retried before the origin asks to exclude the member that cannot apply it.
+	accusedFor   = 3000 // accusedFor is how long after a member's last refusal the origin keeps asking to exclude it. An election takes less.
+	// returnLimit is how many milliseconds commits wait for a rejoined member to catch up before this node asks to exclude it again. It is
+	// chosen so that the wait and the exclusion together fit in 2 s.
+	returnLimit  = 1200
 	silenceLimit = 10_000 // silenceLimit is the least time that a member gets to vote on a transaction that a majority has prepared.
-	refusalShown = 20_000 // refusalShown is how long Status shows the error of a member's last refusal.
+	// refusalShown is how many milliseconds the node's status shows the error with which a member last failed to apply one of its transactions.
+	refusalShown = 20_000
 )
 
-// On top of silenceLimit, a member that has not voted gets silenceTimes the time that the majority needed. It also gets a millisecond for each
-// silenceBytes of payload, because the other members may have started to apply the transaction early.
+// These constants extend the time that a member gets to vote on a transaction before this node asks to exclude it (silenceLimit). The member gets
+// silenceTimes the time that the majority needed. It also gets a millisecond for each silenceBytes of payload, because the other members may have
+// started to apply the transaction early.
 const (
 	silenceTimes = 4
 	silenceBytes = 100
@@ -32,30 +36,34 @@ const (
 
 // OutvotePlant holds bugs that the simulator can inject into the exclusion of members that block commits, to check that it finds them.
 type OutvotePlant struct {
-	NoMajority bool // NoMajority outvotes the first member that refuses a transaction, however the others vote.
-	Unready    bool // Unready lets a node ask to rejoin however far behind it is, and makes the members wait for it.
+	// NoMajority is an injected bug: the first member that cannot apply a transaction is treated as faulty, however the others vote.
+	NoMajority bool
+	Unready    bool // Unready is an injected bug: a node asks to rejoin however far behind it is, and commits wait for it to catch up.
 }
 
 // Refusal summarizes the transactions of this node that one member was unable to apply.
 type Refusal struct {
 	Node  mtm.NodeID
-	Count uint64     // Count is the number of the member's refusals since this process started.
-	Err   *mtm.Error // Err is the error of the last refusal, or nil if that is not recent or the member has rejoined since.
+	Count uint64 // Count is how often the member was unable to apply a transaction of this node, since this process started.
+	// Err is the error with which the member last failed to apply a transaction, or nil if that is not recent or the member has rejoined since.
+	Err *mtm.Error
 }
 
-// refuser is an origin's record of one member's refusals, with the times until which it shows them and asks to exclude the member.
+// refuser records one member's failures to apply this node's transactions. It adds until when the status shows the last error, and until when this
+// node asks to exclude the member.
 type refuser struct {
 	Refusal
 	shownEnd   uint64
 	accusedEnd uint64
 }
 
-// refused handles a member's no vote on a transaction of this node. It aborts t at once, unless the other votes may outvote the member.
+// refused handles a member's no vote on this node's transaction t. It aborts t at once, unless the member was unable to apply t and may be excluded
+// for that. In that case the other votes show whether the member or t is at fault.
 func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.sawConflict()
 	t.refusedBy(member, why, n.now)
 	c := t.coord
-	// A refusal of a larger group is not counted, because each of its parts will be retried alone.
+	// Count the failure against the member only if t is a single client's transaction. Those of a larger group will each be retried alone.
 	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 {
 		r := &n.refusers[member]
 		r.Node, r.Err, r.shownEnd = member, why, n.now+refusalShown
@@ -105,8 +113,9 @@ func (n *Node) countRefusals(t *txn) {
 	}
 }
 
-// outvote aborts t with a node fault, so that its parts are proposed again. Once they have been refused for outvoteAfter, it asks to exclude the
-// refusing members. If t cannot be proposed again, it asks at once, so that the client's retry succeeds.
+// outvote aborts this attempt to commit t, which a majority has prepared but some members cannot apply, so that its clients' transactions are
+// proposed again. Once they have been refused for outvoteAfter, it asks to exclude those members. If t cannot be proposed again, it asks at once, so
+// that the client's retry succeeds.
 func (n *Node) outvote(t *txn) {
 	c, lasts := t.coord, true
 	for _, p := range c.parts {

@@ -16,7 +16,8 @@ import (
 // answers with Probing at once, and with Probed when the write has ended.
 type Probe struct{}
 
-// Probing reports that the driver has received a Probe, which means that the journal sync before it has ended.
+// Probing reports that the first step of a latency probe, a journal sync, has ended: the driver has received the Probe action, and begins the second
+// step, a write in PostgreSQL.
 type Probing struct{}
 
 // Probed reports that the write of a latency Probe has ended, successfully or not, and what else the driver observed.
@@ -24,7 +25,7 @@ type Probed struct {
 	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate.
 	Blocked bool // Blocked is true if an apply worker, running another node's transaction, waits for a lock.
 	Frozen  bool // Frozen is true if the backend of an apply worker has stopped running, and keeps its locks.
-	Failed  bool // Failed is true if the probe's write failed.
+	Failed  bool // Failed is true if the small write in PostgreSQL by which the node measures its latency has failed.
 	Busy    bool // Busy is true if a client's statement is running.
 }
 
@@ -38,36 +39,51 @@ type Stall struct {
 	For    mtm.NodeSet // For are the nodes whose answers the commit lacks, or this node if the commit has not been sent yet.
 }
 
-// Times are in milliseconds. Each share is a number of samples out of paceSamples, and so a percentage of the time.
+// These constants tune the detection of slow nodes. Times are in milliseconds. A node samples its delays at a fixed rate and keeps the last
+// paceSamples. Each "share" is a number of those samples, and so a percentage of the time.
 const (
 	paceSamples = 100
-	usualShare  = 40 // usualShare is the share of samples that must reach a delay for it to count as the node's usual one (mtm.Pace.Usual).
-	// lateShare replaces usualShare for peers' answers. It is lower because each wait starts below the threshold, so short waits take more time
-	// than their samples show.
+	// usualShare is the percentage of the time for which a node must have at least some delay for that to count as its usual delay (mtm.Pace.Usual),
+	// by which it is judged slow.
+	usualShare = 40
+	// lateShare is the percentage of the time for which a peer's answers must be delayed for the peer to count as late. It is lower
+	// than the percentage for a node's own delay (usualShare), because each wait starts below the threshold, so short waits take
+	// more time than their samples show.
 	lateShare = 25
 	peakShare = 15
-	// loadedShare is the share of samples with heavy work that excuses slowness. It is below lateShare, because a node that applies heavy work
-	// may learn of it later than the origin.
+	// loadedShare is the percentage of the time with heavy work (long DDL, a large transaction, much WAL) that excuses a node's slowness. It is
+	// below the percentage that makes a node look late (lateShare), because a node that applies heavy work may learn of it later than the origin.
 	loadedShare = 20
-	lagShare    = 5 // lagShare is the share of stalled samples at which a link counts as lagging, well before either end counts as late.
-	cleanShare  = 3 // cleanShare is the share of stalled samples below which a link counts as healthy.
-	// busyShare is the share of samples with running statements at which a node counts as busy. It is below lateShare, so that peers know of the
-	// load before it makes the node look slow.
-	busyShare   = 20
-	recentShare = 25 // recentShare is how many of the latest samples are checked for a delay. A delay that is in none of them has ended.
+	// lagShare is the percentage of the time for which a peer's heartbeat answers must be overdue for the link to count as lagging. It is low, so
+	// that a bad link is noticed well before the node at either end counts as slow.
+	lagShare   = 5
+	cleanShare = 3 // cleanShare is the percentage of the time with overdue heartbeat answers below which the link to a peer counts as healthy.
+	// busyShare is the percentage of the time with clients' statements running at which a node counts as busy, which raises its threshold for
+	// slowness. It is below the percentage that makes a node look late (lateShare), so that peers know of the load first.
+	busyShare = 20
+	// recentShare is how many of the newest latency samples are checked for a slow one. If none of them is slow, the delay has ended, whatever
+	// the older samples say.
+	recentShare = 25
 
-	paceWindow = 10_000 // paceWindow is the minimum time that the window of samples covers.
-	// windowSilences is the window's minimum length in multiples of Config.Silence, so that one pause that the operator allows gets
-	// no node excluded.
+	paceWindow = 10_000 // paceWindow is the minimum time, in milliseconds, over which latency samples are kept to judge whether a node is slow.
+	// windowSilences is the minimum time over which latency samples are kept, in multiples of the heartbeat timeout (Config.Silence). One pause that
+	// is shorter than that timeout then gets no node excluded as slow.
 	windowSilences = 4
 
-	probeEvery   = 250
-	probeIdle    = 5000     // probeIdle is the interval between probes while nothing commits and nothing is slow.
-	briefDDL     = 500      // briefDDL is the duration from which a protocol step of a DDL transaction counts as heavy work.
-	loadedAfter  = 1000     // loadedAfter is how long a node still counts as loaded after heavy work was last seen.
-	backlogLimit = 15_000   // backlogLimit is how long a newly elected member may apply missed commits before that counts as slowness.
-	refusalsGap  = 2000     // refusalsGap is the gap below which two refusals by this node count as one continuous period of refusing.
-	firstWindow  = 14 << 10 // firstWindow is how many bytes TCP sends in its first round trip. Each further round trip doubles that.
+	probeEvery = 250
+	// probeIdle is the interval, in milliseconds, between the test writes that measure this node's latency while nothing
+	// commits and nothing is slow.
+	probeIdle = 5000
+	// briefDDL is how many milliseconds one step in the commit of a DDL transaction must take to count as heavy work, which
+	// excuses a node's slowness.
+	briefDDL = 500
+	// loadedAfter is how many milliseconds a node's delays stay excused after heavy work (long DDL, a large transaction, much WAL) was last seen.
+	loadedAfter  = 1000
+	backlogLimit = 15_000 // backlogLimit is how long a newly elected member may apply missed commits before that counts as slowness.
+	// refusalsGap applies to a node that fails to apply other nodes' transactions through its own fault. Failures less than this many milliseconds
+	// apart count as one continuous period, whose length is reported as the node's delay.
+	refusalsGap = 2000
+	firstWindow = 14 << 10 // firstWindow is how many bytes TCP sends in its first round trip. Each further round trip doubles that.
 )
 
 // pace holds the latency measurements of this node and of its peers, by which slow nodes are detected.
@@ -76,15 +92,22 @@ type pace struct {
 	peers    map[mtm.NodeID]*peerDelays
 	sampleAt uint64
 	stall    Stall
-	promptAt uint64 // promptAt is when a group last committed quickly. One slow transaction among quick commits makes no peer count as late.
+	// promptAt is when a group of this node's transactions last committed quickly on all members. A peer counts as late only for the time since
+	// then, so one slow transaction among quick commits does not make the peer look slow.
+	promptAt uint64
 
 	probe      probe
 	loadedEnd  uint64
 	blockedEnd uint64
-	busyEnd    uint64 // busyEnd is the time until which probes run at the short interval, because the node was recently active or slow.
-	electedAt  uint64 // electedAt is when this node was last online, not a member, or without an online majority.
-	frozenAt   uint64 // frozenAt is since when every probe has found a frozen apply backend, or 0 if the last probe found none.
-	failedAt   uint64 // failedAt is since when every probe has failed, or 0 if the last probe succeeded.
+	// busyEnd is the time until which this node measures its latency at the short interval, because it recently had commits or was slow.
+	busyEnd uint64
+	// electedAt is when this node began to keep the other members waiting: it is a member and a majority is online, but it is not online itself. The
+	// time since then counts as its delay. While that is not the case, electedAt follows the clock.
+	electedAt uint64
+	// frozenAt is since when every latency probe has found an apply worker whose PostgreSQL backend has stopped running, or 0 if
+	// the last probe found none.
+	frozenAt   uint64
+	failedAt   uint64 // failedAt is since when every test write in PostgreSQL (latency probe) has failed, or 0 if the last one succeeded.
 	busy       bool   // busy is true if the last probe found a client's statement running.
 	othersAt   uint64 // othersAt is when another node last sent this node a transaction, or 0 if none has.
 	switchedAt uint64 // switchedAt is when this node entered its current generation.
@@ -97,15 +120,17 @@ type peerDelays struct{ commits, beats delays }
 type probe struct {
 	running bool
 	step    mtm.Symptom
-	at      uint64 // at is when the current step of the running probe began, or when the last probe ended.
-	took    delay  // took is the delay of the slowest completed step (journal sync or PostgreSQL write) of the current probe.
-	last    delay  // last is the delay of the slower step of the last completed probe.
+	// at is when the current step (journal sync or PostgreSQL write) of the running latency probe began, or when the last probe ended.
+	at   uint64
+	took delay // took is the delay of the slowest completed step (journal sync or PostgreSQL write) of the current probe.
+	// last is the result of the last completed latency probe: the duration of its journal sync or of its PostgreSQL write, whichever was slower.
+	last delay
 }
 
 func (n *Node) paceWindow() uint64 { return max(paceWindow, windowSilences*n.m.Silence()) }
 
-// tickPace takes the latency samples that are due, and passes their summary to the generations machine. gap is the time since the
-// previous tick, in milliseconds.
+// tickPace takes the latency samples that are due, of this node and of its peers, and passes their summary to package generations, which excludes
+// slow nodes. gap is the time since the previous tick, in milliseconds.
 func (n *Node) tickPace(gap uint64) {
 	p, period := &n.pace, n.paceWindow()/paceSamples
 	if n.cfg.SlowAfter == 0 {
@@ -285,7 +310,7 @@ func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
 // pause returns the milliseconds until the next probe. The value is jittered, so that probes do not fall in step with a periodic stall.
 func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
 
-// delay returns the duration of the slowest step of the last probe and of the running one.
+// delay returns this node's measured latency: the longest journal sync or PostgreSQL write of the last probe, and of the running one so far.
 func (p *probe) delay(now uint64) delay {
 	d := p.last
 	if p.running {
@@ -322,10 +347,13 @@ func (n *Node) probed(ev Probed) {
 // refusals tracks a continuous period in which this node refuses other nodes' transactions because of its own faults.
 type refusals struct {
 	first, last uint64
-	of          mtm.GID // of is the client's transaction that this node refused last, or zero if no period of refusals is open.
+	// of is the client's transaction that this node last failed to apply through its own fault, or zero if there is none. Applying it successfully
+	// ends the period of failures.
+	of mtm.GID
 }
 
-// note records the result err of applying t. The period of refusals ends when the transaction that was refused last is applied successfully.
+// note records err, the result of applying another node's transaction t. An error that is this node's own fault starts or extends a period of
+// failures, which counts as slowness. The period ends when the transaction that failed last is applied successfully.
 func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	switch {
 	case err == nil && t.payload.Parts.Names(t.gid, r.of):

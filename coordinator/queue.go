@@ -17,14 +17,16 @@ type Joiner interface {
 	Join(parts []mtm.Payload) mtm.Payload
 }
 
-// AskNumber asks the commit gate to allocate a GID for a group. Unlike a commit permit, the GID needs no Release. The driver
-// answers with Numbered.
+// AskNumber asks the commit gate, which numbers all commits of this node, for a GID for a group of transactions that commit as one. Unlike a
+// client's commit permit, the GID needs no Release. The driver answers with Numbered.
 type AskNumber struct {
-	Gen uint64 // Gen is the generation of the GID. The gate allocates one even while it is closed, if it was last opened for Gen.
+	// Gen is the generation for which a GID is requested. The commit gate allocates one even while it admits no new commits, if Gen is the
+	// generation for which it last admitted them.
+	Gen uint64
 }
 
-// Numbered answers AskNumber. It must be posted in GID order with the Permitted events. A zero GID means that the gate has no sequence number for
-// the requested generation.
+// Numbered delivers the GID that was requested (AskNumber) for a group of transactions that commit as one. It must be posted in GID order with the
+// Permitted events, which deliver the GIDs of clients' commits. A zero GID means that no sequence number is available for the requested generation.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -32,7 +34,7 @@ type Numbered struct {
 func (AskNumber) action() {}
 func (Numbered) event()   {}
 
-// groupBytes bounds the payload of a group.
+// groupBytes bounds the total size of the changes of the transactions that are combined into one group, to be sent and committed as one.
 const groupBytes = 256 << 10
 
 // abilities holds, for each optional protocol feature, the peers that supported it when they were last connected.
@@ -55,18 +57,23 @@ func (a *abilities) note(ev PeerUp) {
 
 // queue holds this node's transactions from their decoding until they are journaled and sent to the members.
 type queue struct {
-	txns    []*txn // txns are the waiting transactions, in the order in which they were decoded.
-	under   *txn   // under is the transaction or group that was sent last, for which the next group may wait.
-	left    uint64 // left is when the transaction or group in under was sent.
-	next    *txn   // next is the transaction that got a commit permit most recently.
-	asked   bool   // asked is true while an AskNumber has not been answered.
-	starved bool   // starved is true if the commit gate cannot allocate a GID for a group until it reopens.
+	txns []*txn // txns are the transactions that wait to be sent to the other members, in the order in which they were decoded from the WAL.
+	// under is the transaction, or group of transactions, that was last sent to the members. While it is in flight, later transactions may wait, so
+	// that they can be sent together.
+	under *txn
+	// left is when the last transaction or group was sent to the members. The time for which later transactions wait for it counts from then.
+	left uint64
+	// next is the client's transaction that most recently began to commit. The queue may wait for it, so that it can join the next group.
+	next  *txn
+	asked bool // asked is true while the queue waits for the GID that it has requested (AskNumber) for the next group of transactions.
+	// starved is true if no GID can be allocated for a group of transactions until this node admits commits again (the commit gate reopens).
+	starved bool
 	// wary is how many more transactions are sent at once, ungrouped and without a one-round-trip offer, because of a recent conflict.
 	wary int
 }
 
-// groupsPossible reports whether this node may send groups. All configured nodes must support them, since a node that is down will
-// get them in recovery.
+// groupsPossible reports whether this node may send several transactions as one group. All configured nodes must support groups, since a node that
+// is down will get them in recovery.
 func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
@@ -85,8 +92,8 @@ func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	return c.queued
 }
 
-// sawConflict turns groups and one-round-trip offers off for the next Config.Wary transactions. Both make an abort cost a round trip, during
-// which the rows stay locked.
+// sawConflict makes the next Config.Wary transactions commit singly and in two round trips, after a conflict between nodes. Aborting a group or a
+// one-round-trip commit costs an extra round trip, during which the rows stay locked.
 func (n *Node) sawConflict() { n.queue.wary = n.cfg.Wary }
 
 // driveQueue sends the queued transactions that are ready, and fails those that may wait no longer. No transaction is sent before its PREPARE
@@ -107,7 +114,8 @@ func (n *Node) driveQueue() {
 		switch {
 		case unit == nil, q.starved && n.carryPossible():
 			return
-		// A transaction that may be proposed again is always sent in a group, which needs a GID (R1).
+		// Request a GID for a group. A transaction that may be proposed again after a node failure is always sent in a group, even alone, so that
+		// each attempt has a GID of its own (R1).
 		case n.carryPossible() || len(unit) > 1 && !q.starved:
 			q.asked = true
 			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
@@ -183,7 +191,8 @@ func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
 	if gid.IsZero() {
 		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
-			n.do(AskNumber{Gen: n.gen.Num}) // Ask again behind the OpenGate action, which is still waiting for the journal sync.
+			// Ask for the GID again, after the action that reopens the commit gate (OpenGate). That action is still waiting for the journal sync.
+			n.do(AskNumber{Gen: n.gen.Num})
 		}
 		return
 	}
@@ -200,7 +209,7 @@ func (n *Node) numbered(gid mtm.GID) {
 	n.seenOf(gid.Origin).decided(gid.Seq)
 }
 
-// mayJoin reports whether a and b may be in one group: they must be of the same database and generation (G4).
+// mayJoin reports whether transactions a and b may be committed as one group: they must be of the same database and generation (G4).
 func (n *Node) mayJoin(a, b *txn) bool {
 	return (a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup) && (a.gid.Gen == b.gid.Gen || n.cfg.Plant.Carry.MixedGens)
 }

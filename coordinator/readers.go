@@ -13,22 +13,32 @@ import (
 //   - W3. Only the origin releases a member from a pledge, and only before the decision. The origin then ignores that pledge.
 //   - W4. Pledges are not journaled. A restart assumes one for every prepared transaction that could have had one.
 
-// ReaderWaits reports that a client's request is blocked until Node.Pledged is false. The driver repeats the event while the request waits.
+// ReaderWaits reports that a client's request is blocked, because this node has promised to admit no reader until it has finished another node's
+// transaction (Node.Pledged). The driver repeats the event while the request waits.
 type ReaderWaits struct{}
 
 func (ReaderWaits) event() {}
 
-// PledgePlant holds bugs that the simulator can inject into the rules for pledges, to check that it finds them.
+// PledgePlant holds bugs that the simulator can inject, to check that it finds them. They break the rules for pledges: a member's promises to block
+// its readers until it has finished a transaction.
 type PledgePlant struct {
-	Forgotten  bool // Forgotten makes a restarted node assume that it gave no pledge to block readers (breaks W4).
-	KeptCount  bool // KeptCount makes the origin rely on a pledge from which it has released the member (breaks W3).
-	Unaccepted bool // Unaccepted makes the origin rely on the pledge of a member that has not accepted the commit (breaks W2).
+	// Forgotten is an injected bug: a restarted node admits readers although it may have promised to block them for a
+	// prepared transaction (breaks W4).
+	Forgotten bool
+	// KeptCount is an injected bug: a transaction's origin relies on a member's promise to block readers after releasing the
+	// member from it (breaks W3).
+	KeptCount bool
+	// Unaccepted is an injected bug: a transaction's origin relies on a member's promise to block readers although that member has not
+	// accepted the commit (breaks W2).
+	Unaccepted bool
 }
 
 // pledges is the origin's record of which members have promised to block their readers until they have finished one transaction.
 type pledges struct {
 	given mtm.NodeSet
-	freed mtm.NodeSet // freed are the members released from their pledge. None is ever removed, because its vote with the pledge may arrive late.
+	// freed are the members that were released from their promise to block readers for the transaction. None is ever removed from the set, because
+	// the vote that carries the promise may arrive after the release.
+	freed mtm.NodeSet
 }
 
 // Pledged reports whether this node has promised to block readers for an unfinished transaction, whose commit the origin may already have
@@ -39,7 +49,7 @@ func (n *Node) Pledged() bool {
 }
 
 // pledgeable reports whether this node may promise to block readers for t, so that the origin need not wait for t's commit here. t must be of
-// another node, and only change or lock rows. More than readers depend on other transactions: logins depend on DDL, for example.
+// another node, and only change or lock rows. Blocking readers is not enough for other transactions: DDL also affects logins, for example.
 func (n *Node) pledgeable(t *txn) bool {
 	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
@@ -57,7 +67,8 @@ func (n *Node) pledge(t *txn) {
 	}
 }
 
-// assumePledges blocks readers after a restart for each prepared transaction that could have had a pledge, since pledges are not journaled (W4).
+// assumePledges blocks readers after a restart until each prepared transaction of another node that only changes or locks rows is finished. The
+// earlier process may have promised that to the transaction's origin (a pledge), and pledges are not journaled (W4).
 func (n *Node) assumePledges(prepared []mtm.GID) {
 	for _, gid := range prepared {
 		if t := n.txns[gid]; t != nil && n.pledgeable(t) && !n.cfg.Plant.Pledge.Forgotten {
@@ -71,12 +82,12 @@ func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPatience is how long a member waits for the origin to release a pledge or announce the outcome, in multiples of Config.ResolveAfter.
-// After that time the member starts the resolver.
+// recallPatience is how long a member that blocks readers for a transaction waits for its origin to lift that duty or announce the outcome, in
+// multiples of Config.ResolveAfter. The member then starts to decide the transaction by Paxos itself.
 const recallPatience = 5
 
-// recallPledges asks the origins to release this node from its pledges for undecided transactions, so that a blocked reader need not wait for a
-// slow third node. If an origin does not answer in time, the resolver decides its transaction.
+// recallPledges asks the origins of undecided transactions to release this node from its promises to block readers for them, so that a blocked
+// reader need not wait for a slow third node. If an origin does not answer in time, this node starts to decide its transaction by Paxos.
 func (n *Node) recallPledges() {
 	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
@@ -88,14 +99,15 @@ func (n *Node) recallPledges() {
 	}
 }
 
-// mayFollow reports whether t may be the next transaction of a client whose commit gid was acknowledged on this node's pledge, and is not
-// finished here yet. Such a t should not be applied early: it would often miss a row of gid, and gid is about to finish.
+// mayFollow reports whether t may be the next transaction of the client that committed gid. That client may have been answered before gid is
+// finished here, because this node promised to block readers meanwhile. Such a t should wait for gid before it is applied: it would often miss a row
+// of gid, and gid is about to finish.
 func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
 	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
-// onRecall releases a member from its pledge for an undecided transaction of this node (W3). That needs no journal record, since a restart leaves
-// no client to answer. A transaction of an earlier incarnation is not released, because its client may have been answered.
+// onRecall releases a member from its promise to block readers for an undecided transaction of this node (W3). That needs no journal record, since a
+// restart leaves no client to answer. There is no release for a transaction of an earlier process, because its client may have been answered.
 func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	t := n.txns[r.GID]
 	if t == nil || t.coord == nil || !t.coord.permitted || t.outcome != undecided {
@@ -117,7 +129,8 @@ func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
 // readers for t and have accepted its commit (W2). The acceptance is required because a forced quorum keeps a commit only on that evidence.
 func (n *Node) showing(t *txn) mtm.NodeSet {
 	c := t.coord
-	if t.outcome != committed || c.withdrawn { // After a withdrawn offer, what a member has accepted may be the abort.
+	// Count only the nodes that have finished t. If this node has proposed to abort t (withdrawn), what a member has accepted may be that abort.
+	if t.outcome != committed || c.withdrawn {
 		return c.done
 	}
 	bound := c.pledges.given.Minus(c.pledges.freed)

@@ -10,11 +10,12 @@ import (
 // transactions; a caller that knows how PostgreSQL ended one can check that assumption against its Standing.
 type Standing int
 
-// The values of Standing.
+// These values say what the journal, as replayed at startup, knows of how this node has ended a prepared transaction.
 const (
-	StandingClosed Standing = iota // StandingClosed means that this node may have committed the transaction or rolled it back.
-	// StandingUnheard means that the sequence number is above all of that origin's in the journal, so this node has committed none of the
-	// transaction's changes.
+	// StandingClosed means that the journal allows either end: this node may have committed the prepared transaction, or rolled it back.
+	StandingClosed Standing = iota
+	// StandingUnheard means that the transaction is newer than all that the journal has from the node that ran it, so this node has
+	// committed none of its changes.
 	StandingUnheard
 	StandingUndecided // StandingUndecided means that this node has not committed the transaction, and may have rolled it back.
 	// StandingPresumed means that the transaction is undecided, and this node has not rolled it back. Node.Start treats it as

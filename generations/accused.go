@@ -2,12 +2,15 @@ package generations
 
 import "mtm"
 
-// This file handles members that are excluded on one origin's report, without latency samples, and members whose load excuses their delays.
+// This file handles two special cases in excluding slow members. A member that cannot apply rows, or is late to catch up, is excluded on a single
+// node's report, without latency samples. A member under heavy load gets a higher threshold for slowness.
 
 const (
-	// busyMemory is how many milliseconds the exclusion of a busy node raises the slowness threshold for other busy nodes.
+	// busyMemory is how many milliseconds the cluster remembers that it excluded a node that was slow under its clients' load. Meanwhile the next
+	// such node must be far slower to be excluded, since the load has probably just moved there.
 	busyMemory = 600_000
-	// accusedMillis is the delay reported for an outvoted or overdue member. Commits have waited for it at least that long.
+	// accusedMillis is the nominal delay reported for a member that cannot apply rows, or is late to catch up after rejoining. Commits have waited
+	// for it at least that long.
 	accusedMillis = 1000
 )
 

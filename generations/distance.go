@@ -13,19 +13,25 @@ const (
 	// MaxLease is the longest read lease that a node grants, in milliseconds. It suits round trips of up to 430 ms.
 	MaxLease = 1000
 
-	nearTrip    = 30     // nearTrip is the longest round trip, in milliseconds, for which the default Lease and deadlines are enough.
-	leaseStep   = 100    // leaseStep is the unit to which lease lengths are rounded up, so that jitter seldom changes the persisted LongestLease.
-	longestKept = 10_000 // longestKept is how many milliseconds after the last extended lease was granted LongestLease is reset.
+	nearTrip = 30 // nearTrip is the longest round trip, in milliseconds, for which the default Lease and deadlines are enough.
+	// leaseStep is the unit, in milliseconds, to which the lengths of read leases are rounded up. The longest granted length is persisted, and
+	// rounding keeps jitter from changing it often.
+	leaseStep = 100
+	// longestKept is how many milliseconds a node remembers the longest read lease that it has granted (State.LongestLease), counted from its last
+	// grant of more than the default length. A restarted node must wait out that lease before it votes.
+	longestKept = 10_000
 
-	tripSamples = 8 // tripSamples is the minimum number of round-trip samples in one measuring period.
+	// tripSamples is how many round trips to a peer are measured, at least, in each of the periods whose shortest one estimates the network latency.
+	tripSamples = 8
 	tripPeriod  = 500
 )
 
 // LeasePlant holds bugs that tests can inject into the rules for lease lengths, to check that they find them.
 type LeasePlant struct {
-	AsAsked   bool // AsAsked makes a node count the lease length that it asked for, not the granted one (breaks L2).
-	Forgotten bool // Forgotten makes a restarted node ignore the longest lease that it has granted (breaks L3).
-	Shortened bool // Shortened lets a shorter lease replace a longer one that is still running (breaks L4).
+	AsAsked bool // AsAsked is an injected bug: a node relies on a read lease for the length that it asked for, not the granted one (breaks L2).
+	// Forgotten is an injected bug: a restarted node votes without waiting out the longest read lease that it has granted (breaks L3).
+	Forgotten bool
+	Shortened bool // Shortened is an injected bug: granting a shorter read lease cuts short a longer one that is still running (breaks L4).
 }
 
 // promiseOf returns how long the granting node honors a lease of the given length: a tenth longer, to allow for clock drift.

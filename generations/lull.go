@@ -11,19 +11,28 @@ import "mtm"
 
 // lull is this node's state in requesting and granting a pause in commits before a planned generation change.
 type lull struct {
-	ask     uint64 // ask is the ID of the lull that this node requests, or 0 if it requests none.
-	until   uint64 // until is when this node withdraws its request for a lull.
+	ask     uint64 // ask is the ID of this node's request that all members pause their commits (a lull), or 0 if it has no such request.
+	until   uint64 // until is when this node withdraws its request that all members pause their commits.
 	granted bool   // granted is true once all members have confirmed that their commits are paused.
-	nextAt  uint64 // nextAt is the earliest time at which this node may request another lull.
-	tries   uint   // tries counts the lulls that this node has withdrawn in the current generation.
-	spent   uint64 // spent is the milliseconds taken by the withdrawn lulls, and by the backoff after each.
-	quiet   bool   // quiet is true if this node has no commit that a generation switch would abort, and begins none.
+	// nextAt is the earliest time at which this node may again ask the members to pause their commits, after withdrawing such a request.
+	nextAt uint64
+	tries  uint // tries counts this node's requests for a pause in commits that timed out and were withdrawn, in the current generation.
+	// spent is the milliseconds taken by this node's timed-out requests for a pause in commits, and by the backoff after each. Beyond a limit, the
+	// node changes the generation without a pause.
+	spent uint64
+	quiet bool // quiet is true if this node has no commit that a generation switch would abort, and begins none.
 }
 
 const (
-	lullDoublings = 3  // lullDoublings is how many times a lull's length doubles, from the first try until it reaches Config.Lull.
-	lullRest      = 2  // lullRest is how long commits run after a withdrawn lull before the next one, in multiples of that lull's length.
-	lullPatience  = 15 // lullPatience is how long a node tries to get a lull before it campaigns without one, in multiples of Config.Lull.
+	// lullDoublings is how many times the allowed length of a pause in commits doubles, from a node's first request until it reaches
+	// the maximum, Config.Lull.
+	lullDoublings = 3
+	// lullRest is how long commits may run after a request to pause them has timed out, before the next request, in
+	// multiples of that pause's length.
+	lullRest = 2
+	// lullPatience is how long a node tries to get all members to pause their commits before it starts a planned election anyway, in multiples of
+	// the longest pause (Config.Lull).
+	lullPatience = 15
 )
 
 // Lulled asks the members to pause their commits, unless this node is backing off after a withdrawn request. It reports whether the generation
@@ -85,8 +94,8 @@ func (m *Machine) asksLull(p *peer) bool {
 	return p.beat.Lull.Ask != 0 && p.up && p.hasBeaten && p.beat.Gen.Num == m.st.Gen.Num && m.now-p.heard < m.cfg.Silence && m.offersLull()
 }
 
-// asks returns the ID of the lull that peer p requests, given its heartbeat b. A heartbeat that was sent before the request, but arrives after
-// it, does not withdraw the request.
+// asks returns the ID of peer p's request for a pause in commits, or 0 if it has none, given its heartbeat b. A heartbeat that was sent before the
+// request, but arrives after it, does not withdraw the request.
 func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	if ask := p.beat.Lull.Ask; p.hasBeaten && b.Sent <= ask && b.Sent>>lifeShift == ask>>lifeShift {
 		return ask
@@ -94,7 +103,8 @@ func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	return b.Lull.Ask
 }
 
-// lullFor returns the lull fields for a heartbeat to p: this node's own request, and its confirmation of p's request if its commits are paused.
+// lullFor returns what a heartbeat to peer p says about pauses in commits: this node's own request for one and, if its commits are paused, its
+// confirmation of p's request.
 func (m *Machine) lullFor(p *peer) mtm.Lull {
 	l := mtm.Lull{Offered: m.offersLull(), Ask: m.lull.ask}
 	if m.lull.quiet && m.asksLull(p) {
@@ -107,7 +117,8 @@ func (m *Machine) lullLength() uint64 {
 	return min(m.cfg.Lull>>(lullDoublings-min(m.lull.tries, lullDoublings))+3*m.Reach(), m.cfg.Lull)
 }
 
-// releaseLull ends the pause in commits after a failed campaign, if the next campaign is more than Config.Lull away.
+// releaseLull lets commits resume after this node's election has failed, if its next try is further away than the longest allowed pause
+// in commits (Config.Lull).
 func (m *Machine) releaseLull() {
 	if m.retryAt > m.now+m.cfg.Lull {
 		m.lull.until = m.now

@@ -6,35 +6,44 @@ import "mtm"
 // tell that node how long to wait before rejoining. No safety rule depends on this state, and none of it is persisted.
 
 const (
-	// maxLosses caps the count of a node's losses. The second loss keeps it out for Config.Rejoin, and each further one doubles that.
+	// maxLosses caps the count of how often a node has dropped out of the cluster, and so its wait before rejoining. After the second time it waits
+	// for Config.Rejoin, and each further time doubles that.
 	maxLosses = 7
-	// slowLosses is the least count of losses after an exclusion for slowness, which is penalized more because it takes seconds to detect.
-	slowLosses   = 4
-	forgiveEvery = 30_000 // forgiveEvery is how many milliseconds of membership take one off a node's count of losses.
-	shakyFor     = 3000   // shakyFor is how many milliseconds a link counts as unstable after it has failed, or nearly failed.
-	// turnRejoins is the time between the returns of two slow nodes, in multiples of Config.Rejoin. It is shorter than the penalty for being
-	// excluded as slow again, so that each node gets its turn.
+	// slowLosses is how many failures a node is charged with, at least, when it is excluded for slowness. The count sets its wait before rejoining.
+	// Slowness is penalized more than a crash because it takes seconds to detect.
+	slowLosses = 4
+	// forgiveEvery is how many milliseconds a node must stay a member for one of its past failures to be forgiven, which shortens its
+	// next wait before rejoining.
+	forgiveEvery = 30_000
+	shakyFor     = 3000 // shakyFor is how many milliseconds a link counts as unstable after it has failed, or nearly failed.
+	// turnRejoins is the time between the returns of two nodes that were excluded as slow, in multiples of the basic wait before rejoining
+	// (Config.Rejoin). It is shorter than the penalty for being excluded as slow again, so that each node gets its turn.
 	turnRejoins = 6
 )
 
 // probation is a member's record of how often it has lost a peer, and of when that peer may rejoin.
 type probation struct {
-	losses   uint64
-	joined   uint64       // joined is when the peer last became a member.
-	needs    uint64       // needs is how many milliseconds the peer must be stable before it may rejoin.
-	stable   uint64       // stable is the time since which the peer has been stable.
-	slow     mtm.Slowness // slow is the measurement for which the peer was excluded, or zero if it is not out for slowness.
-	turnAt   uint64       // turnAt is the time before which the peer may not rejoin, because another slow node has just left or returned.
-	planned  bool         // planned is true if the peer's last heartbeat announced that it is leaving, which does not count as a loss.
+	losses uint64
+	joined uint64 // joined is when the peer last became a member.
+	needs  uint64 // needs is how many milliseconds the peer must be stable before it may rejoin.
+	// stable is since when the excluded peer has been connected to all members, responsive and not slow. Its wait before rejoining counts from then.
+	stable uint64
+	slow   mtm.Slowness // slow is the measurement for which the peer was excluded, or zero if it is not out for slowness.
+	turnAt uint64       // turnAt is the time before which the peer may not rejoin, because another slow node has just left or returned.
+	// planned is true if the peer's last heartbeat announced that it is leaving on purpose. Its exclusion then does not lengthen
+	// its wait before rejoining.
+	planned  bool
 	shakyEnd uint64
 }
 
-// shaky reports whether the link to the peer has just failed, or the peer has just returned after several losses.
+// shaky reports whether the peer counts as unstable, so that elections prefer other nodes: its link has just failed, or it has just rejoined after
+// dropping out several times.
 func (b probation) shaky(now uint64) bool {
 	return now < b.shakyEnd || b.losses > 1 && now < b.joined+b.losses*shakyFor
 }
 
-// countLosses updates each peer's count of losses, and its wait before rejoining, as this node moves from its generation to g.
+// countLosses updates how often each peer has dropped out of the cluster, and how long it must therefore wait before rejoining, as this node moves
+// from its generation to g.
 func (m *Machine) countLosses(g mtm.Generation) {
 	was, wereOutAsSlow := m.st.Gen.Members, m.outAsSlow()
 	for id, p := range m.peers {
@@ -61,8 +70,8 @@ func (m *Machine) countLosses(g mtm.Generation) {
 	m.staggerReturns(wereOutAsSlow)
 }
 
-// lostAsSlow records that peer p was excluded for slowness, and raises its count of losses to slowLosses. A peer that was only late to catch up
-// after rejoining counts as an ordinary loss, because that is detected at once.
+// lostAsSlow records that peer p was excluded for slowness, and lengthens its wait before rejoining as if it had failed at least slowLosses times. A
+// peer that was only late to catch up after rejoining counts as an ordinary failure, because that is detected at once.
 func (m *Machine) lostAsSlow(p *peer) {
 	b := &p.probation
 	if b.slow = p.slow; p.slow.Symptom != mtm.SlowOverdue {

@@ -12,16 +12,17 @@ import (
 // SlowPolicy says when a slow member is excluded.
 type SlowPolicy uint8
 
-// The values of SlowPolicy.
+// These values choose whether the cluster excludes a member that delays commits, and whether it may rely on the referee to do so.
 const (
 	ExcludeByMajority SlowPolicy = iota // ExcludeByMajority excludes a slow member if the remaining members are a majority.
 	ExcludeNever
-	ExcludeAlways // ExcludeAlways also excludes a slow member if the remaining node needs the referee's grant to go on.
+	// ExcludeAlways excludes a slow member even in a cluster of two nodes, where the remaining node needs the referee's permission to go on alone.
+	ExcludeAlways
 )
 
 const (
-	// slowMultiple is how many times the other members' Peak delay a node's delay must be to count as slow. Their Usual delay would not do: when
-	// all nodes slow down together, it rises at slightly different times on each.
+	// slowMultiple is how many times the other members' peak delay a node's delay must be to count as slow. The peak is what they reach 15 % of the
+	// time. Their usual delay (40 % of the time) would not do: when all nodes slow down together, it rises at slightly different times on each.
 	slowMultiple = 4
 	loadedFloor  = 10 // loadedFloor is the slowness threshold for a node with heavy work, in multiples of Config.SlowAfter.
 	badLinks     = 2  // badLinks is how many links to one node must stall for the fault to be attributed to that node.
@@ -106,8 +107,8 @@ func (m *Machine) slowNodes() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// paceOf returns the measurements that node id last reported. If its heartbeats have stopped, all but Measured are dropped, so that flags such as
-// Loaded no longer excuse its delays.
+// paceOf returns the latency measurements that node id last reported. If its heartbeats have stopped, only the fact that it takes measurements is
+// kept, so that an old report of heavy work no longer excuses its delays.
 func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 	switch p := m.peers[id]; {
 	case id == m.cfg.ID:

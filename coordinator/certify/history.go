@@ -6,8 +6,8 @@ import (
 	"mtm"
 )
 
-// Mark is a logical timestamp in a History. A snapshot taken after a call of History.Mark sees all transactions that the History counted as
-// visible at that call.
+// Mark is a logical timestamp that tells which committed transactions a snapshot sees. A snapshot taken after a call of History.Mark sees all
+// transactions that the History counted as visible at that call.
 type Mark uint64
 
 // never is a Mark later than all others. It is the visibility time of a transaction in flight, which no snapshot sees.
@@ -19,8 +19,8 @@ type Transaction struct {
 	Age    uint64
 	Access mtm.Access
 
-	// Pending lists, for Register, the users' prepared transactions that are unfinished in this transaction's snapshot, each by the GID of the
-	// commit that announced it.
+	// Pending lists the transactions that users had prepared with their own PREPARE TRANSACTION, and that are unfinished in this transaction's
+	// snapshot. Each is named by the GID of the commit that replicated its PREPARE. Only Register uses the list.
 	Pending []mtm.GID
 }
 
@@ -37,43 +37,49 @@ func (t Transaction) olderThan(u Transaction) bool {
 
 // Conflict says why a transaction must abort.
 type Conflict struct {
-	With    mtm.GID       // With is the transaction that wins the conflict, or zero if this node got the winner by recovery.
-	Table   mtm.TableName // Table is the table that one transaction reads and the other writes, or zero if that is not known.
-	Pending bool          // Pending is true if With is an unfinished user's prepared transaction, listed in Transaction.Pending.
+	With  mtm.GID       // With is the transaction that wins the conflict, or zero if this node got the winner by recovery.
+	Table mtm.TableName // Table is the table that one transaction reads and the other writes, or zero if that is not known.
+	// Pending is true if the winner of the conflict is a transaction that a user has prepared with PREPARE TRANSACTION, and that was
+	// unfinished in the loser's snapshot.
+	Pending bool
 }
 
-// Victim is a local transaction that must abort.
+// Victim is a SERIALIZABLE transaction of this node that must abort, because it has lost a read-write conflict against another node's.
 type Victim struct {
 	GID mtm.GID
 	Conflict
 }
 
-// local is a transaction of this node, between Register and its end.
+// local is a SERIALIZABLE transaction of this node that has passed its conflict check (Register), and is still committing.
 type local struct {
 	Transaction
-	own       summary
-	overtaken summary // overtaken is what the remote transactions read and wrote that committed here while this one was committing.
-	decided   bool    // decided is true once the transaction is decided to commit.
+	own summary
+	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local one was committing. Those
+	// transactions count as concurrent with every snapshot until the local one is visible too.
+	overtaken summary
+	decided   bool // decided is true once the transaction is decided to commit.
 }
 
-// remote is a transaction of another node, between Arrive and its end.
+// remote is a SERIALIZABLE transaction of another node that has passed this node's conflict check (Arrive), and has not ended here yet.
 type remote struct {
 	own     summary
 	decided bool // decided is true once the transaction is decided to commit.
 }
 
-// History is one node's knowledge of serializable transactions. Its size is bounded by the transactions in flight, maxTables and
-// maxAnnouncements.
-// The zero value is ready. It is not safe for concurrent use.
+// History records which tables SERIALIZABLE transactions have read and written, so that one node can detect conflicts between its own and
+// those of other nodes. Its size is bounded by the transactions in flight, maxTables and maxAnnouncements. The zero value is ready. It is
+// not safe for concurrent use.
 type History struct {
-	now       Mark
-	committed summary // committed is what the committed remote transactions read and wrote.
+	now Mark
+	// committed holds the tables that other nodes' committed transactions have read and written, and when each became visible here.
+	committed summary
 	locals    map[mtm.GID]*local
 	remotes   map[mtm.GID]*remote
 	announced announcements
 }
 
-// Mark returns the History's current logical timestamp.
+// Mark returns the current logical timestamp. A session reads it before taking a snapshot, so that its commit can later be checked against the
+// transactions that the snapshot may have missed.
 func (h *History) Mark() Mark { return h.now }
 
 // Register checks a local transaction, whose snapshot was taken after since, for conflicts with remote ones. Call it before the precommit. If it
@@ -106,7 +112,8 @@ func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 // vote must be no. Otherwise the caller must abort the victims before the vote, unless they are precommitted, and call Decided later.
 func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	for gid, l := range h.locals {
-		if l.decided { // l is decided, so the origin of t has prepared l, and has already checked t against it.
+		// Skip a local transaction that is decided to commit: the node that ran t has prepared it too, and has already checked t against it.
+		if l.decided {
 			continue
 		}
 		c, found := l.own.conflict(0, t.Access)
@@ -132,8 +139,8 @@ func (h *History) addRemote(gid mtm.GID, access mtm.Access) {
 	h.remotes[gid] = &remote{own: summarize(gid, access)}
 }
 
-// Decided records that this node is about to commit or roll back a transaction, which the History need not know. After a commit,
-// the caller must call Finished.
+// Decided records that this node is about to commit or roll back transaction gid. A rolled-back transaction stops causing conflicts at once; after a
+// commit, the caller must call Finished. An unknown gid is ignored.
 func (h *History) Decided(gid mtm.GID, commit bool) {
 	if l := h.locals[gid]; l != nil {
 		if l.decided = l.decided || commit; !l.decided {
@@ -160,7 +167,8 @@ func (h *History) Finished(gid mtm.GID) {
 	}
 }
 
-// Recovered records that this node has committed transactions in recovery, without Arrive. They count as reading and writing every table.
+// Recovered records that this node has applied commits that it missed while it was away. They were not checked for conflicts, so they count as
+// reading and writing every table.
 func (h *History) Recovered() { h.commit(summarize(mtm.GID{}, everything)) }
 
 func (h *History) commit(s summary) {

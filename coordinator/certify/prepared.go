@@ -6,11 +6,13 @@ import "mtm"
 // transaction whose snapshot shows it as unfinished is concurrent with it. The History does not keep its tables, so it conflicts with all
 // concurrent transactions, unless it is known to be harmless.
 
-// maxAnnouncements bounds the entries of each of the two maps in announcements.
+// maxAnnouncements bounds the memory for users' prepared transactions: it is the capacity of each of the two maps (recent and older) that record
+// until when such a transaction causes no serialization conflict.
 const maxAnnouncements = 4096
 
-// announcements maps the GID that announced a user's prepared transaction to a Mark. Once a remote transaction commits after that Mark, the
-// prepared transaction conflicts with concurrent ones. Entries that were not added or looked up recently are evicted.
+// announcements records until when each user's prepared transaction causes no serialization conflict. The key is the GID of the commit that
+// replicated its PREPARE TRANSACTION. Once another node's transaction commits after the stored Mark, the prepared transaction conflicts with
+// concurrent ones. Entries that were not added or looked up recently are evicted.
 type announcements struct{ recent, older map[mtm.GID]Mark }
 
 func (a *announcements) put(gid mtm.GID, until Mark) {
@@ -30,10 +32,12 @@ func (a *announcements) get(gid mtm.GID) (until Mark, known bool) {
 	return until, known
 }
 
-// MayAnnounce records that transaction gid, which is about to commit here, may announce a user's prepared transaction. Call it before Finished.
+// MayAnnounce records that transaction gid, which is about to commit here, may be the one that replicates a user's PREPARE TRANSACTION. It notes
+// until when that prepared transaction causes no serialization conflict. Call it before Finished.
 func (h *History) MayAnnounce(gid mtm.GID) {
 	switch {
-	// A remote transaction that is serializable, or predates the History, gets no entry, and so is treated as unknown.
+	// Record nothing for another node's transaction that is serializable, or was prepared before this process started. The conflict check then
+	// treats the user's prepared transaction that it replicates as unknown.
 	case h.remotes[gid] != nil:
 	case h.locals[gid] != nil: // PostgreSQL checks a local serializable transaction itself, which is enough until a remote transaction commits.
 		h.announced.put(gid, h.now)

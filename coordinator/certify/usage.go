@@ -2,10 +2,11 @@ package certify
 
 import "mtm"
 
-// maxTables bounds the tables that one usage tracks. Beyond that number, the entries are merged into anyTable.
+// maxTables bounds the tables whose last read, or last write, is tracked by name. Beyond that number, the entries are merged into one that counts
+// for every table, which can only cause more serialization failures.
 const maxTables = 4096
 
-// anyTable stands for every table.
+// anyTable, the zero table name, is a wildcard: a read or write of it counts as a read or write of every table.
 var anyTable mtm.TableName
 
 // everything reads and writes every table. It is assumed for a transaction whose tables are unknown.

@@ -19,9 +19,11 @@ const claimBytes = 48
 type claimState uint8
 
 const (
-	deferred claimState = iota // The claim is not reported to the master until the session's earlier lock on the key is released.
-	waiting                    // The claim is reported to the master, which has not answered yet.
-	held                       // The master has granted the claim.
+	// A deferred lock request is not sent to the lock master until the session's earlier lock on the same key is released.
+	deferred claimState = iota
+	// A waiting lock request has been reported to the lock master, the node that grants locks, which has not answered yet.
+	waiting
+	held // A held lock has been granted to the session by the lock master, the node that grants cluster-wide locks.
 	// The session has released the lock, but the node keeps it until all members have finished the session's transaction (K5).
 	releasing
 )
@@ -30,7 +32,7 @@ const (
 type claim struct {
 	Request
 	state claimState
-	after mtm.GID // after is the transaction that all members must finish before a claim in state releasing is dropped.
+	after mtm.GID // after is set when the session releases the lock: the node keeps the lock until all members have finished the transaction after.
 }
 
 func (c *claim) granted() bool { return c.state == held || c.state == releasing }
@@ -50,13 +52,16 @@ func room(key mtm.LockKey) int {
 	return 0
 }
 
-// claims indexes the claims of this node.
+// claims holds the cluster-wide locks that this node's sessions have requested or hold, indexed by request and by session.
 type claims struct {
 	byTicket  map[mtm.LockTicket]*claim
 	bySession map[uint32]map[mtm.LockKey][]*claim
 	newest    mtm.LockTicket
-	bytes     [2]int   // bytes is the encoded size of the claims under each of the two limits, indexed by room(key).
-	releasing []*claim // releasing lists the claims in state releasing, in the order in which their sessions released them.
+	// bytes is the size that this node's locks take in a report to the lock master: [1] for row locks, [0] for all others. Each has its own limit.
+	bytes [2]int
+	// releasing lists the locks that sessions have released, in that order, but that the node keeps until all members have finished
+	// those sessions' transactions.
+	releasing []*claim
 }
 
 func newClaims() claims {
@@ -89,10 +94,11 @@ func (s *claims) remove(c *claim) {
 	s.bytes[room(c.Key)] -= sizeOf(c.Key)
 }
 
-// on lists a session's claims on a key. The caller may add and remove claims while it reads the list.
+// on lists the locks that session pid holds or has requested on key. The list is a copy, so the caller may add and remove locks while it reads it.
 func (s *claims) on(pid uint32, key mtm.LockKey) []*claim { return slices.Clone(s.bySession[pid][key]) }
 
-// of lists a session's claims. Like all, it sorts them by ticket, so that the state machine is deterministic.
+// of lists the locks that session pid holds or has requested. It sorts them in request order (by ticket), so that the state
+// machine is deterministic.
 func (s *claims) of(pid uint32) []*claim {
 	list := slices.Concat(slices.Collect(maps.Values(s.bySession[pid]))...)
 	slices.SortFunc(list, byTicket)
@@ -108,7 +114,7 @@ func (s *claims) isReleasing(pid uint32, key mtm.LockKey) bool {
 	return slices.ContainsFunc(s.bySession[pid][key], func(c *claim) bool { return c.state == releasing })
 }
 
-// waitsSince reports whether a claim with that ticket or an earlier one has no answer yet.
+// waitsSince reports whether the lock request numbered ticket, or an earlier one, still waits for the lock master's answer.
 func (s *claims) waitsSince(ticket mtm.LockTicket) bool {
 	for _, c := range s.byTicket {
 		if c.state == waiting && c.Ticket <= ticket {

@@ -9,18 +9,24 @@ import (
 // Config configures a Manager. Times are in milliseconds, on the clock that is passed to Tick.
 type Config struct {
 	ID          mtm.NodeID
-	Incarnation uint64             // Incarnation identifies this process. It must be above 0, and above those of the node's earlier processes.
-	Retransmit  uint64             // Retransmit is the time after which an unanswered message is sent again.
-	Finished    func(mtm.GID) bool // Finished reports whether all members have finished a session's transactions up to the given one.
-	Plant       Plant
+	Incarnation uint64 // Incarnation identifies this process. It must be above 0, and above those of the node's earlier processes.
+	Retransmit  uint64 // Retransmit is the time after which an unanswered message is sent again.
+	// Finished reports whether all members have finished a session's transactions up to the given one. Only then are the session's locks released.
+	Finished func(mtm.GID) bool
+	Plant    Plant
 }
 
 // Plant holds bugs that the simulator can inject into the lock manager, to check that it finds them.
 type Plant struct {
-	SurvivesExclusion bool // SurvivesExclusion keeps locks in a new generation on a node that is not a donor (breaks K4).
-	GrantsEarly       bool // GrantsEarly grants locks before all members have reported theirs to the master (breaks K1).
-	ReportsEarly      bool // ReportsEarly reports to the master before earlier generations' transactions are finished (breaks K3).
-	ReleasesEarly     bool // ReleasesEarly releases a lock before its holder's transaction is finished on all members (breaks K5).
+	// SurvivesExclusion is an injected bug: a node that was excluded keeps its locks, although other nodes may have held them meanwhile (breaks K4).
+	SurvivesExclusion bool
+	// GrantsEarly is an injected bug: the lock master grants locks before all members have reported the locks that they hold (breaks K1).
+	GrantsEarly bool
+	// ReportsEarly is an injected bug: a node reports its locks to the lock master before it has finished the transactions of earlier generations,
+	// so a new holder may miss a lost holder's commit (breaks K3).
+	ReportsEarly bool
+	// ReleasesEarly is an injected bug: a lock is released before its holder's transaction is finished on all members (breaks K5).
+	ReleasesEarly bool
 }
 
 // Request asks for a lock for the session whose PostgreSQL process is PID.
@@ -55,15 +61,17 @@ type Manager struct {
 	older   mtm.NodeSet // older are the connected peers that run a release without a lock manager.
 	own     claims
 	link    masterLink
-	master  *master    // master is the lock master's state, or nil if this node is not the lock master.
-	local   []mtm.Body // local queues the messages that this node sends to itself, since the master is also a member.
-	ready   Ready
+	master  *master // master is the lock master's state, or nil if this node is not the lock master.
+	// local queues the lock reports and replies that this node sends to itself when it is the lock master, since it also has sessions of its own.
+	local []mtm.Body
+	ready Ready
 }
 
-// New makes a Manager that is in no generation yet.
+// New returns one node's manager of cluster-wide locks. It knows no members, and can get no lock, until Enter gives it a generation.
 func New(cfg Config) *Manager { return &Manager{cfg: cfg, own: newClaims()} }
 
-// Ready returns what is to be done since the last call, and clears it.
+// Ready returns and clears the output since the last call: the messages to send, the answers to lock requests, and the sessions
+// that have lost their locks.
 func (m *Manager) Ready() Ready {
 	m.flush()
 	for len(m.local) > 0 {
@@ -81,7 +89,8 @@ func (m *Manager) Ready() Ready {
 // donor and a member loses its locks (K4).
 func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	m.gen, m.link, m.master = gen, masterLink{}, nil
-	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion { // Only a donor that is still a member keeps its locks (K4).
+	// A node that is no longer a member, or may have missed commits (is no donor), loses its locks: other nodes may have held them meanwhile (K4).
+	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion {
 		m.loseAll()
 	}
 	m.refuseWaiting()
@@ -91,7 +100,8 @@ func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	}
 }
 
-// Settling reports whether this node is a member that may not report its locks to the master yet, because Settle has not been called.
+// Settling reports whether this node is a member that may not report its locks to the lock master yet. It must first be online and finish the
+// transactions of earlier generations, which the caller signals with Settle.
 func (m *Manager) Settling() bool { return !m.link.settled && m.gen.Members.Has(m.cfg.ID) }
 
 // Settle lets this node report its locks to the master of the current generation. Call it once the node is online, and the transactions of

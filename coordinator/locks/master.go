@@ -7,20 +7,26 @@ import (
 	"mtm"
 )
 
-// master grants the locks of one generation. It knows only what the members report.
+// master is the state of the lock master, the one node that grants cluster-wide locks during a generation. It knows only the locks and requests that
+// the members report to it.
 type master struct {
 	m        *Manager
 	members  [mtm.MaxNodes + 1]reporter
 	reported mtm.NodeSet
 	queues   map[mtm.LockKey]queue
-	tries    []*entry // tries are the blocked try-locks that wait for the blocking nodes to report again before they are denied (K6).
-	probes   uint64
+	// tries are the non-waiting lock requests that conflict with another session. Each is denied only after the nodes that block it have reported
+	// their locks again, since they may just have released the lock (K6).
+	tries  []*entry
+	probes uint64
 
-	touched []mtm.LockKey                    // touched lists the keys whose queues the report being processed has changed.
-	replies [mtm.MaxNodes + 1]*mtm.LockReply // replies collects, by node, the replies to send for the report being processed.
+	// touched lists the lock keys for which the member's report that is being processed has added or removed a request. Their queues are then
+	// checked for requests that can be granted.
+	touched []mtm.LockKey
+	// replies collects, by node, the grants and denials of locks that are sent once the current report of a member has been processed.
+	replies [mtm.MaxNodes + 1]*mtm.LockReply
 }
 
-// reporter is what the master knows of a member.
+// reporter is the lock master's record of one member: the locks that its sessions hold or wait for, and the number of its latest report.
 type reporter struct {
 	incarnation uint64
 	seq         uint64
@@ -70,7 +76,8 @@ func (s *master) open() bool {
 	return s.reported.Contains(s.m.gen.Members) || s.m.cfg.Plant.GrantsEarly
 }
 
-// take queues a claim that member from has reported. If the claim is already granted and the member does not know that, take repeats the grant.
+// take adds a lock or request that member from has reported to the lock master's queue for its key. If the lock is already granted and the member
+// does not know that, take repeats the grant.
 func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
 	if e := s.members[from].entries[c.Ticket]; e != nil {
 		if e.Held && !c.Held {
@@ -104,7 +111,7 @@ func (s *master) dropExcept(id mtm.NodeID, keep []mtm.LockClaim) {
 	}
 }
 
-// entriesOf lists a member's entries, sorted by ticket so that the state machine is deterministic.
+// entriesOf lists the locks that the sessions of member id hold or wait for, in request order, so that the state machine is deterministic.
 func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
 	entries := s.members[id].entries
 	for _, ticket := range slices.Sorted(maps.Keys(entries)) {
@@ -113,7 +120,7 @@ func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
 	return list
 }
 
-// keys lists the keys that somebody waits for.
+// keys lists the lock keys for which a session of any member has a request that is not granted yet.
 func (s *master) keys() (keys []mtm.LockKey) {
 	for _, id := range s.reported.IDs() {
 		for _, e := range s.entriesOf(id) {
@@ -125,7 +132,8 @@ func (s *master) keys() (keys []mtm.LockKey) {
 	return keys
 }
 
-// grant grants the unblocked requests on the keys in s.touched, and probes or denies the try-locks that are blocked.
+// grant grants the lock requests that nothing blocks any more, on the keys whose queues have changed. For a blocked non-waiting request it asks the
+// blocking nodes to report their locks again, and denies the request once they have.
 func (s *master) grant() {
 	touched := s.touched
 	if s.touched = nil; !s.open() {
@@ -214,14 +222,15 @@ func (s *master) sendReplies() {
 	}
 }
 
-// poll asks a member for a full report.
+// poll asks member id to send the lock master a full list of the locks that its sessions hold or wait for.
 func (s *master) poll(id mtm.NodeID) {
 	r := s.replyTo(id)
 	r.Poll, r.Probe = true, s.probes
 	s.sendReplies()
 }
 
-// repeat asks for a full report from each member that has not reported yet, or has not answered the probe for a try-lock.
+// repeat asks for a full list of locks from each member that the lock master waits for: one that has not reported yet, or has not confirmed that it
+// still blocks a non-waiting request.
 func (s *master) repeat() {
 	late := s.m.gen.Members.Minus(s.reported)
 	for _, e := range s.tries {

@@ -17,24 +17,33 @@ const (
 	reportFull
 )
 
-// masterLink is what a member knows of the master of its generation.
+// masterLink is the state of this node's reports to the lock master, the node that grants cluster-wide locks: what was sent, what was acknowledged,
+// and what is due. It is reset in each generation.
 type masterLink struct {
-	settled bool   // settled is true once this node may report to the master, because its earlier transactions are finished (K3).
-	master  uint64 // master is the incarnation of the lock master, or 0 if that is not known yet.
-	seq     uint64 // seq is the sequence number of the last report sent to the master.
-	acked   uint64
-	probe   uint64
+	// settled is true once this node may report its locks to the lock master, because its transactions of earlier generations and earlier
+	// processes are finished (K3).
+	settled bool
+	// master is the incarnation (process run number) of the node that grants the locks, or 0 if that is not known yet. Replies from earlier
+	// incarnations are ignored.
+	master uint64
+	seq    uint64 // seq is the sequence number of the last report of this node's locks that was sent to the lock master.
+	acked  uint64
+	probe  uint64
 
 	due     reportKind
-	added   []mtm.LockClaim // added lists the claims made since the last report.
+	added   []mtm.LockClaim // added lists the lock requests that sessions have made since this node's last report to the lock master.
 	dropped []mtm.LockTicket
 
-	retryAt       uint64
-	overdue       uint64         // overdue is the sequence number of the report that the master should have acknowledged by retryAt.
-	overdueTicket mtm.LockTicket // overdueTicket is the newest request that should be answered by retryAt. If it is not, its answer may be lost.
+	retryAt uint64
+	// overdue is the sequence number of the lock report that the lock master should have acknowledged by the time retryAt. If it has not, this node
+	// reports all its locks again.
+	overdue uint64
+	// overdueTicket is the newest lock request that the lock master should have answered by the time retryAt. If it or an earlier one still waits
+	// then, the answer may be lost, so this node reports all its locks again.
+	overdueTicket mtm.LockTicket
 }
 
-// CodeTooMany is the SQLSTATE of a request beyond MaxClaims.
+// CodeTooMany is the SQLSTATE (out_of_memory) of a lock request that fails because the node's sessions have too many cluster-wide locks (MaxClaims).
 const CodeTooMany = "53200"
 
 var errTooMany = &mtm.Error{
@@ -169,7 +178,8 @@ func (m *Manager) loseAll() {
 	m.ready.Lost = append(m.ready.Lost, slices.Compact(lost)...)
 }
 
-// flush completes the releases that are due, and sends the master a report if one is due.
+// flush drops the released locks whose transactions all members have now finished, and reports this node's locks, or their changes, to the lock
+// master if a report is due.
 func (m *Manager) flush() {
 	m.finishReleases()
 	l := &m.link
@@ -181,7 +191,8 @@ func (m *Manager) flush() {
 		Full:  l.due == reportFull, Probe: l.probe, Claims: l.added, Dropped: l.dropped,
 	}
 	l.due, l.added, l.dropped = reportNothing, nil, nil
-	if !l.settled { // This node must not report before Settle (K3), which schedules a full report.
+	// Send the lock master no report until the transactions of earlier generations are finished (K3). Settle then schedules a full report.
+	if !l.settled {
 		return
 	}
 	if r.Full {
@@ -212,7 +223,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		l.probe, l.due = r.Probe, max(l.due, reportChanges)
 	}
 	if r.Epoch.Member != m.cfg.Incarnation {
-		return // The reply is for another incarnation of this node, so its tickets mean nothing here.
+		return // The reply is for another run of this node's process, so the request numbers (tickets) that it grants or denies mean nothing here.
 	}
 	l.acked = max(l.acked, r.Seq)
 	for _, ticket := range r.Granted {

@@ -10,9 +10,13 @@ import (
 // entry is the lock master's record of one lock that a session holds or requests.
 type entry struct {
 	mtm.LockClaim
-	node   mtm.NodeID
-	probe  uint64      // probe is the number of the probe sent for a try-lock that could not be granted at once, or 0 (K6).
-	probed mtm.NodeSet // probed are the nodes that must echo the probe's number in a report before the try-lock is denied.
+	node mtm.NodeID
+	// probe is set for a non-waiting lock request that could not be granted at once, and is 0 otherwise. It numbers the lock master's request to the
+	// blocking nodes to report their locks again, in case they have released this one (K6).
+	probe uint64
+	// probed are the nodes that block this non-waiting lock request, and were asked to report their locks again. The request is denied only after
+	// each has sent a report that echoes the number in probe.
+	probed mtm.NodeSet
 }
 
 func (e *entry) owner() mtm.LockOwner { return mtm.LockOwner{Node: e.node, PID: e.PID} }

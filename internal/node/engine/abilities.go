@@ -39,7 +39,8 @@ func loadAbilities(j *journal.Journal, log *slog.Logger) (*abilities, error) {
 	return a, nil
 }
 
-// known returns the stored features of each peer, in the form that coordinator.Node.Remember takes.
+// known returns the protocol features that each peer had when it was last connected, to be passed to the state machine at startup
+// (coordinator.Node.Remember).
 func (a *abilities) known() (all []coordinator.PeerUp) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

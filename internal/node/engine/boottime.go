@@ -9,7 +9,8 @@ import (
 // monotonic reading advances with the lease clock, except while the machine is suspended; that time shows only in its wall reading. So as long as
 // both readings have advanced equally since the lease clock was last read, the lease clock has advanced by the same amount.
 
-// reading is a cached result of bootNanos: nanos was read just before the time at.
+// reading is a cached reading of the clock that counts from boot (bootNanos): nanos was read just before the time at. Later values are extrapolated
+// from it, to save a system call.
 type reading struct {
 	at    time.Time
 	nanos int64
@@ -18,9 +19,11 @@ type reading struct {
 var lastReading atomic.Pointer[reading]
 
 const (
-	// readingSlack is the largest difference at which readings of two clocks still count as simultaneous.
+	// readingSlack is how far Go's monotonic and wall clocks may drift apart before the cached reading of the boot clock is discarded, as after a
+	// suspend. It also bounds how long taking that reading may last.
 	readingSlack = 500 * time.Microsecond
-	// clockLag is how far clock.now can be behind, in milliseconds: twice readingSlack.
+	// clockLag is how many milliseconds the clock for read leases (clock.now) can be behind, because it is extrapolated from a cached reading.
+	// It is twice readingSlack.
 	clockLag = 1
 )
 

@@ -58,8 +58,8 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	return held, nil
 }
 
-// UsersCheck returns a function that reports users' prepared transactions that were ended on a direct connection. It does for one further
-// database what Restored.CheckUsers does for the home database.
+// UsersCheck returns a function that reports an incident for each transaction that a user prepared through mtm, and that was then committed or
+// rolled back directly in PostgreSQL. Each replicated database needs its own such function; the home database has Restored.CheckUsers.
 func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
 	return (&Users{Incident: e.incident}).Check
 }

@@ -7,7 +7,8 @@ import (
 	"mtm/sql/gateway"
 )
 
-// CatalogLog returns the log of catalog changes for gateway.Config.CatalogLog. The same log serves every database.
+// CatalogLog returns the log from which the gateway learns of changes to PostgreSQL's system catalogs (gateway.Config.CatalogLog). The same
+// log serves every database.
 func (e *Engine) CatalogLog() gateway.CatalogLog { return catalogLog{e} }
 
 type catalogLog struct{ e *Engine }

@@ -12,22 +12,29 @@ import (
 	"mtm/coordinator/certify"
 )
 
-// certifier drives a certify.History for the sessions, the appliers and the event loop. It implements gateway.Certifier.
+// certifier detects read-write conflicts between SERIALIZABLE transactions of different nodes. It shares one certify.History among the sessions, the
+// apply workers and the event loop, and implements gateway.Certifier.
 type certifier struct {
 	post func(coordinator.Event)
-	now  atomic.Uint64 // now caches history.Mark, so that sessions can read it without the lock before each transaction.
+	// now caches the logical timestamp of the commits that are visible here (history.Mark). Sessions read it without the lock before each
+	// transaction, to know later which commits were concurrent.
+	now atomic.Uint64
 
 	mu      sync.Mutex
 	history certify.History
-	ages    map[mtm.GID]uint64 // ages holds the ages of the remote serializable transactions that are being applied.
-	ddl     map[mtm.GID]bool   // ddl holds the transactions in flight that may rename tables, or announce a user's prepared transaction.
+	// ages holds the age of each SERIALIZABLE transaction of another node that is being applied here. In a conflict, the older transaction wins.
+	ages map[mtm.GID]uint64
+	// ddl holds the transactions in flight that have DDL. Their commit may rename tables or replicate a user's PREPARE TRANSACTION, and the checks
+	// of SERIALIZABLE transactions must allow for both.
+	ddl map[mtm.GID]bool
 }
 
 func newCertifier(post func(coordinator.Event)) *certifier {
 	return &certifier{post: post, ages: map[mtm.GID]uint64{}, ddl: map[mtm.GID]bool{}}
 }
 
-// sessionCertifier implements gateway.Certifier for the sessions of one database. It adds the transaction's age, which the commit gate knows.
+// sessionCertifier checks the SERIALIZABLE transactions of one database's sessions for conflicts with those of other nodes (gateway.Certifier). It
+// gets each transaction's age, which decides who wins, from the commit gate.
 type sessionCertifier struct {
 	gate     *gate
 	database mtm.DatabaseID
@@ -81,8 +88,8 @@ func (c *certifier) inherit(prepared []mtm.GID) {
 	}
 }
 
-// ddlWindow is how many sequence numbers of one origin an entry of certifier.ddl is kept for. Without the bound, the entry of a transaction that
-// is decoded after its rollback would stay forever, since no Finish follows.
+// ddlWindow bounds how long the certifier remembers that a transaction has DDL: until its node's sequence numbers have advanced by this much.
+// Without the bound, a transaction that is decoded after its rollback would be remembered forever, since no Finish follows.
 const ddlWindow = 1 << 20
 
 // captured remembers transaction gid if its payload has DDL, because its commit may rename tables or announce a user's prepared transaction.
@@ -95,7 +102,8 @@ func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	}
 }
 
-// observe updates the certifier for an action of the state machine. It must be called before the action is carried out.
+// observe tells the conflict checks for SERIALIZABLE transactions that the state machine is about to apply, commit or roll back a transaction. It
+// must be called before the action is carried out.
 func (c *certifier) observe(action coordinator.Action) {
 	switch x := action.(type) {
 	case coordinator.Apply:
@@ -105,7 +113,8 @@ func (c *certifier) observe(action coordinator.Action) {
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
 		}
-	case coordinator.FinishGroup: // The history tracks the parts of a group that an earlier mtmd process left prepared.
+	// Record the commit of each transaction in the group: the conflict checks track them one by one if an earlier mtmd process left them prepared.
+	case coordinator.FinishGroup:
 		for _, gid := range x.Parts {
 			c.observe(coordinator.Finish{GID: gid, Commit: true})
 		}

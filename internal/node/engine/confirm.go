@@ -10,10 +10,11 @@ import (
 	"mtm/coordinator"
 )
 
-// confirmRounds is how often Ledger.Confirm asks the other nodes at most, which takes about a day.
+// confirmRounds is how often, at most, the other nodes are asked for the outcomes of the transactions that startup presumed committed
+// (Ledger.Confirm). That many rounds take about a day.
 const confirmRounds = 1500
 
-// AskFunc asks the reachable other nodes for a transaction's outcome, and returns it in the format of coordinator.Node.Outcome.
+// AskFunc asks the reachable other nodes for a transaction's outcome. It returns "committed", "aborted", "in progress", or "" if that is unknown.
 type AskFunc func(context.Context, mtm.GID) string
 
 // Confirm asks the other nodes about each transaction that startup presumed committed, until one of them knows its outcome. It reports an

@@ -17,7 +17,8 @@ const busyAfter = 5 * time.Millisecond
 // transaction is always safe, because this node has not voted for it.
 func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
-		// The session holds its transaction open for a cluster-wide commit, so the conflict is handled as with a prepared one.
+		// The blocking session is committing a transaction that cannot be prepared, and keeps it open meanwhile. Handle the conflict as one
+		// with a prepared transaction.
 		return logrep.Verdict{}
 	}
 	holder := s.gateway.Standing(int32(c.PID))
@@ -56,7 +57,7 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 		winner.Advisory = true
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds an advisory lock")}
 	}
-	// Abort a committing holder that waits for a lock, since it also delays a generation change.
+	// Abort the blocking local session's transaction if it is committing and itself waits for a lock, since it also delays a generation change.
 	if c.Began == 0 || holder.Committing && c.Waits {
 		return logrep.Verdict{}
 	}

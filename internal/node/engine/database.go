@@ -12,13 +12,13 @@ import (
 	"mtm/sql/gateway"
 )
 
-// Database is the Engine as the sessions of one database see it.
+// Database gives the sessions of one replicated database access to cluster-wide commits and locks. It is the node's Engine, scoped to that database.
 type Database struct {
 	*Engine
 	id mtm.DatabaseID
 }
 
-// In returns the view of the Engine for the sessions of database id.
+// In returns the Engine scoped to database id, through which that database's sessions commit and take cluster-wide locks.
 func (e *Engine) In(id mtm.DatabaseID) Database { return Database{e, id} }
 
 var errNoSeat = &mtm.Error{
@@ -50,7 +50,8 @@ func (d Database) Commits() gateway.Commits {
 	return commitsIn{d.gate, d}
 }
 
-// commitsIn wraps the commit gate for a database other than the home database, and starts that database's drivers before each commit.
+// commitsIn admits the commits of a replicated database other than the main (home) one. Before each commit it starts that database's logical
+// decoding, and the connection that runs COMMIT PREPARED there.
 type commitsIn struct {
 	*gate
 	database Database
@@ -84,8 +85,8 @@ func (c commitsIn) Warm(ctx context.Context) {
 
 var errNoSession = mtm.Conflict("mtmd could not log in to this database. The transaction may have locked it, as the creation of a login trigger does.")
 
-// connectDrivers waits until the database's Capture and Finisher are connected to PostgreSQL. No transaction may be prepared before that: it may
-// hold a lock that blocks new sessions, and only a session in its own database can end it.
+// connectDrivers waits until mtmd has its connections to the database for logical decoding (Capture) and for COMMIT PREPARED (Finisher). No
+// transaction may be prepared before that: it may hold a lock that blocks new sessions, and only a session in its own database can end it.
 func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, error) {
 	m, capture, captured, err := c.database.useCapture(ctx)
 	if err != nil {
@@ -135,7 +136,7 @@ func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 	return nil, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 }
 
-// Vacate closes the idle connections that decoding, finishing and apply workers have to the database.
+// Vacate closes mtmd's idle connections to the database: those for logical decoding, for COMMIT and ROLLBACK PREPARED, and of the apply workers.
 func (d Database) Vacate() {
 	if m := d.current.Load(); m != nil {
 		drivers := m.others.of(d.id)
@@ -146,7 +147,7 @@ func (d Database) Vacate() {
 	}
 }
 
-// Forget closes the idle connections to a dropped database, and discards its drivers.
+// Forget closes mtmd's idle connections to a dropped database, and discards the objects that decoded and finished its transactions.
 func (d Database) Forget() {
 	if m := d.current.Load(); m != nil {
 		d.Vacate()

@@ -26,8 +26,9 @@ const (
 	reservedWALSenders = 4  // reservedWALSenders is how many of max_wal_senders are left for the home database and for backups.
 )
 
-// others manages the drivers of all databases but the home database, and tracks which database each transaction in flight belongs to. It routes
-// every COMMIT or ROLLBACK PREPARED, also of the home database, to the right Finisher.
+// others starts and stops logical decoding and the connections for COMMIT and ROLLBACK PREPARED (the "drivers") of all replicated databases but the
+// main (home) one. It tracks which database each transaction in flight belongs to, and routes every COMMIT or ROLLBACK PREPARED, also of the home
+// database, to a connection to that database.
 type others struct {
 	logrep logrep.Config
 	sink   *sink
@@ -35,30 +36,39 @@ type others struct {
 	find   func(context.Context, mtm.GID) (mtm.DatabaseID, error) // find asks PostgreSQL in which database a transaction is prepared.
 
 	captures, finishers *demand.Pool
-	strays              chan struct{} // strays, of capacity 1, signals that the list stray is not empty.
-	used                atomic.Bool   // used is true once the map drivers has had an entry. Until then, lookups skip the mutex.
+	// strays, of capacity 1, signals that a COMMIT or ROLLBACK PREPARED went to the wrong database, and is queued to be routed again.
+	strays chan struct{}
+	// used is true once any database other than the main (home) one has been used. Until then, looking up a transaction's database skips the mutex.
+	used atomic.Bool
 
 	mu      sync.Mutex
 	drivers map[mtm.DatabaseID]*drivers
 	placed  map[mtm.GID]placement
-	ending  map[mtm.GID][]func() // ending holds, for each Finish in progress, the function that releases its Finisher.
-	stray   []coordinator.Finish // stray lists the Finish actions that went to the wrong database, and must be routed again.
+	// ending holds a function for each COMMIT or ROLLBACK PREPARED in progress. It is called when the command has ended, and lets the connection to
+	// that database close when idle.
+	ending map[mtm.GID][]func()
+	stray  []coordinator.Finish // stray lists the COMMIT and ROLLBACK PREPARED commands that went to the wrong database, and must be routed again.
 }
 
-// drivers holds the Capture and the Finisher of one database, and the handles that start and stop them on demand.
+// drivers holds one database's logical decoding (Capture) and its runner of COMMIT and ROLLBACK PREPARED (Finisher), with the handles that
+// start and stop them on demand.
 type drivers struct {
-	capture              *logrep.Capture
-	finisher             atomic.Pointer[logrep.Finisher] // finisher is the Finisher that was started most recently.
+	capture *logrep.Capture
+	// finisher runs COMMIT and ROLLBACK PREPARED in this database. It is replaced each time that it is started on demand.
+	finisher             atomic.Pointer[logrep.Finisher]
 	capturing, finishing *demand.Part
-	committed            time.Time // committed is when a transaction of the database last got a commit permit. others.mu guards it.
+	// committed is when a client last began a commit in this database. Decoding is kept running for recently written databases.
+	// others.mu guards the field.
+	committed time.Time
 }
 
-// placement links a transaction in flight to the drivers of its database, and keeps them running until release is called.
+// placement records which database a transaction in flight belongs to. Until release is called, it keeps running what the transaction needs there:
+// the connection for COMMIT PREPARED and, for a local client's commit, logical decoding.
 type placement struct {
 	*drivers
 	release func()
-	// permitted is true if the transaction has a commit permit of this node. The placement then lasts until coordinator.Release, and otherwise
-	// until the transaction is no longer prepared.
+	// permitted is true if a client of this node is committing the transaction. The record of its database then lasts until the state machine
+	// releases the commit (coordinator.Release), and otherwise until the transaction is no longer prepared.
 	permitted bool
 }
 
@@ -86,14 +96,15 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 		cfg.Database, cfg.FinishSeat, cfg.Elsewhere = id, seat, o.elsewhere
 		f := logrep.NewFinisher(cfg, o.sink)
 		d.finisher.Store(f)
-		return func(ctx context.Context) { _ = f.Run(ctx) } // only ctx ends it
+		return func(ctx context.Context) { _ = f.Run(ctx) } // Ignore the error: Run returns only when ctx ends.
 	})
 	o.drivers[id] = d
 	o.used.Store(true)
 	return d
 }
 
-// placeRemote records the database of a transaction that has no commit permit on this node, and keeps that database's Finisher running.
+// placeRemote records the database of a transaction that comes from another node or was found prepared at startup. It keeps the connection open that
+// will run COMMIT or ROLLBACK PREPARED there.
 func (o *others) placeRemote(gid mtm.GID, id mtm.DatabaseID) {
 	if id != mtm.HomeDatabase {
 		d := o.of(id)
@@ -116,7 +127,8 @@ func (o *others) place(gid mtm.GID, p placement) {
 	}
 }
 
-// unplace forgets the database of transaction gid and releases its drivers, but only if placement.permitted equals permitted.
+// unplace forgets which database transaction gid belongs to, and lets mtmd's connections to it close when idle. It acts only on the commit of a
+// local client if permitted is true, and only on other transactions if it is false.
 func (o *others) unplace(gid mtm.GID, permitted bool) {
 	if !o.used.Load() {
 		return
@@ -132,7 +144,7 @@ func (o *others) unplace(gid mtm.GID, permitted bool) {
 	}
 }
 
-// driversOf returns the drivers of transaction gid's database, or nil if gid is of the home database or is unknown.
+// driversOf returns the objects that decode and finish transactions in gid's database, or nil if that is the main (home) database or is unknown.
 func (o *others) driversOf(gid mtm.GID) *drivers {
 	if !o.used.Load() {
 		return nil
@@ -162,7 +174,8 @@ func (o *others) finishable(ctx context.Context, id mtm.DatabaseID) error {
 	if id != mtm.HomeDatabase {
 		f = o.of(id).finisher.Load()
 	}
-	if f == nil { // The database has no Finisher because it was dropped. The apply will fail on that by itself.
+	// The database was dropped, so there is no connection for COMMIT PREPARED to wait for. Applying the transaction will fail by itself.
+	if f == nil {
 		return nil
 	}
 	return f.Connected(ctx)
@@ -184,7 +197,7 @@ func (o *others) finishIn(d *drivers, gid mtm.GID, commit bool) {
 	d.finisher.Load().Finish(gid, commit)
 }
 
-// finished records that a Finisher has completed one Finish of gid, and releases the Finisher so that it may stop.
+// finished records that one COMMIT or ROLLBACK PREPARED of gid has ended, so that the connection to its database may close when idle.
 func (o *others) finished(gid mtm.GID) {
 	if !o.used.Load() {
 		return
@@ -200,8 +213,8 @@ func (o *others) finished(gid mtm.GID) {
 	}
 }
 
-// elsewhere handles a Finisher's report that gid is prepared in another database, by queueing it to be routed again. It implements
-// logrep.Config.Elsewhere for all databases but the home database, which uses queueStray directly.
+// elsewhere handles a COMMIT or ROLLBACK PREPARED that failed because gid is prepared in another database, by queueing it to be routed again. It
+// implements logrep.Config.Elsewhere for all databases but the main (home) one, which uses queueStray directly.
 func (o *others) elsewhere(gid mtm.GID, commit bool) {
 	o.finished(gid)
 	o.queueStray(gid, commit)
@@ -214,7 +227,7 @@ func (o *others) queueStray(gid mtm.GID, commit bool) {
 	wake(o.strays)
 }
 
-// placeStrays finishes the prepared transactions whose Finish went to the wrong database, after asking PostgreSQL for the right
+// placeStrays repeats each COMMIT or ROLLBACK PREPARED that went to the wrong database, after asking PostgreSQL for the right
 // one. It runs until ctx ends.
 func (o *others) placeStrays(ctx context.Context) error {
 	for {

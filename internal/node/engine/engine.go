@@ -36,12 +36,13 @@ type Config struct {
 	Journal        *journal.Journal
 	Connect        localpg.ConnectFunc
 	Metrics        *metrics.Metrics
-	Incident       func(text string) // Incident records a write that bypassed the gateway.
-	Log            *slog.Logger
+	// Incident records, for the operator, a write that bypassed replication, after which the nodes' data may differ.
+	Incident func(text string)
+	Log      *slog.Logger
 }
 
-// Engine is the state machine as the rest of the daemon sees it. It refuses clients until a Member runs. All its methods are safe for
-// concurrent use.
+// Engine is the daemon's interface to the state machine of the commit and election protocols: sessions commit, take cluster-wide locks and check the
+// read lease through it. It refuses clients until the event loop runs (see Attach). All its methods are safe for concurrent use.
 type Engine struct {
 	cfg       Config
 	mail      *mailbox
@@ -51,9 +52,11 @@ type Engine struct {
 	upgrading upgrading
 	activity  activity
 	stopping  atomic.Bool
-	current   atomic.Pointer[Member]             // current is the running Member, or nil before Attach.
-	status    atomic.Pointer[coordinator.Status] // status is the state machine's latest status, or nil until the event loop runs.
-	// stirred is closed at the next status change. It is nil if Stirred was not called since the last one.
+	// current holds the event loop and its connections to PostgreSQL and the peers. It is nil until the node runs as part of a cluster (Attach).
+	current atomic.Pointer[Member]
+	status  atomic.Pointer[coordinator.Status] // status is the state machine's latest status, or nil until the event loop runs.
+	// stirred is the channel that wakes those who wait for the node's status to change: it is closed at the next change. It is nil if nobody has
+	// asked for it (Stirred) since the last one.
 	stirred atomic.Pointer[chan struct{}]
 }
 
@@ -66,7 +69,8 @@ func New(cfg Config) *Engine {
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
-	e.readers.pledged.Store(true) // Block readers until the journal is replayed, since the last process may have pledged to do so.
+	// Block readers until the journal is replayed: the last process may have promised to admit none until it had finished a commit.
+	e.readers.pledged.Store(true)
 	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
 	return e
 }
@@ -89,7 +93,8 @@ func (e *Engine) Refusal() *mtm.Error { return e.gate.lease.why() }
 // LeaseHeld reports whether the node may answer reads now.
 func (e *Engine) LeaseHeld() bool { return e.gate.lease.held() }
 
-// Began converts a transaction's age to its start time by this node's clock, in microseconds since 1970. It returns 0 if that is unknown.
+// Began converts a transaction's age, the timestamp that ranks it in conflicts, to its start time by this node's clock, in microseconds since 1970.
+// It returns 0 if that is unknown.
 func (e *Engine) Began(age uint64) uint64 {
 	return mtm.StartOf(e.gate.ages.wall(age), uint64(time.Now().UnixMicro()))
 }

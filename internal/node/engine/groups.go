@@ -7,12 +7,12 @@ import (
 
 // This file holds the commit gate's support for groups, which commit several clients' transactions as one: their GIDs and their metrics.
 
-// aloneAfterConflict is how many transactions after a conflict between nodes are sent ungrouped and without a one-round-trip offer, so that the
-// origin can abort them without a round trip.
+// aloneAfterConflict is how many transactions after a conflict between nodes are committed singly and in two round trips. This node can abort such a
+// transaction without asking another node, so its rows are unlocked sooner.
 const aloneAfterConflict = 16
 
-// number allocates a GID for a group (coordinator.AskNumber). Like Permitted, the answer is posted under the lock, so that the
-// state machine gets the GIDs in order.
+// number allocates a GID for a group of transactions that commit as one (coordinator.AskNumber). Like the GIDs of clients' commits, it is posted
+// under the lock, so that the state machine gets all GIDs in order.
 func (g *gate) number(gen uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

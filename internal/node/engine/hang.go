@@ -11,7 +11,8 @@ import (
 const (
 	hangSmall = time.Second
 	hangLarge = 5 * time.Second // hangLarge is the wait after which any commit counts as hanging, even of DDL or a large transaction.
-	hangTrips = 4               // hangTrips is how many round trips to the furthest peer are added to hangSmall and hangLarge.
+	// hangTrips is how many round trips to the furthest peer are added to the wait after which a commit is reported as stuck.
+	hangTrips = 4
 )
 
 // Hang describes how long, and for which nodes, this node's commits have been stuck. The zero value means that none is stuck.
@@ -48,7 +49,7 @@ func (g *gate) waits(now time.Time) (w sessionWaits) {
 	return w
 }
 
-// enqueue counts a session as waiting for a permit, until leave is called.
+// enqueue counts a session as waiting for permission to begin its commit, until leave is called. The count serves to detect stuck commits.
 func (g *gate) enqueue() (leave func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -75,7 +76,8 @@ func duration(millis uint64) time.Duration { return time.Duration(millis) * time
 func hangOf(s coordinator.Status, w sessionWaits) Hang {
 	self, members, travel := mtm.Nodes(s.ID), s.Generation.Members, hangTrips*duration(s.Reach)
 	small, stall := hangSmall+travel, duration(s.Stall.Millis)
-	// The state machine counts from the commit permit, which a long statement may follow, so count only from the PREPARE.
+	// If the commit waits for this node itself, count its wait only from its PREPARE TRANSACTION. The state machine counts from when the commit was
+	// admitted, and a long statement may have run since.
 	if s.Stall.For == self {
 		stall = min(stall, w.outcome)
 	}

@@ -13,10 +13,14 @@ import (
 )
 
 const (
-	minRecentEntries = 1 << 14 // minRecentEntries is how many of the newest entries each of a Ledger's bounded maps keeps, at least.
-	maxUnasked       = 256     // maxUnasked is how many transactions that ended without the state machine's order are persisted for the next startup.
-	unaskedKey       = "ended_unasked"
-	settleEvery      = 250 * time.Millisecond
+	// minRecentEntries is how many of the latest commits and rollbacks, at least, are remembered in order to detect prepared
+	// transactions that were ended by hand.
+	minRecentEntries = 1 << 14
+	// maxUnasked is how many commits and rollbacks of prepared transactions that mtmd did not order are persisted, so that the next mtmd process can
+	// compare them with the cluster's outcome.
+	maxUnasked  = 256
+	unaskedKey  = "ended_unasked"
+	settleEvery = 250 * time.Millisecond
 )
 
 // State is durable storage for small values; the journal implements it.
@@ -31,23 +35,32 @@ type Ledger struct {
 	state    State
 	incident func(text string)
 	log      *slog.Logger
-	wake     chan struct{} // wake, of capacity 1, signals that Run has work.
+	// wake, of capacity 1, signals the Ledger's goroutine (Run) that it has incidents to report, or something to check or persist.
+	wake chan struct{}
 
 	mu sync.Mutex
-	// last is the LSN of the newest COMMIT or ROLLBACK PREPARED seen, by mtm.Ended.Elsewhere. A restarted stream repeats older
-	// ones, which are skipped.
-	last    map[bool]mtm.LSN
-	ordered recent[bool]      // ordered holds the state machine's recent orders: true to commit, false to roll back.
-	ends    recent[mtm.Ended] // ends holds the recent rollbacks in the WAL, and the commits that the state machine did not order.
-	// missing holds the transactions that were not prepared when they were to be committed, with the end of the WAL at that time.
-	missing  map[mtm.GID]mtm.LSN
-	suspects map[mtm.GID]bool // suspects holds this node's transactions that were committed before this startup, but are not in the journal.
+	// last is the LSN of the newest COMMIT or ROLLBACK PREPARED seen in the WAL: [false] for the main (home) database, [true] for the others. A
+	// restarted replication stream repeats older ones, which are skipped.
+	last map[bool]mtm.LSN
+	// ordered holds how the state machine has recently told PostgreSQL to end each prepared transaction: true to commit, false to roll back.
+	ordered recent[bool]
+	// ends holds the recent ROLLBACK PREPARED records in the WAL, and the COMMIT PREPARED records that mtmd did not order. They are kept to be
+	// compared with the cluster's outcome.
+	ends recent[mtm.Ended]
+	// missing holds the transactions that PostgreSQL no longer had prepared when mtmd went to commit them, with the end of the WAL at that time.
+	// Once decoding gets there, the WAL shows whether somebody rolled them back by hand.
+	missing map[mtm.GID]mtm.LSN
+	// suspects holds this node's transactions that PostgreSQL committed before this startup, but that the journal does not know. Each is reported as
+	// committed by hand if decoding shows that it has replicated changes.
+	suspects map[mtm.GID]bool
 	unasked  []mtm.Ended
 	unsaved  bool
-	findings []string // findings are the incidents that Run has yet to report.
+	// findings describe the prepared transactions that were ended by hand against the cluster's outcome, and are yet to be reported as incidents.
+	findings []string
 }
 
-// NewLedger makes a Ledger that reports to incident. It starts no goroutine.
+// NewLedger returns a detector of prepared transactions that were committed or rolled back by hand, which it reports by calling
+// incident. It starts no goroutine.
 func NewLedger(state State, incident func(text string), log *slog.Logger) *Ledger {
 	return &Ledger{
 		state: state, incident: incident, log: log, wake: make(chan struct{}, 1),
@@ -92,13 +105,15 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	switch {
 	case e.Commit && ordered && !commit:
 		l.reportContradiction(e)
-	// Keep the order: decoding that lags behind the WAL may still deliver the PREPARE again, and cause an order to roll back.
+	// The WAL shows the commit that mtmd ordered. Keep the record of that order: decoding that lags behind the WAL may still deliver the PREPARE
+	// again, and the resulting order to roll back must not replace it.
 	case e.Commit && ordered:
 		l.ends.remove(e.GID)
 	default:
 		l.ends.put(e.GID, e)
 	}
-	// Persist an end that was not ordered: the slot will not repeat it to the next mtmd process, which may be the one to learn the outcome.
+	// Persist a COMMIT or ROLLBACK PREPARED that mtmd did not order: the replication slot will not repeat it to the next mtmd process, which may be
+	// the one to learn the cluster's outcome.
 	if !ordered && !e.User {
 		l.unasked, l.unsaved = append(l.unasked[max(len(l.unasked)+1-maxUnasked, 0):], e), true
 		l.signal()
@@ -141,8 +156,9 @@ func (l *Ledger) signal() {
 	}
 }
 
-// Run reports incidents and persists what the Ledger's other methods found, so that those never wait for the disk. It runs until ctx ends.
-// decoded returns the WAL position up to which Ended has been called.
+// Run reports the prepared transactions that were found to be ended by hand, and persists what the next startup must check, so that the Ledger's
+// other methods never wait for the disk. It runs until ctx ends. decoded returns the WAL position up to which COMMIT and ROLLBACK PREPARED records
+// have been passed to Ended.
 func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	var again <-chan time.Time
 	for {
@@ -159,12 +175,15 @@ func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	}
 }
 
-// settle checks the missing transactions that decoding has reached, reports the queued incidents, and persists the ends that were not ordered. It
-// returns true if a missing transaction still waits for decoding.
+// settle checks whether the transactions that were no longer prepared when mtmd went to commit them were rolled back by hand, as far as the WAL
+// is decoded. It also reports the queued incidents, and persists the commits and rollbacks that mtmd did not order. It returns true if a check
+// still waits for decoding.
 func (l *Ledger) settle(decoded mtm.LSN) (waits bool) {
 	l.mu.Lock()
 	for gid, at := range l.missing {
-		if at > decoded { // Wait for decoding to reach at: a rollback seen so far may be that of an earlier attempt to apply gid.
+		// Wait until the WAL is decoded up to where gid was found not to be prepared. A rollback seen so far may be that of an
+		// earlier attempt to apply gid.
+		if at > decoded {
 			continue
 		}
 		delete(l.missing, gid)
@@ -174,7 +193,7 @@ func (l *Ledger) settle(decoded mtm.LSN) (waits bool) {
 	}
 	var unasked []byte
 	if l.unsaved {
-		unasked, _ = json.Marshal(l.unasked) // numbers and booleans always encode
+		unasked, _ = json.Marshal(l.unasked) // Marshal cannot fail, because the records hold only numbers and booleans.
 	}
 	findings, waits := l.findings, len(l.missing) > 0
 	l.findings, l.unsaved = nil, false

@@ -20,14 +20,16 @@ type lockClient struct {
 	lease   *lease
 	metrics *metrics.Locks
 
-	mu          sync.Mutex
-	last        mtm.LockTicket
-	waiting     map[mtm.LockTicket]lockWait
-	tables      map[uint32]map[mtm.TableLock]bool // tables holds the cluster-wide table locks of each session, by process ID.
-	tablesSince time.Time                         // tablesSince is when the map tables was last empty.
+	mu      sync.Mutex
+	last    mtm.LockTicket
+	waiting map[mtm.LockTicket]lockWait
+	tables  map[uint32]map[mtm.TableLock]bool // tables holds the cluster-wide table locks of each session, by process ID.
+	// tablesSince is since when sessions of this node have held cluster-wide table locks without a break. After a long time, a check for deadlocks
+	// across nodes is worthwhile.
+	tablesSince time.Time
 }
 
-// lockWait is an Acquire that has no answer yet.
+// lockWait is a session's request for a cluster-wide lock that has been neither granted nor refused yet.
 type lockWait struct {
 	locks.Request
 	since  time.Time

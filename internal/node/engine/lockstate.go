@@ -15,8 +15,9 @@ import (
 // LockState is a snapshot of the cluster-wide lock manager, as this node sees it.
 type LockState struct {
 	Claims []locks.Claim                // Claims are the locks that this node's sessions hold or wait for.
-	Since  map[mtm.LockTicket]time.Time // Since is when each of this node's waiting requests was made.
-	Waits  []locks.Wait                 // Waits are the lock waits of all nodes. Only the lock master has them.
+	Since  map[mtm.LockTicket]time.Time // Since is when each of this node's waiting requests for a cluster-wide lock was made.
+	// Waits lists which session waits for which in the whole cluster. It is empty except on the node that grants the locks (the lock master).
+	Waits []locks.Wait
 }
 
 // lockQuestion asks the event loop for a LockState, which the loop reads from the state machine between two steps.

@@ -13,7 +13,8 @@ import (
 	"mtm/sql/gateway"
 )
 
-// Links connects a Member to the other parts of the daemon. Except for Upgrade and Describe, no function may block.
+// Links holds what the event loop needs from the rest of the daemon: the gateway, the message queue to the peers, and callbacks. Except for Upgrade
+// and Describe, no function may block.
 type Links struct {
 	Gateway  *gateway.Server
 	NewQueue func(dmq.Sink) (*dmq.Queue, error)
@@ -21,13 +22,16 @@ type Links struct {
 	PeerUp   func(mtm.NodeID)
 	PeerDown func()
 	Status   func(coordinator.Status) // Status is called with each new status of the state machine.
-	Changed  func()                   // Changed is called when the status changes in more than the progress of a recovery.
+	// Changed is called when the node's status has changed, unless the only change is how far the node has caught up on missed commits.
+	Changed func()
 
-	Recovers func(mtm.DatabaseID)        // Recovers is called with the database of each transaction that recovery is about to apply.
-	Describe func(mtm.DatabaseID) string // Describe returns a database's name for the text of an incident. It may block.
+	Recovers func(mtm.DatabaseID) // Recovers is called with the database of each transaction that recovery is about to apply.
+	// Describe returns a database's name, for the report of a write that bypassed replication (an incident). It may block.
+	Describe func(mtm.DatabaseID) string
 }
 
-// Member is the event loop with its drivers, for one run of mtmd as a node of a cluster.
+// Member is the running machinery of a cluster node, for one run of mtmd: the event loop, and the drivers that exchange messages with peers, decode
+// the WAL, and apply and finish transactions.
 type Member struct {
 	Queue    *dmq.Queue
 	Capture  *logrep.Capture
@@ -46,7 +50,8 @@ type Member struct {
 	parts    []func(context.Context) error
 }
 
-// Attach connects the state machine to its drivers. The caller runs the Parts of the result.
+// Attach connects the restored state machine to the drivers that do its I/O: peer messages, logical decoding, and applying and finishing
+// transactions. The caller must run the functions that the result's Parts method returns.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
 	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
@@ -132,7 +137,8 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	return m, nil
 }
 
-// attach gives the commit gate the callbacks through which it tells package logrep about the sessions' transactions.
+// attach gives the commit gate, which admits the sessions' commits, its callbacks into logical decoding (package logrep). They tell decoding which
+// transactions to expect, and let a session yield to other nodes' transactions.
 func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
 	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
 	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }
@@ -171,7 +177,7 @@ func (m *Member) failIfOlder(ctx context.Context) error {
 // Suspend closes the node's links to its peers until Resume, because its PostgreSQL is unavailable for the reason why.
 func (m *Member) Suspend(why error) { m.setUnable(&m.absence.postgres, why) }
 
-// Resume undoes Suspend.
+// Resume reopens the node's links to its peers when its PostgreSQL is available again (see Suspend), unless another reason keeps them closed.
 func (m *Member) Resume() { m.setUnable(&m.absence.postgres, nil) }
 
 // StayAway closes the node's links to its peers because of the disk problem why. A call with nil lifts that.

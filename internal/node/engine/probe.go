@@ -19,7 +19,9 @@ const (
 	// probeLimit is the timeout after which a latency probe fails, and its connection is closed. It is short enough that a node is not excluded
 	// as slow when only the probe's backend is frozen.
 	probeLimit = 2500 * time.Millisecond
-	heavyWAL   = 4 << 20 // heavyWAL is the WAL rate, in bytes a second, above which the node counts as loaded.
+	// heavyWAL is the WAL rate, in bytes a second, above which the node counts as doing heavy work, which raises its threshold
+	// for being excluded as slow.
+	heavyWAL = 4 << 20
 )
 
 // probeSetup sets the probe's timeout, and makes its commit wait for all that a PREPARE TRANSACTION waits for, including a synchronous standby.

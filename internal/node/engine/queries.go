@@ -24,7 +24,7 @@ type outcomeQuestion struct {
 type outcomeAnswer struct {
 	coordinator.Action
 	to        chan outcomeAnswer
-	outcome   string // outcome is the result of coordinator.Node.Outcome.
+	outcome   string // outcome is "committed", "aborted", "in progress", or "" if the state machine does not know (coordinator.Node.Outcome).
 	inJournal bool
 }
 
@@ -81,8 +81,9 @@ func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
 type caughtAsk struct {
 	coordinator.Tick // Tick is embedded only to make caughtAsk an event. Its time is unused.
 	at               notify.Position
-	caught           chan struct{} // caught is closed when this node has reached the position at.
-	gone             <-chan struct{}
+	// caught is closed when this node has finished all the transactions that another node had committed at the position at.
+	caught chan struct{}
+	gone   <-chan struct{}
 }
 
 // Caught blocks until this node is online, and has finished all transactions in at, a position that HaveNow returned on another node.

@@ -14,19 +14,27 @@ import (
 // transaction is finished here (coordinator/readers.go). No pledge is given while a reader is active, and no reader begins during a pledge. Each
 // side sets its own flag before it checks the other's, so they cannot miss each other.
 type readers struct {
-	// lease supplies the clock, and the waiting, timeout and refusal that blocked readers share with those that wait for the read lease.
-	lease   *lease
-	waited  func()
-	enabled bool // enabled is true if the node may give pledges (Config.ReadersWait).
+	// lease is the node's read lease. A reader that is blocked until a commit is finished here uses its clock, and waits, times out and is refused
+	// in the same way as a reader that waits for the lease.
+	lease  *lease
+	waited func()
+	// enabled is true if the node may promise to block its readers until it has finished a commit, so that the writer need not
+	// wait (Config.ReadersWait).
+	enabled bool
 
-	active  atomic.Int64  // active counts the readers that are running, or are waiting to begin.
-	recent  atomic.Uint64 // recent is the time, by the lease's clock, until which more readers are expected.
+	// active counts the clients' requests that are running, or are waiting to begin. While there is one, the node does not promise to block readers.
+	active atomic.Int64
+	// recent is the time, by the lease's clock, until which more clients' requests are expected because one has just ended. Until then the node does
+	// not promise to block readers.
+	recent  atomic.Uint64
 	pledged atomic.Bool
 
-	recallAt uint64 // recallAt is when the origins may next be asked to release this node's pledges. Only the event loop uses it.
+	// recallAt is when this node may next ask other nodes to release it from its promises to block readers. Only the event loop uses it.
+	recallAt uint64
 }
 
-// recentFor is how many milliseconds after a reader the node gives no pledge to block readers. Readers therefore wait at most once in that time.
+// recentFor is how many milliseconds after a client's request the node does not promise other nodes to block readers for their commits. Readers
+// therefore wait for such a commit at most once in that time.
 const recentFor = 1000
 
 var errPledged = mtm.NotOnline(mtm.StatusIsolated, "It has not finished a commit that another node may have acknowledged.")
@@ -49,13 +57,13 @@ func (r *readers) Leave() {
 	r.active.Add(-1)
 }
 
-// present reports whether there are readers, or more are expected.
+// present reports whether a client's request is running or waiting on this node, or one has ended so recently that more are expected.
 func (r *readers) present() bool { return r.active.Load() > 0 || r.lease.clock.now() < r.recent.Load() }
 
 func (r *readers) idle() bool { return r.enabled && !r.present() }
 
-// exclude tries to block new readers so that the node can give a pledge, and reports whether it may give one. If so, no reader begins before the
-// next call of follow.
+// exclude tries to block new readers, so that the node can promise to admit none until it has finished a commit. It reports whether the node may
+// promise that. If so, no reader begins before the next call of follow.
 func (r *readers) exclude() bool {
 	if !r.idle() {
 		return false
@@ -64,11 +72,13 @@ func (r *readers) exclude() bool {
 	return r.active.Load() == 0
 }
 
-// recallEvery is the interval, in milliseconds, at which the origins are asked to release this node's pledges while a reader is blocked.
+// recallEvery is the interval, in milliseconds, at which a node with a blocked reader asks the other nodes to release it from its promises to block
+// readers for their transactions.
 const recallEvery = 100
 
-// follow runs after each batch of events. It admits readers once the node has no pledge left, and otherwise asks to release the pledges that
-// block one. Call it before the read lease is published, since a restarted node has pledges from the start.
+// follow runs after each batch of events. It admits readers once the node has no promise to block them (pledge) left. If a reader is
+// blocked, it asks the other nodes to release this node from those promises. Call it before the read lease is published, since a restarted
+// node has pledges from the start.
 func (r *readers) follow(node *coordinator.Node, now uint64) {
 	pledged := node.Pledged()
 	if r.pledged.Swap(pledged) && !pledged {
@@ -84,8 +94,8 @@ func (r *readers) follow(node *coordinator.Node, now uint64) {
 // has not finished.
 func (e *Engine) Readers() gateway.Readers { return e.readers }
 
-// Fresh blocks until this node's PostgreSQL has the commits that were acknowledged on its pledge to block readers. It is for work that a session
-// of another node requests, which does not pass through this node's gateway.
+// Fresh blocks until this node's PostgreSQL has the commits that other nodes may already have acknowledged, relying on this node's promise to block
+// readers meanwhile. It is for work that a session of another node requests, which does not pass through this node's gateway.
 func (e *Engine) Fresh(ctx context.Context) error {
 	defer e.readers.active.Add(-1)
 	if e.readers.Enter() {

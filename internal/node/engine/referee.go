@@ -51,7 +51,8 @@ type RefereeReport struct {
 	Address   string `json:"address"`
 	Reachable bool   `json:"reachable"`
 	Holder    int    `json:"holder"` // Holder is the node that may go on alone by the referee's last answer, or 0 if none may.
-	Floor     uint64 `json:"-"`      // Floor is from the referee's last answer. The referee grants no generation at or below it.
+	// Floor is the generation number at or below which the referee lets no node go on alone, according to its last answer.
+	Floor uint64 `json:"-"`
 }
 
 func (j *judge) report() *RefereeReport {

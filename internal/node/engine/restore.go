@@ -11,7 +11,7 @@ import (
 	"mtm/logrep"
 )
 
-// recoverAfter is how long a recovering node waits for a silent donor before it asks another.
+// recoverAfter is how long a node that is catching up waits for the peer that sends it the missed commits (its donor) before it asks another.
 const recoverAfter = time.Second
 
 // Startup holds what Restore needs, besides the journal, to rebuild the state machine.
@@ -26,7 +26,8 @@ type Startup struct {
 	FindPrepared func(context.Context, mtm.GID) (mtm.DatabaseID, error)
 }
 
-// Restored is a state machine that is ready for Attach.
+// Restored is the protocol's state machine as rebuilt at startup from the journal and from PostgreSQL. Attach then connects it to the peers and
+// to PostgreSQL.
 type Restored struct {
 	node      *coordinator.Node
 	prepared  []mtm.GID // prepared lists mtm's transactions that PostgreSQL held prepared at startup.
@@ -35,8 +36,9 @@ type Restored struct {
 	abilities *abilities
 	presumed  []mtm.GID // presumed lists the transactions that startup treats as committed although the journal has no decision for them.
 
-	from      Startup
-	elsewhere map[mtm.GID]mtm.DatabaseID // elsewhere has the database of each transaction in prepared that is not in the home database.
+	from Startup
+	// elsewhere has the database of each transaction that was found prepared at startup in a database other than the main (home) one.
+	elsewhere map[mtm.GID]mtm.DatabaseID
 }
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.

@@ -11,7 +11,8 @@ import (
 	"mtm/internal/operator/overview"
 )
 
-// slowLingers is how long a member still counts as slow after Status.Slow last listed it, because a generation switch clears that list.
+// slowLingers is how long the event log still treats a member as slow after the status last listed it as slow. A generation switch clears that list,
+// which must not be logged as a recovery.
 const slowLingers = 2 * time.Second
 
 // slowHistory logs an event when a node becomes slow, is excluded and may not rejoin yet, or recovers. Only the event loop uses it: the loop sees

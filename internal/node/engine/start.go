@@ -11,7 +11,8 @@ import (
 	"mtm/coordinator"
 )
 
-// Journal is what Ledger.Start asks the state machine, after the journal is replayed and before the state machine starts.
+// Journal answers what the replayed journal says of prepared transactions, so that Ledger.Start can detect those that were ended by hand. The state
+// machine implements it, and must not have started yet.
 type Journal interface {
 	Standing(mtm.GID) coordinator.Standing
 	Presumed(prepared []mtm.GID) []mtm.GID
@@ -37,12 +38,15 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 		switch {
 		case e.User:
 			if e.Commit && (there || standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted) {
-				// The cluster cannot have ordered this commit, since the announcement of the user's PREPARE was not committed before it.
+				// A user's prepared transaction was committed by hand. The cluster cannot have ordered that, since the transaction that
+				// replicates the user's PREPARE TRANSACTION was not committed before it.
 				l.reportContradiction(e)
 			}
-		case there: // The transaction was prepared again after this end, which is therefore obsolete.
+		// The transaction is prepared now, so this COMMIT or ROLLBACK PREPARED in the WAL belongs to an earlier attempt, and is ignored.
+		case there:
 		case e.Commit && standing == coordinator.StandingUnheard && e.GID.Origin == self:
-			l.suspects[e.GID] = true // This commit is an incident only if decoding shows that it has replicated changes.
+			// The journal does not know this commit. It is reported as made by hand only if decoding shows that it has replicated changes.
+			l.suspects[e.GID] = true
 		case e.Commit && (standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted),
 			!e.Commit && standing == coordinator.StandingCommitted:
 			l.reportContradiction(e)
@@ -52,8 +56,8 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 			l.ends.put(e.GID, e)
 			l.unasked = append(l.unasked, e)
 		case e.Commit:
-			// Record the commit as ordered: the slot may repeat the PREPARE of a user's transaction that e announced, and the resulting order to
-			// abort must have no effect.
+			// Record the commit as one that mtmd ordered. It may have replicated a user's PREPARE TRANSACTION, which the slot may deliver again. The
+			// resulting order to abort must then have no effect.
 			l.ordered.put(e.GID, true)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"mtm/dmq"
 )
 
-// This file takes a running node out of its generation for planned work, and back.
+// This file takes a running node out of the set of committing nodes (its generation) for planned work, such as mtmctl drain, and brings it back.
 
 // maxLull is the longest pause in commits before a planned change of generation.
 const maxLull = 2 * time.Second

@@ -41,6 +41,6 @@ func (u *Users) Check(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func missing(ctx context.Context, conn *pgx.Conn) ([]string, error) {
-	rows, _ := conn.Query(ctx, missingSQL) // CollectRows returns the error
+	rows, _ := conn.Query(ctx, missingSQL) // The error of Query is ignored, because CollectRows returns it too.
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }

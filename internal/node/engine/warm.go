@@ -59,8 +59,8 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 	})
 }
 
-// committedLately returns the drivers of the databases that have committed within warmFor, the most recent first. It returns at most
-// spareDrivers, the number that may run while unused.
+// committedLately returns the databases in which a client of this node has committed within warmFor, the most recent first. It returns at most
+// spareDrivers, the number of databases whose decoding may run while unused.
 func (o *others) committedLately() []*drivers {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -69,7 +69,8 @@ func (o *others) committedLately() []*drivers {
 	return all[:min(len(all), spareDrivers)]
 }
 
-// stopKeepingWarm stops keepWarm from decoding the database of d, until that database's next commit.
+// stopKeepingWarm stops the precautionary decoding of d's database (see keepWarm), by forgetting that it was recently written. The database's next
+// commit turns it on again.
 func (o *others) stopKeepingWarm(d *drivers) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

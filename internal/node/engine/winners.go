@@ -18,8 +18,11 @@ import (
 )
 
 const (
-	winnerPoll = 10 * time.Millisecond // winnerPoll is the interval between reads of pg_stat_activity, which all callers of AwaitWinner share.
-	// advisoryLimit bounds one wait for a session that holds advisory locks, since it may already have released the conflicting one.
+	// winnerPoll is how often pg_stat_activity is read to see whether a transaction that won a conflict has ended. All
+	// waiting losers share each read.
+	winnerPoll = 10 * time.Millisecond
+	// advisoryLimit bounds how long the loser of a conflict waits for a winning session that holds advisory locks, since that session may already
+	// have released the conflicting one.
 	advisoryLimit = time.Second
 )
 
@@ -88,19 +91,23 @@ func (e *Engine) CommitsWith(node mtm.NodeID) bool {
 	return s != nil && s.Generation.Members.Has(node)
 }
 
-// activity polls pg_stat_activity on behalf of all callers of AwaitWinner. It keeps a connection only while there is such a caller.
+// activity polls pg_stat_activity on behalf of all who wait for the winner of a conflict to end (AwaitWinner). It keeps a connection
+// only while somebody waits.
 type activity struct {
-	mu       sync.Mutex
-	users    int
-	advisory int // advisory counts the users that wait for a holder of advisory locks, and so need pg_locks too.
+	mu    sync.Mutex
+	users int
+	// advisory counts the callers that wait for a session to release its advisory locks. While there are any, each poll reads pg_locks too.
+	advisory int
 	conn     *pgx.Conn
 	readAt   time.Time
-	sessions map[uint32]sessionActivity // sessions is the last result, by backend PID. The map is replaced, never modified.
+	// sessions is the last result of reading pg_stat_activity, by backend PID. Callers share the map, so it is replaced, never modified.
+	sessions map[uint32]sessionActivity
 }
 
 type sessionActivity struct {
-	began    int64 // began is the start of the session's transaction in microseconds since 1970, or 0 if it is in none.
-	advisory bool  // advisory is true if the session holds or awaits an advisory lock. It is read only while activity.advisory is above 0.
+	began int64 // began is the start of the session's transaction in microseconds since 1970, or 0 if it is in none.
+	// advisory is true if the session holds or awaits an advisory lock. It is filled in only while somebody waits for a holder of such locks.
+	advisory bool
 }
 
 const activitySQL = `SELECT pid, COALESCE((extract(epoch FROM xact_start) * 1000000)::int8, 0),
@@ -154,7 +161,7 @@ func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after 
 	var pid uint32
 	var one sessionActivity
 	sessions, now := map[uint32]sessionActivity{}, time.Now()
-	rows, _ := a.conn.Query(ctx, activitySQL, a.advisory > 0) // ForEachRow returns its error
+	rows, _ := a.conn.Query(ctx, activitySQL, a.advisory > 0) // The error of Query is ignored, because ForEachRow returns it too.
 	if _, err := pgx.ForEachRow(rows, []any{&pid, &one.began, &one.advisory}, func() error { sessions[pid] = one; return nil }); err != nil {
 		a.disconnect()
 		return nil, err
