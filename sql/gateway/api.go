@@ -36,7 +36,8 @@ type (
 	SoleLocker rowlock.SoleLocker
 	// Precedence describes another node's locking statement that has priority on a table, because it kept losing its rows to other sessions.
 	Precedence = rowlock.Precedence
-	// Writer says whether this node is the elected leader, and which transaction IDs its transactions may commit with.
+	// Writer says whether this node is the leader, which runs all sessions that have mtm.route = leader, and how high their transaction IDs may go.
+	// The limit lets the other nodes advance their own IDs past it, so that IDs do not go back when the leader changes.
 	Writer = drawn.Writer
 	// ClusterDefaults are the cluster-wide default values of session settings.
 	ClusterDefaults = login.ClusterDefaults
@@ -56,7 +57,9 @@ type (
 
 // These are the orders for a session that keeps a transaction open during its commit, because PostgreSQL cannot prepare the transaction.
 const (
-	OrderConfirm = Order(session.OrderConfirm) // confirm that the transaction is still open
+	// OrderConfirm is the commit protocol's request that the session query PostgreSQL, to prove that its unprepared transaction is still open with
+	// all its locks, and so can still commit.
+	OrderConfirm = Order(session.OrderConfirm)
 	OrderCommit  = Order(session.OrderCommit)
 	OrderAbort   = Order(session.OrderAbort)
 )
@@ -73,11 +76,12 @@ type Audit func(ctx context.Context, xid uint32) (sends bool, err error)
 
 // LargeObjects finds out what transactions have done to large objects.
 type LargeObjects interface {
-	// LargeObjects collects the large-object changes of an open transaction that has made its last change. Each call of next returns the argument
-	// for one call of mtm.send_large_objects, and the empty string at the end. next is nil if there is nothing to send. An error refuses the
-	// transaction.
+	// LargeObjects collects the large-object changes of an open transaction that has made its last change; an error fails its commit. Logical
+	// decoding omits such changes, so the session emits them as logical messages for the other nodes, by calls of mtm.send_large_objects. next
+	// returns the JSON argument of each call, which selects a batch of changes, and then the empty string. next is nil if there is nothing to send.
 	LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error)
-	// MissedLargeObjects reports whether LargeObjects was not called for some transaction that needed the call. It must not block.
+	// MissedLargeObjects reports whether a transaction has been refused because it changed a large object unexpectedly, so that the change was not
+	// collected for the other nodes. The gateway then checks every transaction for such changes. MissedLargeObjects must not block.
 	MissedLargeObjects() bool
 }
 
@@ -86,9 +90,10 @@ func RejectsDefinition(code string) bool { return index.RejectsDefinition(code) 
 
 // Indexes builds and drops indexes on all members for CREATE INDEX and DROP INDEX CONCURRENTLY. Such an index is hidden from users meanwhile.
 type Indexes interface {
-	// Build returns when every member has the index ready, and keeps it there until release is called. ctx bounds only the wait.
-	// After release, or a failure, each node drops the index if it is still hidden.
+	// Build makes every member build the index under an internal name, and marked invalid so that no query uses it. It returns when all have done so;
+	// ctx bounds only that wait. After release is called, or a failure, each node drops the index unless it has been given the user's name.
 	Build(ctx context.Context, x HiddenIndex) (release func(), err *mtm.Error)
-	// Drop waits until no reachable member has the hidden index, or until ctx ends.
+	// Drop waits until every reachable member has dropped the index x, or until ctx ends. The index has an internal name and is unused by queries: it
+	// is left from a failed build, or from a DROP INDEX CONCURRENTLY.
 	Drop(ctx context.Context, x HiddenIndex)
 }

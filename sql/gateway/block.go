@@ -9,16 +9,17 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// waitForLock waits for the advisory lock $1, and releases the lock at once. If the statement is cancelled just when it gets the lock, the
-// session keeps a shared lock on a key that nobody else asks for.
+// waitForLock keeps a session busy in PostgreSQL while it really waits in the gateway. It waits for the advisory lock $1, a random key that the
+// gateway holds meanwhile, and releases it at once. A cancel at just that moment leaves the session a shared lock on the key, which is harmless.
 var waitForLock = plan.Declare("pass_lock", "SELECT CASE WHEN pg_catalog.pg_advisory_lock_shared($1::pg_catalog.int8) IS NOT NULL "+
 	"THEN pg_catalog.pg_advisory_unlock_shared($1::pg_catalog.int8) END")
 
 var mayWaitForLock = plan.Declare("may_pass_lock", "SELECT pg_catalog.has_function_privilege('pg_catalog.pg_advisory_lock_shared(pg_catalog.int8)', 'EXECUTE') "+
 	"AND pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock_shared(pg_catalog.int8)', 'EXECUTE')")
 
-// Block keeps the session inside a statement until ctx ends, by making it wait for an advisory lock that the gateway's own connection holds.
-// Without that connection, or if the session's role may not take advisory locks, Block only runs a short query, which resets the idle timeouts.
+// Block keeps a session that waits in the gateway inside a statement until ctx ends, so that pg_cancel_backend() works and idle timeouts do not fire.
+// The statement waits for an advisory lock that the gateway's own connection holds. Without that connection, or if the session's role may not take
+// advisory locks, Block only runs a short query, which resets the idle timeouts.
 func (c jobConn) Block(ctx context.Context) *mtm.Error {
 	may, e := c.Ask(mayWaitForLock)
 	if e != nil || may != "t" {

@@ -15,7 +15,8 @@ import (
 
 // mayCall reports whether a goroutine in role r may itself make c, a blocking call that the session's state machine has requested, instead of
 // starting a worker goroutine. The goroutine that reads the client makes calls that usually return at once. The goroutine that reads PostgreSQL may
-// wait for the outcome of a commit while PostgreSQL owes no answer, because not even the end of the connection would end that wait.
+// wait for the outcome of a commit while PostgreSQL owes no answer. It misses nothing by not reading: even if the connection broke, the session would
+// have to wait for the outcome.
 func (d *driver) mayCall(r role, c session.Call) bool {
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:

@@ -113,8 +113,8 @@ func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in
 	return in, leave, e
 }
 
-// roleOwner is an optional interface of the manager of replicated databases. A manager that implements it also handles the statements of a dump that
-// is being restored. OwnsRole reports whether mtm itself depends on the named PostgreSQL role.
+// roleOwner is an optional interface of the manager of replicated databases, which enables the restore of dumps on all nodes. OwnsRole reports
+// whether mtm itself depends on the named PostgreSQL role, which a dump must then not drop or alter.
 type roleOwner interface{ OwnsRole(name string) bool }
 
 func (f *features) databaseFeature() database.Feature {
@@ -133,7 +133,8 @@ func (f *features) databaseFeature() database.Feature {
 	return feature
 }
 
-// stoppedRestore returns the error that ends the session if its restore of a dump failed to empty the main database, and otherwise nil.
+// stoppedRestore returns the error that ends a session whose restore of a dump would add rows to the old ones, and otherwise nil. The main database
+// holds the cluster's state, so a dump's DROP DATABASE only empties it; the error is for the case that this has failed.
 func (f *features) stoppedRestore() *mtm.Error {
 	if f.stopped.Load() {
 		return database.ErrStopped
@@ -146,7 +147,8 @@ var errCreateHere = &mtm.Error{
 	Hint: "Connect to a replicated database. mtmctl databases lists them.",
 }
 
-// protected describes the replicated databases, which a session of an unreplicated database must not drop, rename or close.
+// protected describes the replicated databases, which a session of an unreplicated database must not drop, rename or close to connections
+// (ALLOW_CONNECTIONS false).
 func (s *Server) protected(ctx context.Context) relay.Protected {
 	p := relay.Protected{Home: s.conf.Database}
 	if s.databases == nil {

@@ -81,8 +81,8 @@ func (s *Server) enlist(ctx context.Context, l *login.Login, cut context.CancelC
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A forwarded client was accepted just before the drain began. A refusal would make it give up the node that it dialed,
-	// so it logs in, and is ended like the sessions before it.
+	// A draining node refuses new clients, except one that another node's gateway has relayed here just before the drain began. A refusal would make
+	// that client give up the other node, so it logs in, and is disconnected between two transactions like any open session.
 	if d.on.Load() && !l.Forwarded && (!l.ClaimsAdmin || l.Mode != login.Replicated) {
 		return errDraining
 	}

@@ -12,9 +12,9 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// driver does the I/O for one session.Session, which is a pure state machine. One goroutine reads the client, and one reads PostgreSQL. A
-// goroutine that has an input takes mu, passes the input to the session, and carries out the effects itself, as far as its role allows.
-// Therefore neither a read nor a commit needs a third goroutine.
+// driver does the I/O for one session.Session, which is a pure state machine. One goroutine reads the client, and one reads PostgreSQL. Each passes
+// what it has read to the session under mu, and itself performs the resulting socket writes and blocking operations, unless waiting for them would
+// keep it from reading for too long. Therefore neither a read nor a commit needs a third goroutine.
 type driver struct {
 	db    *served
 	srv   *Server
@@ -57,10 +57,11 @@ const (
 	// backendReader is the role of the goroutine that reads PostgreSQL's messages. It may wait for a write to the client and for a commit. It writes
 	// to PostgreSQL only what cannot block, because PostgreSQL may itself be waiting for this goroutine to read.
 	backendReader
-	// clientReader is the role of the goroutine that reads the client's messages. It may wait for writes to the client and to PostgreSQL, and for
-	// those short operations during which the client's connection need not be watched.
+	// clientReader identifies the goroutine that reads the client's messages. It may wait for writes to the client and to PostgreSQL, and for
+	// operations that usually return at once, such as getting permission to commit. In a longer wait it would not notice the client disconnect.
 	clientReader
-	// worker is the role of a helper goroutine that reads neither the client nor PostgreSQL, and so may block on any write or call of the session.
+	// worker identifies a helper goroutine that reads neither the client nor PostgreSQL. It may therefore wait for anything on the session's behalf,
+	// such as a socket write, a cluster-wide lock or the outcome of a commit.
 	worker
 )
 
@@ -94,8 +95,9 @@ func (d *driver) standing() session.Standing {
 	return d.session.Standing()
 }
 
-// carryOut performs the socket writes and blocking calls that the session's state machine has asked for. It starts a worker goroutine for those that
-// the calling goroutine, in role r, must not wait for. The caller holds mu, which is released during waits.
+// carryOut performs the socket writes and blocking operations that the session's state machine has asked for. r says what the calling goroutine may
+// wait for: one that reads a socket must soon read again, and a timer's must not wait at all. A new goroutine does the rest. The caller holds mu,
+// which is released during waits.
 func (d *driver) carryOut(r role) {
 	for wrote := false; ; {
 		e := d.session.Effects()
@@ -112,7 +114,8 @@ func (d *driver) carryOut(r role) {
 			d.call(e.Call)
 			continue
 		}
-		if e.Call != nil { // a client that does not read must not delay the call
+		if e.Call != nil {
+			// The blocking operation, such as a step of a commit, gets its own goroutine: the write below stalls if the client does not read.
 			d.spawn(func() { d.call(e.Call) })
 		}
 		switch {
@@ -193,7 +196,8 @@ func (d *driver) syncWithSession() {
 	d.changed.Broadcast()
 }
 
-// tick lets the session do whatever is due by now, such as ending for a drain. It is safe to call at any time.
+// tick lets the session act on its expired deadlines, and disconnect an idle client if the node is being taken out of service (drained). It is safe
+// to call at any time.
 func (d *driver) tick() {
 	d.input(bystander, func(s *session.Session) {
 		d.timerAt = time.Time{}

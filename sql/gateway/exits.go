@@ -24,8 +24,9 @@ func newExits() exits {
 	return exits{turns: semaphore.NewWeighted(int64(2 * runtime.NumCPU())), patience: 10 * time.Second, longest: 50 * time.Millisecond}
 }
 
-// end waits for a turn, sends Terminate to the PostgreSQL process behind backend, and closes backend. The channel ended is closed when
-// PostgreSQL has closed its side, which is the last step of the process. When ctx is done, end waits for nothing.
+// end sends Terminate to the PostgreSQL process behind backend, and closes backend. It first queues behind other ending sessions, so that only a few
+// processes exit at a time. The channel ended is closed when PostgreSQL has closed its side, which is the last step of the process. When ctx is done,
+// end waits for nothing.
 func (e exits) end(ctx context.Context, backend net.Conn, ended <-chan struct{}) {
 	defer func() { _ = backend.Close() }()
 	select {

@@ -30,8 +30,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// features holds the parts of a session that lie outside its state machine. It implements the state machine's session.Env, and is itself the
-// last plan.Feature in the session's list.
+// features holds a session's plug-ins, which add the gateway's own SQL around the client's statements, for example for cluster-wide locks and LISTEN.
+// It gives the session's state machine the clock and the node's state (session.Env). It is also the last plug-in itself, which checks an operator's
+// role.
 type features struct {
 	plan.Passive
 	d *driver
@@ -145,8 +146,8 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask":
-		// This notice (schema.AskNotice, AskMessage) means that a function of schema mtm has submitted a request for mtmd to answer.
-		// Asked makes mtmd look for requests that SQL functions have submitted. A client that forges the notice only makes it look in vain.
+		// This notice (schema.AskNotice, AskMessage) means that an SQL function such as mtm.outcome() has put a question to mtmd, in the session's
+		// application_name. Asked makes mtmd look for such questions at once. A client that forges the notice only makes it look in vain.
 		if conf.Asked != nil {
 			conf.Asked()
 		}

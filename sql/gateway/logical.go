@@ -13,7 +13,8 @@ import (
 // called after the connection has dropped a slot.
 type Feeds func(context.Context, statement.Replication) *mtm.Error
 
-// SetFeeds sets the check for commands on logical replication slots, and must be called before Run. Without it a slot streams from any node.
+// SetFeeds sets the check that a client's logical replication slot streams only from the node where it first did, because a consumer's WAL position
+// means nothing on another node. It must be called before Run. Without it there is no such check.
 func (s *Server) SetFeeds(feeds Feeds) { s.feeds = feeds }
 
 func (s *Server) serveLogical(ctx context.Context, l *login.Login) {

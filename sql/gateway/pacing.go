@@ -13,8 +13,8 @@ import (
 // Pacer throttles one transaction. Its argument estimates the bytes of WAL written since the last call. It may block for a bounded time.
 type Pacer func(bytes int)
 
-// SetPacers sets the function that creates a Pacer for each large transaction, and must be called before Run. The Pacer must not block while
-// hurried returns true.
+// SetPacers sets the function that creates a Pacer for each large transaction, which slows its writes so that logical decoding keeps up. The Pacer
+// must not block while hurried returns true, that is, while the transaction is being aborted, cancelled or committed. Call SetPacers before Run.
 func (s *Server) SetPacers(pacers func(hurried func() bool) Pacer) { s.pacers = pacers }
 
 // These constants estimate the WAL that a transaction writes: per changed row, and per byte of COPY data.

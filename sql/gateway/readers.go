@@ -10,10 +10,11 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Readers is notified when sessions begin and cease to use PostgreSQL. A node that no session uses may lag behind acknowledged commits.
+// Readers is notified when sessions begin and cease to use PostgreSQL. While no session uses this node, other nodes may report a commit to their
+// clients without waiting for its COMMIT PREPARED here, which saves a round trip. The next reader must then wait for it.
 type Readers interface {
-	// Enter registers a session that is about to read, and reports whether this node has yet to finish commits that other nodes have acknowledged.
-	// The node falls no further behind until Leave is called. Neither method blocks.
+	// Enter registers a session that is about to read, and reports whether commits that other nodes have reported to their clients are not yet
+	// visible on this node. Until Leave is called, new commits wait for this node's COMMIT PREPARED before they are reported. Neither method blocks.
 	Enter() (lags bool)
 	Leave()
 	// CatchUp waits until this node has finished the commits that other nodes have acknowledged, so that a reader sees them. It is called between
@@ -25,8 +26,8 @@ type Readers interface {
 // must be called before Run.
 func (s *Server) SetReaders(r Readers) { s.readers = r }
 
-// read registers a reader, and waits until the node has finished the acknowledged commits of other nodes. It is for logins and replication
-// connections; ordinary sessions register for each request. The caller must call done even after an error.
+// read notifies s.readers that a session is about to read, and waits until all commits that other nodes have reported to their clients are visible on
+// this node. It is for logins and replication connections; ordinary sessions do so for each request. The caller must call done even after an error.
 func (s *Server) read(ctx context.Context) (done func(), err error) {
 	if s.readers == nil {
 		return func() {}, nil
@@ -51,17 +52,18 @@ func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 	return l.Authenticate(ctx, s.refuses)
 }
 
-// reading says whether a session is registered as a reader, which keeps the node from falling behind the acknowledged commits of other
-// nodes. A session is registered from the first byte of a request until it is idle again, because a request may take many snapshots.
-// driver.mu guards the fields.
+// reading says whether a session is registered as a reader. While a node has readers, other nodes wait until a commit is visible there before they
+// report it to their client. A session is registered from the first byte of a request until it is idle again, because a request may take many
+// snapshots. driver.mu guards the fields.
 type reading struct {
 	entered bool
-	// lags is set if the node had unfinished commits of other nodes when the session's request began, and is not known to have finished them since.
+	// lags is set if, when the session's request began, this node had yet to run COMMIT PREPARED for transactions that other nodes had reported as
+	// committed. It is cleared once the node is known to have caught up.
 	lags bool
 }
 
-// startReading registers the session as a reader, unless it is one already, so that the node falls no further behind the acknowledged commits of
-// other nodes. It is called before each input of the client.
+// startReading registers the session as a reader, unless it is one already. Other nodes then wait until a commit is visible on this node before they
+// report it to their client. It is called before each input of the client.
 func (d *driver) startReading() {
 	if r := &d.reading; d.srv.readers != nil && !r.entered {
 		r.entered, r.lags = true, d.srv.readers.Enter()
@@ -79,8 +81,9 @@ func (d *driver) stopReading() {
 // while the node is in trouble.
 const briefWait = time.Second
 
-// admit checks that the node has its read lease before a statement runs, unless the session is an operator's. leased means that the lease must
-// be checked again when the answer is sent.
+// admit checks, before a statement runs, that the node has its read lease: a majority's short-lived assurance that the others are not committing
+// without it. An administrator's session is exempt. leased means that the lease must be checked again when the answer is sent, because it may expire
+// meanwhile, and the answer be stale.
 func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err error) {
 	commits := d.db.conf.Commits
 	if c.Brief {
@@ -100,8 +103,8 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 
 var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
-// catchUp waits until the node has finished the acknowledged commits of other nodes. An operator's session, or a request that reads no table
-// (c.Optional), waits only for briefWait, and then continues with a warning.
+// catchUp waits until all commits that other nodes have reported to their clients are visible on this node. An operator's session, or a request that
+// reads no table (c.Optional), waits only for briefWait, and then continues with a warning.
 func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 	limited, lenient := ctx, c.Optional || d.features.admin.Load()
 	if lenient {
@@ -115,7 +118,8 @@ func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 	case !lenient || ctx.Err() != nil:
 		return err
 	case limited.Err() != nil:
-		// The client is warned of stale data only after a timeout. Any other error means that the node is not online, and promises no fresh data.
+		// The brief wait for other nodes' commits to become visible has timed out, so the client is warned of stale data. If the wait fails for
+		// another reason, the node is not online, where fresh data is not promised anyway, and there is no warning.
 		jobConn{d}.Warn(errLags)
 	}
 	return nil

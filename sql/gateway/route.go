@@ -34,7 +34,7 @@ func exportClient(c login.Client) Client {
 	return Client{Addr: c.Addr, TLS: (*ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
 }
 
-// Router finds the leader, and connects this gateway to the leader's.
+// Router finds the leader, the node that is elected to run all sessions with mtm.route = leader, and relays such sessions to that node's gateway.
 type Router interface {
 	// Route waits, for a bounded time, until there is a leader that accepts a session, and returns the route to it.
 	Route(ctx context.Context) (Route, *mtm.Error)
@@ -46,10 +46,12 @@ type Router interface {
 
 // Route connects one session to the leader's gateway.
 type Route struct {
-	// Term ends when the session must end, because the leader changes.
+	// Term ends when the node that runs this session ceases to be the elected leader. The session must then end, because all sessions with mtm.route
+	// = leader have to run on one node.
 	Term context.Context
-	// Relay relays the client, whose startup packet has been read, to the leader until the session ends. It sends the leader packet and about
-	// first. Relay is nil if this node is the leader.
+	// Relay passes the client's connection through to the leader, the node that runs all routed sessions, until the session ends. It first sends that
+	// node the client's startup packet, which has already been read, and about, the client's address and TLS state. Relay is nil if this node is the
+	// leader.
 	Relay func(ctx context.Context, client net.Conn, packet []byte, about Client)
 	// Done is called when the session has ended.
 	Done func()
@@ -59,7 +61,8 @@ type Route struct {
 type Forwarded struct {
 	*net.UnixConn
 	Client Client
-	// Route says when the relayed session must end because the leader changes. Its Relay is nil, because this node is the leader.
+	// Route has the context Term, which ends when this node ceases to be the elected leader and must end the session. Route.Relay is nil, because the
+	// session runs here and is not passed on to another node.
 	Route Route
 }
 

@@ -83,9 +83,11 @@ func (s *Server) LastGID(pid int32) mtm.GID { return s.standing(pid).Last }
 
 // Standing holds the facts about a local session that decide whether it wins a conflict with a remote transaction.
 type Standing struct {
-	Direct             bool    // the process is not a session of the gateway; no other field is set
-	TableLock          bool    // the transaction has run DDL, TRUNCATE or LOCK TABLE
-	SessionLock        bool    // the session holds a cluster-wide session-level advisory lock, as migration tools do, which cannot retry
+	Direct    bool // the process is not a session of the gateway; no other field is set
+	TableLock bool // the transaction has run DDL, TRUNCATE or LOCK TABLE
+	// SessionLock is set if the session holds a cluster-wide session-level advisory lock. Migration tools take such locks, and cannot retry an
+	// aborted transaction, so the session is favored in conflicts.
+	SessionLock        bool
 	KeepsAdvisoryLocks bool    // the session may hold an advisory lock that is cluster-wide, or that an abort would not release
 	Committing         bool    // the node has admitted the transaction to commit, and the session is not yet waiting for the outcome
 	FirstTry           uint64  // if the client is retrying after a conflict, the timestamp of its first attempt (older wins); otherwise 0
@@ -94,8 +96,8 @@ type Standing struct {
 	// Tentative is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks. Aborting the
 	// session (Doom) then only undoes the statement and runs it again.
 	Tentative bool
-	// Retreated is when the session last undid a statement to release its row locks, or lost a conflict. A lock wait that was observed
-	// earlier may be over by now.
+	// Retreated is when the session last undid a statement to release its row locks, or lost a conflict with another node's transaction. A remote
+	// transaction that was seen waiting for this session's locks before that time may no longer be blocked.
 	Retreated time.Time
 	// Aborted is set once the gateway has begun to abort the transaction, which may still hold its locks.
 	Aborted bool
@@ -121,13 +123,16 @@ type RowTitle uint8
 // These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. RowsEntitled means
 // that the statement may keep its row locks.
 const (
-	RowsUndecided = RowTitle(rowlock.Undecided) // it is not known yet whether the statement may keep its row locks; ask again
+	// RowsUndecided means that it is not known yet whether the statement has locked a row that another session holds cluster-wide, and so must be
+	// undone. The caller should call Server.RowTitle again later.
+	RowsUndecided = RowTitle(rowlock.Undecided)
 	RowsEntitled  = RowTitle(rowlock.Entitled)
 	RowsIntruding = RowTitle(rowlock.Intruding) // the statement has locked a row whose cluster-wide lock another session holds
 )
 
-// RowTitle reports whether the statement of PostgreSQL process pid may keep its row locks, or has locked a row that another session holds
-// cluster-wide. blocked is a remote transaction that was seen waiting for the statement, at some moment later than after. RowTitle does not wait.
+// RowTitle reports whether the running statement of PostgreSQL process pid may win a lock conflict against the remote transaction blocked. It may not
+// if it has locked a row that another session holds cluster-wide. RowTitle does not wait: it returns RowsUndecided while that is checked, and also if
+// an execution of the statement has ended since after, the time when the conflict was looked up.
 func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) RowTitle {
 	if d := s.driverOf(pid); d != nil {
 		return RowTitle(d.features.rows.Title(blocked, after))
@@ -146,8 +151,8 @@ func (s *Server) KeepsAdvisoryLocks(pid int32) bool {
 	return granted || d.view().SessionLocks
 }
 
-// ClaimRows makes all sessions take the cluster-wide locks for the rows that they locked while no other node ran locking statements
-// (Config.SoleLocker).
+// ClaimRows makes all sessions take the cluster-wide row locks that they have put off. Those are needless while only this node runs statements such
+// as SELECT FOR UPDATE (Config.SoleLocker), so ClaimRows is called when another node is about to run one.
 func (s *Server) ClaimRows(ctx context.Context) {
 	var claims sync.WaitGroup
 	defer claims.Wait()
@@ -161,8 +166,9 @@ func (s *Server) ClaimRows(ctx context.Context) {
 // MaxPrecedence is the longest time for which one statement's priority on a table can make the locking statements of other nodes wait.
 const MaxPrecedence = rowlock.MaxPrecedence
 
-// Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the
-// gateway's own statements meanwhile. behind is the other node's statement with priority that the session is waiting for, or nil.
+// Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the gateway's
+// own statements meanwhile. behind is nil, unless the session is letting another node's statement lock rows of a table first, because other sessions
+// kept taking that statement's rows.
 func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 	d := s.driverOf(pid)
 	if d == nil {
@@ -202,8 +208,8 @@ func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	return ends
 }
 
-// cancelling passes the session an input that may make it cancel its running statement. If send is not nil, the calling goroutine sends that
-// cancel request by send, and waits for it. If send fails, a worker cancels the statement in the usual way.
+// cancelling calls give, which tells the session of an abort or a client's cancel request. If the session then wants its running statement cancelled,
+// the calling goroutine does that by send, and waits. If send is nil or fails, a background goroutine does it by Server.cancelBackend.
 func (d *driver) cancelling(send func() error, give func(*session.Session)) {
 	d.input(bystander, func(s *session.Session) {
 		if give(s); send == nil || !s.TakeCancel() {
@@ -233,7 +239,8 @@ func (s *Server) EndAll(cause *mtm.Error) {
 // errStuck is the error for a client whose transaction is aborted because its PREPARE TRANSACTION took long and delayed a membership change.
 var errStuck = mtm.Conflict("The transaction delayed a change of cluster membership: its deferred triggers were slow or waited for a lock.")
 
-// EndStuck aborts the transactions whose PREPARE TRANSACTION takes long. A transaction whose PREPARE PostgreSQL has not begun yet may survive.
+// EndStuck aborts the transactions whose PREPARE TRANSACTION has taken over 300 ms (more on a slow cluster), because they delay a change of
+// membership. If PostgreSQL has not begun the PREPARE yet, the cancel request may miss it, and the transaction may still commit.
 func (s *Server) EndStuck() {
 	for _, o := range s.all() {
 		if o.driver != nil {

@@ -60,21 +60,22 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
-// serverSQL returns four facts for a login: when the server last loaded its configuration files, whether schema mtm is installed,
-// whether commits must be kept out of pg_stat_statements (before PostgreSQL 17), and whether tables with virtual generated columns
-// need mtm's workaround (from PostgreSQL 18).
+// serverSQL returns four facts for a login: when the server last loaded its configuration files; whether schema mtm is installed; whether each
+// commit's PREPARE TRANSACTION would get its own entry in pg_stat_statements, and flood it (before PostgreSQL 17); and whether mtm must work around
+// the refusal to update published tables that have a virtual generated column and no key (from PostgreSQL 18).
 const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
 	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
 	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
 
-// These pseudo-settings carry facts about the server. PostgreSQL has no settings with these names, so no client can start a session with them.
+// These keys store two facts about the server among a login's settings: whether pg_stat_statements keeps an entry for each PREPARE TRANSACTION, and
+// whether mtm must work around virtual generated columns. PostgreSQL has no settings with these names, so no client can start a session with them.
 const (
 	settingTracksGIDs setting = "tracks gids"
 	settingVirtual    setting = "has virtual columns"
 )
 
-// sessionDefaults returns the settings with which a session of the replicated database would start without the gateway. For a setting that has
-// no value, it adds the cluster's default to both the result and the startup packet st.
+// sessionDefaults returns the settings with which a session of the replicated database would start without the gateway. If nothing sets mtm.route or
+// mtm.sequence_mode, it adds the value configured for the whole cluster, if any, to both the result and the startup packet st.
 func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
 	values := settings{}
 	if in.Own != nil {
@@ -185,8 +186,8 @@ type Defaults struct {
 	Serializable bool // default_transaction_isolation is serializable
 	ChecksClient bool // client_connection_check_interval is not 0
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
-	// Virtual is set if the server has virtual generated columns (PostgreSQL 18), and schema mtm has the workaround that lets sessions update and
-	// delete rows of replicated tables with such a column and no key.
+	// Virtual is set on PostgreSQL 18, which refuses UPDATE and DELETE of a published table that has a virtual generated column and no key, if schema
+	// mtm has the function that gets a session past that check (mtm.allow_changes).
 	Virtual bool
 }
 
@@ -202,7 +203,8 @@ func (a *Login) applyDefaults(st *startup) []byte {
 		if !set {
 			path = BuiltinSearchPath
 		}
-		// RESET and DISCARD ALL return to the value in the startup packet. If the packet has a parameter twice, the later one wins.
+		// For a role named mtm, "$user" is mtm's own schema, whose tables would hide the user's, so it moves to the end of search_path. The value
+		// goes into the startup packet, to which RESET and DISCARD ALL return. If the packet has a parameter twice, the later one wins.
 		st.params = append(st.params, [2]string{string(settingSearchPath), userLast(path)})
 	}
 	return st.guarded()

@@ -159,7 +159,8 @@ func (g *Gate) cannotLookUp(what string, err error) *mtm.Error {
 	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the gateway could not read " + what, Hint: "Try again. The log of mtmd has the cause.", Err: err}
 }
 
-// inertParams are the startup parameters, in lower case, with which a session does nothing before its first statement.
+// inertParams are the startup parameters, in lower case, that are safe to pass to PostgreSQL for a client that may yet be refused. Others can make
+// the session run code as it starts, as session_preload_libraries does.
 var inertParams = []string{"user", "database", "replication", "application_name", "client_encoding", "datestyle", "timezone", "extra_float_digits"}
 
 // refusalBeforeStartup returns an error if the client's startup packet must not reach PostgreSQL. PostgreSQL applies a packet's settings as soon

@@ -15,8 +15,11 @@ import (
 // mtmd opens most of its PostgreSQL sessions on demand, and commits on all nodes wait for them. Therefore clients may not take the last of
 // max_connections. PostgreSQL does the counting, because it also knows the direct connections and those that mtmd has now.
 const (
-	maxKeptFree   = 40 // the most connections kept free for mtmd: enough to apply and finish commits in two databases
-	keptFreeShare = 6  // at most max_connections / keptFreeShare connections are kept free
+	// maxKeptFree is the most of max_connections that clients may not use, so that mtmd can open its own sessions. It is enough for mtmd to apply and
+	// finish other nodes' commits in two replicated databases at once.
+	maxKeptFree = 40
+	// keptFreeShare limits the connections that are withheld from clients, for mtmd's own sessions, to max_connections / keptFreeShare.
+	keptFreeShare = 6
 )
 
 const roomSQL = `SELECT current_setting('max_connections')::int,
@@ -54,8 +57,8 @@ type loginBudget struct {
 	until time.Time
 }
 
-// renew lets half of the connections that are free for clients be taken without a check, for one second. The other half is a margin for direct
-// connections and for mtmd.
+// renew refills the budget of logins that may skip the costly count of PostgreSQL's connections: half of those that r shows free for clients, valid
+// for one second. The other half is a margin for direct connections and for mtmd.
 func (s *loginBudget) renew(r room, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

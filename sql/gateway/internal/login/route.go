@@ -10,7 +10,8 @@ import (
 
 const settingRoute setting = "mtm.route"
 
-// WantsLeader reports whether the session is to be served by the leader.
+// WantsLeader reports whether the session has mtm.route = leader, and so must run on the one node that the cluster has elected for such sessions,
+// whichever node the client connected to.
 func (a *Login) WantsLeader() (bool, *mtm.Error) {
 	switch value := a.values[settingRoute]; strings.ToLower(value) {
 	case "", "local":
@@ -43,7 +44,8 @@ func (a *Login) untrustedForward() *mtm.Error {
 func (a *Login) HandOver() (packet []byte, about Client) {
 	about = a.Client
 	about.Method, about.Trusted = a.method(), a.unasked() == nil
-	// The client is not authenticated yet, but from now on it counts against the leader's limit on such connections, and not against this node's.
+	// The client is about to be relayed to the leader, the node that runs all sessions with mtm.route = leader, which will authenticate it. From now
+	// on it counts against that node's limit on unauthenticated connections, and not against this node's.
 	a.ticket.settle()
 	_ = a.Backend.Close()
 	_ = a.Conn.SetDeadline(time.Time{}) // the leader enforces the startup timeout

@@ -93,7 +93,8 @@ type scramBridge struct {
 	transcript string
 	// clientSigned is SCRAM's AuthMessage as the client signs it, with the client's channel binding.
 	clientSigned string
-	// serverSigned is SCRAM's AuthMessage as PostgreSQL signs it, without channel binding.
+	// serverSigned is SCRAM's AuthMessage as PostgreSQL sees it: without the channel binding that the client's version may have. The gateway needs it
+	// to translate the client's proof, and to verify PostgreSQL's final signature.
 	serverSigned string
 }
 

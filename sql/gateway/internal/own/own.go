@@ -90,7 +90,8 @@ func (o *Conn) Lock(ctx context.Context, key int64) (unlock func(), err error) {
 	}
 	var holder *pgx.Conn
 	unpin := o.kept.Pin()
-	// The query must not be cancelled with ctx, because that would end the connection and release the locks of other callers.
+	// The query must not be cancelled with ctx, because that would end the connection and release the advisory locks that it holds for other clients'
+	// sessions.
 	err = o.Use(context.WithoutCancel(ctx), func(lasting context.Context, conn *pgx.Conn) error {
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -22,8 +22,8 @@ type Wait struct {
 	Waited, Passed time.Duration
 }
 
-// blockAfter is how long a wait may last before the session is made to block in PostgreSQL too. There pg_cancel_backend() can end the wait, and
-// the timeouts of idle sessions do not apply.
+// blockAfter is how long a session may wait in the gateway, such as for a cluster-wide lock, before its backend is made to wait too, on an advisory
+// lock that the gateway holds. Then pg_cancel_backend() can end the wait, and the timeouts of idle sessions do not apply.
 const blockAfter = 20 * time.Millisecond
 
 var timeouts = plan.Once("SELECT pg_catalog.string_agg((EXTRACT(epoch FROM pg_catalog.current_setting(name)::pg_catalog.interval) OPERATOR(pg_catalog.*) 1000)" +
@@ -37,7 +37,8 @@ func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 	if e != nil {
 		return plan.Bare(e)
 	}
-	var idle, idleInBlock, lock, statement time.Duration // in milliseconds
+	// The session's timeouts are scanned as plain numbers of milliseconds, and must be multiplied by time.Millisecond before use.
+	var idle, idleInBlock, lock, statement time.Duration
 	if _, err := fmt.Sscan(answer, &idle, &idleInBlock, &lock, &statement); err != nil {
 		return &mtm.Error{Code: "XX000", Msg: fmt.Sprintf("could not read the session's timeouts from %q", answer), Err: err}
 	}

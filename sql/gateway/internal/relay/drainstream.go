@@ -63,8 +63,8 @@ func (w *Client) Read(b []byte) (int, error) {
 	}
 }
 
-// toServer wraps server so that w tracks the client's messages as they are written to it. It is for a caller that does not read the client by
-// w.Read.
+// toServer wraps server so that w counts the client's requests that await an answer, and so knows when the session is idle and may be ended for
+// maintenance. It is for a caller that does not read the client by w.Read.
 func (w *Client) toServer(server io.Writer) io.Writer { return admitted{w, server} }
 
 type admitted struct {

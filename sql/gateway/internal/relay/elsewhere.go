@@ -21,12 +21,14 @@ var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:
 // session from removing a replicated database.
 type sharedWatch struct {
 	database string // the name of the main replicated database
-	// others lists the replicated databases besides the main one, or returns an error that refuses the client's statement text.
+	// others lists the replicated databases besides the main one. It also checks the client's statement text, and returns an error if that would
+	// create, drop or rename a replicated database from this unreplicated one.
 	others func(text string) ([]string, *mtm.Error)
 	// named is set if the client's last statement text seems to change a server-wide object, such as a role or a grant on a database.
 	named atomic.Bool
-	// zeroed is set after the gateway has overwritten a very long query with zeros, because it might drop or alter a database. PostgreSQL's error for
-	// that message is still to come, and gets a warning with the reason.
+	// zeroed is set after the gateway has overwritten the rest of a partly forwarded query with zeros, so that PostgreSQL rejects it as malformed.
+	// The query was too long to parse, and might drop or alter a database. The client is sent a warning with that reason just before PostgreSQL's
+	// error.
 	zeroed   atomic.Bool
 	restorer *restorer
 }

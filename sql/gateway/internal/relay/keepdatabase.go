@@ -44,8 +44,8 @@ func raising(e *mtm.Error) string {
 		", HINT = "+mtm.QuoteLiteral(e.Hint)+"; END")
 }
 
-// passText copies a Query or Parse of size bytes to dst. If the statement may remove a replicated database, a statement that fails is sent
-// instead.
+// passText copies a client's Query or Parse of size bytes to dst, which leads to PostgreSQL. A statement that may remove a replicated database would
+// do so on this node alone, so PostgreSQL is sent a statement that raises an error instead.
 func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) error {
 	// Earlier messages are flushed first, because the rest of this one may take long to arrive.
 	if src.Buffered() < size {
@@ -122,8 +122,8 @@ func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int
 	var window []byte
 	zeroed := false
 	for size -= 5; size > 0 && err == nil; {
-		// A long query is forwarded in pieces. The last piece is never a short one, so that if it completes a command on a database, there is still
-		// something left to overwrite with zeros.
+		// A long query is forwarded in pieces. If it turns out to drop or alter a database, the rest is overwritten with zeros, so that PostgreSQL
+		// rejects the message. The last piece is never a short one, so that there is always enough left to overwrite.
 		n := min(size, wire.ReadBuffer/2)
 		if size-n < statement.DatabaseCommandSpan {
 			n = size

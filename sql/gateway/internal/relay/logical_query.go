@@ -83,7 +83,8 @@ func (w *walsender) command(ctx context.Context, c statement.Replication, text s
 	switch {
 	case w.cluster.Feeds == nil, c.Action == statement.OtherAction:
 	case c.Action == statement.DropsSlot:
-		// Feeds tells the node of the dropped replication slot. If the call fails, the node notices by itself.
+		// The cluster records which node each logical slot streams from. Once the client has dropped its slot, Feeds updates that record. If the call
+		// fails, the node notices by itself that the slot is gone.
 		defer func() { _ = w.cluster.Feeds(ctx, c) }()
 	case statement.FiltersOrigins(text):
 		e = errOrigins
@@ -139,8 +140,8 @@ func (w *walsender) read(st *statement.Statement, text string) bool {
 	return ok
 }
 
-// unwritten reports whether the transaction has written nothing, and so may commit. Otherwise it rolls the block back, and the client has
-// received an error.
+// unwritten reports whether the transaction has written nothing, and so may commit: a write on a replication connection could not be committed on all
+// nodes. Otherwise it rolls the block back, and the client has received an error.
 func (w *walsender) unwritten() bool {
 	if w.last.status != plan.InBlock {
 		return true

@@ -1,6 +1,6 @@
-// Package relay passes on the sessions that mtm does not replicate: those of unreplicated databases, and physical replication. It only keeps
-// them from removing a replicated database, warns of changes that are not replicated, passes the cluster its part of a restore, and lets a drain
-// end them. It also serves logical replication connections, which commit no write (logical.go).
+// Package relay passes on the sessions that mtm does not replicate: those of unreplicated databases, and physical replication. It only keeps them
+// from removing a replicated database, warns of changes that are not replicated, runs a dump's statements about databases and roles on all nodes, and
+// ends them when the node is taken out of service. It also serves logical replication connections, which commit no write (logical.go).
 package relay
 
 import (

@@ -14,9 +14,10 @@ import (
 	"mtm/sql/statement"
 )
 
-// A dump creates and drops each database while connected to the previous one, which may be the unreplicated template1. Therefore a relayed
-// session offers the cluster those statements of a restore that concern the cluster. The goroutine that reads the client queries PostgreSQL
-// about the session, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and answers the client.
+// A dump creates and drops each database while connected to the previous one, which may be the unreplicated template1. So in an unreplicated database
+// too, the gateway intercepts a dump's statements about databases and roles, to run them on all nodes. The goroutine that reads the client asks
+// PostgreSQL whether the session is restoring a dump, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and
+// answers the client.
 
 // restorer watches a session of an unreplicated database for statements of a dump that is being restored. It hands those that may concern all nodes,
 // such as CREATE DATABASE, to the cluster instead of this node's PostgreSQL.
@@ -27,8 +28,8 @@ type restorer struct {
 	// likely is set once the session may be restoring a dump: the client has mentioned standard_conforming_strings, which every dump sets.
 	likely bool
 
-	// asked passes a statement that may come from a dump to the goroutine that reads PostgreSQL. It holds the statement while a query finds out
-	// whether the session really is restoring a dump.
+	// asked passes a client's statement, such as CREATE DATABASE, to the goroutine that reads PostgreSQL. The statement stays in the channel's buffer
+	// while a query finds out whether the session is restoring a dump, in which case it may have to run on all nodes.
 	asked chan statement.DumpCommand
 	// taken tells the goroutine that reads the client whether the cluster has handled a statement of a dump, which is otherwise relayed to
 	// PostgreSQL. It is closed when the goroutine that reads PostgreSQL ends.
@@ -68,8 +69,9 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	return taken, nil
 }
 
-// intercept is called before each message of PostgreSQL. If the gateway has just queried whether the session is restoring a dump, intercept consumes
-// the result and returns true. During a restore it also lets the cluster handle the client's pending statement, and answers the client.
+// intercept is called before each message of PostgreSQL. If the gateway has held back a client's statement, such as CREATE DATABASE, to query whether
+// the session is restoring a dump, intercept consumes the result and returns true. In a restore it then has the statement run on all nodes, if it
+// concerns them, and answers the client.
 func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.Reader) (bool, error) {
 	if len(r.asked) == 0 {
 		return false, nil
@@ -152,8 +154,8 @@ func (w *Client) markBusy() bool {
 	return true
 }
 
-// unmarkBusy takes back the ReadyForQuery that markBusy made the session expect, so that a drain can end the idle session again. It is for the case
-// that the gateway does not answer the client's statement itself.
+// unmarkBusy undoes markBusy, which counted a held-back statement as awaiting an answer. It is called if the statement is relayed to PostgreSQL after
+// all, which counts it again. Otherwise the session would never look idle, and could not be ended for maintenance.
 func (w *Client) unmarkBusy() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -25,8 +25,8 @@ type Locks interface {
 	// Acquire waits until the session holds key in mode. With try, Acquire returns false instead of waiting for another holder. If ctx ends
 	// first, the request is withdrawn, and the error is 57014.
 	Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error)
-	// Release releases a lock, without blocking. No other session gets the lock until all members have finished the transaction named by after,
-	// which is the session's last transaction that was admitted to commit, or zero.
+	// Release releases a lock, without blocking. after is the session's last transaction that may have committed, or zero. No other session gets the
+	// lock until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
 	Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID)
 	// ReleaseAll releases every cluster-wide lock that the session of process pid holds, and withdraws its waiting requests, without blocking. No
 	// other session gets the locks until all members have finished the transaction named by after.
@@ -80,7 +80,8 @@ type Feature struct {
 
 	// hidden is set once the session has run code that may take an advisory lock without asking the gateway.
 	hidden atomic.Bool
-	// unredirected is set once the client has sent a call of a lock function that was not redirected to schema mtm.
+	// unredirected is set once the client has sent a call such as pg_advisory_lock() that the gateway did not rewrite to mtm's cluster-wide version.
+	// If that statement was prepared, the session may from then on take advisory locks without the gateway's knowledge.
 	unredirected atomic.Bool
 	// used is set once the session has requested an advisory lock, or may have taken one without asking the gateway. Until then the session skips all
 	// tracking of advisory locks, and does not read the fields under mu.
@@ -89,7 +90,8 @@ type Feature struct {
 	holding atomic.Bool
 	// lasting is set while the session holds a cluster-wide advisory lock at session level, which outlasts its transactions.
 	lasting atomic.Bool
-	// hiddenUnlock is set while the running request may release a lock without notifying the gateway.
+	// hiddenUnlock is set while the client's running request may release an advisory lock by PostgreSQL's own functions. Unlike mtm's versions, those
+	// send the gateway no notice, so it must check afterwards which locks remain.
 	hiddenUnlock atomic.Bool
 	// recheck is set after the session may have released advisory locks. When it is next idle, the gateway checks whether any session-level lock
 	// remains. Only the goroutine that reads PostgreSQL's messages uses the field.
@@ -120,10 +122,11 @@ type lockRequest struct {
 	cancel context.CancelFunc
 	// done is closed when the goroutine that acquires the lock and answers the backend has ended. Only then may answer and posts be read.
 	done chan struct{}
-	// answer is the key of the advisory lock that the gateway's own connection takes to signal the result to the backend, which polls for it. The key
-	// is the request's ticket number if the lock was granted, and ticket+1 if it is busy.
+	// answer tells the backend whether it got the cluster-wide lock that it asked for. The gateway takes a second advisory lock with this key, which
+	// the backend polls for. The key is ticket, a number that the backend chose, for "granted", and ticket+1 for "busy".
 	answer int64
-	// posts counts how often the gateway has taken the advisory lock that signals its answer to the backend. It must unlock as many times.
+	// posts counts how often the gateway has taken the advisory lock that the backend polls for, to learn whether its cluster-wide lock was granted.
+	// The gateway repeats that in case its connection has broken, and must unlock as many times.
 	posts int
 }
 
@@ -178,8 +181,8 @@ func (a *Feature) Notice(notice []byte) bool {
 	return true
 }
 
-// note records that the backend may have released advisory locks, so that the gateway must check which cluster-wide locks to release. unlocks stands
-// for locks of either level, and undone for transaction-level ones.
+// note records that the backend may have released advisory locks, so that the gateway must check which cluster-wide locks to release. unlocks reports
+// a possible explicit unlock, as by pg_advisory_unlock() or DISCARD ALL. undone reports a commit or rollback, which ends transaction-level locks.
 func (a *Feature) note(unlocks, undone bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -201,8 +204,8 @@ func (a *Feature) beginRequest(r *lockRequest) {
 		if r.answer = r.ticket; !granted {
 			r.answer++
 		}
-		// The gateway signals its answer by holding an advisory lock on its own connection. That connection may break, so it takes the lock again at
-		// intervals until the backend has seen the answer.
+		// The backend learns whether its cluster-wide lock was granted by polling for another advisory lock, r.answer, which the gateway holds on its
+		// own connection. That connection may break, so the gateway takes r.answer again at intervals until the backend has seen it.
 		for e == nil && ctx.Err() == nil {
 			if e = a.Signals.postAnswer(r.answer); e == nil {
 				r.posts++
@@ -223,7 +226,9 @@ func (a *Feature) beginRequest(r *lockRequest) {
 
 // acquire takes the cluster-wide lock that r asks for, unless the session already holds it, and reports whether the lock is granted.
 func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error) {
-	if a.Locks == nil || !a.Enabled() { // the statement was prepared before cluster-wide locks were turned off
+	if a.Locks == nil || !a.Enabled() {
+		// Cluster-wide locks are off, but a statement that was prepared earlier still calls mtm's lock functions. Its request is granted at once, and
+		// the backend takes the lock on this node only.
 		a.hidden.Store(true)
 		return true, nil
 	}
@@ -250,8 +255,9 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 	return true, nil
 }
 
-// endRequest stops serving the backend's pending request for an advisory lock, if any, and releases the lock by which the gateway signalled its
-// answer. taken means that the backend has seen the answer, and holds the lock in PostgreSQL if the request was granted.
+// endRequest stops serving the backend's pending request for a cluster-wide advisory lock, if any. The backend polls for a second advisory lock,
+// whose key means "granted" or "busy"; endRequest releases that one. taken means that the backend has seen the answer, and holds the requested lock
+// in PostgreSQL if it was granted.
 func (a *Feature) endRequest(taken bool) {
 	a.mu.Lock()
 	r := a.request
@@ -279,7 +285,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	if typ == 'Z' {
 		a.endRequest(false)
 		last, unlocks := a.Owner.AnswersLast(), a.hiddenUnlock.Load()
-		// In a pipeline, a statement that releases an advisory lock may still follow this ReadyForQuery. Only the last one clears the flag.
+		// hiddenUnlock says that a statement already sent may release an advisory lock unreported. In a pipeline that statement may run after this
+		// ReadyForQuery, so the flag is cleared only by the last ReadyForQuery that is outstanding.
 		if last {
 			a.hiddenUnlock.Store(false)
 		}
@@ -300,7 +307,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	default:
 		return
 	}
-	// In a pipeline no ReadyForQuery need follow a commit or a rollback, so its locks are released as soon as no further message is buffered.
+	// In a pipeline no ReadyForQuery need follow a commit or a rollback, so the ended transaction's cluster-wide advisory locks are released here. If
+	// more of PostgreSQL's messages have already arrived, that is put off, since a ReadyForQuery may be among them.
 	if !more {
 		a.releaseEnded(0)
 	}
@@ -330,8 +338,9 @@ func (a *Feature) Close() {
 	}
 }
 
-// releaseEnded releases the cluster-wide locks that the backend no longer holds. status is the transaction status of a ReadyForQuery if the
-// backend is known to run nothing, and otherwise 0. During a commit releaseEnded does nothing, because the locks must last until the outcome.
+// releaseEnded releases the cluster-wide advisory locks that the backend no longer holds in PostgreSQL. status is the transaction status of a
+// ReadyForQuery, or 0 if the backend may be running a statement. During a commit releaseEnded does nothing, because the locks must last until the
+// nodes have decided to commit or abort.
 func (a *Feature) releaseEnded(status byte) {
 	if !a.used.Load() {
 		return
@@ -354,7 +363,9 @@ func (a *Feature) releaseEnded(status byte) {
 			time.AfterFunc(releaseRetry, func() { a.releaseEnded(0) })
 			return
 		}
-		if committing, after = a.Owner.Committing(); committing { // PREPARE TRANSACTION may have taken the locks from the backend meanwhile
+		if committing, after = a.Owner.Committing(); committing {
+			// A commit may have begun during the query above. Its PREPARE TRANSACTION moves locks from the backend to the prepared transaction, so
+			// they look released although they must last until the commit is decided.
 			return
 		}
 	}
@@ -374,8 +385,9 @@ func (a *Feature) mustRead(status byte) bool {
 	return false
 }
 
-// removeEnded removes the locks that have ended from held, and returns them. If read is set, local lists the locks that the backend still holds.
-// The caller holds mu.
+// removeEnded removes from held, the session's cluster-wide advisory locks, those that the backend has released in PostgreSQL, and returns them. If
+// read is set, PostgreSQL was queried, and local lists the locks that remain. Otherwise just the transaction-level locks count as released. The
+// caller holds mu.
 func (a *Feature) removeEnded(local []mtm.AdvisoryLock, read bool, status byte) (ended []mtm.AdvisoryLock) {
 	stays := make(map[mtm.AdvisoryLock]bool, len(local)+1)
 	for _, lock := range local {

@@ -11,9 +11,10 @@ import (
 	"mtm/sql/statement"
 )
 
-// A committing transaction sends the advisory locks of its backend to the other nodes, whose apply workers take them. This covers the calls that
-// the gateway cannot redirect (in functions, triggers and DO): of two holders whose transactions overlap, at most one commits. Locks that the
-// cluster has granted are sent too, because the other holder may have taken its lock by such a call.
+// A committing transaction sends the advisory locks of its backend to the other nodes, whose apply workers take them. This covers calls such as
+// pg_advisory_lock() in functions, triggers and DO, which the gateway cannot rewrite to mtm's cluster-wide versions: of two holders whose
+// transactions overlap, at most one commits. Locks that the cluster has granted are sent too, because the other holder may have taken its lock by
+// such a call.
 
 // emitSQL returns a query that emits advisory locks as a logical message for the other nodes. from is a FROM item with the columns classid,
 // objid, objsubid and mode, as in pg_locks.
@@ -35,8 +36,8 @@ var (
 		"(SELECT pg_catalog.string_to_array(pg_catalog.unnest($1::pg_catalog.text[]), ' ')) t (l)) l (classid, objid, objsubid, mode)"))
 )
 
-// Observe implements plan.Feature. It notes a statement with lock calls that is parsed while advisory locks are local: if prepared, that
-// statement keeps calling PostgreSQL's own functions, even after the locks become cluster-wide.
+// Observe implements plan.Feature. It notices a call such as pg_advisory_lock() that is parsed while cluster-wide locks are turned off. If prepared,
+// that statement keeps locking on this node only, even after they are turned on. The session's commits must then find its locks in pg_locks.
 func (a *Feature) Observe(e plan.Event) {
 	if slices.ContainsFunc(e.Stmts, func(st *statement.Statement) bool { return st.Body.Effects&plan.TakesLock != 0 }) && !a.Redirects() {
 		a.unredirected.Store(true)
@@ -72,9 +73,9 @@ func (a *Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// Closing implements plan.Feature. It makes a committing transaction send its advisory locks to the other nodes. In a client's own two-phase
-// commit, session-level locks are left out: the prepared transaction would keep them on the other nodes after the session has released them, and
-// would block the transaction that ends it.
+// Closing implements plan.Feature. It makes a committing transaction send its advisory locks to the other nodes. A client's own PREPARE TRANSACTION
+// leaves out session-level locks, which the prepared transaction would keep on the other nodes after the session has released them. They would also
+// block the session's COMMIT PREPARED or ROLLBACK PREPARED, which mtm replicates as a separate transaction.
 func (a *Feature) Closing(c *plan.Closing) {
 	s := c.State
 	if !s.Node.ClusterLocks {

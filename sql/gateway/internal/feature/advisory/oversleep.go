@@ -11,9 +11,9 @@ import (
 // overdue is how long a backend may leave the answer to its lock request unread before the gateway checks whether it is stuck in pg_sleep.
 const overdue = 2 * time.Second
 
-// overslept returns an error for a session that has not read the answer to its lock request, if its process is still in pg_sleep. pg_sleep uses
-// the wall clock, so setting the clock back prolongs the sleep by as much. All nodes would wait that long for the locks that the session is
-// granted meanwhile.
+// overslept returns an error if the backend pid is still in pg_sleep long after its request for a cluster-wide lock was answered. mtm's lock
+// functions poll for the answer, and call pg_sleep in between. pg_sleep uses the wall clock, so setting the clock back prolongs the sleep by as much,
+// and all nodes would wait that long for the granted lock.
 func overslept(conn *own.Conn, pid int32) *mtm.Error {
 	sleeps, _ := conn.Holds(fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_get_activity(%d) WHERE wait_event = 'PgSleep')", pid))
 	if !sleeps { // also if the lookup in PostgreSQL has failed: the caller checks again later

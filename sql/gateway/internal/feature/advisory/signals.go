@@ -22,8 +22,8 @@ type Signals struct {
 	Log  *slog.Logger
 }
 
-// postTries limits the gateway's attempts to take the advisory lock that signals its answer to a backend's lock request. An attempt can fail because
-// the backend, which polls for that lock, holds it for a moment.
+// postTries limits the gateway's attempts to answer a backend's request for a cluster-wide lock. The gateway answers by taking an advisory lock whose
+// key means "granted" or "busy". An attempt can fail because the backend polls by taking that lock for a moment.
 const postTries = 1000
 
 // postAnswer takes the advisory lock by which a waiting backend learns the answer to its request.
@@ -47,8 +47,8 @@ func (s Signals) postAnswer(key int64) *mtm.Error {
 	return &mtm.Error{Code: "55000", Msg: "could not take a cluster-wide advisory lock", Hint: "Try again. The log of mtmd has the cause.", Err: err}
 }
 
-// withdrawAnswer releases the advisory lock that postAnswer took. An error is ignored: it means that the connection is broken, and its locks are
-// gone.
+// withdrawAnswer releases the advisory lock key, which the gateway held to tell a polling backend whether its cluster-wide lock was granted. An error
+// is ignored: it means that the connection is broken, and its locks are gone.
 func (s Signals) withdrawAnswer(key int64) {
 	_ = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)

@@ -44,7 +44,8 @@ const analyzeSettingsSQL = `SELECT pg_catalog.encode(pg_catalog.convert_to(pg_ca
 	'Settings', pg_catalog.json_object_agg(name, pg_catalog.current_setting(name)))::pg_catalog.text, 'UTF8'), 'hex')
 FROM pg_catalog.unnest('{search_path,default_statistics_target,vacuum_cost_delay,vacuum_cost_limit,lock_timeout,statement_timeout}'::pg_catalog.text[]) name`
 
-// Statement implements plan.Feature. It records an ANALYZE for the other nodes. Outside a transaction block, the client waits for all nodes.
+// Statement implements plan.Feature. It remembers a client's ANALYZE in f.open, for the other nodes to repeat when the transaction has ended. Outside
+// a transaction block, the client gets its answer only after all nodes have run the ANALYZE.
 func (f *Feature) Statement(p *plan.Plan) {
 	if p.Analysis == nil {
 		return

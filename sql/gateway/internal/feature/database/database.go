@@ -24,7 +24,8 @@ type Command struct {
 	Restores statement.DumpStep
 	Text     string // the statement, in UTF-8
 	Relayed  bool   // the session's database is not replicated
-	// Single is set if a restored statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's.
+	// Single is set if the statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's. Only
+	// pg_dumpall's may empty the main database while connected to it: that restore has dropped other databases by then, and must go on.
 	Single bool
 }
 
@@ -37,8 +38,8 @@ type Feature struct {
 	// Run executes a command on all nodes, or returns false if the command concerns only this node. In both cases the error may be just a notice
 	// or a warning (see IsRemark).
 	Run func(context.Context, Command) (taken bool, _ *mtm.Error)
-	// OwnsRole reports whether mtm itself depends on the named PostgreSQL role, such as mtm_admin. If it is nil, restores of dumps get
-	// no special handling.
+	// OwnsRole reports whether mtm itself depends on the named PostgreSQL role, such as mtm_admin, which the restore of a dump must then not drop or
+	// alter. If OwnsRole is nil, a dump's statements are treated like any others.
 	OwnsRole func(name string) bool
 }
 
@@ -53,7 +54,8 @@ func (f Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// ofDump plans a statement that the cluster handles only if the session is restoring a dump. In any other session the statement runs as usual.
+// ofDump intercepts a dump's statements about databases, tablespaces and mtm's own roles, so that the cluster can run them on all nodes, adapt them
+// or skip them. If the session turns out not to be restoring a dump, the statement runs as usual.
 func (f Feature) ofDump(p *plan.Plan) {
 	text := p.Own()
 	parsed := statement.ParseDumpCommand(text)

@@ -42,14 +42,15 @@ func Read(answer string) (c Command, readOnly bool) {
 // IsRemark reports whether e, a result of Feature.Run, is a notice or a warning.
 func IsRemark(e *mtm.Error) bool { return e != nil && (e.Code == mtm.CodeSuccess || e.Code == "01000") }
 
-// ErrStopped ends a session whose restore has failed to empty the main database. After a mere error, psql would continue the restore.
+// ErrStopped ends a session that restores a dump, if the dump's DROP DATABASE of the main database has failed. That database holds the cluster's
+// state, so mtm empties it instead of dropping it. After a mere error, psql would continue, and add the dump's rows to the old ones.
 var ErrStopped = &mtm.Error{
 	Code: "55000", Msg: "terminating the restore, which would add its rows to the old ones",
 	Hint: "Remove the cause of the last error, and restore the dump again.",
 }
 
-// Stops reports whether c is a restore's DROP DATABASE of the main database home, and has failed with result. The session must then end with
-// ErrStopped.
+// Stops reports whether c is a dump's DROP DATABASE of the main database, named home, and has failed with result. The session must then end with
+// ErrStopped, or the rest of the restore would add its rows to the old ones.
 func (c Command) Stops(home string, result *mtm.Error) bool {
 	return c.Restores != 0 && c.Verb == statement.DropDatabase && c.Name == home && result != nil && !IsRemark(result)
 }

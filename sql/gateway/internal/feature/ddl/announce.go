@@ -20,14 +20,15 @@ const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', 
 
 const ddlSettings = `'settings', mtm.ddl_settings($3::pg_catalog.text), 'planner', mtm.planner_settings()`
 
-// ddlEnd announces the end of a DDL statement, and returns the statement's scope, such as "temporary", which schema mtm's event triggers have
-// recorded.
+// ddlEnd marks the end of a DDL statement in the transaction's replicated changes, for the other nodes that replay it. It returns which kind of
+// objects the statement changed, as mtm's event triggers have recorded: "permanent", "temporary" (not to be replayed) or "nothing".
 const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
 
 // These are variants of ddlMessage, the query that announces a DDL statement so that the other nodes can replay it.
 var (
-	// ddlUnlessTemp is the query that announces a DDL statement to the other nodes, and adds whether its target $4 is a temporary relation, which the
-	// event triggers may not report. If the target is temporary, the event triggers need only report whether any other affected object is permanent.
+	// ddlUnlessTemp is the query that records a DDL statement for the other nodes to replay, unless it changes only temporary objects. mtm's event
+	// triggers normally detect that, but may not see the statement's target $4. So the query checks whether $4 is temporary, and if so the statement
+	// is replayed only if the triggers find a permanent object affected too.
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
 		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
@@ -70,11 +71,13 @@ var (
 	swapGuard  = plan.Declare("swap_guard", "SELECT mtm.swap_guard($1::pg_catalog.bool)")
 	keepGuard  = plan.Declare("keep_guard", "SELECT mtm.keep_guard()").Noting(noteScope)
 
-	// End is the step that announces the end of a DDL statement whose start Begin has announced.
+	// End is the query that the gateway runs after a DDL statement, to mark the statement's end in the changes that the other nodes replay. The query
+	// from Begin marks its start.
 	End = plan.Declare("ddl_end", ddlEnd).Noting(noteScope)
 )
 
-// Begin returns the step that announces text to the other nodes, for a DDL statement about an index that the gateway runs itself.
+// Begin returns the query that writes the DDL statement text into the transaction's replicated changes, so that the other nodes replay it. It is for
+// statements about an index that the gateway runs itself, in place of the client's.
 func Begin(s *plan.State, text string) plan.Step {
 	return message.With(text, sqltoken.RunsCode.String(), strconv.Itoa(s.SetCount))
 }

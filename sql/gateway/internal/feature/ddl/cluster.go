@@ -13,7 +13,8 @@ import (
 const mayClusterSQL = `CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000 THEN pg_catalog.has_table_privilege(%[1]s, 'MAINTAIN')
 	ELSE pg_catalog.pg_has_role((SELECT relowner FROM pg_catalog.pg_class WHERE oid = %[1]s), 'USAGE') END`
 
-// partitionsSQL returns a partitioning for table $1 and its index $2, as JSON in hex. It returns no row unless both are partitioned.
+// partitionsSQL expands CLUSTER of the partitioned table $1 by its index $2 into one CLUSTER statement per leaf partition, each with whether the role
+// may run it. The result is a partitioning, as JSON in hex. There is no row unless both table and index are partitioned.
 var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object(
 		'usable', whole.indisvalid AND whole.indpred IS NULL, 'warns', pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000,
 		'leaves', ARRAY(SELECT pg_catalog.json_build_object('sql', pg_catalog.format('CLUSTER %s USING %I', x.indrelid::pg_catalog.regclass, i.relname),

@@ -24,6 +24,8 @@ func trySubscription(p *plan.Plan) {
 		if c.Rollback(); e != nil && (e.Code == mtm.CodeNotSupported || e.Code == mtm.CodeQueryCanceled) {
 			return plan.Bare(e)
 		}
-		return plan.ErrDeclined // the real statement runs next, and raises any other error itself
+		// The dry run without a slot was neither refused as unsupported nor cancelled. The client's own CREATE SUBSCRIPTION runs next, and raises any
+		// remaining error itself.
+		return plan.ErrDeclined
 	})
 }

@@ -6,9 +6,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// A sequence that cycles, or whose values the nodes allocate in blocks, has narrower bounds on each node than the user gave it. These statements
-// restore the user's bounds while code runs that calls PostgreSQL's own setval(), and narrow them again afterwards. They do nothing if schema mtm is
-// not upgraded yet and lacks mtm.lift_bounds.
+// To keep nodes from generating the same values, a sequence that cycles or is allocated in blocks has a narrower MINVALUE and MAXVALUE on each node
+// than the user gave it. setval() would reject a valid value outside them, so these statements restore the user's bounds while code that calls it
+// runs, and narrow them again afterwards. They do nothing if schema mtm is not upgraded yet and lacks mtm.lift_bounds.
 var (
 	liftBlocks, restoreBlocks = plan.Declare("lift_blocks", liftSQL("true, false")), plan.Declare("restore_blocks", liftSQL("false, false"))
 	liftAll, restoreAll       = plan.Declare("lift_bounds", liftSQL("true, true")), plan.Declare("restore_bounds", liftSQL("false, true"))
@@ -23,9 +23,9 @@ var errOwnBounds = &mtm.Error{
 	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
 }
 
-// OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that
-// the value violated only the narrower bounds that mtm gives the sequence on this node. The client then gets 40001, and its retry runs
-// with the bounds that the user defined.
+// OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that the value
+// violated only the narrower bounds by which mtm keeps this node's sequence values apart from other nodes'. The client then gets 40001, and the
+// gateway restores the user's bounds around the retried statement.
 func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	if lifted := f.lifts.Swap(false); lifted || !own {
 		return nil
@@ -34,9 +34,9 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 	return errOwnBounds
 }
 
-// Statement implements plan.Feature. mtm narrows the bounds of some sequences on each node, and Statement restores the user's bounds around code that
-// calls setval(). That locks the sequences, so for a function, which may run often, it happens only after a setval() has failed. For a DO block it
-// happens at once, for the sequences whose values the nodes allocate in blocks.
+// Statement implements plan.Feature. mtm narrows some sequences' bounds on each node to keep the nodes' values apart, so setval() may reject a valid
+// value. Statement restores the user's bounds around code that calls setval(). That locks the sequences, so for a function, which may run often, it
+// happens only after a setval() has failed. For a DO block it happens at once, for the sequences of which each node allocates ranges of values.
 func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {

@@ -1,5 +1,6 @@
 // Package drawn makes a committing transaction report to the other nodes how far it has advanced sequences (package schema, drawn.sql). It also
-// keeps the leader within its range of transaction IDs.
+// refuses a commit on the elected leader whose transaction ID is above the range that the other nodes were told to skip. Both keep numbers from going
+// back when another node writes next.
 package drawn
 
 import (
@@ -12,14 +13,18 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Writer says whether this node is the elected leader, and which transaction IDs its transactions may commit with.
+// Writer says whether this node is the leader, which runs all sessions that have mtm.route = leader, and how high their transaction IDs may go. The
+// limit lets the other nodes advance their own IDs past it, so that IDs do not go back when the leader changes.
 type Writer struct {
-	Leads    bool   // this node is the leader
-	XIDLimit uint64 // the node's transactions may commit only with IDs below this; 0 means no limit
+	Leads bool // this node is the leader
+	// XIDLimit is the end of the range of PostgreSQL transaction IDs that the leader has reserved, or 0 for no limit. Its sessions may commit only
+	// with lower IDs, because the next leader's IDs are only sure to start above the limit.
+	XIDLimit uint64
 }
 
-// standing says whether a committing session was routed to the current leader, to a former leader, or not at all. It is an argument of mtm.drawn, the
-// SQL function that reports how far the transaction has advanced sequences.
+// standing says whether a committing session was routed to the current leader (the node elected to run sessions with mtm.route = leader), to a former
+// one, or not at all. The SQL function mtm.drawn needs it, because only the leader's sessions may commit values of a dense sequence, one whose values
+// are not divided among the nodes.
 type standing string
 
 const (
@@ -34,27 +39,28 @@ var (
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
-// Feature adds the steps by which a session's commits report sequence positions and check the leader's limit on transaction IDs. It also lifts
-// this node's sequence bounds for setval().
+// Feature adds SQL to a session's commits that tells the other nodes how far sequences have advanced, and checks that the elected leader stays within
+// the transaction IDs that it has reserved. For setval(), it also widens a sequence's bounds from this node's share to the user's range.
 type Feature struct {
 	plan.Passive
 	Routed bool // the session has mtm.route = leader, so it runs on the node that was the elected leader at its login
 
 	writer atomic.Pointer[Writer]
-	// lifts is set if a setval() has failed, since the session's last commit, on the narrower bounds that mtm gives a sequence on this node. The
-	// retry then runs with the bounds that the user defined.
+	// lifts is set if a setval() has failed, since the session's last commit, because mtm limits the sequence to this node's share of its values.
+	// When the client retries, the gateway restores the user's MINVALUE and MAXVALUE around the statement.
 	lifts atomic.Bool
 }
 
-// Note records whether the node is the leader, for the session's next commit. It is called once the transaction has been admitted to commit, because
-// a change of leader waits for admitted commits.
+// Note records whether the node is the elected leader, which decides whether the session's next commit may use sequences that are reserved for the
+// leader. It is called once the node has let the commit begin, because a change of leader waits for such commits.
 func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
 	f.lifts.Store(false)
 	w := f.writer.Load()
-	// Sequence positions are not reported if the leader's state is unknown, or if schema mtm is an older version that is not upgraded yet.
+	// The commit does not tell the other nodes how far it has advanced sequences if Note has not yet recorded whether this node is the elected
+	// leader, or if schema mtm is an older version that is not upgraded yet.
 	if w == nil || c.Check != catalog.CheckSuspect {
 		return
 	}
@@ -62,7 +68,8 @@ func (f *Feature) Closing(c *plan.Closing) {
 		c.Before = append(c.Before, plan.Immediate, plan.FireDeferred) // deferred triggers may call nextval(), so they run first
 	}
 	is := other
-	// Only a session that was routed to the leader counts as the leader's. Any other may have used a sequence before its node became the leader.
+	// Some sequences may be used only on the elected leader, and only a session that was routed there (mtm.route = leader) may commit their values.
+	// Any other may have called nextval() before its node became the leader, and so got a value that the former leader used too.
 	if f.Routed && w.Leads {
 		is = leader
 	} else if f.Routed {

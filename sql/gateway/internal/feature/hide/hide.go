@@ -1,5 +1,5 @@
-// Package hide keeps the gateway's prepared statements out of pg_prepared_statements. The rows of mtm in other catalogs are hidden by patches
-// of the statement's text: see statement.Statement.Hide.
+// Package hide keeps the gateway's prepared statements out of pg_prepared_statements. mtm's rows in other catalogs are hidden elsewhere, by rewriting
+// the text of a client's query that reads them: see statement.Statement.Hide.
 package hide
 
 import (

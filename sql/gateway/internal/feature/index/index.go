@@ -1,9 +1,9 @@
 // Package index runs CREATE INDEX, DROP INDEX and REINDEX with CONCURRENTLY on all nodes.
 //
-// For CREATE INDEX and DROP INDEX, gateway.Indexes does the slow work on each node, on an index that is hidden from users. The session then
-// publishes or hides the index in a short transaction (sql/schema, index.sql). That transaction is announced as the statement without
-// CONCURRENTLY, which a node that lacks the hidden index replays. A statement that cannot run concurrently runs without CONCURRENTLY on this
-// node too.
+// For CREATE INDEX and DROP INDEX, gateway.Indexes does the slow work on each node, on a "hidden" index: one with an internal name, marked invalid so
+// that no query uses it. One short transaction turns that into the user's index, or the reverse (sql/schema, index.sql). The other nodes receive that
+// transaction with the statement's text without CONCURRENTLY, which they replay if they lack the hidden index. A statement that cannot run
+// concurrently runs without CONCURRENTLY on this node too.
 package index
 
 import (
@@ -21,7 +21,8 @@ import (
 
 // HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently. All texts are UTF-8.
 type HiddenIndex struct {
-	ID     string `json:"-"`      // 16 hex digits, with which the name of the hidden index ends
+	// ID is 16 hex digits that end the internal name, such as _mtm_build_ID, which the index has while the nodes build or drop it.
+	ID     string `json:"-"`
 	PID    int32  `json:"-"`      // the PostgreSQL process of the session that waits for the index
 	Schema string `json:"schema"` // the name of the index's schema, quoted for use in SQL
 	Table  string `json:"table"`  // the name of the index's table, schema-qualified and quoted for use in SQL
@@ -46,20 +47,24 @@ type indexJob struct {
 }
 
 const (
-	// indexPlan checks whether a CREATE INDEX or DROP INDEX can run concurrently on all nodes, and returns no row if not. Otherwise it returns the
-	// table and the session's role, settings and timeouts, as JSON in hex for an indexJob. Its parameters are indexJob.arguments(text).
+	// indexPlan returns no row if a CREATE INDEX or DROP INDEX cannot run concurrently on all nodes, for example because the role does not own the
+	// table or a user's event trigger would fire. Otherwise it returns the table and the session's role, settings and timeouts, as JSON in hex. $1 is
+	// the command tag, $2 the table to index or the index to drop, $3 the new index's name, and $4 the statement's text.
 	indexPlan = `SELECT pg_catalog.encode(pg_catalog.convert_to((place::pg_catalog.jsonb OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
 		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($4)) OPERATOR(pg_catalog.||) (
 			SELECT pg_catalog.jsonb_object_agg(name, setting::pg_catalog.int8 OPERATOR(pg_catalog.*) 1000000) FROM pg_catalog.pg_settings
 			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
 		FROM mtm.concurrent_table($1, pg_catalog.to_regclass($2), $3) place WHERE place IS NOT NULL`
-	// indexPublish makes a built index visible, or hides one that is to be dropped. It takes indexJob.arguments(ID).
+	// indexPublish gives a concurrently built index the user's name and makes it valid for queries, or does the reverse for one that is to be
+	// dropped. $1 is the command tag, $2 the indexed table or the index to drop, $3 the new index's name, and $4 the ID in its internal name.
 	indexPublish = `SELECT mtm.publish_index($1, pg_catalog.to_regclass($2), $3, $4)`
 
-	// publishAttempts is how often the transaction that publishes or hides the index may lose a conflict before the statement fails.
+	// publishAttempts is how often CREATE or DROP INDEX CONCURRENTLY tries the short transaction that makes the index valid or invalid on all nodes.
+	// If every attempt loses a conflict, the client's statement fails.
 	publishAttempts = 20
-	// discardWait is how long the client of a failed build waits for the nodes to drop the hidden index. The nodes continue afterwards.
+	// discardWait is how long the client of a failed CREATE INDEX CONCURRENTLY waits for the nodes to drop the invalid index that each has built, or
+	// begun to build. The nodes continue afterwards.
 	discardWait = 2 * time.Second
 )
 
@@ -126,7 +131,8 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 	if e == nil {
 		e = job.publish(c)
 	} else if RejectsDefinition(e.Code) {
-		// If the index's definition was rejected, the statement runs without CONCURRENTLY. It then fails at once too, with all fields of the error.
+		// PostgreSQL refused the build for its text or privileges. The statement is run in the client's session without CONCURRENTLY, where it fails
+		// at once too, so that the client gets PostgreSQL's original error with all its fields, such as the position.
 		e = plan.ErrDeclined
 	}
 	if release != nil {
@@ -145,8 +151,8 @@ func RejectsDefinition(code string) bool {
 	return strings.HasPrefix(code, "42") || strings.HasPrefix(code, "3F") || code == mtm.CodeNotSupported
 }
 
-// drop hides the index on all nodes, and waits for them to drop it. Once the index is hidden, drop succeeds: a cancel request or a timeout only
-// ends the wait.
+// drop commits a transaction (publish) that renames the index and marks it invalid on all nodes, and then waits for them to drop it. After that
+// commit drop succeeds: a cancel request or a timeout only ends the wait.
 func (f Feature) drop(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Error {
 	e := job.publish(c)
 	if e == nil {
@@ -168,7 +174,8 @@ func (j *indexJob) await(ctx context.Context, c plan.Conn, work func(context.Con
 	}})
 }
 
-// publish commits the short transaction that makes a built index visible, or hides one that is to be dropped. It retries after a conflict.
+// publish commits, on all nodes, the short transaction that gives a concurrently built index the user's name and makes it valid for queries. For DROP
+// INDEX it gives the index an internal name and makes it invalid. It retries after a conflict.
 func (j *indexJob) publish(c plan.Conn) (e *mtm.Error) {
 	request := plan.Request{Age: uint64(time.Now().UnixMicro())}
 	for range publishAttempts {

@@ -48,7 +48,8 @@ func (b *Busy) remove(rows []mtm.LockedRow) {
 	}
 }
 
-// of lists the cached rows of the given tables, each with the lock mode that is given for its table.
+// of lists the rows of the given tables that were recently found locked elsewhere in the cluster, and that SKIP LOCKED probably has to skip. Each row
+// gets the lock mode that is given for its table.
 func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -61,7 +62,7 @@ func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) 
 	return rows
 }
 
-// lacks returns the rows of table that are not in the cache. It filters rows in place.
+// lacks returns those rows of table that are not yet cached as locked elsewhere in the cluster. It filters rows in place.
 func (b *Busy) lacks(table mtm.TableName, rows []mtm.RowID) []mtm.RowID {
 	b.mu.Lock()
 	defer b.mu.Unlock()

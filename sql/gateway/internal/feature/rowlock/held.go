@@ -20,8 +20,9 @@ type locked struct {
 	whole bool
 }
 
-// span says in which part of the WAL to look for the transaction's row locks. It selects those taken since the position from, and also the earlier
-// ones of mode from.weakest or stronger that may lack a cluster-wide lock. The caller holds mu.
+// span says in which part of the WAL to look for the rows that a statement such as SELECT FOR UPDATE has locked: all since the position from. Locking
+// a row again writes no WAL, so span adds the transaction's earlier locks, such as those of foreign key checks, that are at least as strong as the
+// statement's weakest clause (from.weakest) and may lack a cluster-wide lock. The caller holds mu.
 func (f *Feature) span(from logMark) mtm.LockSpan {
 	span := mtm.LockSpan{XID: uint32(from.xid), Since: from.at, Weakest: from.weakest}
 	if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
@@ -30,8 +31,9 @@ func (f *Feature) span(from logMark) mtm.LockSpan {
 	return span
 }
 
-// find reads from the WAL the rows that the transaction has locked in PostgreSQL and has no cluster-wide locks for: those locked since the position
-// from, and earlier ones of mode from.weakest or stronger. With undone, it includes the locks taken since from that were rolled back.
+// find reads from the WAL the rows that the transaction has locked in PostgreSQL since the position from, and has no cluster-wide locks for. It adds
+// earlier locks of mode from.weakest or stronger, because locking a row again writes no WAL. undone includes locks that were rolled back, for a
+// statement that has failed.
 func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, error) {
 	f.mu.Lock()
 	span := f.span(from)
@@ -48,7 +50,8 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 // mtm.MaxLockedRows, is reserved for clauses such as FOR UPDATE.
 const earlierRoom = mtm.MaxLockedRows / 10
 
-// unheld picks the rows in taken for which the transaction has no cluster-wide lock, as far as its limits allow. The caller holds mu.
+// unheld picks, from the rows that the transaction has locked in PostgreSQL (taken), those for which it must still request cluster-wide locks. It
+// leaves out rows beyond mtm.MaxLockedRows per transaction, or beyond earlierRoom for those of earlier statements. The caller holds mu.
 func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
 	f.releaseRolledBack()
 	l := locked{xids: make(map[claim]uint64, len(taken)), whole: whole}
@@ -100,8 +103,8 @@ func (f *Feature) deferKeys(from logMark) {
 	f.holding.Store(true)
 }
 
-// Claim takes the cluster-wide locks for the rows that the transaction locked while no other node ran locking statements. Any goroutine may call
-// it.
+// Claim takes the cluster-wide row locks that the transaction has put off. They are needless while only this node runs statements such as SELECT FOR
+// UPDATE, so Claim is called when another node is about to run one. Any goroutine may call it.
 func (f *Feature) Claim(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -156,8 +159,8 @@ func (f *Feature) releaseAll() {
 	}
 }
 
-// release releases the cluster-wide row locks of the subtransactions (steps) for which ended is true. During a commit it does nothing, and returns
-// false. The caller holds mu.
+// release releases the cluster-wide row locks of each subtransaction for which ended is true. During a commit it does nothing and returns false,
+// because the locks must last until the nodes have decided to commit or abort. The caller holds mu.
 func (f *Feature) release(ended func(step) bool) bool {
 	committing, after := f.Committing()
 	if committing {

@@ -35,14 +35,16 @@ type Rows interface {
 	// Locked returns the rows of replicated tables that an open transaction has locked, in the order of locking. If whole is false, some are
 	// missing.
 	Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error)
-	// Search looks for the given rows within so many pages of the row near, and returns those that it finds, each in the lock mode of near.
+	// Search finds where the given rows, which other nodes have locked, are stored on this node, so that SKIP LOCKED can be made to skip them. To
+	// bound the cost, it reads only so many table pages around the row near. It locks nothing, and labels each result with the lock mode of near.
 	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
 	// Try takes the cluster-wide locks of the rows that no other session holds or awaits, and denies the others. A row is in neither result if
 	// the lock manager has no room for it.
 	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
 	// Await waits until the session has the cluster-wide lock on row. If ctx ends first, no lock is taken.
 	Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error
-	// Release releases cluster-wide row locks, without blocking. Nobody gets them until all members have finished the transaction named by after.
+	// Release releases cluster-wide row locks, without blocking. after is the session's last transaction that may have committed, or zero. Nobody
+	// gets the locks until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
 	Release(pid int32, rows []mtm.LockedRow, after mtm.GID)
 	// Occupy makes a helper session lock the rows in this node's PostgreSQL, until leave is called. leave reports whether process pid has waited
 	// for one of the rows.
@@ -54,8 +56,8 @@ type SoleLocker interface {
 	// Alone calls note and returns true if no other node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put off.
 	// Before another node may begin to run such statements, Feature.Claim is called to take the postponed locks. Alone does not wait.
 	Alone(note func()) bool
-	// Join announces that this node runs statements such as SELECT FOR UPDATE. It waits until no other node skips cluster-wide row locks in the
-	// belief that it is the only node to run them.
+	// Join tells the other nodes that this node runs statements such as SELECT FOR UPDATE. A node that was the only one to run them has put off its
+	// cluster-wide row locks; Join waits until that node has taken them.
 	Join(ctx context.Context) *mtm.Error
 	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
 	// not answer.
@@ -76,8 +78,8 @@ type Feature struct {
 	Busy *Busy
 	Own  *own.Conn
 	Log  *slog.Logger
-	// Committing reports whether the session is committing. All members must finish the transaction named by after before another session gets
-	// one of this session's row locks.
+	// Committing reports whether the session is committing. after is the transaction being committed, or else the last that may have committed. All
+	// nodes must commit or roll it back before another session gets one of this session's row locks, so that the next holder sees its changes.
 	Committing func() (committing bool, after mtm.GID)
 	// Parsed returns the query that the client has prepared under name by the extended protocol, or nil. Only Statement calls it.
 	Parsed func(name string) *statement.Query
@@ -89,19 +91,23 @@ type Feature struct {
 	// kept losing its rows to other sessions.
 	behind atomic.Pointer[Precedence]
 
-	holding atomic.Bool // the transaction has cluster-wide row locks, or rows that still need them
+	// holding is set if the transaction has cluster-wide row locks, or has put off taking some because no other node runs statements such as SELECT
+	// FOR UPDATE.
+	holding atomic.Bool
 	mu      sync.Mutex
 	steps   []step
 	held    map[claim]bool
-	stale   bool    // a rollback may have released some of the held rows in PostgreSQL
-	claimed logMark // the WAL position up to which the transaction's row locks are held cluster-wide
-	// unclaimed is the WAL position from which the transaction has locked rows without cluster-wide locks, because no other node ran locking
-	// statements. It is zero if there are no such rows.
+	stale   bool // a rollback may have released some of the held rows in PostgreSQL
+	// claimed is where in the WAL the transaction's last statement such as SELECT FOR UPDATE ended. The gateway finds locked rows by reading the WAL,
+	// and has already taken cluster-wide locks for those before this position.
+	claimed logMark
+	// unclaimed is the WAL position from which Claim must search for rows that the transaction has locked in PostgreSQL only, or zero if there are
+	// none. Cluster-wide locks are put off while no other node runs statements such as SELECT FOR UPDATE, since nobody would ask for them.
 	unclaimed logMark
 }
 
-// logMark is a WAL position that divides the row locks of transaction xid into earlier and later ones, to record which of them have cluster-wide
-// locks. It covers only the row locks of mode weakest or stronger.
+// logMark is a position in the WAL, where PostgreSQL records the row locks of transaction xid. It is the point from which to search for rows that
+// still need cluster-wide locks. It covers only the row locks of mode weakest or stronger.
 type logMark struct {
 	xid     uint64
 	at      mtm.LSN
@@ -181,8 +187,9 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	}
 }
 
-// Close stops the work for the latest locking statement, at the end of the session. It releases no cluster-wide locks: the session releases them
-// all at once.
+// Close cleans up after the session's last statement such as SELECT FOR UPDATE: it waits for any background check of its rows, unlocks the rows that
+// it was made to skip, and lets go the statements of other nodes that yielded to it. It releases no cluster-wide locks: the ending session releases
+// them all at once.
 func (f *Feature) Close() {
 	if f.screens.end(); f.trial != nil {
 		f.trial.vacate()

@@ -13,11 +13,12 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// A slow SELECT FOR UPDATE may block the apply of another node's transaction before it has asked for its cluster-wide row locks. Long-running work
-// wins conflicts, so the statement could get that transaction aborted, which is right only if the transaction does not hold the row cluster-wide.
-// Therefore the running statement is "screened" first: the gateway takes the cluster-wide locks for the rows that it has locked so far.
+// A slow SELECT FOR UPDATE may block the apply of another node's transaction before it has asked for its cluster-wide row locks. mtm normally
+// resolves such a conflict in favor of long-running work, which is wrong if the other transaction holds the row cluster-wide. So before that
+// transaction is aborted, the gateway requests the cluster-wide locks for the rows locked so far. If one is denied, the statement is undone instead.
 
-// Title says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
+// Title says whether a running statement such as SELECT FOR UPDATE has a right to the rows that it has locked in PostgreSQL. It has none if another
+// session holds one of them cluster-wide, and is then undone rather than allowed to win a conflict with a remote transaction.
 type Title uint8
 
 // These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. Entitled means that
@@ -29,30 +30,33 @@ const (
 )
 
 // screenLimit is the timeout for checking whether other sessions hold cluster-wide locks on the rows that a running statement has locked so far.
-// After a timeout the statement may keep its row locks, so that it can finish.
+// After a timeout none are assumed to, so the statement is not undone in favor of a remote transaction that it blocks, and can finish.
 const screenLimit = 5 * time.Second
 
-// screens lets other goroutines find out whether the session's running statement, such as SELECT FOR UPDATE, may keep the rows that it has locked in
-// PostgreSQL, or has locked one that another session holds cluster-wide. The zero value is ready to use.
+// screens answers a question for the code that resolves conflicts with remote transactions: has the session's running statement, such as SELECT FOR
+// UPDATE, locked a row in PostgreSQL that another session holds cluster-wide? If so, the statement must be undone. The zero value is ready to use.
 type screens struct {
 	mu      sync.Mutex
 	running *trial // the statement that PostgreSQL is executing, or nil
-	// title is Intruding once the statement is known to have locked a row whose cluster-wide lock another session holds, and otherwise Undecided.
+	// title is Intruding once the statement is known to have locked a row whose cluster-wide lock another session holds, and otherwise Undecided. An
+	// intruding statement loses any conflict with a remote transaction that it blocks.
 	title Title
-	// active is set from the start of an execution of a locking statement until that execution is accepted or undone. Meanwhile the statement may
-	// have rows locked in PostgreSQL without their cluster-wide locks.
+	// active is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks: from the start
+	// of an execution until the gateway has obtained those locks, or has rolled the execution back.
 	active bool
-	// ended is when an execution of a locking statement was last accepted or undone. A lock conflict that was observed earlier may be gone by now.
+	// ended is when an execution of a statement such as SELECT FOR UPDATE last got its cluster-wide locks or was rolled back. A rollback unlocks its
+	// rows, so a remote transaction that was seen waiting for them before this time may no longer be waiting.
 	ended time.Time
-	// against records, for each remote transaction that waits for a row of the running statement, whether the statement may keep its row locks.
+	// against records, for each remote transaction that waits for a row of the running statement, whether the statement has locked a row that another
+	// session holds cluster-wide. If it has, the statement is undone, and the remote transaction is not aborted.
 	against map[mtm.GID]Title
 	// done is closed when the background goroutine that checks the running statement's row locks has ended. It is nil if no such goroutine runs.
 	done chan struct{}
 }
 
-// Title reports whether the session's statement may keep its row locks in PostgreSQL, or has locked a row that another session holds cluster-wide.
-// blocked is a remote transaction that was seen waiting for the statement, at some moment later than after. If necessary, Title starts a check in the
-// background and returns Undecided. Any goroutine may call it.
+// Title reports whether the session's running statement may win a lock conflict against the remote transaction blocked. It may not if it has locked a
+// row that another session holds cluster-wide. The result is Undecided while that is checked in the background, and also if an execution has ended
+// since after, the time when the conflict was looked up. Any goroutine may call Title.
 func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	s := &f.screens
 	s.mu.Lock()
@@ -78,8 +82,8 @@ func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	return title
 }
 
-// serve checks, in the background, whether other sessions hold cluster-wide locks on the rows that the running statement t has locked. It repeats the
-// check until each remote transaction that waits for t has a result from a check that began after its wait did.
+// serve checks, in the background, whether other sessions hold cluster-wide locks on the rows that the running statement t has locked. The answer
+// decides whether t may win against a remote transaction that it blocks. t keeps locking rows, so serve checks again for each newly blocked one.
 func (s *screens) serve(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,8 +113,9 @@ func (s *screens) begin(t *trial) {
 	s.running, s.active = t, true
 }
 
-// judging records that PostgreSQL has finished executing the locking statement, whose cluster-wide row locks are now being requested. Until end is
-// called, title is the answer to whether the statement may keep its rows. judging waits for a background check that is under way.
+// judging records that PostgreSQL has finished executing a statement such as SELECT FOR UPDATE, whose cluster-wide row locks are now being requested.
+// Until end is called, title is what conflict resolution is told about whether other sessions hold those rows. judging first waits for any background
+// goroutine that is checking the same.
 func (s *screens) judging(title Title) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +128,8 @@ func (s *screens) judging(title Title) {
 	s.title, s.against = title, nil
 }
 
-// end records that an execution of the locking statement is over: it was accepted, or it was rolled back and has released its rows.
+// end records that an execution of a statement such as SELECT FOR UPDATE is over: it needs no further cluster-wide locks for its rows, or it was
+// rolled back and has unlocked them.
 func (s *screens) end() {
 	s.judging(Undecided)
 	s.mu.Lock()

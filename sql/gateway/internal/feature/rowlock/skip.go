@@ -30,27 +30,29 @@ type skipping struct {
 	denied []mtm.LockedRow
 	// runs counts the executions of the statement that were undone because another session had the cluster-wide lock on one of their rows.
 	runs uint32
-	// found records, for each table, how many executions of the statement had been undone when the table was last searched for rows that other nodes
-	// hold. The next search is due when that number has doubled.
+	// found paces the bulk searches for rows that other nodes hold. A SKIP LOCKED statement is undone and repeated whenever it hits such a row. For
+	// each table, found has the number of those repeats at its last search; the next search is due when the number has doubled.
 	found map[mtm.TableName]uint32
 	// tables lists the tables in which the statement has hit a row that another session holds cluster-wide, with the lock mode that it asked for.
 	tables map[mtm.TableName]mtm.LockMode
-	// tried has the rows, held elsewhere in the cluster, that a helper session was asked to lock on this node so that the last
-	// execution would skip them.
+	// tried has the rows that other sessions hold cluster-wide, and that a SKIP LOCKED statement's last execution therefore had to skip. mtmd was
+	// asked to lock them in a separate session of this node's PostgreSQL, which would otherwise see them as free.
 	tried map[mtm.LockedRow]bool
-	// stuck is when the statement last hit a row that was not yet known to be held elsewhere. Since then it has only locked rows that it should have
-	// skipped. It fails when that has lasted for stuckLimit.
+	// stuck is when a SKIP LOCKED statement last hit a row that was not yet known to be held on another node. mtmd locks the known rows locally so
+	// that PostgreSQL skips them. If repeats of the statement get only such rows all the same, for stuckLimit, the statement fails.
 	stuck time.Time
-	// blocked is set if the latest execution waited for a row that a helper session had locked to make it skip the row. One of the statement's
-	// locking clauses then lacks SKIP LOCKED and NOWAIT.
+	// blocked is set if the statement waited for a row instead of skipping it, which shows that one of its locking clauses lacks SKIP LOCKED and
+	// NOWAIT. The row is one that another node holds, and that mtmd had locked in a separate local session before it repeated the statement.
 	blocked bool
-	// leave releases the rows that a helper session has locked on this node to make the statement skip them, and reports whether the statement has
-	// waited for one. It is nil if no rows are locked that way.
+	// leave unlocks the rows that mtmd has locked in a separate local session, so that the client's SKIP LOCKED statement skips what other nodes
+	// hold. It reports whether the statement waited for one instead, as a second clause without SKIP LOCKED would. It is nil if no rows are locked
+	// that way.
 	leave func() bool
 }
 
-// noteDenied records the rows that a SKIP LOCKED statement must skip in its next execution, because other sessions hold them cluster-wide. If the
-// last execution should already have skipped them all, noteDenied returns a pause before the next, or an error once that has lasted for stuckLimit.
+// noteDenied records the rows that a SKIP LOCKED statement must skip in its next execution, because other sessions hold them cluster-wide. If all
+// were known before, making PostgreSQL skip them has failed. noteDenied then returns a growing pause before the next attempt, or an error once the
+// attempts have failed for stuckLimit.
 func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 	if len(t.skip.denied) == 0 {
 		return 0, nil
@@ -81,8 +83,9 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	for _, row := range t.skip.denied {
 		keys[row.Key] = true
 	}
-	// Rows that a helper session locked for the last execution are forgotten, unless their cluster-wide lock was denied again. The comparison is by
-	// lock key, because identical rows of a table without a primary key share one.
+	// tried becomes the set of rows to lock locally, so that the next execution of the SKIP LOCKED statement skips them. Its old rows may be free by
+	// now, and stay only if their cluster-wide lock was just denied again. The comparison is by lock key, because identical rows of a table without a
+	// primary key share one.
 	maps.DeleteFunc(t.skip.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] })
 	for _, row := range t.skip.denied {
 		t.skip.tried[row] = true
@@ -108,9 +111,9 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	return wire.AsError(err)
 }
 
-// search looks for rows that other nodes have locked, near a row that the statement has just failed to get, and caches them in Busy. A SKIP LOCKED
-// statement then need not discover them by one execution each. A search takes about as long as all executions so far, so a table is searched again
-// only when their number has doubled.
+// search finds rows that other nodes have locked, in the table pages around a row that a SKIP LOCKED statement has just failed to get, and caches
+// them in Busy. Otherwise the statement would be undone and repeated once for each such row. A search costs about as much as all repeats so far, so a
+// table is searched again only when the number of repeats has doubled.
 func (t *trial) search(ctx context.Context) {
 	if len(t.skip.denied) == 0 {
 		return
@@ -130,15 +133,15 @@ func (t *trial) search(ctx context.Context) {
 	}
 }
 
-// waits reports whether the statement waits for a locked row, instead of skipping it (SKIP LOCKED) or failing (NOWAIT). It first releases the rows
-// that a helper session has locked to make the statement skip them.
+// waits reports whether the statement waits for a locked row, instead of skipping it (SKIP LOCKED) or failing (NOWAIT). The text may have both kinds
+// of clause. So waits ends the local locks by which mtmd stands in for other nodes' row locks, which reveals whether the statement waited for one.
 func (t *trial) waits() bool {
 	t.skip.blocked = t.vacate() || t.skip.blocked
 	return t.skip.blocked || !t.skipsOrFails
 }
 
-// vacate releases the rows that a helper session has locked on this node to make the statement skip them. It reports whether the statement has waited
-// for one instead, which shows that one of its locking clauses lacks SKIP LOCKED and NOWAIT.
+// vacate unlocks the rows that mtmd has locked in a separate local session, so that PostgreSQL's SKIP LOCKED or NOWAIT sees the rows that other nodes
+// hold as locked. It reports whether the statement has waited for one, which shows that one of its locking clauses has neither option.
 func (t *trial) vacate() (blocked bool) {
 	leave := t.skip.leave
 	t.skip.leave = nil

@@ -21,23 +21,25 @@ const (
 	starvingRuns = 3
 	// starvingAfter is how long a locking statement must have been losing its rows to other sessions before it may get priority over other nodes.
 	starvingAfter = 100 * time.Millisecond
-	// leadFactor sets how long a statement that keeps losing rows gets priority over other nodes: at most this many times as long as it has been
-	// losing. Each period of priority is therefore longer than the last, up to MaxPrecedence.
+	// leadFactor sets how long other nodes' statements must wait for a statement, such as SELECT FOR UPDATE, whose chosen rows they keep locking
+	// first: at most this many times as long as that has been going on. Each such period is therefore longer than the last, up to MaxPrecedence.
 	leadFactor = 4
-	// MaxPrecedence is the longest time for which one statement's priority can make the locking statements of other nodes wait.
+	// MaxPrecedence is the longest time for which other nodes' statements, such as SELECT FOR UPDATE, are held back on a table in favor of one
+	// statement whose chosen rows they kept locking first.
 	MaxPrecedence = 30 * time.Second
 )
 
-// denial classifies an execution of a locking statement by whether it was denied a cluster-wide row lock, and if so, whether it still made progress.
+// denial classifies an execution of a statement such as SELECT FOR UPDATE by whether it was denied a cluster-wide row lock, and if so, whether it
+// made progress: it got the row that it had last waited for, and is now stopped by another.
 type denial uint8
 
 const (
 	notDenied denial = iota
-	// advancing means that a statement's execution was denied a row lock but made progress: it locked the row that the statement last waited for, if
-	// any, and now waits for another.
+	// advancing means that another session holds a row that the statement needs, but that the statement is not starving: it got the row that it last
+	// waited for, if any, and now waits for another. It then needs no priority over other nodes' statements.
 	advancing
-	// futile means that a statement's execution was denied a row lock and made no progress: it must skip that row, or it no longer selected the row
-	// that the statement had waited for.
+	// futile means that an attempt to run a statement such as SELECT FOR UPDATE hit a row that another session holds cluster-wide, and gained
+	// nothing. Either it must skip that row, or a different row, which it had waited for before this attempt, no longer matched the query.
 	futile
 )
 
@@ -45,7 +47,8 @@ const (
 // losing rows, starvation gives it priority over the statements of other nodes.
 type starvation struct {
 	latest denial
-	// at is the last row whose cluster-wide lock the statement was denied. If the statement gets priority, it gets it on this row's table.
+	// at is the last row whose cluster-wide lock the statement was denied. If the statement starves, other nodes' statements are made to wait before
+	// they lock rows of this row's table.
 	at mtm.LockedRow
 	// waited is the last row for whose cluster-wide lock the statement has waited, or nil.
 	waited *mtm.LockedRow
@@ -55,19 +58,22 @@ type starvation struct {
 	// skipped has the rows that a SKIP LOCKED statement had to skip because other sessions held them. It serves to notice when one of them is
 	// released, and is not updated after that.
 	skipped map[mtm.LockKey]bool
-	// moving is set once a row that the statement skipped has been released, or one that it waited for is no longer selected. The statement is then
-	// losing races against other sessions, and not just discovering which rows are locked.
+	// moving is set once a row that the statement skipped has been released, or one that it waited for no longer matches its query. Other sessions
+	// are then working through the rows, as in a job queue, and keep locking the next one first. Rows that just stay locked do not set it.
 	moving bool
 
-	// lead is the time limit of the latest period in which the statement had priority over other nodes' locking statements.
+	// lead is the time limit of the latest period in which other nodes' statements had to wait before locking rows of the table, because they had
+	// kept taking this statement's rows first.
 	lead time.Duration
-	// over is closed when the statement's priority over other nodes' locking statements has ended. It is nil if the statement has had no priority.
+	// over is closed when other nodes' statements no longer have to wait for this one, whose rows they had kept locking first. It is nil if they
+	// never had to.
 	over chan struct{}
 	stop context.CancelFunc
 }
 
-// note records that an execution of the statement locked rows in PostgreSQL, but did not get the cluster-wide lock on the row denied, and decides
-// whether the execution made progress. waits is false for SKIP LOCKED and NOWAIT. note may be called again for the same execution.
+// note records that an execution of the statement locked rows in PostgreSQL, but did not get the cluster-wide lock on one of them, denied. That
+// counts as progress if the statement will wait for denied, and rows include the row that it last waited for, if any. waits is false for SKIP LOCKED
+// and NOWAIT. note may be called again for the same execution.
 func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool) {
 	h.latest, h.at = futile, denied
 	if waits && (h.waited == nil || slices.ContainsFunc(rows, func(row mtm.LockedRow) bool { return row.Key == h.waited.Key })) {
@@ -75,8 +81,8 @@ func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool
 	}
 }
 
-// skips records the rows, denied, that a SKIP LOCKED statement must skip. held has the rows that other sessions still hold. If a row that was skipped
-// earlier is no longer among them, skips notes that the statement is losing races for rows (moving).
+// skips adds denied to the rows that a SKIP LOCKED statement has had to skip. held has the rows that other sessions still hold. If a skipped row is
+// free again, those sessions are moving on to new rows faster than the statement is repeated, so it may starve; skips then sets moving.
 func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
 	if h.moving {
 		return
@@ -94,8 +100,8 @@ func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) 
 	h.moving = len(gone) > 0
 }
 
-// count is called before a locking statement is repeated. If the last execution made progress, count resets the record of lost rows and ends any
-// priority over other nodes. If it lost its row without progress, count adds it to the record.
+// count is called before a statement such as SELECT FOR UPDATE is repeated, and counts the consecutive executions in which other sessions took its
+// rows first. If the last execution got the row that it had waited for, count starts over, and stops holding back other nodes' statements.
 func (h *starvation) count() {
 	switch h.latest {
 	case notDenied:
@@ -120,8 +126,8 @@ func (h *starvation) leads() bool {
 	}
 }
 
-// goFirst is called before the statement is repeated, and gives it priority over other nodes if it is starving. It returns an error if even a
-// period of MaxPrecedence did not help.
+// goFirst is called before a statement is repeated because another session held one of its rows. If that keeps happening, goFirst makes other nodes'
+// statements wait for a while before they lock rows of that table. It returns an error if even the longest such wait, MaxPrecedence, did not help.
 func (h *starvation) goFirst(sole SoleLocker, pid int32) *mtm.Error {
 	if h.runs < starvingRuns || time.Since(h.since) < starvingAfter || !h.moving || h.leads() {
 		return nil
@@ -142,7 +148,7 @@ func (h *starvation) goFirst(sole SoleLocker, pid int32) *mtm.Error {
 	return nil
 }
 
-// end ends the statement's priority, if it has any, so that the statements of other nodes continue.
+// end lets other nodes' statements lock rows of the table again, if they were being held back because they kept taking this statement's rows first.
 func (h *starvation) end() {
 	if h.over != nil {
 		h.stop()
@@ -154,12 +160,13 @@ func (h *starvation) end() {
 type Precedence struct {
 	Of    mtm.LockOwner
 	Table mtm.LockKey
-	Over  <-chan struct{} // closed when the priority ends
+	// Over is closed when this node's statements need no longer wait for the starving statement before they lock rows of Table.
+	Over <-chan struct{}
 }
 
-// preceded reports whether this execution of a locking statement must be undone, to yield to another node's statement that kept losing its rows and
-// now has priority on the table of one of rows. A statement yields at most once. It does not yield if it holds cluster-wide locks in that table,
-// because the other statement may be waiting for those.
+// preceded reports whether this execution of a statement such as SELECT FOR UPDATE must be undone, to let a starving statement of another node lock
+// rows of the same table first. A statement starves if other sessions keep locking its chosen rows before it does. t yields at most once, and not if
+// it holds cluster-wide locks in that table, because the other statement may be waiting for those.
 func (t *trial) preceded(rows []mtm.LockedRow) bool {
 	if t.behind != nil || t.starvation.leads() {
 		return false
@@ -185,7 +192,8 @@ func (t *trial) hasKey(matches func(mtm.LockKey) bool) bool {
 // kept losing its rows to other sessions. Any goroutine may call Behind.
 func (f *Feature) Behind() *Precedence { return f.behind.Load() }
 
-// awaitPrecedence waits until the priority of t.behind, another node's statement, has ended. It returns at once if there is no such statement.
+// awaitPrecedence waits while t.behind, a starving statement of another node, has the right to lock rows of the table before this statement does. It
+// returns at once if there is no such statement.
 func (t *trial) awaitPrecedence(ctx context.Context, c plan.Conn) *mtm.Error {
 	if t.behind == nil {
 		return nil

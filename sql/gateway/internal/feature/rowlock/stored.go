@@ -11,8 +11,8 @@ import (
 // the names that each of them may refer to.
 const maxStored = 1000
 
-// stored remembers the locking clauses of a session's prepared statements and cursors, and of its views, which the cached catalog may lack.
-// Queries with the same name are merged into one.
+// stored remembers the locking clauses, such as FOR UPDATE, of a session's prepared statements, cursors and views (which the cached catalog may
+// lack), so that a statement that uses one takes cluster-wide row locks. If a name is reused, the clauses of all its definitions are combined.
 type stored struct {
 	byName map[string]*statement.Query
 	// others combines the locking clauses of the prepared statements, cursors and views that were too many to remember by name. Every query of the

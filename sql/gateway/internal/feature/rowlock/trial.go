@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// releaseLag is how long a statement with SKIP LOCKED or NOWAIT still waits for a cluster-wide row lock if it cannot be repeated. The lock's
-	// previous holder releases it only just after PostgreSQL has released the row.
+	// releaseLag is how long a statement with SKIP LOCKED or NOWAIT waits for a cluster-wide row lock, if the gateway cannot undo and rerun the
+	// statement to make it skip the row. The lock may be about to be free: its holder releases it only just after PostgreSQL has released the row.
 	releaseLag = 250 * time.Millisecond
 	// maxErrors limits how often a locking statement is repeated after it has failed with an error. Such a statement is repeated if it locked rows
 	// without having their cluster-wide locks beforehand, because it may have read outdated versions of them.
@@ -36,7 +36,8 @@ type trial struct {
 	f            *Feature
 	skipsOrFails bool         // the statement has SKIP LOCKED or NOWAIT
 	weakest      mtm.LockMode // the weakest mode among the statement's locking clauses
-	// errors counts the executions that failed with an error, and were repeated because they may have read outdated versions of the rows they locked.
+	// errors counts how often the statement, such as SELECT FOR UPDATE, failed with an error and was run again. The error may be due to an outdated
+	// row: another node may have changed the row before the statement got its cluster-wide lock.
 	errors int
 	run    run // the latest execution of the statement
 
@@ -50,8 +51,8 @@ type trial struct {
 	awaited    *mtm.LockedRow
 	skip       skipping
 	starvation starvation
-	// behind is the locking statement of another node that this one has yielded to, or nil. That statement has priority on a table, because it kept
-	// losing its rows to other sessions.
+	// behind is the statement of another node that this one has let lock rows of a table first, or nil. That statement was starving: each time that
+	// it chose rows, other sessions got their cluster-wide locks before it did.
 	behind *Precedence
 }
 
@@ -109,8 +110,8 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		t.planRetry(rows, denied, waits)
 		return plan.ErrAgain
 	}
-	// A statement that failed with an error is repeated if it locked rows before it had their cluster-wide locks. The rows' previous holder may have
-	// committed since the statement read them, so the error may be due to outdated data.
+	// A statement that failed with an error is repeated if it got any cluster-wide row lock only after it had run. Another node may have held that
+	// lock and changed the row since the statement read it, so the error may be due to outdated data. The repeat runs with the locks already held.
 	if t.keepOnly(rows); run == plan.Erring && t.neededNewLocks && t.errors < maxErrors {
 		t.errors++
 		return plan.ErrAgain
@@ -132,7 +133,8 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 // planRetry prepares to repeat a statement that locked rows in PostgreSQL, but did not get the cluster-wide locks on those in denied. The next
 // execution waits for the first denied row, or, if waits is false (SKIP LOCKED, NOWAIT), skips them all.
 func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
-	// A statement that waits for a row in PostgreSQL holds only the rows that it locked before. So only those keep their cluster-wide locks.
+	// The statement will wait for the first denied row. On a single server it would then hold only the rows that precede that row in locking order,
+	// so only those keep their cluster-wide locks.
 	if t.starvation.note(rows, denied[0], waits); waits {
 		t.awaited, rows = &denied[0], rows[:slices.Index(rows, denied[0])]
 	} else {
@@ -188,7 +190,8 @@ func (t *trial) keepOnly(rows []mtm.LockedRow) {
 func (t *trial) release(rows []mtm.LockedRow) {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
-	// Cluster-wide locks that belong to the transaction as a whole (f.held) must stay. Another goroutine may have just taken them in Claim.
+	// Only this statement's own cluster-wide locks are released. Those in f.held last until the transaction ends, and must stay: another goroutine
+	// may have just taken them for rows that earlier statements locked (Claim).
 	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 {
 		t.f.Rows.Release(t.f.PID, rows, mtm.GID{})
 	}

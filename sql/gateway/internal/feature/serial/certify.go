@@ -29,13 +29,13 @@ type Certifier interface {
 	Abort(gid mtm.GID, cause *mtm.Error)
 }
 
-// access emits the footprint of a serializable transaction, which lists the tables that it read and wrote. At other isolation levels it returns
-// no row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' own prepared transactions that the snapshot shows.
+// access emits the footprint of a serializable transaction, which lists the tables that it read and wrote. At other isolation levels it returns no
+// row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' PREPARE TRANSACTIONs that the snapshot shows as pending.
 //
-// The session's statistics counters show which of the tables $2 it has written, and which of $3 and $4 it has read. Parallel workers may have
-// read a table of $4 without being counted. So if such a table has no count, or the lists are unusable, the query reads pg_locks instead. There
-// the reads are the predicate locks, which outlast a rollback to a savepoint. The virtual transaction ID distinguishes them from the predicate
-// locks of the session's earlier transactions.
+// The gateway predicts which tables the transaction may have written ($2), read in its own backend ($3), or read in parallel workers ($4). The
+// session's statistics counters show which it really has, but miss the workers. So if a table of $4 has no count, or $1 says that the prediction
+// cannot be trusted, the query reads pg_locks instead. There the reads are the predicate locks, which outlast a rollback to a savepoint. The virtual
+// transaction ID distinguishes them from the predicate locks of the session's earlier transactions.
 //
 // Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be named gets the empty name, which
 // stands for all tables.
@@ -85,8 +85,8 @@ var serializableWarning = &mtm.Error{
 type Feature struct {
 	plan.Passive
 	Certifier Certifier // nil if SERIALIZABLE holds only within this node
-	// Oldest returns a logical time of the Certifier that precedes the snapshots of all open transactions on this node, or the current
-	// time if none is open.
+	// Oldest returns a logical time that precedes the snapshots of all open transactions on this node, or the current time if none is open. The clock
+	// is the Certifier's, and advances whenever a serializable transaction's commit becomes visible on this node.
 	Oldest    func() uint64
 	Elsewhere func() bool // reports whether other nodes have recently committed SERIALIZABLE transactions
 	// Likely is set once the session has asked for SERIALIZABLE. Only then do its commits run the query that lists the tables read and written.
@@ -96,7 +96,8 @@ type Feature struct {
 	warned bool
 }
 
-// Since returns a logical time of the Certifier from before the open transaction took its snapshot. The snapshot may lack later remote commits.
+// Since returns a logical time, counted in commits, from before the open transaction took its snapshot. The snapshot may lack later commits of other
+// nodes, so a SERIALIZABLE transaction is checked for conflicts with those.
 func (f *Feature) Since() uint64 { return f.since.Load() }
 
 // Statement implements plan.Feature. SET TRANSACTION SNAPSHOT may import the snapshot of any open transaction, so the importing transaction is then
@@ -123,17 +124,17 @@ func (f *Feature) Observe(e plan.Event) {
 	}
 }
 
-// Closing implements plan.Feature. It collects the tables that a serializable transaction read and wrote, for certification. Deferred triggers
-// read and write too, so they run first. They run in a separate statement, because users' code could read the authentication token from its
-// error context.
+// Closing implements plan.Feature. It collects the tables that a serializable transaction read and wrote, to check for conflicts with other nodes.
+// Deferred triggers read and write too, so they run first, and in a separate statement. The collecting query carries the secret token that
+// authenticates the gateway's logical messages, which a trigger running inside it could read from PostgreSQL's error context.
 func (f *Feature) Closing(c *plan.Closing) {
 	if f.Certifier == nil || !c.State.Node.ClusterLocks {
 		c.Prepared = f.warn
 		return
 	}
 	if f.Likely {
-		// The reads and writes come from statistics counters where possible, and otherwise from pg_locks. The counters are not used if DDL has
-		// committed since the transaction began, because its snapshot may lack an index.
+		// The tables read and written come from statistics counters where possible, and otherwise from pg_locks. The counters are not used if DDL has
+		// committed since the transaction began: the transaction's snapshot of pg_index may then lack an index, whose scans would be overlooked.
 		r := c.Reach
 		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)

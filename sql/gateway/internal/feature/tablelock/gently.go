@@ -12,9 +12,9 @@ import (
 // while it waits for a long transaction. Therefore it locks "gently": it waits for its table locks only briefly, pauses, and tries again.
 
 const (
-	// gentleLockTimeout is how long one attempt of DETACH PARTITION CONCURRENTLY waits for its table locks on the other nodes, and
-	// then again on this node. Together that is less than the time for which another node lets writers overtake a pending table lock,
-	// so that they do not queue behind it.
+	// gentleLockTimeout is how long one attempt of DETACH PARTITION CONCURRENTLY waits for its table locks on the other nodes, and then again on this
+	// node. A new lock request on another node gives way to all replicated writes for a short time. Both waits together are shorter than that, so an
+	// attempt does not hold up those writers.
 	gentleLockTimeout = 100 * time.Millisecond
 	gentlePause       = 400 * time.Millisecond
 )

@@ -1,9 +1,9 @@
 // Package tablelock orders the waits for table locks across nodes.
 //
 // Before a statement whose text shows which tables it locks, the session takes a lock on each table (the table's "key") from the cluster's lock
-// manager, so that statements of different nodes queue in one order. Then the session has the other members lock the tables (a Reservation), and
-// last the statement locks them on this node. This package only orders waits. Safety comes from the apply workers, which lock the tables that a
-// transaction has changed, and those that it lists in its footprint.
+// manager, so that statements of different nodes queue in one order. Then the session has the other members lock the tables (a Reservation), and last
+// the statement locks them on this node. This package only orders waits. Even without it, two transactions with conflicting table locks cannot both
+// commit: each node that applies a transaction locks the tables that it changed or locked explicitly.
 package tablelock
 
 import (
@@ -23,16 +23,18 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node. The locks are taken in steps,
-// numbered from 0. A member that cannot hold them is skipped. Only one goroutine uses a Reservation.
+// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node. Each statement that locks tables is a
+// step, numbered from 0. A member that cannot hold the locks in advance takes them only when it applies the commit. Only one goroutine uses a
+// Reservation.
 type Reservation interface {
 	// Lock waits until all other members have locked the tables for the transaction's statement number step, or until ctx ends. It fails with 55P03
 	// (lock not available) if nowait is set and a table is in use, and with 40P01 in a deadlock.
 	Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error
-	// Bind tells the members the transaction's GID before it is prepared, so that they apply its changes under these locks.
+	// Bind tells the members the transaction's cluster-wide name before it is prepared. By that name each recognizes the transaction's changes, and
+	// applies them in the session that already holds its table locks, so that no writer gets in between.
 	Bind(gid mtm.GID)
-	// Keep retains the table locks of the transaction's first steps locking statements, and releases those of later ones. Keep(0) ends
-	// the reservation.
+	// Keep makes the other nodes release the transaction's table locks, except those of its earliest locking statements; steps is how many of those
+	// keep theirs. Keep(0) releases all, and ends the Reservation.
 	Keep(steps int)
 }
 
@@ -137,7 +139,8 @@ func (f *Feature) reserved(table lockedTable) bool {
 	})
 }
 
-// lockStep locks the tables of one statement, first in the lock manager and then on the other members. It takes all these locks or none.
+// lockStep locks the tables of one statement, first in the cluster's lock manager, which only puts competing statements in one order, and then by
+// LOCK TABLE in the other members' PostgreSQL. It takes all these locks or none.
 func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
 	step := len(f.steps)
 	if f.steps = append(f.steps, want.tables); step == 0 {
@@ -162,8 +165,8 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 	return e
 }
 
-// takeKeys takes the lock manager's lock on each table. If it returns false and no error, the statement must continue without any cluster-wide
-// locks.
+// takeKeys takes the lock on each table from the cluster's lock manager. It returns false and no error if the statement must lock on this node only:
+// when a member's release lacks these locks, or when waiting could deadlock because the transaction already uses the table.
 func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
 	for _, table := range want.tables {
 		got := false
@@ -178,8 +181,9 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			return false, nil
 		case e != nil || got:
 		case f.uses(table):
-			// The transaction already has a lock on the table, so the holder of the cluster-wide lock may be waiting for it. PostgreSQL would let this
-			// session go first, so the statement continues without cluster-wide locks.
+			// The holder of the cluster-wide lock may be waiting for this transaction, which already has a lock on the table. PostgreSQL would let
+			// this session go first, so it skips the cluster-wide locks. That is safe: the other nodes still lock the table when they apply the
+			// commit.
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
@@ -201,8 +205,8 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 	return true, nil
 }
 
-// queueBehindHolder waits in PostgreSQL for the session that holds the lock manager's lock on table. That session has the table locked on this
-// node too, directly or by a reservation. This way pg_locks shows the wait, and PostgreSQL detects local deadlocks.
+// queueBehindHolder waits in PostgreSQL for the session that holds the cluster-wide lock on table. That session has the table locked on this node
+// too: directly, or, if it runs on another node, through an apply worker. This way pg_locks shows the wait, and PostgreSQL detects local deadlocks.
 func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	if !table.Lockable {
 		return nil
@@ -231,7 +235,8 @@ func (f *Feature) keep(steps int) {
 	}
 }
 
-// inKeyOrder is the order in which all sessions take the tables of one statement; the strongest mode comes first.
+// inKeyOrder is the order in which every session takes the cluster-wide table locks of one statement, so that two statements do not deadlock: by
+// schema and name, and for the same table the strongest mode first.
 func inKeyOrder(a, b lockedTable) int {
 	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name), cmp.Compare(b.Mode, a.Mode))
 }

@@ -19,9 +19,11 @@ import (
 
 // lockPlan lists the tables that one statement must lock in the cluster, and says how to wait for them.
 type lockPlan struct {
-	tables  []lockedTable // in the order in which all sessions lock tables: by schema, name, and then strongest mode first
-	nowait  bool
-	gentle  bool          // wait for the lock manager without joining a lock queue in PostgreSQL
+	tables []lockedTable // in the order in which all sessions lock tables: by schema, name, and then strongest mode first
+	nowait bool
+	// gentle makes the session wait for a cluster-wide table lock in the gateway only. Normally it also queues for the table in PostgreSQL, which
+	// makes the wait visible there, but blocks the writers that queue behind it.
+	gentle  bool
 	timeout time.Duration // the limit of the wait for the locks, from lock_timeout or statement_timeout; 0 means none
 	expired *mtm.Error    // the client's error when timeout expires
 }

@@ -18,8 +18,8 @@ import (
 // Feature replaces a client's PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED with their cluster-wide equivalents.
 type Feature struct {
 	plan.Passive
-	// Announce tells the node that the session is about to prepare a client's own two-phase transaction, and that the transaction with the given ID
-	// will then make it known to the other nodes. See gateway.Commits.Announce.
+	// Announce tells the node that the session is about to run a client's PREPARE TRANSACTION. The argument names a second transaction, which the
+	// gateway commits right afterwards to make all nodes record the prepared one under the client's identifier. See gateway.Commits.Announce.
 	Announce func(mtm.GID)
 	Retries  int    // how often COMMIT PREPARED and ROLLBACK PREPARED are retried after a conflict
 	Retried  func() // counts one retry in the gateway's statistics

@@ -49,9 +49,9 @@ func (f *Feature) Statement(p *plan.Plan) {
 	p.Before = append(p.Before, step.Noting(func(_ *plan.State, value string) { f.allowed.Store(plain && value == "t") }))
 }
 
-// Replace returns the error that the client gets in place of PostgreSQL's errorResponse, or nil. If PostgreSQL refuses a table that it accepted
-// a moment before, the session has reloaded the table's definition in between, for example after ANALYZE. A retry then succeeds, so the client
-// gets 40001.
+// Replace returns the error that the client gets in place of PostgreSQL's errorResponse, or nil. PostgreSQL 18 refuses UPDATE and DELETE on a
+// published table with a virtual generated column and no key. mtm makes the session cache a passed check beforehand, but a concurrent ANALYZE, for
+// example, can invalidate that cache. A retry then succeeds, so the client gets 40001.
 func (f *Feature) Replace(errorResponse []byte) *mtm.Error {
 	if f.allowed.Swap(false) && wire.Field(errorResponse, 'R') == "CheckCmdReplicaIdentity" && wire.Field(errorResponse, 'C') == "42P10" {
 		return errReloaded

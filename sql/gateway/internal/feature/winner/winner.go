@@ -84,7 +84,8 @@ func (w *Waits) List() map[int32]mtm.Winner {
 	return list
 }
 
-// End fails the wait of process pid with cause, and reports whether there is one.
+// End fails the statement of process pid with cause, if it has lost a conflict and is waiting for the winning transaction to end before a retry. It
+// reports whether the statement was waiting.
 func (w *Waits) End(pid int32, cause *mtm.Error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
