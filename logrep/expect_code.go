@@ -4,5 +4,6 @@ import "context"
 
 // ExpectCode does nothing.
 //
-// Deprecated: appliers have the rights of the role that controls a table whatever code it has, so they need not know of a new index.
+// Deprecated: a new index need not be announced to the apply workers. They always write a table with the rights of the role that could attach
+// functions to it, usually its owner, so the functions of a new index gain no rights.
 func (c *Catalog) ExpectCode(context.Context) (done func(), err error) { return func() {}, nil }

@@ -61,8 +61,9 @@ func NewCapture(cfg Config, sink CaptureSink) *Capture {
 	return &Capture{capture.NewCapture(cfg.inner(), sink)}
 }
 
-// NewFollower returns a Capture that decodes the transactions of the additional database id, from a temporary copy of the main database's slot. home
-// must be the main database's Capture. See [capture.Capture.Follower].
+// NewFollower returns a Capture that decodes the transactions of a further replicated database, id. Only the cluster's main database has a
+// permanent slot, and home must be its Capture. A temporary copy of that slot is made in database id, and decodes that database from the same WAL
+// position. See [capture.Capture.Follower].
 func NewFollower(home *Capture, id mtm.DatabaseID, sink CaptureSink) *Capture {
 	return &Capture{home.Follower(id, sink)}
 }

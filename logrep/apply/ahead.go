@@ -13,12 +13,13 @@ import (
 	"mtm/logrep/internal/executor"
 )
 
-// An early start applies the rows of a large transaction while that transaction is still running on its origin. A worker applies them in an open
-// local transaction, under the rules of mtm.PayloadEarly, and never prepares them by itself. The Apply call for the same spill file adopts the early
+// An early start applies the rows of a large transaction while that transaction is still running on another node, which streams them into a file here
+// (the spill file). A worker applies them in an open local transaction, and never prepares them by itself. Transactions that they depend on may not
+// have committed here yet, so any missing row or object is an error (mtm.PayloadEarly). At COMMIT, the Apply call for the same file adopts the early
 // start, and continues from its position. In case of any doubt the early start is rolled back, and Apply begins from the first row.
 //
-// The lock monitor does not know an early start until it is adopted, so an early start wins no conflict. It is rolled back as soon as any session
-// waits for one of its locks.
+// The goroutine that resolves the workers' lock conflicts (lockMonitor) does not know an early start until it is adopted, so an early start wins no
+// conflict. It is rolled back as soon as any session waits for one of its locks.
 
 // AheadOutcome is how an early start (applying a remote transaction's rows before it commits) ended. Every outcome but AheadAdopted
 // means that the rows were rolled back.
@@ -36,8 +37,8 @@ const (
 	AheadBlocking AheadOutcome = "blocking"
 	// AheadCrowded means that no apply worker was free to apply a remote transaction's rows before its COMMIT.
 	AheadCrowded AheadOutcome = "crowded"
-	// AheadDDL means that a remote transaction could not be applied before its COMMIT: DDL ended on this node meanwhile, or the transaction has DDL
-	// or does not begin with row changes.
+	// AheadDDL means that this node gave up applying a remote transaction's rows while the transaction still ran on its own node. Either DDL ended
+	// here after the first rows were applied, which may have changed their tables, or the transaction has DDL or does not begin with row changes.
 	AheadDDL AheadOutcome = "ddl"
 	// AheadFailed means that applying a remote transaction before its COMMIT hit an error, such as a row that is not visible here yet.
 	AheadFailed AheadOutcome = "failed"
@@ -68,8 +69,9 @@ type Growing struct {
 	Open  func(spill string) (io.ReadCloser, error)
 	// Idle is how long a worker may wait for more rows of the still running remote transaction before it rolls back those applied so far.
 	Idle time.Duration
-	// Valid reports whether this node is still online with the same set of committing nodes (Gen), and can reach the transaction's own node. If not,
-	// the rows applied in advance are rolled back.
+	// Valid reports whether a transaction that still runs on node Origin can commit with the rows that this node applies in advance:
+	// Origin is reachable, and this node is online with the set of committing nodes that it had when the rows began to arrive (Gen). If
+	// not, the rows are rolled back.
 	Valid func() bool
 	Done  func(AheadOutcome) // Done is called once, when the applied rows have been rolled back or prepared.
 }
@@ -101,17 +103,19 @@ type earlyStart struct {
 	applying atomic.Bool
 	// news is set when the worker must handle an event before it reads more rows: a rollback to a savepoint, the end of the transaction's changes,
 	// the request to prepare them, or a cancellation.
-	news     atomic.Bool
-	wake     chan struct{} // wake has capacity 1, and wakes the worker when it waits for rows.
-	released chan struct{} // released is closed when the transaction is rolled back or prepared, before Done is called.
+	news atomic.Bool
+	wake chan struct{} // wake has capacity 1, and wakes the worker when it waits for rows.
+	// released is closed when the local transaction that applies a still running remote transaction's rows is rolled back or prepared. After a
+	// rollback, its locks are then free. The callback Growing.Done is called afterwards.
+	released chan struct{}
 
 	mu sync.Mutex
 	// rolledBack lists the subtransactions that the remote transaction has rolled back, and of which the apply worker has not learned yet.
 	rolledBack []uint32
 	complete   bool
 
-	// Applier.mu guards worker, job and outcome. Rows applied in advance are either handed to a job that prepares them (job)
-	// or discarded (outcome), never both.
+	// Applier.mu guards worker, job and outcome. Rows that were applied before their remote transaction reached COMMIT are either kept, when its node
+	// asks to prepare it (job is set), or rolled back (outcome is set), never both.
 	worker *applyWorker // worker applies the still running transaction's rows. It is nil while none is free.
 	// job is the request to prepare the complete transaction, once it has taken over the rows applied in advance. Until then it is nil.
 	job     *applyJob
@@ -177,8 +181,8 @@ func (e *earlyStart) alert() {
 	await.Signal(e.wake)
 }
 
-// giveUp makes the worker roll back the rows that it has applied before their transaction's commit, and records why. It does nothing once the request
-// to prepare the transaction has taken those rows over.
+// giveUp makes the worker roll back the rows that it has applied for a transaction still running on another node, and records why. It does nothing
+// once that node has asked to prepare the transaction and the worker has been assigned to complete it with those rows.
 func (e *earlyStart) giveUp(why AheadOutcome) {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -212,17 +216,19 @@ func (a *Applier) adopt(job *applyJob) bool {
 	a.blocked--
 	job.started = time.Now()
 	job.probe = job.started.Add(a.cfg.Grace)
-	a.running[e.worker] = job // From here on, the lock monitor treats the worker's lock waits as conflicts of job.
+	// The worker now applies a committing transaction (job). From here on, its lock conflicts are decided like those of any such transaction,
+	// whereas until now it lost them all.
+	a.running[e.worker] = job
 	e.alert()
 	await.Signal(a.look)
 	return true
 }
 
-// obstacle returns why the complete transaction job cannot keep the rows that e applied before its commit, or "" if it can.
-// The caller holds Applier.mu.
+// obstacle returns why a remote transaction that is now to be prepared (job) must be applied again from its first row, or "" if the worker can
+// continue after the rows that it applied while the transaction was still running (e). The caller holds Applier.mu.
 //
-// Apply is called only after all DDL that the transaction may have seen has finished on this node. So if no DDL has ended since e began, e's rows
-// were applied to the table definitions that they were written for.
+// A transaction is submitted for preparing only after all DDL that it may have seen has finished on this node. So if no DDL has ended since the first
+// of those rows, they were applied to the table definitions that they were written for.
 func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	a := e.applier
 	switch {

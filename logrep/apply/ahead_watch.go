@@ -19,8 +19,9 @@ const (
 	aheadIdleTimeout = time.Minute
 )
 
-// aheadWatcher rolls back early starts (remote transactions applied before their commit) that block another session, wait too long for a lock, or
-// are outdated. PostgreSQL does not notify a session that another one waits for it, so the watcher polls while early starts exist.
+// aheadWatcher rolls back remote transactions that are applied before their commit (early starts) if they block another session, wait too long for a
+// lock, or are outdated by DDL, by a change of the committing nodes or by the loss of their own node. PostgreSQL does not notify a session that
+// another one waits for it, so the watcher polls while such transactions exist.
 type aheadWatcher struct {
 	*Applier
 	watcher *lockwait.Watcher
@@ -106,7 +107,8 @@ func examineEarlyStarts(ctx context.Context, s lockwait.Session, running map[uin
 		}
 	}
 	for pid, e := range running {
-		// A cancel signal that arrives too late is harmless: the worker's next job is only retried.
+		// Cancel the running statement of each worker whose rows are to be rolled back. If that statement has ended by then, the signal may hit the
+		// next transaction that the worker applies. That is harmless, because the transaction is retried.
 		if !e.applying.Load() || !e.early.IsCancelled() {
 			continue
 		}

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// aheadPause is how long a worker waits for more rows of a still running remote transaction before it applies those buffered for a batch.
+	// aheadPause is how long a worker waits for more rows of a still running remote transaction before it applies those that it has. The worker
+	// collects rows in memory, because one statement for many rows is faster than one for each.
 	aheadPause = 50 * time.Millisecond
 	// adoptionTimeout is how long a worker that has received all rows of a transaction in advance waits for the request to prepare them.
 	adoptionTimeout = 10 * time.Second
@@ -57,8 +58,8 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	}
 	s = a.resetSession(ctx, s, false)
 	a.release(e, outcomeOf(err))
-	// Apply the transaction again from its first row. Even an error that looks final may be due to applying it in advance, when a row that is not
-	// visible here yet counts as a failure (mtm.PayloadEarly).
+	// Apply the transaction again from its first row, whatever the error. The failed attempt began while the transaction still ran on its own node,
+	// so it may have missed a row that an earlier transaction had not yet committed here (see mtm.PayloadEarly).
 	if err != nil {
 		s, err = a.attempt(ctx, w, s, job)
 	}
@@ -68,8 +69,8 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	return s
 }
 
-// outcomeOf classifies the error that ended the attempt to apply a remote transaction before its commit. The result is used
-// only if no other outcome was recorded before.
+// outcomeOf returns the reason to report for the end of an attempt to apply a remote transaction before its commit, given the attempt's error. If
+// another goroutine has aborted the attempt, the reason that it recorded in earlyStart.outcome is reported instead.
 func outcomeOf(err error) AheadOutcome {
 	switch {
 	case err == nil:
@@ -157,11 +158,12 @@ type earlySource struct {
 	rows *payload.PrefixReader
 
 	started bool // started is set once the first message of the remote transaction has been read from the file.
-	// caughtUp is set once the worker, finding no new rows in the file, has been told to apply those that it has buffered. The next row clears it.
+	// caughtUp is set once no more rows of the running remote transaction have arrived for a while, and Next has returned ErrPaused to make its
+	// caller write the rows collected in memory to PostgreSQL. The next row clears it.
 	caughtUp bool
 	waiting  time.Time // waiting is since when the worker has been waiting for the other node to send more rows, or zero if it is not waiting.
-	// whole is when the worker learned that the file has all of the remote transaction's changes, or zero. It starts the
-	// timeout for the request to prepare them.
+	// whole is when the worker learned that all changes of the remote transaction have arrived, or zero. If the transaction's own node does not ask
+	// to prepare it within adoptionTimeout from then, the applied rows are rolled back.
 	whole   time.Time
 	adopter *applyJob
 }
@@ -169,8 +171,8 @@ type earlySource struct {
 // Next implements executor.Source.
 func (src *earlySource) Next() (payload.Frame, error) {
 	for {
-		// Load the file's size before handling events, so that rows which the remote transaction has rolled back to a
-		// savepoint are known as such before they are read.
+		// Load how many bytes of the remote transaction have arrived before handling its rollbacks to savepoints. Each rollback that was reported
+		// before those bytes is then known, so the rows that it undid are not applied.
 		size := src.size.Load()
 		if src.news.Load() {
 			if err := src.handleEvents(); err != nil {
@@ -218,8 +220,9 @@ func (src *earlySource) handleEvents() error {
 	return nil
 }
 
-// wait blocks until the other node sends more rows of its running transaction, or another event arrives. After a short time without rows it returns
-// ErrPaused once, so that buffered rows are applied. After a long time it has the applied rows rolled back.
+// wait blocks until another node sends more rows of a running transaction that this node applies in advance, or another event arrives. After a short
+// time without rows it returns ErrPaused once, so that the caller writes the rows that it has collected in memory. After a long time it gives up, and
+// the applied rows are rolled back, which frees the worker and its locks.
 func (src *earlySource) wait() error {
 	if src.waiting.IsZero() {
 		src.waiting = time.Now()

@@ -68,7 +68,8 @@ func (a *Applier) rollBackAbandoned(ctx context.Context, database mtm.DatabaseID
 	return rollBack()
 }
 
-// behindFrozen cancels the job of worker w, because the job waits for a lock that a frozen process holds.
+// behindFrozen cancels the remote transaction that worker w is applying, because it waits for a lock of a PostgreSQL process that has stopped
+// running, for example because of SIGSTOP or a debugger.
 func (a *Applier) behindFrozen(w *applyWorker, frozen *executor.FrozenError) {
 	a.mu.Lock()
 	job := a.running[w]

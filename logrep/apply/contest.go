@@ -13,9 +13,11 @@ import (
 // Contest describes a lock conflict between a remote transaction that is being applied and the local client session that blocks it.
 type Contest struct {
 	GID mtm.GID // GID identifies the remote transaction that is being applied.
-	Age uint64  // Age is the remote transaction's age, by which conflicting transactions are ranked.
-	PID uint32  // PID is the backend process of the blocking client session.
-	// Asked is a time just before the last check that found the session blocking the remote transaction.
+	// Age is the timestamp by which the remote transaction is ranked in conflicts. A smaller value means an older transaction, which has priority.
+	Age uint64
+	PID uint32 // PID is the backend process of the blocking client session.
+	// Asked is a time just before PostgreSQL was last asked whether the session blocks the remote transaction. If the session has released locks
+	// since then, the conflict may be over.
 	Asked time.Time
 
 	// Began is when the blocking session's transaction started, in microseconds since 1970 by PostgreSQL's clock. If the session is outside a
@@ -59,9 +61,10 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	await.Signal(a.look)
 }
 
-// spares handles a remote transaction (job) that waits for a client session's lock, and reports whether the caller must not abort that session. That
-// is the case if the wait has ended, if the function that decides conflicts (the arbiter) has failed the job or chosen to wait, or if spares has
-// terminated the session itself.
+// spares handles a remote transaction (job) that waits for a client session's lock. It returns false if the caller must abort the
+// client's transaction, and true if nothing is left to do: the wait has ended, or the function that decides conflicts (the arbiter) has
+// failed the remote transaction or lets it wait. If an advisory lock blocks a transaction that may be committed elsewhere, spares
+// terminates the session and returns true.
 func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) (bool, error) {
 	if m.arbiter == nil && !job.insists {
 		return false, nil
@@ -75,8 +78,8 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 		if !h.Advisory {
 			return false, nil
 		}
-		// The advisory lock may be session-level, so that only ending the session releases it. Applying without the lock would let two
-		// holders commit.
+		// The remote transaction held this advisory lock on its own node, and must take it here too, or else it and the local session could both
+		// commit as the lock's holder. The local session may hold the lock at session level, so that only ending the session releases it.
 		m.cfg.Log.Warn("terminating a session whose advisory lock blocks a transaction that may be committed", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
 		return true, s.TerminateBlocker(ctx, w)
 	}

@@ -12,13 +12,15 @@ import (
 
 const namingPoll = 20 * time.Millisecond
 
-// conclude reports the result of a job to the sink. For prepared DDL, it first waits for local transactions that have written an object name which
-// the DDL removes (see catalog.Naming), and reports that wait like a lock wait.
+// conclude reports whether a remote transaction (job) was prepared. If it has DDL, conclude first waits for local transactions whose rows refer by
+// name, as regclass or enum values do, to an object that the DDL renames or drops, since other nodes must apply those rows first (see
+// catalog.Naming). It reports that wait like a lock wait.
 func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, err error) {
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
 		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
-				// The DDL is prepared already, but needs no cleanup here: the cancelled transaction's abort rolls it back.
+				// The remote DDL transaction was aborted while it waited. It is prepared here already, but needs no cleanup: each abort is
+				// followed by a ROLLBACK PREPARED.
 				return executor.ErrCancelled
 			}
 			a.sink.Blocked(job.GID, writer)

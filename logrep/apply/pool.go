@@ -22,7 +22,8 @@ const (
 	starveAfter = time.Second
 )
 
-// bulky reports whether the job is expected to occupy a worker for long: a lock reservation, a large payload, or DDL.
+// bulky reports whether the job is expected to occupy a worker for long: it applies DDL or a large transaction, or keeps table locks in the worker's
+// session for a transaction that is still open on another node (a reservation).
 func (j *applyJob) bulky() bool {
 	return j.reservation != nil || j.ahead != nil || j.Payload.Spill != "" || j.Payload.Has(mtm.PayloadDDL)
 }
@@ -74,8 +75,8 @@ func (a *Applier) nextFor(database mtm.DatabaseID) int {
 	return next
 }
 
-// relieve refuses one running job if a small job is starving because every worker has been busy for long. It picks the youngest job, and prefers a
-// small one to a bulky one, whose work would cost more to repeat. The caller holds a.mu.
+// relieve aborts one of the remote transactions that are being applied, if a small one is starving in the queue because every worker has been busy
+// for long. It picks the youngest, and prefers a small one to a bulky one, whose work would cost more to repeat. The caller holds a.mu.
 func (a *Applier) relieve() {
 	if a.workers < a.maxWorkers() || len(a.idle) > 0 || !a.starves() {
 		return
@@ -83,14 +84,17 @@ func (a *Applier) relieve() {
 	var victim *applyJob
 	for _, job := range a.running {
 		switch {
-		case job.IsCancelled() || time.Since(job.started) < starveAfter: // This job's worker may be free soon, so no job needs to be refused.
+		// This worker may be free soon, so no remote transaction needs to be aborted to make room for a queued one.
+		case job.IsCancelled() || time.Since(job.started) < starveAfter:
 			return
 		case job.insists, job.reservation != nil, job.ahead != nil:
 		case victim == nil, victim.bulky() && !job.bulky(), victim.bulky() == job.bulky() && victim.older(job):
 			victim = job
 		}
 	}
-	if victim != nil && len(a.running) > 1 { // Never refuse the only running job, so that the oldest can make progress.
+	// Abort a remote transaction to free a worker for the queue, but never the only one being applied, so that the oldest
+	// transaction can always finish.
+	if victim != nil && len(a.running) > 1 {
 		a.crowdOut(victim)
 	}
 }
@@ -104,7 +108,8 @@ func (a *Applier) starves() bool {
 	return false
 }
 
-// crowdOut cancels a running job with a conflict error, to free its worker. The caller holds a.mu.
+// crowdOut aborts a remote transaction that is being applied, to free its worker for a queued one. The transaction fails with a conflict error
+// (40001), so that it can be retried. The caller holds a.mu.
 func (a *Applier) crowdOut(job *applyJob) {
 	job.crowded.Store(true)
 	job.Cancelled.Store(true)

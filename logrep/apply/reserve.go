@@ -21,8 +21,8 @@ type Reservation struct {
 	owner   mtm.LockOwner
 	ageOf   func(wall uint64) uint64
 	orders  chan reserveOrder
-	// yield asks the worker to release and request again the table locks that it took for the remote client's last statement, so that a replicated
-	// transaction that waits for them can pass.
+	// yield makes a replicated transaction pass the table locks that this node holds in advance for a client of another node, for example before DDL.
+	// The worker that holds them releases those of the client's last statement, and requests them again.
 	yield chan struct{}
 	// payload is signaled when the changes of the transaction for which the tables are locked have arrived, so that the worker can apply them.
 	payload chan struct{}
@@ -35,7 +35,8 @@ type Reservation struct {
 	// gid is the cluster-wide name of the transaction for which the tables are locked. It is known only once that transaction begins to commit.
 	gid mtm.GID
 	job *applyJob // job applies the changes of the transaction for which the tables are locked. It is nil until they arrive.
-	// asked is when the remote client's latest statement requested its table locks. That time ranks the request against conflicting transactions.
+	// asked is when a client of another node last had this node lock tables for one of its statements. The request gives way to conflicting
+	// transactions that are older than this time, and to younger ones only during yieldToAllPeriod.
 	asked  time.Time
 	passes map[mtm.GID]int
 }
@@ -54,8 +55,8 @@ const (
 	// yieldToAllPeriod is how long a table lock that was just requested for a remote client gives way to every replicated transaction that it blocks.
 	// After that it gives way only to older transactions, so that writers cannot starve it.
 	yieldToAllPeriod = 250 * time.Millisecond
-	// maxPasses bounds how often the table locks of a remote client's last statement are released to let one replicated transaction pass. That
-	// transaction may really be blocked by the locks of an earlier statement.
+	// maxPasses bounds how often this node releases and retakes the table locks that it holds for the last statement of another node's client, to
+	// unblock the same replicated transaction. That never helps if the transaction waits for the locks of an earlier statement, which are kept.
 	maxPasses = 16
 )
 
@@ -97,8 +98,8 @@ func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 }
 
 // Lock locks tables on this node for one statement, numbered step, of a transaction on another node. It first releases the locks of that step and all
-// later ones. It fails with 55P03 if nowait is set and a lock is not available, or with 40P01 on a deadlock. A nil result does not guarantee the
-// locks: ctx or the reservation may have ended, or a table may be missing.
+// later ones, since the caller reuses the numbers of statements that were undone. It fails with 55P03 if nowait is set and a lock is not available,
+// or with 40P01 on a deadlock. A nil result does not guarantee the locks: ctx or the reservation may have ended, or a table may be missing.
 func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
 	if nowait { // The same transaction's rows may be applied here already, and their locks must not make NOWAIT fail.
 		r.applier.abortEarlyStarts()
@@ -121,7 +122,8 @@ func (r *Reservation) Bind(gid mtm.GID) {
 	r.gid = gid
 }
 
-// Close releases the reserved locks, unless the transaction's payload is already being applied under them. It does not block.
+// Close releases the table locks that this node holds for a transaction of another node. If that transaction's changes are already being applied
+// under them, they stay until it commits or rolls back. Close does not block.
 func (r *Reservation) Close() { r.close() }
 
 // handOver passes job to the worker that holds table locks for its transaction, and reports whether there is such a worker. The caller holds a.mu.
@@ -142,9 +144,10 @@ func (a *Applier) handOver(job *applyJob) bool {
 }
 
 // behindReservation reports whether process pid, which blocks the replicated transaction job, holds table locks for a client of another node (a
-// reservation). If so, it resolves the conflict: the locks are released for good or for a moment, or the job fails.
+// reservation). If so, it resolves the conflict. The locks are released for good if job may be committed elsewhere, and for a moment if letsPass
+// allows it. Otherwise job fails.
 //
-// The job's transaction holds its lock on its origin, so the reservation's owner is still waiting there. One of the two must give way.
+// Waiting would deadlock: the client needs its table locks on all nodes, and on job's own node, job holds the conflicting lock.
 func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	m.mu.Lock()
 	var r *Reservation
@@ -168,8 +171,9 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	return true
 }
 
-// letsPass reports whether the table locks taken for a remote client's last statement should be released for a moment, so that the replicated
-// transaction job can proceed. It counts how often job was let through. The caller holds Applier.mu.
+// letsPass reports whether the table locks that this node holds for the last statement of another node's client should be released for a moment, to
+// unblock the replicated transaction job, and counts each release. That statement has not run yet, since it waits for the same lock on job's own
+// node. Releasing is safe, because the client's changes take their locks again when they are applied. The caller holds Applier.mu.
 func (r *Reservation) letsPass(job *applyJob) bool {
 	older := job.age < r.ageOf(uint64(r.asked.UnixMicro()))
 	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > yieldToAllPeriod {

@@ -24,8 +24,8 @@ type reserver struct {
 
 const (
 	codeLockNotAvailable = "55P03"
-	// reserveDeadlocks is how often a lock request is retried after a deadlock error. A worker's backend checks for deadlocks after a few
-	// milliseconds, and so also reports those that the lock monitor is about to resolve.
+	// reserveDeadlocks is how often a LOCK TABLE on behalf of another node's client is retried after a deadlock error. A worker's backend checks for
+	// deadlocks after a few milliseconds, and so also reports those that mtm is about to resolve by making one side give way.
 	reserveDeadlocks = 20
 )
 
@@ -38,7 +38,9 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	a.mu.Lock()
 	delete(a.running, w)
 	r.worker = w
-	a.blocked++ // Counting the worker as blocked lets the pool start another one.
+	// The worker only holds table locks until the remote transaction commits. Count it as blocked, so that the pool starts another one to
+	// apply the queued transactions.
+	a.blocked++
 	a.dispatch()
 	a.mu.Unlock()
 
@@ -62,7 +64,9 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	case err != nil:
 	case job == nil:
 		err = postgres.Run(ctx, s.Conn, "ROLLBACK")
-	case len(h.steps) > 0: // Release the savepoints, so that the payload runs outside subtransactions, as it does without a reservation.
+	// The table locks for each statement of the remote transaction were taken under a savepoint. Release the savepoints, which keeps the locks, so
+	// that the transaction's changes are applied outside subtransactions, as usual.
+	case len(h.steps) > 0:
 		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
 	}
 	if err != nil && ctx.Err() == nil {
@@ -200,7 +204,8 @@ func (h *reserver) inUse(o reserveOrder) string {
 	return fmt.Sprintf("A transaction on node %d holds a conflicting lock on %s.", h.applier.cfg.Node, what)
 }
 
-// wait runs o's LOCK TABLE statements. It cancels them if the request is withdrawn, the reservation is closed, or an apply job must go first.
+// wait runs the LOCK TABLE statements that a client of another node has requested (o). It cancels them if the client withdraws the request, its
+// transaction no longer needs any locks here, or they block a replicated transaction that is allowed to pass.
 func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	done := make(chan error, 1)
 	go func() { done <- postgres.Run(ctx, h.session.Conn, o.sql()) }()
@@ -214,7 +219,8 @@ func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	case <-h.closed:
 	}
 	for {
-		// The cancel is repeated, because the lock monitor may be busy, or the statement may not have begun yet.
+		// Repeat the cancel until the LOCK TABLE has returned. The statement may not have begun yet, or the goroutine that sends cancel
+		// signals (lockMonitor) may be busy.
 		_ = h.applier.CancelSession(h.session.Conn.PID())
 		select {
 		case <-done: //nolint:errcheck // the lock is given up, whatever the statement gave

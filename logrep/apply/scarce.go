@@ -2,8 +2,8 @@ package apply
 
 import "cmp"
 
-// When PostgreSQL refuses a connection for a new apply worker, the pool stops growing. It counts as full until it next stops
-// its surplus idle workers (retire).
+// When PostgreSQL refuses a connection for a new apply worker, the pool lowers its limit on workers, and so stops growing. The periodic cleanup of
+// idle workers (retire) lifts that limit, since PostgreSQL may have free connections again by then.
 
 const (
 	codeTooManyConnections = "53300"

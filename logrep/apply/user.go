@@ -19,9 +19,11 @@ func (w *finishWorker) landing(job finishJob) bool {
 	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
 }
 
-// afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was to be
-// committed but was missing. If job replicates a client's own PREPARE TRANSACTION, COMMIT PREPARED or ROLLBACK PREPARED,
-// afterEnd ends the client's prepared transaction as needed.
+// afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was
+// to be committed but was missing.
+//
+// A client's own two-phase transaction is prepared separately, and job may be the transaction that records it, or the client's decision about it, in
+// the table mtm.prepared. afterEnd then rolls it back if it stays unrecorded, or ends it as the client has decided.
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
 	if job.missing {
@@ -83,8 +85,9 @@ func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Sess
 	}
 }
 
-// behindUser handles a job that is blocked by a user's own prepared transaction. That lock may be held forever, so the job is refused after
-// Config.DeadlockTimeout. If the user's transaction is just being prepared or ended, the wait is only reported.
+// behindUser handles a remote transaction (job) that waits for a lock of a transaction left by a client's own PREPARE TRANSACTION. That lock may be
+// held forever, so job is aborted after Config.DeadlockTimeout. If the client's transaction is just being prepared or ended, the wait is only
+// reported to the commit protocol (ApplySink.Blocked), like any wait between two committing transactions.
 func (m *lockMonitor) behindUser(ctx context.Context, s lockwait.Session, job *applyJob, gid mtm.GID) error {
 	rows, err := postgres.Query(ctx, s.Conn, "SELECT name FROM mtm.prepared WHERE gid = $1", gid.UserName())
 	if err != nil {

@@ -62,7 +62,8 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	return e, err
 }
 
-// inherit resolves users' prepared transactions in database id, which is not the main one, and adds mtm's prepared transactions there to e.
+// inherit does the startup cleanup in the replicated database id, which is not the cluster's main one. It commits or rolls back the clients' own
+// two-phase transactions that were decided or never recorded, and adds the transactions that mtm has left prepared there to the startup state e.
 func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.DatabaseID, catalog *catalog.Catalog) error {
 	if err := resolveUserTransactions(ctx, conn, catalog); err != nil {
 		return err
@@ -77,9 +78,9 @@ func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.Databa
 	return err
 }
 
-// resolveUserTransactions cleans up the users' prepared transactions that an earlier process left. It finishes those whose outcome
-// mtm.prepared records, and rolls back those that were never recorded there. No session may be preparing meanwhile, except gateway
-// sessions that nobody waits for any more.
+// resolveUserTransactions cleans up the clients' own two-phase transactions that the daemon's previous process left prepared. It finishes those whose
+// outcome the table mtm.prepared records, and rolls back those that were never recorded there. No session may be preparing meanwhile, except leftover
+// client sessions of that process, whose results can no longer reach a client.
 func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
 	there, err := postgres.HasUserTable(ctx, conn)
 	if err != nil || !there {
@@ -108,7 +109,8 @@ func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *
 	}
 	found, err := postgres.ListPrepared(ctx, conn)
 	for _, gid := range found {
-		// Any transaction that is still prepared may replicate a client's own two-phase command, so have mtm.prepared checked when it ends.
+		// Any transaction that mtm has left prepared may record a client's own two-phase transaction, or the client's decision about one, in the
+		// table mtm.prepared. Have that table checked when it ends, so that the client's transaction is then committed or rolled back if that is due.
 		catalog.Announces(gid)
 	}
 	return err

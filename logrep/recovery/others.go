@@ -16,9 +16,10 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// A recovery batch may span databases, but only the main database stores the position. So the changes to each other database are prepared first, and
-// the main database's commit, which includes the position, decides them all. After a failure, settle finishes the prepared parts. A DDL transaction
-// is alone in its batch, so the parts do not depend on each other.
+// A node catches up on missed transactions in batches, which may span databases, but only the main database stores how far the node has come (the
+// position). So the changes to each other database are prepared first, and the main database's commit, which includes the position, decides that
+// they commit too. After a failure, settle finishes the prepared parts. Only DDL could make one database's part depend on another's, and a DDL
+// transaction is alone in its batch.
 
 // groupDatabases limits how many databases besides the main one a recovery batch may span, and how many sessions are kept open for them.
 const groupDatabases = 16
@@ -59,7 +60,8 @@ func (all sessions) keep(parts []part) {
 	}
 }
 
-// groupLimit returns how many transactions the next recovery batch may have. The limit is lower if a database has a user's logical slot.
+// groupLimit returns how many missed transactions may be committed as the next batch. The limit is lower if a database has a user's logical slot.
+// Updates of one row are not merged then, and each must step over all row versions that the batch has already left.
 func (all sessions) groupLimit() int {
 	for _, s := range all {
 		if s.Feeds() {
@@ -114,8 +116,8 @@ func (r *Recoverer) commit(ctx context.Context, all sessions, group []executor.R
 	return a, nil
 }
 
-// use makes s the session whose lock waits are monitored, and records it in a. It returns the buffer for the row changes of jobs, or nil if they are
-// not to be batched together.
+// use makes s the session whose lock waits are monitored, and to which an error of the attempt a is attributed. It returns a buffer that combines the
+// row changes of the missed transactions jobs into multi-row statements, or nil if they are not to be combined.
 func (r *Recoverer) use(s *executor.RecoverSession, jobs []executor.RecoverJob, a *attempt) *executor.Gather {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,8 +154,9 @@ func releaseOrigin(ctx context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// settle finishes the transactions that an interrupted recovery batch left prepared in other databases. It commits those up to the committed
-// position at, and rolls back the rest. conn must be in the main database, and no recovery session may be active.
+// settle finishes what an interrupted catch-up on missed transactions left prepared outside the cluster's main database. at is the position, among
+// the missed transactions, of the last one that the main database has recorded as committed. settle commits the batches up to at, and rolls back the
+// rest. conn must be in the main database, and no recovery session may be active.
 func settle(ctx context.Context, cfg postgres.Config, conn *pgconn.PgConn, at uint64) error {
 	if !cfg.Several() {
 		return nil

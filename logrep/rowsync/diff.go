@@ -139,7 +139,8 @@ type scan struct {
 	ended  bool
 }
 
-// peek returns the next fingerprint without consuming it, or nil at the end of the scan.
+// peek returns the hashes and location (Fingerprint) of the next row of the table being compared, without consuming it. It
+// returns nil after the last row.
 func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
 	if len(s.rest) == 0 && !s.ended {
 		s.rest, err = s.reader.Next(ctx)
@@ -151,7 +152,8 @@ func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
 	return &s.rest[0], nil
 }
 
-// take consumes the next fingerprint. It returns a copy, so that a batch does not keep the whole fetched slice in memory.
+// take consumes the hashes and location (Fingerprint) of the next row of the table being compared. It returns a copy, so that a list of differing
+// rows does not keep the whole fetched slice in memory.
 func (s *scan) take() *Fingerprint {
 	first := s.rest[0]
 	s.rest = s.rest[1:]

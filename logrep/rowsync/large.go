@@ -9,8 +9,9 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Large objects are repaired as two tables, of objects and of pages. Pages are handled like any other rows. Each transaction that changes large
-// objects locks both tables before it is prepared (sql/schema/largeobjects.sql), so locking a table keeps such commits out, as for ordinary tables.
+// When this node's large objects are repaired from another node's, they are treated as two tables, of objects and of pages. Pages are handled like
+// any other rows. Each transaction that changes large objects locks both tables before it is prepared (sql/schema/largeobjects.sql), so no such
+// transaction commits while the repair has a table locked, as for ordinary tables.
 
 // isObjects reports whether s reads the catalog that lists large objects (rowdigest.ObjectsTable).
 func (s *Snapshot) isObjects() bool { return s.table.Schema+"."+s.table.Name == rowdigest.ObjectsTable }

@@ -105,7 +105,8 @@ func (o round) close() {
 	o.local.Close()
 }
 
-// align takes matching snapshots on the source and on this node, and fails if their columns differ. The local table must be locked against writes.
+// align takes snapshots of the table that contain the same commits, here and on the node that has the correct rows (the source). It fails if the
+// table's columns differ between the two nodes. The local table must be locked against writes.
 func (o round) align(ctx context.Context) error {
 	there, err := o.source.Align(ctx)
 	if err != nil {

@@ -93,8 +93,8 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 	}
 	s.table.Schema, s.table.Name = string(found[0][0]), string(found[0][1])
 	s.name = postgres.QuoteIdent(s.table.Schema, s.table.Name)
-	// LOCK takes no snapshot, so the snapshot can be taken later (Take). The transaction is never committed, but is not read-only, because
-	// mtm.read_as, which reads the table with its role's rights, may have to write.
+	// LOCK takes no snapshot, so the snapshot can be taken later (Take). The transaction is never committed, but is not read-only: mtm.read_as may
+	// have to create a procedure and a view, in order to read the table as an ordinary role, usually its owner.
 	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
 }
 
@@ -167,9 +167,9 @@ func (s *Snapshot) rows() rowdigest.Rows {
 	return r
 }
 
-// readAs returns a query that reads values from a user's table with the rights of the role that controls it. from is the rest of the
-// query after the select list, and calls the table t. values and from must qualify all names, because the query may run under the
-// search_path that the table's index functions need.
+// readAs returns a query that reads values from a user's table. Even planning it may run the functions of the table's indexes, so it runs as the role
+// that could have supplied them, usually the table's owner. from is the rest of the query after the select list, and calls the table t. values and
+// from must qualify all names, because the query may run under the search_path that those functions need.
 func readAs(table string, values []string, from string) string {
 	texts := make([]string, len(values))
 	for i, v := range values {

@@ -34,10 +34,11 @@ const (
 	paceEvery = 64 << 10 // paceEvery is the number of bytes between two checks of the walsender's lag.
 	// paceRatio limits a large transaction's pause for the lagging walsender to this multiple of the time that it has worked since its last check.
 	paceRatio = 2
-	// paceLeast is how long a large transaction may always pause for the lagging walsender, however briefly it has worked. Rows that only go into a
-	// socket's buffer seem to take no time.
+	// A large transaction pauses while this node's walsender lags, in proportion to the time that it has worked. paceLeast is the pause allowed
+	// however short that time was, because writing rows that only go into a socket's buffer seems to take no time.
 	paceLeast = 20 * time.Millisecond
-	// paceLimit is the longest that a large transaction pauses for the lagging walsender, for each paceEvery bytes that it writes.
+	// paceLimit is the longest that a large transaction pauses, for each paceEvery bytes that it writes, to let the walsender of mtm's logical slot
+	// catch up. Every local commit waits until that walsender has read all earlier WAL.
 	paceLimit = 200 * time.Millisecond
 	paceMost  = time.Second
 	pacePoll  = 5 * time.Millisecond
@@ -51,8 +52,9 @@ type Pacer struct {
 	since time.Time // since is when the last check of the walsender's lag ended.
 }
 
-// Step counts n more bytes of the transaction, and periodically sleeps while the walsender lags. Each pause is bounded, so the transaction completes
-// even if the walsender waits for one of its locks, or never catches up.
+// Step counts n more bytes of rows that a large transaction writes, and periodically sleeps while the walsender of mtm's logical slot lags,
+// because every local commit waits for that walsender. Each pause is bounded, so the transaction completes even if the walsender waits for one of
+// its locks, or never catches up.
 func (p *Pacer) Step(b *Backlog, n int) {
 	if p.bytes += n; p.bytes < paceAfter {
 		return

@@ -25,9 +25,11 @@ type TableFacts struct {
 	Replays bool                     `json:"replays"` // Replays is set if a user's trigger or rule would fire again during apply.
 
 	// Derives is set if an index, a generated column or the partition key may depend on session settings.
-	Derives  bool           `json:"derives"`
-	Stored   map[string]int `json:"stored"`   // Stored maps the name of each stored generated column to its attnum.
-	Rechecks string         `json:"rechecks"` // Rechecks lists the deferrable exclusion constraints, in the syntax of SET CONSTRAINTS.
+	Derives bool           `json:"derives"`
+	Stored  map[string]int `json:"stored"` // Stored maps the name of each stored generated column to its attnum.
+	// Rechecks lists the table's deferrable exclusion constraints, in the syntax of SET CONSTRAINTS. If the table's indexes depend on session
+	// settings, the worker runs these deferred checks before the commit, under the settings with which the rows were written.
+	Rechecks string `json:"rechecks"`
 	// Aliases maps a column's name to the places in its values that hold regclass or another OID alias type.
 	Aliases map[string][]TypePath `json:"aliases"`
 }
@@ -35,15 +37,16 @@ type TableFacts struct {
 // TypePath locates nested parts of an array or composite value. Each step is a field's number, from 1, or 0 for all elements of an array.
 type TypePath []int
 
-// Rights names the ordinary role with whose rights a table is planned, read and written. The zero value means that only superusers
-// control the table.
+// Rights names the non-superuser role with whose rights mtm plans, reads and writes a table, so that code attached to the table gains no
+// rights. That is the table's owner or, for a superuser's table, a role that could supply a function or type that it uses. The zero value
+// means that only superusers could.
 type Rights struct {
 	Role    uint32 `json:"role"` // Role is the role's OID on this node.
 	Name    string `json:"name"`
 	Granted string `json:"granted"` // Granted has the role's privileges on all rows of the table, as ACL letters.
 	Kept    bool   `json:"kept"`    // Kept is set if the node has a permanent runner (SECURITY DEFINER procedure) for the role.
-	// Plain is set if the table uses no domain, and only functions written in C. No user's code can then deallocate a prepared statement while it is
-	// planned, so statements on the table may reuse their plans.
+	// Plain is set if the table uses no domain, and only functions written in C, so that planning a statement on it runs no user's code. Only then
+	// are prepared statements reused: such code could run DEALLOCATE on the statement being planned, which crashes PostgreSQL.
 	Plain bool `json:"plain"`
 }
 
@@ -66,7 +69,8 @@ type ForeignKey struct {
 
 	One, Many string `json:"-"` // One and Many are statements that lock the parents of one row and of many rows, and detect any missing parent.
 	Lock      string `json:"-"` // Lock is a statement that locks one row's parent, if that parent exists.
-	LockMany  string `json:"-"` // LockMany is a statement that locks those parents of many rows that exist.
+	// LockMany is a statement that locks the rows to which many child rows refer by this foreign key. It ignores referenced rows that are missing.
+	LockMany string `json:"-"`
 }
 
 type FKColumn struct {

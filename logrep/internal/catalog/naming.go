@@ -8,10 +8,11 @@ import (
 	"mtm"
 )
 
-// Naming keeps DDL from overtaking a local transaction that has written an object's name (such as a regclass or enum value) which the DDL renames or
-// drops. Another node would otherwise resolve the name with its new meaning.
+// Naming keeps DDL that renames or drops an object from committing before a local transaction whose rows refer to that object, as regclass or enum
+// values do. Such values are replicated as names, so another node would otherwise resolve the name with its new meaning.
 //
-// Such a transaction calls Enter before capture checks its names, and DDL calls Await after it is prepared. So at least one of them sees the other.
+// Such a transaction calls Enter before it is checked against prepared DDL, and DDL calls Await after it is prepared. So at
+// least one of them sees the other.
 type Naming struct {
 	mu       sync.Mutex
 	inFlight map[mtm.GID]Named
@@ -21,13 +22,15 @@ type Naming struct {
 
 // Named is a transaction in flight whose rows contain the names of objects, such as regclass or enum values.
 type Named interface {
-	// Outdated reports whether DDL that is prepared now may rename or drop an object that the transaction's rows name.
+	// Outdated reports whether a currently prepared DDL transaction may rename or drop an object to which this transaction's rows refer, as regclass
+	// or enum values do. Those values are replicated as names, which the DDL would make wrong.
 	Outdated(ctx context.Context) bool
 }
 
-// Enter registers transaction gid, whose rows contain object names such as regclass values, so that DDL which renames or drops those objects waits
-// for it, until Leave. With a nil t, all DDL waits. looks counts the DDL transactions that have checked for such writers so far. If it has grown
-// since the caller's last call, DDL may have missed gid, and the caller must read the WAL to its end.
+// Enter registers transaction gid, whose rows contain object names such as regclass values, so that DDL which renames or drops those
+// objects waits for it, until Leave. With a nil t, all DDL waits. looks counts the DDL transactions that have checked for such writers so
+// far. If it has grown since the caller's last call, one of them may have missed gid, so the caller must read the WAL to its end, to find
+// that DDL and check gid against it.
 func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -38,8 +41,9 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	return n.looks
 }
 
-// Leave stops DDL from waiting for gid, a transaction whose rows contain object names, once gid has finished on this node or was refused. If Pin was
-// called for gid, all DDL waits for it instead, until Unpin.
+// Leave ends the registration of transaction gid, once gid has finished on this node or was refused. Until then, DDL waited if it
+// renamed or dropped an object that gid's rows refer to by name. If gid's changes may yet be applied here again (Pin was called), DDL
+// of any kind waits from now until Unpin.
 func (n *Naming) Leave(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -50,9 +54,9 @@ func (n *Naming) Leave(gid mtm.GID) {
 	}
 }
 
-// Pin makes all DDL wait for gid, a transaction whose rows contain object names, from Leave until Unpin. It is for a transaction that PostgreSQL
-// cannot prepare, that its session therefore holds open, and that may be committed. If that session is lost, the transaction's changes are applied on
-// this node too, and the WAL reader no longer tracks it.
+// Pin is for a transaction gid whose rows refer to objects by name, as regclass values do, and that may be committed while its session holds it open,
+// because PostgreSQL cannot prepare it. If that session is lost, the changes are applied on this node too, and their names must still be valid. mtm
+// then no longer knows which DDL would affect them, so Pin makes all DDL wait from the end of the local transaction (Leave) until Unpin.
 func (n *Naming) Pin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -61,8 +65,8 @@ func (n *Naming) Pin(gid mtm.GID) {
 	}
 }
 
-// Unpin stops DDL from waiting for gid, a transaction whose rows contain object names, even after Pin. It is called once the
-// transaction has finished on all nodes.
+// Unpin lets all DDL proceed that waits for transaction gid, whose rows refer to objects by name, as regclass values do. It is called once gid has
+// finished on all nodes, so that a rename or drop can no longer invalidate those names. Unlike Leave, it also ends the longer wait that Pin requests.
 func (n *Naming) Unpin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

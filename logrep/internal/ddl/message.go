@@ -33,8 +33,9 @@ type Message struct {
 	LocalDatabases []string `json:"local_databases,omitempty"`
 	// StartPath is the search_path with which the origin's session began. It is set only if the statement may run an extension's script.
 	StartPath *string `json:"start_path,omitempty"`
-	// For DDL in a function, Text may hold several statements until capture cuts it down. Nth is the one that ran, counting from 1 and wrapping
-	// around. Only statements that fire event triggers are counted, unless CountsAll is set.
+	// For DDL in a function, Text may at first hold a whole function body or EXECUTE string, until RunningStatement cuts it down to the statement
+	// that ran. Nth is that statement's number, from 1, modulo the number of statements, since the text may run repeatedly. Only statements that fire
+	// event triggers are counted, unless CountsAll is set.
 	Nth       int  `json:"nth,omitempty"`
 	CountsAll bool `json:"counts_all,omitempty"`
 }
@@ -88,9 +89,9 @@ func (s Text) aboutRoles() bool {
 	return false
 }
 
-// AddSettings adds to d.NamedSettings two kinds of settings that replaying the DDL statement s on this node needs. One tells
-// mtm's event triggers that s has REPLICA IDENTITY FULL. The others are the values that a function's SET FROM CURRENT stored
-// on the origin, taken from r, which may be nil.
+// AddSettings adds to d.NamedSettings two kinds of settings that replaying the DDL statement s on this node needs. One tells mtm's event triggers
+// that s is an ALTER TABLE with REPLICA IDENTITY FULL, which the catalog does not show if mtm had already given the table that identity. The others
+// are the values that a function's SET FROM CURRENT stored on the origin, taken from r, which may be nil.
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)
@@ -142,12 +143,14 @@ func (d *Message) Enter() string {
 	return b.String()
 }
 
-// EnterNamed returns SQL that applies the settings that the statement's text names. It must run as the client's session user: a setting that the
-// user could set on the origin may belong to a module here, and be reserved for superusers.
+// EnterNamed returns SQL that applies the origin's values of the settings that the DDL statement may read by name, as with current_setting('app.x').
+// The SQL must run as the client's session user, so that PostgreSQL checks the permission: a name that anybody could set on the origin may be a
+// superuser-only setting of a module that is loaded here.
 func (d *Message) EnterNamed() string { return d.setNamed(mtm.QuoteLiteral) }
 
-// setNamed returns SQL that sets each setting that the DDL statement's text names, except those that an apply worker must keep. spell turns the value
-// that the setting had on the origin into the SQL expression to assign.
+// setNamed returns SQL that sets each setting that the DDL statement may read by name, as with current_setting('app.x'). It skips those on
+// which the apply worker depends, such as session_replication_role and timeouts. spell turns the value that the setting had on the origin
+// into the SQL expression to assign.
 func (d *Message) setNamed(spell func(string) string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
@@ -177,8 +180,9 @@ func (d *Message) Deallocate() string {
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		// Custom settings (those with a dot) are not reset, because the client's mtm.sequence_mode must also apply to the work that mtm does after
-		// the DDL statement itself.
+		// When the worker's settings are restored after replaying DDL, custom ones (those with a dot) keep the client's values. The
+		// client's mtm.sequence_mode, which decides how sequences avoid other nodes' values, must also apply to what mtm does with
+		// sequences after the statement.
 		if !strings.Contains(name, ".") && name != "search_path" {
 			quoted = append(quoted, mtm.QuoteLiteral(name))
 		}

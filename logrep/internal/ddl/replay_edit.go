@@ -37,8 +37,8 @@ func (s Text) Edited(edits []Edit) string {
 }
 
 // Edits returns the text changes that the DDL statement s needs in order to have the same effect here as on the node that first ran it. r is that
-// node's report of the effect, and may be nil. now is the start time of its transaction. emptied means that the tables were emptied here, to be
-// refilled with that node's rows, so no values need to be computed for them.
+// node's report of the effect, and may be nil. now is the start time of its transaction. emptied means that s rewrites tables with computed values,
+// and that this node has emptied them to take that node's resulting rows, so the computing expressions can be dropped.
 func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 	var edits []Edit
 	if emptied {
@@ -117,8 +117,9 @@ var (
 	momentType = regexp.MustCompile(`^(date|time|timetz|timestamp|timestamptz|(date|ts|tstz)(multi)?range)$`)
 )
 
-// timeLiteralEdits returns edits that replace constants such as 'now' and 'today' with the values that they had on the origin. A string counts as
-// such a constant if its context shows a date or time type, or if the origin's definitions contain dates but not the string. r may be nil.
+// timeLiteralEdits returns edits that replace constants such as 'now' and 'today' in DDL with the values that they had on the origin. A string counts
+// as such a constant if its context shows a date or time type. It also does if the resulting object definitions on the origin (r, which may be nil)
+// contain dates but not the string, which shows that PostgreSQL resolved it.
 func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 	day, err := time.Parse(time.DateOnly, now[:min(len(now), len(time.DateOnly))])
 	if err != nil || r != nil && !r.hasMoments(day) {
@@ -152,8 +153,9 @@ func (r *Report) hasMoments(day time.Time) bool {
 	})
 }
 
-// keeps reports whether the origin's definitions still contain the words of the string constant value, which means that PostgreSQL did not resolve
-// it as a time. The words may be quoted, spaced and ordered differently, as in arrays and JSON.
+// keeps reports whether the object definitions that a DDL statement produced on its origin still contain the words of its string constant value, such
+// as 'now'. If so, the constant is plain text, since PostgreSQL stores a date or time constant as the resolved time. The words may be quoted, spaced
+// and ordered differently, as in arrays and JSON.
 func (r *Report) keeps(value string) bool {
 	want := wordsOf(value)
 	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
@@ -163,7 +165,8 @@ func (r *Report) keeps(value string) bool {
 				return true
 			}
 		}
-		return strings.Contains(p.Shape, "="+value) // The string may be the value of an option or a setting.
+		// A string such as 'now' also stays plain text as the value of an option or a setting, which the definition shows as name=value.
+		return strings.Contains(p.Shape, "="+value)
 	})
 }
 

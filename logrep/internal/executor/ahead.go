@@ -9,8 +9,9 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Source supplies the rows of a transaction that is still running on its origin. Next never returns io.EOF, so the Source's own Job is never
-// prepared. Only the Job that adopts the rows, once the payload is complete, is prepared.
+// Source supplies the rows of a transaction that is still running on another node, so that they can be applied in advance. Next never returns
+// io.EOF, so running out of rows never leads to a PREPARE. The rows are prepared only when that node asks for it at COMMIT, under the transaction
+// name that Rest then returns in a Job.
 type Source interface {
 	// Next returns the next message of the still running remote transaction, and may block. Two errors are signals, not failures: ErrPaused means
 	// that no rows are arriving for now, and ErrAdopted that the transaction is complete and is to be prepared.
@@ -20,8 +21,9 @@ type Source interface {
 	Rest() (*Job, *payload.Reader, error)
 }
 
-// Source.Next returns these signals while a remote transaction is applied before its commit. ErrPaused means that no rows are arriving, so buffered
-// ones should be applied. ErrAdopted means that the transaction is complete, and Source.Rest has its remaining rows.
+// Source.Next returns these errors, which are not failures, while a remote transaction is applied before its commit. ErrPaused means that no rows are
+// arriving, so those collected in memory should be written. ErrAdopted means that the transaction has reached COMMIT, its node has asked to prepare
+// it, and Source.Rest has its remaining rows.
 var (
 	ErrPaused  = errors.New("no rows come for now")
 	ErrAdopted = errors.New("the payload is complete")
@@ -35,8 +37,9 @@ type frameReader interface {
 
 // open returns a reader of the messages (frames) that make up the remote transaction's changes.
 //
-// If the job has a Source, its origin may have rolled back and released its locks long ago, so DDL can commit here at any time. Code that such DDL
-// adds to a table must not run with rights chosen from an older definition. So each table is locked first, and its definition is read afterwards.
+// If the rows are applied before their commit (job.Source is set), their own node may have rolled back and released its locks long ago, so DDL can
+// commit here at any time. A table's definition decides which role writes it, and a function that such DDL adds must not run as the role chosen
+// before. So each table is locked first, and its definition is read afterwards.
 func (t *applyTxn) open() (frameReader, error) {
 	if t.job.Source == nil {
 		return payload.Open(t.job.Payload, t.cfg.Spills)

@@ -15,7 +15,9 @@ import (
 // If the parent is not found, the UPDATE finds no row. The parent may come later in the payload, or be legitimately missing, so the transaction is
 // retried, and then checks all of that table's foreign keys at its end (apply_check.go).
 
-// canLockParents reports whether the UPDATE c assigns a foreign key, and can itself lock the parent row if the key's value has changed.
+// canLockParents reports whether the replicated UPDATE c assigns a foreign key, and can lock the newly referenced row in its own WHERE clause.
+// That lock keeps the row from being deleted concurrently. Otherwise a separate statement must take it, because PostgreSQL's foreign key
+// triggers do not fire during apply.
 func (t *applyTxn) canLockParents(c *rowChange) bool {
 	rel := c.rel
 	if t.fk == nil || len(rel.fks) == 0 || c.byContent || t.waived.referring[rel.name] ||
@@ -61,15 +63,17 @@ func (rel *applyRel) parentLocks(values map[int]string) (conditions []string) {
 		if len(same) == 0 {
 			continue
 		}
-		// The subquery refers to t.ctid, because PostgreSQL would otherwise run it before each recheck of the row, needed or not.
+		// The subquery that locks the referenced row mentions t.ctid, so that it depends on the updated row and runs only if the CASE reaches it.
+		// PostgreSQL would otherwise run it in advance each time that it rechecks a concurrently updated row, needed or not.
 		conditions = append(conditions, "CASE WHEN "+strings.Join(same, " AND ")+" OR "+strings.Join(null, " OR ")+" THEN true ELSE EXISTS ("+
 			"SELECT FROM "+f.fk.Parent+" p WHERE "+strings.Join(match, " AND ")+" AND t.ctid IS NOT NULL FOR KEY SHARE OF p) END")
 	}
 	return conditions
 }
 
-// mayLackParent reports whether err is a missing row that may come from an UPDATE not finding the row's foreign key parent. If so, the next attempt
-// checks that table's foreign keys at the end of the transaction instead.
+// mayLackParent reports whether err may mean that a replicated UPDATE found no row only because its foreign key refers to a missing row. The
+// UPDATE's WHERE clause locks the referenced row, and is false without it. If the result is true, the next attempt checks that table's foreign
+// keys at the end of the transaction instead.
 func (s *Session) mayLackParent(err error) bool {
 	rel, missing := missingRow(err)
 	return missing && rel != nil && len(rel.fks) > 0 && addOnce(s.waived.referring, rel.name)

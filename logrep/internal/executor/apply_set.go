@@ -34,8 +34,8 @@ type setKind uint8
 const (
 	notSet   setKind = iota
 	keyedSet         // A keyedSet is a multi-row statement that finds rows by key, and so finds the same rows as one statement per row would.
-	// A scanSet is a multi-row statement on a table without a key. It picks among identical rows before it locks them, so it may miss a row where a
-	// single-row statement would take the next.
+	// A scanSet is a multi-row statement on a table without a key. It picks among identical rows before it locks them, so it misses one that another
+	// transaction changes meanwhile. A single-row statement would take another of the identical rows.
 	scanSet
 )
 
@@ -69,10 +69,11 @@ func (rel *applyRel) newFinder() rowFinder {
 	return f
 }
 
-// hash returns a hash of row's key. Values that an UPDATE left out as unchanged are taken from before.
+// hash returns a hash of row's key, to detect that a transaction changes the same row twice. Values that an UPDATE left out as
+// unchanged are taken from before.
 //
-// Hashing the text is enough, even if equal keys can be spelled differently, because a change identifies its row by the text that the
-// previous change stored.
+// Hashing the text is enough, even if equal keys can be spelled differently, because the second change of a row carries the key
+// exactly as the first one stored it.
 func (f rowFinder) hash(row, before pgoutput.Tuple) uint64 {
 	var sum uint64
 	for _, i := range f.key {
@@ -100,7 +101,9 @@ func (t *applyTxn) fitsSet(c *rowChange) bool {
 		return true
 	case !t.makesSets(rel), len(c.set) > 0 && (c.values == 0 || c.setsIdentity()):
 		return false
-	case f.scans && len(rel.equal) > 0: // A single-row UPDATE can use one of the table's indexes, but a multi-row one would scan it.
+	// The table has no key, but has other indexes. A single-row UPDATE can use one of them, whereas a multi-row one matches whole rows by their
+	// text, and so would scan the table.
+	case f.scans && len(rel.equal) > 0:
 		return false
 	}
 	for i, s := range c.set {
@@ -126,15 +129,16 @@ func (rel *applyRel) typed(i int) bool {
 	return sent == here || sent >= firstUserOID && here >= firstUserOID
 }
 
-// inArray reports whether a multi-row statement can take the values of column i as an array parameter. A type without a usable array type is sent as
-// text and cast, but only if it is built in, because the owner of another type could define that cast. Nor is a cast used in a table that is written
-// under the remote client's settings, because some of those (lateSettings) change how the text is parsed.
+// inArray reports whether a multi-row statement can take the values of column i as an array parameter. A type without a usable array type is
+// sent as text and cast, but only if it is built in, because the owner of another type could define that cast. Nor is a cast used if the
+// table's indexes or generated columns need the remote client's settings: it would parse the text while the rows are written, under the
+// client's lc_monetary and the like.
 func (rel *applyRel) inArray(i int) bool {
 	typ := rel.facts.Types[rel.Columns[i].Name]
 	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree && !rel.derives)
 }
 
-// joins reports whether a multi-row statement can look rows up by column i through an index.
+// joins reports whether an UPDATE or DELETE of many rows, whose keys are passed as arrays, can find the table's rows by column i through an index.
 func (rel *applyRel) joins(i int) bool {
 	name := rel.Columns[i].Name
 	return rel.typed(i) && rel.facts.Types[name].Array != 0 && rel.indexed(i) && !strings.HasSuffix(rel.equal[name].Type, "[]")
@@ -153,7 +157,8 @@ func (c *rowChange) findIn(before pgoutput.Tuple) {
 	c.find = append(c.find, []byte(contentKey(before)))
 }
 
-// findColumns returns the indexes of the columns on which a multi-row statement for changes like c joins the table.
+// findColumns returns the indexes of the columns by which c's row is found when many updates or deletes are sent as one statement. That statement
+// joins the table to arrays of these columns' values. The result is nil for a table without a key.
 func (c *rowChange) findColumns() (columns []int) {
 	switch {
 	case c.rel.finder.scans:
@@ -184,8 +189,8 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 		}
 		var err error
 		singly := !t.worthSet(first.rel, n)
-		// With several key columns, an index on another of them allows a plan that changes the rows in its own order, which a user's
-		// logical slot must not see.
+		// With several key columns, PostgreSQL may use an index that begins with a later one, and change the rows in that index's order. A user's
+		// logical slot must see the changes in their original order, so if one exists, send them one by one.
 		if !singly && len(first.findColumns()) > 1 {
 			if singly, err = t.feeds(); err != nil {
 				return err
@@ -225,7 +230,9 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 	note := sentStmt{rel: rel, set: keyedSet}
 	if rel.finder.scans {
 		if note.set = scanSet; len(first.set) == 0 {
-			note.set = notSet // Deletes in a table without a key are never retried row by row.
+			// If this multi-row DELETE on a table without a key fails, a DELETE for each row could scan the table each time. notSet
+			// prevents that retry (see setFailed).
+			note.set = notSet
 		}
 	}
 	checked := t.checked || t.guarded(rel) || rel.finder.scans
@@ -247,7 +254,8 @@ func (t *applyTxn) insertsSet(rel *applyRel, bodies [][]byte) bool {
 			return false
 		}
 	}
-	// Only the last row's size needs a check, because a row above setMaxBytes flushes the buffer.
+	// A row above setMaxBytes is too large for an array parameter. Only the last row can be that large, because the collected rows are sent
+	// as soon as they reach that size.
 	return len(rel.Columns) > 0 && t.makesSets(rel) && len(bodies[len(bodies)-1]) <= setMaxBytes
 }
 

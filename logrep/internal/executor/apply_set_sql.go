@@ -25,8 +25,8 @@ type setBuilder struct {
 	casts  []string // casts has a "::type" suffix for each of the statement's parameters, for when their values are written into the SQL as literals.
 }
 
-// param adds a parameter, and returns its placeholder. The type is passed by OID where possible, because its name may belong to
-// another type by the time of the lookup.
+// param adds a parameter to the statement, and returns its placeholder. The type is passed by OID where possible, because concurrent DDL may give its
+// name to another type before PostgreSQL parses the statement.
 func (b *setBuilder) param(oid uint32, name string) string {
 	b.types, b.casts = append(b.types, oid), append(b.casts, "::"+name)
 	return "$" + strconv.Itoa(len(b.types))
@@ -89,7 +89,8 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 	case b.rel.finder.scans:
 		rows, where = b.rel.matchByContent(b.target, rows, content), []string{"t.ctid" + equalOp + "v.place"}
 	case c.byContent:
-		// IS TRUE keeps the planner from using this condition for a hash or merge join.
+		// IS TRUE keeps the planner from using this comparison of whole rows for a hash or merge join. Such a join could scan the table and change
+		// the rows out of order, instead of looking each up by key.
 		where = append(where, "("+b.rel.contentKeySQL()+equalOp+content+") IS TRUE")
 	}
 	if c.locksParents {

@@ -25,9 +25,10 @@ import (
 // CHECK constraints stay enabled until one fails, unless they may write. Any function that is not in C may write by calling another
 // one, whatever its declared volatility.
 
-// checksSQL selects the catalog.CheckKind of table r. It searches the parsed expressions, because pg_depend omits built-in functions.
-// Only the node types in immutableNodes count as immutable. Other node types can reach user code only through a data type, on which
-// the constraint then has a dependency.
+// checksSQL classifies the CHECK constraints of table r by whether they can be run again on a replicated row, as a catalog.CheckKind:
+// none, immutable, possibly giving another result here, or possibly writing. It searches the parsed expressions, because pg_depend
+// omits built-in functions. An expression with a parse node outside immutableNodes is not immutable, and may write if it depends on a
+// user's object, such as a data type.
 const checksSQL = `(SELECT COALESCE(pg_catalog.max(GREATEST(
     CASE WHEN c.conbin::pg_catalog.text !~ '[{](?!(` + immutableNodes + `) )' THEN CASE WHEN c.convalidated THEN 1 ELSE 2 END
       WHEN EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid
@@ -52,8 +53,8 @@ const (
 	codeLapsed         = "MTM01"
 	CodeCheckViolation = "23514"
 	codeNotNull        = "23502"
-	// MaxLapses is how often a cache reload may reactivate the triggers that an applied transaction has turned off in its session's relation cache.
-	// After that many retries, the transaction disables them in the catalog instead.
+	// Triggers must not fire again for replicated rows, so a session caches a table's definition without them (mtm.suspend). Reloading that cache, as
+	// after ANALYZE, turns them on again, and the transaction is applied anew. After MaxLapses such retries, it disables them in the catalog instead.
 	MaxLapses    = 2
 	firstUserOID = 16384 // firstUserOID is the lowest OID of an object that is not built in (PostgreSQL's FirstNormalObjectId).
 )
@@ -61,28 +62,35 @@ const (
 // suspensions records the tables whose triggers and constraints a session has turned off, and the workarounds that failed attempts of the current
 // transaction have shown to be needed. The maps are keyed by quoted table name.
 type suspensions struct {
-	// cached has the tables whose triggers or checks this session has turned off in its relation cache only. DDL must reload those tables first.
+	// cached has the tables that this session has loaded into its relation cache with triggers or checks turned off, by a catalog change that it then
+	// rolled back. Those tables must be reloaded before DDL, which must see their real definitions.
 	cached map[string]bool
 
 	// The fields from relied on apply only to the current transaction, and are reset by nextTransaction.
 	//
-	// relied has the tables whose triggers and rules this attempt has turned off in the relation cache, and must verify to be still off at its end.
-	// The value is true if their CHECK constraints are off too.
+	// relied has the tables whose triggers and rules are off while the current attempt applies the transaction, because the session cached
+	// them during a catalog change that it rolled back. A cache reload would undo that, so it is verified at the end. The value is true if
+	// CHECK constraints are off too.
 	relied map[string]bool
 	lapses int
-	// domains has the tables in which a domain's CHECK may have rejected a replicated row, so that the retry disables those checks.
+	// domains has the tables in which a domain's CHECK may have rejected a replicated row. The transaction is applied again with those checks
+	// disabled, because the row passed them on its own node, and they may depend on the time or the session.
 	domains map[string]bool
 	// bounds has the partitions whose partition constraint rejected a replicated row, so that the retry disables that constraint.
 	bounds map[string]bool
 	nulls  map[string]bool // nulls has the tables whose NOT VALID NOT NULL constraints must be disabled, since older rows may contain a NULL.
 
-	renumbered map[string]bool // renumbered has the tables in which an UPDATE may change an identity column (see mayBeRenumbered).
-	// referring has the tables in which an UPDATE may have missed its foreign key's parent row. The retry checks their foreign keys at the end of the
-	// transaction, not in each UPDATE (see mayLackParent).
+	// renumbered has the tables in which a replicated UPDATE found no row, perhaps because it changes an identity column. When the transaction is
+	// applied again, it no longer assumes those columns to be unchanged (see mayBeRenumbered).
+	renumbered map[string]bool
+	// referring has the tables in which a replicated UPDATE may have failed because the row that its foreign key refers to does not exist yet. When
+	// the transaction is applied again, it checks their foreign keys at its end, not in each UPDATE (see mayLackParent).
 	referring map[string]bool
 	// singly has the tables on which a multi-row statement failed, so that the retry sends one row per statement (see setFailed).
 	singly map[string]bool
-	wary   bool // wary is set if user code has changed prepared statements, so none may be reused (see tampered).
+	// wary is set if a user's function has run PREPARE or DEALLOCATE in this session while the transaction was applied. It may have replaced the
+	// worker's prepared statements, so the retry reuses none (see tampered).
+	wary bool
 	// reread is set once a permission error has made this transaction discard the cached table privileges and retry, which
 	// it does only once (see revoked).
 	reread bool
@@ -95,7 +103,8 @@ func newSuspensions() suspensions {
 	}
 }
 
-// nextTransaction clears the workarounds that the previous transaction needed.
+// nextTransaction forgets what the failed attempts to apply the previous transaction had shown to be needed, such as disabling a constraint or
+// sending a table's rows one by one.
 func (s *suspensions) nextTransaction() {
 	s.lapses, s.wary, s.reread = 0, false, false
 	clear(s.relied)
@@ -131,7 +140,8 @@ func (t *applyTxn) suspend(rel *applyRel) error {
 }
 
 // disableWaived disables, in the catalog, the domain checks, partition bounds and NOT NULL constraints of rel that rejected a row in an earlier
-// attempt. These cannot be turned off in the session's cache alone.
+// attempt to apply this transaction. The row's own node has accepted it, so it must be stored here too. Unlike triggers, these constraints cannot be
+// turned off in the session's relation cache alone.
 func (t *applyTxn) disableWaived(rel *applyRel) error {
 	if t.waived.domains[rel.name] {
 		if err := t.disable("SELECT mtm.disable_domain_checks($1)", rel.name); err != nil {
@@ -149,8 +159,9 @@ func (t *applyTxn) disableWaived(rel *applyRel) error {
 	return nil
 }
 
-// suspendCode turns off rel's triggers and rules in the session's cache, and also its CHECK constraints if checks is set. After cache reloads have
-// undone that MaxLapses times, it disables them in the catalog instead.
+// suspendCode keeps rel's triggers and rules, and its CHECK constraints if checks is set, from running again for replicated rows. It disables them in
+// a subtransaction, loads the table into the session's relation cache, and rolls back, so that no lock remains. After cache reloads have undone that
+// MaxLapses times, it leaves them disabled in the catalog for the transaction instead.
 func (t *applyTxn) suspendCode(rel *applyRel, checks bool) error {
 	if t.waived.lapses >= MaxLapses {
 		return t.disable("SELECT mtm.disable_table_code($1, $2)", rel.name, strconv.FormatBool(checks))
@@ -165,11 +176,13 @@ const allowNullsSQL = `SELECT mtm.set_enforcement('column not null', oid, 'false
 // disable runs a query that changes the catalog and returns the statements that undo the change. It saves those statements for resume.
 func (t *applyTxn) disable(sql string, params ...string) error {
 	undo, err := t.rowsAgain(sql, params...)
-	t.undo = append(undo, t.undo...) // Undo in reverse order, because two tables may have changed the same domain.
+	// Restore the catalog in reverse order, because the checks of one domain may have been disabled twice, for two tables that use it.
+	t.undo = append(undo, t.undo...)
 	return err
 }
 
-// resume queues statements that verify that suspended triggers and checks have stayed off, and that restore those disabled in the catalog. All
+// resume ends the period in which the worker keeps triggers and checks from running for replicated rows. It queues statements that enable those
+// disabled in the catalog again, and that fail if a reload of the session's relation cache has reactivated those turned off only there. All
 // buffered rows must have been sent.
 func (t *applyTxn) resume() {
 	for _, name := range t.quiet {
@@ -187,8 +200,9 @@ func requireSuspended(table string, checks bool) string {
 	return "SELECT mtm.require_suspended(" + mtm.QuoteLiteral(table) + ", " + strconv.FormatBool(checks) + ")"
 }
 
-// beforeMessage prepares for a logical message that may be DDL. It restores suspended triggers and constraints, because DDL must see the tables as
-// the catalog has them. It also checks pending foreign keys, because DDL may rename or drop the parent tables.
+// beforeMessage prepares for a logical message that may be DDL. It restores the triggers and constraints that the worker turned off to apply rows,
+// because DDL must see the tables' real definitions. It also checks the foreign keys of the rows applied so far, which otherwise happens at the end,
+// because DDL may rename or drop the referenced tables.
 func (t *applyTxn) beforeMessage() error {
 	if !t.job.Payload.Has(mtm.PayloadDDL) {
 		return nil
@@ -206,8 +220,9 @@ func (t *applyTxn) beforeMessage() error {
 	return t.checkReferences()
 }
 
-// lapsed reports whether a cache reload reactivated suspended triggers or checks during a transaction that failed with st and was rolled back. A
-// trigger may then have caused the failure, whatever the error says, so the transaction must be retried.
+// lapsed reports whether triggers or checks became active again during a transaction that failed with st and was rolled back. The worker had turned
+// them off only in its session's relation cache, which PostgreSQL may reload from the catalog at any time. A trigger may then have caused the
+// failure, whatever the error says, so the transaction must be retried.
 func (s *Session) lapsed(st *stmtError) bool {
 	lapsed := st.err.Code == codeLapsed
 	for name, checks := range s.waived.relied {
@@ -221,8 +236,8 @@ func (s *Session) lapsed(st *stmtError) bool {
 }
 
 // waive makes the next attempt to apply a transaction skip the constraints that may have caused the error st, since the rows' own node has already
-// accepted them. It reports whether it found any new ones to skip. A CHECK can fail with any error that its functions raise. A table's CHECK
-// constraints are skipped only if they are at least as unreliable as the level from.
+// accepted them. It reports whether it found any new ones to skip. A CHECK can fail with any error that its functions raise. With from =
+// ChecksUnstable, a table's CHECK constraints are skipped only if their result may differ between nodes; with ChecksImmutable, always.
 func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
 	rel, code := st.rel, st.err.Code
 	if rel == nil || rel.facts == nil || st.fk != nil || transient(code) || st.err.ConstraintName != "" && code != CodeCheckViolation {

@@ -13,7 +13,8 @@ const (
 // allStmts counts the prepared statements of all sessions of this process. Each session updates its part when it begins a transaction.
 var allStmts atomic.Int64
 
-// crowded reports whether the session exceeds the limits on prepared statements, and so must deallocate them.
+// crowded reports whether the session must deallocate its prepared statements to save PostgreSQL's memory. It must if it has more than ownStmts, and
+// all sessions of this process together have more than sharedStmts.
 func (s *Session) crowded() bool {
 	if s.share(s.nstmt) <= sharedStmts || s.nstmt <= ownStmts {
 		return false

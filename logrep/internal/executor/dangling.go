@@ -39,7 +39,8 @@ const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
       WHERE typ = ANY ('{regclass,regcollation,regconfig,regdictionary,regnamespace,regoper,regoperator,regproc,regprocedure,regrole,regtype}'::regtype[])
       GROUP BY col) a)`
 
-// piece is a part of a value's text, with quoting removed. at[i] is the offset of text[i] in the text of the whole value.
+// piece is the text of a column value, or of an array element or composite field within it, with quoting removed. at[i] is the offset of text[i] in
+// the text of the whole column value.
 type piece struct {
 	text []byte
 	at   []int
@@ -97,8 +98,9 @@ func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	return found
 }
 
-// replaceDangling rewrites text: each OID of a dropped or temporary object at paths with the function number, and the text around them with rest. It
-// returns nil if there is no such OID.
+// replaceDangling rewrites the text of a column value that holds regclass or similar values, which paths locates among its array elements and
+// composite fields. Each one whose object is dropped or temporary is replaced with number(oid), and the text between them is passed through rest. The
+// result is nil if there is no such value.
 func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) string, rest func(string) string) []byte {
 	if len(paths) == 0 {
 		return nil
@@ -118,7 +120,8 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 	var out []byte
 	done := 0
 	for _, d := range found {
-		// Include the surrounding quotes in the replaced range: a name may be quoted, but a number is not.
+		// A temporary object's name is replaced by a number here. Inside an array or composite value the name may be quoted, but a number is not, so
+		// replace the surrounding quotes too.
 		for d.from > done && isQuote(text[d.from-1]) {
 			d.from--
 		}
@@ -142,8 +145,9 @@ func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
 	return slices.Concat([]byte("^"), pattern, []byte("$"))
 }
 
-// linksAliases reports whether rel has a regclass or similar column that may be part of a foreign key, on either side. Rows that differ only in the
-// OIDs of dropped objects are then not interchangeable, so a change must match exactly one row.
+// linksAliases reports whether rel has a regclass or similar column that may be part of a foreign key, on either side. OIDs of dropped objects differ
+// between nodes, so a change may normally take any of the rows that differ only in those. With a foreign key, such rows are linked to different rows,
+// so a change must match exactly one.
 func (rel *applyRel) linksAliases() bool {
 	for i, c := range rel.Columns {
 		if rel.aliases[c.Name] != nil && (rel.facts.Referenced || rel.refers(i)) {
@@ -167,8 +171,9 @@ func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte)
 	return nil
 }
 
-// stored returns the text that this node stores for a new value of column i, with the OIDs of dropped objects moved by danglingOffset. Without
-// REPLICA IDENTITY FULL a key column stays as it is, because later changes find the row by the origin's number.
+// stored returns the text that this node stores for a new value of column i. A regclass or similar value whose object was dropped arrives as the
+// origin's OID, so the bit danglingOffset is set in it, lest it name an unrelated object here. Without REPLICA IDENTITY FULL a key column stays as it
+// is, because later changes find the row by the origin's number.
 func (rel *applyRel) stored(i int, text []byte) []byte {
 	if rel.aliases == nil || rel.Identity != 'f' && rel.Columns[i].Key {
 		return text
@@ -186,7 +191,8 @@ func moveDangling(text []byte, paths []catalog.TypePath) []byte {
 	return replaceDangling(text, paths, move, func(s string) string { return s })
 }
 
-// store rewrites the OIDs of dropped objects in a new row, in place, so that they name no unrelated object on this node (see stored).
+// store adjusts a new row's regclass and similar values, in place. A value whose object was dropped arrives as the origin's OID, which could name an
+// unrelated object on this node, so store sets a high bit in it (see stored).
 func (rel *applyRel) store(row pgoutput.Tuple) pgoutput.Tuple {
 	for i := 0; rel.aliases != nil && i < len(row); i++ {
 		row[i].Data = rel.stored(i, row[i].Data)

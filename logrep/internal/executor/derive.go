@@ -16,11 +16,13 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// This file runs the functions of indexes, generated columns and partition keys under the settings that they had on the origin, where a trigger has
-// recorded them (sql/schema/derive.sql). Statements on such a table run in a call of mtm.run_all that first applies those settings.
+// This file runs the functions of indexes, generated columns and partition keys under the session settings, such as TimeZone, of the client that
+// wrote the rows on another node. A hidden trigger on each such table records them there (sql/schema/derive.sql). Here, statements on the table run
+// in a call of the SQL function mtm.run_all that first applies those settings.
 //
-// Values are still replicated in the workers' fixed text format. Only lateSettings change how that format is parsed, so the table's trigger sets
-// those after the statement has parsed its values. Where a statement compares a value's text, mtm.text_of prints it in the fixed format.
+// Values are still replicated as text in one fixed format. Only array_nulls, xmloption and lc_monetary (lateSettings) change how that format is
+// parsed, so the same trigger sets those here after the statement has parsed its values. Where a statement compares a value's text, mtm.text_of
+// prints it in the fixed format.
 
 // lateSettings are the settings that affect how values are parsed, so the origin's values for them apply only after a row is parsed. They are in the
 // order that mtm.tell_settings expects. fixedLate restores the worker's own values.
@@ -28,15 +30,17 @@ var lateSettings = []string{"array_nulls", "xmloption", "lc_monetary"}
 
 const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SET LOCAL lc_monetary = 'C'"
 
-// searchConfig names the one setting of the remote client that the worker applies as a superuser, not as the table's role. Setting it needs rights on
-// the text search configuration's schema, which a role needs only if its functions use the configuration.
+// searchConfig names the one setting of the remote client that the worker applies as a superuser, before it switches to the role that
+// writes the table, usually its owner. Setting it needs rights on the text search configuration's schema, which that role may lack if its
+// functions do not use the configuration.
 const searchConfig = "default_text_search_config"
 
 // setConfigSQL sets default_text_search_config to $1, unless that configuration has been dropped, in which case no function can have used it.
 const setConfigSQL = `SELECT set_config('` + searchConfig + `', $1, true) FROM pg_ts_config JOIN pg_namespace n ON n.oid = cfgnamespace
   WHERE (SELECT parse_ident($1)::name[]) IN (ARRAY[nspname, cfgname], ARRAY[cfgname]) LIMIT 1`
 
-// maxPaths is for how many pairs of client search_path and login one table caches the safe part of the path, before that cache is cleared.
+// maxPaths limits a table's cache of checked search_paths, which is cleared when full. Each entry records, for one client's search_path and login,
+// the schemas through which nobody could plant code in the table's index functions.
 const maxPaths = 64
 
 // writer describes the client session that wrote rows on their origin: its settings, login and role.
@@ -45,9 +49,12 @@ type writer struct {
 	settings map[string]*string // settings is keyed by lower-case name. A nil value means that the session lacked the setting.
 	login    string
 	role     string
-	starts   []string // starts has prefixes, such as "app.", from which a table's function may build a setting's name by adding a word from the row.
-	// building is set if the rows were written during a concurrent index build. The cached table definition may then not show yet that an index
-	// depends on session settings.
+	// starts has prefixes of custom settings, such as "app.", that the function of an index or generated column may complete with a
+	// word from the row, as in current_setting('app.' || col). They show which settings left over from other transactions could affect
+	// a row (see checkDynamicSettings).
+	starts []string
+	// building is set if this client wrote its rows during a concurrent index build. The new index may call functions whose result depends on
+	// settings such as TimeZone, although the cached table definition does not show that yet, so the client's settings are applied anyway.
 	building bool
 }
 
@@ -56,25 +63,29 @@ type writer struct {
 type derivation struct {
 	// state is the cache of table definitions from which the other fields were computed. DDL replaces that cache, which invalidates them.
 	state *catalog.State
-	// writer is the remote client session for whose rows the role and settings of the table's statements were last chosen.
+	// writer is the remote client whose rows were last applied to this table. The role and settings with which the worker writes the table were
+	// chosen for that client, and must be chosen again for another one.
 	writer *writer
 	// usual has the settings with which a session of the table's owner begins, or is nil until they are read. They stand in if the settings of the
 	// client that wrote the rows are unknown.
 	usual *writer
-	// paths caches, by a client's search_path and login, the part of that path under which the table's functions can run
-	// safely, and with whose rights.
+	// paths caches, by a remote client's search_path and login, the search_path and role with which to run the functions of this table's indexes and
+	// generated columns. It omits schemas in which somebody could plant code to gain that role's rights.
 	paths map[[2]string]pathRule
 }
 
-// pathRule is the part of a client's search_path under which a table's functions can run safely, and the role whose rights they then get.
+// pathRule is the search_path and role with which the functions of a table's indexes and generated columns run for a remote client's rows. The path
+// is the client's, without the schemas in which somebody could plant code to gain that role's rights.
 type pathRule struct {
-	// Path has the schemas of the client's search_path through which nobody could gain the rights of the table's role, or is empty.
+	// Path is the client's search_path, without the schemas in which another role could plant a function that would then run with the rights of the
+	// role that writes the table, usually its owner. It may be empty.
 	Path   string         `json:"path"`
 	Rights catalog.Rights `json:"rights"`
 }
 
-// derivesSQL selects whether table r has an index, generated column or partition key that may depend on settings (catalog.TableFacts.Derives). A
-// materialized view has no trigger to show that, so its indexes are checked. The query also works before schema mtm is upgraded.
+// derivesSQL selects whether table r has an index, generated column or partition key that may depend on session settings
+// (catalog.TableFacts.Derives). mtm gives each such table a hidden trigger that calls mtm.tell_settings, so the query looks for that. A materialized
+// view cannot have triggers, so any expression or partial index on it counts. The query also works before schema mtm is upgraded.
 const derivesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid = pg_catalog.to_regproc('mtm.tell_settings')
     AND (EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = r.oid AND tgfoid = p.oid)
       OR EXISTS (SELECT FROM pg_catalog.pg_rewrite JOIN pg_catalog.pg_index ON indrelid = ev_class
@@ -84,8 +95,9 @@ const derivesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid = pg_ca
 const rechecksSQL = `(SELECT pg_catalog.string_agg(pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname), ', ')
     FROM pg_catalog.pg_constraint WHERE conrelid = r.oid AND contype = 'x' AND condeferrable)`
 
-// usualSQL selects the settings with which a new session of the owner of table $1 begins. They are used if the settings of the session that wrote
-// the rows are unknown: in a repair, or if the origin runs an older release.
+// usualSQL selects the settings with which a new session of the owner of table $1 begins. Index entries and generated columns are computed
+// under them if the settings of the client that wrote the rows are unknown: when a table is repaired with rows from another node, or the
+// client's node runs an older release.
 const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS MATERIALIZED (TABLE pg_settings)
   SELECT jsonb_build_object('login', pg_get_userbyid(c.relowner)) || COALESCE((SELECT jsonb_strip_nulls(jsonb_object_agg(n, COALESCE(
       (SELECT substr(s, length(n) + 2) FROM pg_db_role_setting, unnest(setconfig) s WHERE starts_with(lower(s COLLATE "C"), n || '=')
@@ -96,9 +108,9 @@ const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS
     FROM unnest(mtm.derived_with(c.oid)) n), '{}')
   FROM pg_class c WHERE c.oid = $1::regclass`
 
-// pathRuleSQL selects the pathRule for table $1, which role $2 controls, and the search_path $3 that login $4 chose. A schema is kept only if it
-// cannot give anybody the rights of role $2: either the login has those rights, or every role that can put code in the schema has them. If a schema
-// is left out and $5 is true, the default search_path of role $6 is appended.
+// pathRuleSQL selects the search_path and role with which to run the index functions of table $1, which mtm writes as role $2, for rows that login $4
+// wrote under search_path $3. A schema stays in the path only if it cannot give anybody the rights of role $2: either the login has those rights, or
+// every role that can put code in the schema has them. If a schema is left out and $5 is true, the default search_path of role $6 is appended.
 const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, path), 'path', path)
   FROM pg_class c, COALESCE(NULLIF($2::oid, 0), c.relowner) r (role), LATERAL (
     SELECT concat_ws(', ', string_agg(quote_ident(name), ', ' ORDER BY place),
@@ -151,7 +163,8 @@ func (w *writer) get(name string) string {
 
 var pathEntry = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
 
-// schemas returns the schemas of w's search_path, with $user resolved. It omits mtm and temporary schemas, which mean something else in a worker.
+// schemas returns the schemas in the search_path of the remote client w, with $user resolved. It omits mtm's own schema and temporary schemas,
+// because the session that applies the client's rows on this node would find other objects there than the client did.
 func (w *writer) schemas() (names []string) {
 	for _, name := range pathEntry.FindAllString(w.get("search_path"), -1) {
 		if len(name) > 1 && name[0] == '"' {
@@ -169,9 +182,9 @@ func (w *writer) schemas() (names []string) {
 	return names
 }
 
-// enter returns a statement that applies the remote client's settings for the transaction, and path as search_path unless it is empty. Settings that
-// affect how values are parsed are left for the table's trigger to set. late is true if one of those differs from the worker's own, which must then
-// be restored after each statement.
+// enter returns a statement that applies the remote client's settings for the transaction, and path as search_path unless it is empty. Settings such
+// as lc_monetary would change how the replicated values are parsed, so mtm's hidden row trigger on the table sets those afterwards. late is true if
+// one of them differs from the worker's own, which must then be restored after each statement.
 func (w *writer) enter(path string) (sql string, late bool) {
 	deferred := strings.Join([]string{
 		cmp.Or(w.get(lateSettings[0]), "on"), cmp.Or(w.get(lateSettings[1]), "content"), cmp.Or(w.get(lateSettings[2]), "C"),
@@ -191,8 +204,9 @@ func (w *writer) enter(path string) (sql string, late bool) {
 	return "SELECT " + strings.Join(calls, ", "), deferred != "on|content|C"
 }
 
-// followWriter handles a message that mtm's trigger emitted on the origin after a row change. The message has either that row's generated column
-// values, or the settings of the session that wrote that row and the following ones.
+// followWriter handles a message that mtm's hidden row trigger emitted on the origin, so that all nodes get the same generated columns and index
+// entries. The message has either the generated values of the preceding row, which are stored as they are, or the settings of the client's session,
+// under which that row and the following ones are then applied.
 func (t *applyTxn) followWriter(f payload.Frame) error {
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	told, is := m.(*pgoutput.Logical)
@@ -228,8 +242,9 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 	return nil
 }
 
-// checkDynamicSettings fails with UnsetError if this session has a custom setting that the origin's session lacked, and whose name a function might
-// build from a known prefix and a word in row.
+// checkDynamicSettings fails with UnsetError, so that the transaction is retried in a new session, if the function of an index or generated column
+// could read a custom setting that an earlier transaction left here and the remote client lacked. It covers names built at run time, as in
+// current_setting('app.' || col), from a prefix that the client's node sent and a word in row.
 func (t *applyTxn) checkDynamicSettings(row []byte) error {
 	if t.writer == nil || t.job.GID == t.firstJob {
 		return nil
@@ -298,10 +313,12 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case usual && rel.as.path: // The procedure that runs the statements (mtm.run_all) sets the role's default search_path by itself.
+	// The client's settings are unknown, so the owner's defaults are used. No search_path needs to be set for them: the SQL function mtm.run_all sets
+	// the default one of the role as which it writes the table.
+	case usual && rel.as.path:
 		path = ""
-	// The client's search_path may require running the table's functions as another role, which may lack privileges. Such a path is used only if the
-	// functions are known to fail without one.
+	// Under the client's search_path, the table's functions could reach code of another role, and must then run as that role, which may lack
+	// privileges. Such a path is used only if the functions are known to fail with an empty search_path.
 	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path):
 		rel.as.Rights = rule.Rights
 	default:
@@ -317,13 +334,16 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	return nil
 }
 
-// pathOf returns the part of w's search_path that is safe for rel's functions, and the rights to run them with. The result is cached.
+// pathOf returns the search_path and role with which to run the functions of rel's indexes and generated columns for rows of the remote client w. The
+// path is the client's, without the schemas in which somebody could plant code to gain that role's rights. The result is cached.
 func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	schemas := w.schemas()
 	if len(schemas) == 0 {
 		return pathRule{}, nil
 	}
-	if rel.aliases != nil { // Values of regclass and similar types name built-in objects without a schema, so pg_catalog must come first.
+	// Replicated values of regclass and similar types name built-in objects without a schema. Put pg_catalog first in the search_path, so that a
+	// user's object of the same name is not found instead.
+	if rel.aliases != nil {
 		schemas = slices.Insert(schemas, 0, "pg_catalog")
 	}
 	list, d := string(textArray(schemas)), &rel.derived
@@ -345,8 +365,8 @@ func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	return rule, nil
 }
 
-// learnDDLSettings chooses the settings for writing rows into rel that the last DDL statement computed on its origin. They are the defaults of rel's
-// owner, overridden by the statement's settings and then by more.
+// learnDDLSettings chooses the session settings under which rel's index entries are computed when this node stores the rows that the last DDL
+// statement produced on its origin. The settings are the defaults of rel's owner, overridden by those of the DDL's session and then by more.
 func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) error {
 	if !rel.facts.Derives {
 		return nil
@@ -368,8 +388,8 @@ func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) erro
 	return t.learnActorFor(rel, w)
 }
 
-// recheck runs the deferred checks of exclusion constraints now. They compute index entries again, and so must run under the settings with which
-// their table's last rows were written.
+// recheck runs the deferred checks of exclusion constraints now. They evaluate index expressions again, which may depend on settings such as
+// TimeZone. So they must run under the settings of the client that wrote the table's last rows, not under the worker's own, as they would at PREPARE.
 func (t *applyTxn) recheck() error {
 	for _, rel := range t.rechecks {
 		if err := t.sendRow(&applyStmt{sql: "SET CONSTRAINTS " + rel.facts.Rechecks + " IMMEDIATE"}, nil, sentStmt{rel: rel}); err != nil {

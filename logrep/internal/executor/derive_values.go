@@ -13,23 +13,25 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// For a table whose stored generated columns may depend on settings, the origin sends the generated values right after each row. No statement can
-// assign such columns. So the session caches the table with generation expressions that read the values from the setting mtm.given, and compute them
-// only if that setting is empty.
+// For a table whose stored generated columns may depend on session settings, the origin sends the generated values right after each row. No statement
+// can assign such columns. So the worker replaces their expressions in the catalog, loads the table into its session's relation cache, and rolls the
+// catalog back (mtm.suspend). The cached expressions read the values from the setting mtm.given, and compute them only if that setting is empty.
 
 // storedSQL selects the names and numbers of table r's stored generated columns, as catalog.TableFacts.Stored.
 const storedSQL = `(SELECT json_object_agg(attname, attnum) FROM pg_attribute WHERE attrelid = r.oid AND attgenerated = 's')`
 
-// waitingRow is a row change that is not applied yet, because the next frames may carry its generated values or its session's settings.
+// waitingRow is a replicated row change that is not applied yet, because the transaction's next messages may carry the row's generated column values,
+// or the session settings under which its generated columns and index entries must be computed.
 type waitingRow struct {
 	payload.Frame
 	rel *applyRel // rel is the row's table, or nil if no row is waiting.
-	// gone and made are the generated values of the old row (only in a table without a key) and of the new row, or nil if they were not sent.
+	// gone and made are the generated column values of the old and the new row, or nil if the row's own node did not send them. It sends the old ones
+	// only for a table without a key, where they help to tell otherwise identical rows apart.
 	gone, made generated
 }
 
-// generated maps each stored generated column to its text, or null. The values stay in the origin's JSON, because decoding would
-// corrupt bytes that are not UTF-8.
+// generated maps the name of each stored generated column of a row to its value as text, or null. The values stay JSON-encoded, as the row's own node
+// sent them, because decoding would corrupt bytes that are not UTF-8.
 type generated map[string]json.RawMessage
 
 func (rel *applyRel) takesValues() bool { return rel.facts.Derives && len(rel.facts.Stored) > 0 }
@@ -56,7 +58,7 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 
 // takeValues attaches the generated column values that the origin computed to the row change that precedes them, and that is not applied yet. message
 // is a JSON array from mtm.row_message: the table's OID, whether the values are of the new row, and then alternating column names and values. The row
-// is applied as soon as the triggers' own messages are in, so a further message that a client emits cannot change it.
+// is applied as soon as the messages of mtm's own row triggers are in, so a client cannot replace the values by forging a further message.
 func (t *applyTxn) takeValues(message []byte) error {
 	var fields []json.RawMessage
 	if err := json.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
@@ -139,19 +141,22 @@ func (t *applyTxn) given(rel *applyRel) string {
 	return "{" + strings.Join(fields, ",") + "}"
 }
 
-// sendGiven is like sendRow, but runs the statement with the setting mtm.given, from which generated columns take their values, set to given.
+// sendGiven is like sendRow, but first stores given, the row's generated column values from its own node as JSON, in the setting mtm.given. In this
+// session, the columns' generation expressions are replaced by ones that read that setting.
 func (t *applyTxn) sendGiven(given string, st *applyStmt, params [][]byte, note sentStmt) error {
 	as := note.rel.as
 	as.given = given
 	return t.sendAs(as, st, params, note)
 }
 
-// givenBySet is a placeholder for the setting mtm.given, which passes each row's generated column values to PostgreSQL. A multi-row statement
-// overwrites the setting for each row. No row has this value, so the next statement always sets it again.
+// givenBySet is recorded as the current value of the setting mtm.given, which passes a row's generated column values to PostgreSQL, during a
+// multi-row statement. That statement overwrites the setting for each row, so its real value is unknown afterwards. No row has this placeholder as
+// its value, so the worker never takes the setting for up to date, and sets it for the next statement.
 const givenBySet = "{}"
 
-// withGenerated returns the expression for a new column value in a multi-row statement. If the table takes generated values from the origin, the
-// first column's expression also sets mtm.given from an extra array. This works because PostgreSQL writes each row before it computes the next.
+// withGenerated returns the expression for a new column value in a multi-row statement. If the table's generated columns must store the values
+// computed on another node, the first column's expression also copies each row's values from an extra array to the setting mtm.given, where the
+// generation expressions read them. This works because PostgreSQL writes each row before it computes the next.
 func (b *setBuilder) withGenerated(value string) string {
 	if !b.rel.takesValues() || len(b.source) > 1 {
 		return value
@@ -159,8 +164,9 @@ func (b *setBuilder) withGenerated(value string) string {
 	return "CASE WHEN pg_catalog.set_config('mtm.given', " + b.array(textArrayOID, "pg_catalog.text") + ", true) IS NULL THEN " + value + " ELSE " + value + " END"
 }
 
-// sendSet sends a multi-row statement. arrays has one unclosed array literal per column. given, unless nil, has each row's generated values, and
-// becomes the second array parameter.
+// sendSet sends a statement that writes many rows. arrays has one array literal per column, still without its closing brace. given,
+// unless nil, has each row's generated column values. It becomes the second array parameter, because the statement reads it right after
+// the first column (see withGenerated).
 func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows int, note sentStmt) error {
 	t.planAsUsual()
 	if given == nil {
@@ -173,8 +179,9 @@ func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows 
 	return t.sendGiven(givenBySet, st, setParams(slices.Insert(arrays, 1, array), rows), note)
 }
 
-// preferTwin makes c choose, among otherwise identical rows, one whose generated values equal gone. Another row is still accepted, because an older
-// release may have stored different generated values on this node.
+// preferTwin makes the UPDATE or DELETE c choose, among otherwise identical rows of a table without a key, one whose generated columns have the
+// values that the old row had on its own node (gone). Another row is still accepted, because an older release may have stored different
+// generated values on this node.
 func (c *rowChange) preferTwin(gone generated) {
 	if gone == nil || !c.byContent || c.sole {
 		return

@@ -28,7 +28,8 @@ type DirectReaders struct {
 	none bool
 }
 
-// listEvery is how often the database's sessions are listed. It is also how long a client's login counts as a reader, because a script
+// listEvery is how often the database's sessions are listed, to find those that bypass mtm's gateway. While one could read, commits
+// must wait for this node's COMMIT PREPARED. A client that has logged in is assumed to be present for this long too, because a script
 // may log in anew for each statement.
 const listEvery = 250 * time.Millisecond
 
@@ -42,8 +43,9 @@ const (
 	ofDatabaseSQL = ` FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
 )
 
-// question returns the query that checks for sessions which bypass mtm's gateway: the database's login count, plus the list of sessions if a new list
-// is due. It returns "" if such sessions must be assumed until the next list.
+// question returns the query that checks for sessions which bypass mtm's gateway. It lists the database's sessions once per listEvery. In between, it
+// reads only PostgreSQL's count of logins, which stays the same unless a session is added. It returns "" if the last list did not rule such sessions
+// out, so that they are assumed until the next one.
 func (d *DirectReaders) question(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -56,8 +58,8 @@ func (d *DirectReaders) question(now time.Time) string {
 	return ""
 }
 
-// absent reports whether nobody can read the database without going through mtm's gateway. row is a query result with the login count,
-// synchronous_standby_names and, optionally, the PIDs of the database's sessions.
+// absent reports whether nobody can read the database without going through mtm's gateway. row is a query result with PostgreSQL's count of logins to
+// the database, synchronous_standby_names (since a synchronous standby may have readers) and, optionally, the PIDs of the database's sessions.
 func (d *DirectReaders) absent(now time.Time, row [][]byte) bool {
 	logins, err := strconv.ParseInt(string(row[0]), 10, 64)
 	hasList, own := len(row) > 2, pgpool.Opened()
@@ -78,7 +80,8 @@ func (d *DirectReaders) isDirect(text string) bool {
 	return err != nil || !d.Proxied(int32(pid)) && !pgpool.IsOwn(uint32(pid))
 }
 
-// askForReaders queues the query that checks for readers on direct connections, if one is due. Its result sets Job.Unread.
+// askForReaders queues the query that checks for readers on direct connections to PostgreSQL, if one is due. If there are none, the result sets
+// Job.Unread, so that the committing client may be answered without waiting for this node's COMMIT PREPARED.
 func (t *applyTxn) askForReaders() {
 	t.endCall()
 	job := t.job

@@ -15,14 +15,16 @@ import (
 type position struct {
 	Last   int64 `json:"last"`
 	Shared bool  `json:"shared"` // Shared is set if the sequence may generate the same values on other nodes too.
-	// Meant is how many of the values that the transaction wrote to the sequence's columns already occurred in older rows on its own node, or nil.
-	// This node tolerates that many duplicates, and treats more as a conflict (see mtm.check_new_values).
+	// Meant is how many of the values that the transaction wrote to columns fed by this sequence already occurred in older rows on its own node, or
+	// nil if no count was sent. This node tolerates that many repeated values. More mean that another transaction used the same numbers, which is a
+	// conflict (see mtm.check_new_values).
 	Meant *int64 `json:"meant"`
 }
 
 // followDrawn advances this node's sequences to the positions that they had on the origin. content is JSON with a position for each quoted name.
 //
-// With mtm.PayloadEarly, the transaction that created a sequence may not have finished here yet, so a missing sequence is an error.
+// If the transaction is applied before those that it may have seen have committed here (mtm.PayloadEarly), one of them may still create the sequence.
+// A missing sequence is then an error, because skipping it would leave it behind.
 func (t *applyTxn) followDrawn(content []byte) error {
 	var positions map[string]position
 	if err := json.Unmarshal(content, &positions); err != nil {
@@ -37,7 +39,9 @@ func (t *applyTxn) followDrawn(content []byte) error {
 		if t.job.Refusable {
 			params[2] = strconv.AppendBool(nil, positions[name].Shared)
 		}
-		end := ")" // The fourth argument is omitted where possible, because the function lacks it until schema mtm is upgraded.
+		// The fourth argument of mtm.follow_drawn, the number of repeated values to tolerate, is omitted where possible, because the function lacks
+		// it until schema mtm is upgraded.
+		end := ")"
 		if meant := positions[name].Meant; meant != nil {
 			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, *meant, 10))
 		}

@@ -26,7 +26,8 @@ const (
 )
 
 const (
-	// feedFoundMessage appears in the error of a transaction that wrongly assumed that the database has no user's logical slot.
+	// feedFoundMessage appears in the error that makes a transaction be applied again with its changes in their original order, as a user's logical
+	// slot must see them. To save a round trip, the first attempt assumed that there is no such slot, and was free to reorder them.
 	feedFoundMessage = "mtm: repeating in order for a logical slot"
 
 	// stampCommit sets the commit time that logical decoding reports for the session's next commits. Under a replication origin, PostgreSQL would
@@ -38,8 +39,9 @@ const (
 
 // feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
 type feedWatch struct {
-	// exists is the SQL condition that a user's logical replication slot exists. The query ask returns that as 1 or 0, and
-	// the query assume raises an error if it is true.
+	// A user's logical replication slot must see changes in their original order. exists is the SQL condition that such a slot exists, and
+	// the query ask returns it as 1 or 0. The query assume is for a transaction that reorders changes without waiting for the answer: it
+	// fails that transaction if a slot exists.
 	exists, ask, assume string
 
 	seen    bool // seen is set if the last check found a user's logical slot.
@@ -57,8 +59,9 @@ func newFeedWatch(own string) feedWatch {
 	return feedWatch{exists: exists, ask: ask + "1 ELSE 0 END", assume: ask + "pg_catalog.concat('" + feedFoundMessage + "')::pg_catalog.int4 END"}
 }
 
-// feeds reports whether a user's logical slot may decode this transaction. If the payload is sent in one write and the last check found no slot,
-// feeds does not wait for an answer. It queues a statement that fails if a slot exists now, and returns false.
+// feeds reports whether a user's logical slot may decode this transaction, in which case its changes must not be reordered or merged. If all of its
+// statements go to PostgreSQL in one write and the last check found no slot, feeds saves the round trip of asking. It queues a statement that fails
+// if a slot exists now, and returns false.
 func (t *applyTxn) feeds() (bool, error) {
 	g := t.gather
 	switch {
@@ -78,9 +81,9 @@ func (t *applyTxn) feeds() (bool, error) {
 	return g.feed == feedPresent, nil
 }
 
-// updateGenerated applies an UPDATE of a table whose columns are all generated. The UPDATE changes nothing, so it runs only for a user's logical
-// slot to see, and any matching row will do. It is skipped if it would need a view, which cannot assign generated columns, or if the rows hold the
-// origin's generated values and the whole old row was not sent to identify one.
+// updateGenerated applies an UPDATE of a table whose columns are all generated. The UPDATE changes nothing, so it runs only for a user's logical slot
+// to see, and any matching row will do. It is skipped if the role that writes the table lacks privileges, because the view that it then uses cannot
+// assign generated columns. It is also skipped if rows differ by values copied from the origin, and the whole old row was not sent to identify one.
 func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	if !c.rel.as.may(toChange) || c.rel.takesValues() && !wholeRow {
 		return nil
@@ -92,8 +95,9 @@ func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	return t.holdChange(c, nil, nil)
 }
 
-// feedAppeared reports whether the error st means that a user's logical slot exists although the transaction assumed none. If so, the next attempt
-// checks for slots before it relies on the answer.
+// feedAppeared reports whether the error st means that a user's logical slot has been created, which must see changes in their original
+// order, while the failed attempt assumed that it could reorder them. If so, the next attempt waits for PostgreSQL to confirm whether a slot
+// exists before it reorders any.
 func (s *Session) feedAppeared(st *stmtError) bool {
 	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, feedFoundMessage) {
 		return false
@@ -105,9 +109,9 @@ func (s *Session) feedAppeared(st *stmtError) bool {
 // Feeds reports whether the session's database had a user's logical slot at the last check.
 func (s *Session) Feeds() bool { return s.feed.seen }
 
-// StampCommits sets the commit time that logical decoding reports for the session's next commits to now. It does so on each call if a
-// user's logical slot exists, and otherwise once per stampEvery. It waits for no lock, which a transaction about to be committed may
-// hold, and fails only if the connection does.
+// StampCommits sets the commit time that logical decoding reports for the session's next commits to now. Under a replication origin, PostgreSQL would
+// otherwise keep reporting an old time. It does so on each call if a user's logical slot exists, and otherwise once per stampEvery. It never waits
+// for a lock, whose holder could be a prepared transaction that the caller is about to commit, and fails only if the connection does.
 func (s *Session) StampCommits(ctx context.Context) error {
 	if !s.feed.seen && time.Since(s.feed.stamped) < stampEvery {
 		return nil

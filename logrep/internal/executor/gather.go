@@ -29,8 +29,8 @@ type Gather struct {
 	fixed     *gathered // fixed, if not nil, is the buffer of a table whose changes must not be reordered. No other table is buffered then.
 	fixedKind byte      // fixedKind is 'I', 'U' or 'D': the one kind of change that is buffered for a table whose changes must not be reordered.
 
-	// parents lists the tables whose buffered rows may have new keys to which foreign keys refer. They are sent before an
-	// UPDATE that locks its parent row.
+	// parents lists the tables that foreign keys refer to, and whose new or updated rows are still buffered in memory. Those rows are written to
+	// PostgreSQL before an UPDATE that must find and lock the row to which its foreign key refers.
 	parents  []*gathered
 	parser   pgoutput.Parser
 	copyData []byte // copyData is the buffer of the last COPY, kept for reuse.
@@ -57,7 +57,8 @@ type gathered struct {
 	inserts [][]byte // inserts has the bodies of the buffered Insert messages.
 	given   []string // given has, for each buffered INSERT, the generated column values that the row's own node computed, if the table needs them.
 	bytes   int
-	// parent is set while these buffered rows may include a foreign key's parent row, and so are listed in Gather.parents to be sent first.
+	// parent is set while a foreign key may refer to one of these buffered rows. They are then listed in Gather.parents, to be written to PostgreSQL
+	// before any UPDATE that looks for its referenced row.
 	parent bool
 
 	// written detects a second change of a buffered row. It maps the hash of each written row's key to the row's index in updates, or to -1 for an
@@ -72,10 +73,12 @@ type gathered struct {
 }
 
 const (
-	gatherMaxBytes = 4 << 20   // gatherMaxBytes limits the buffered changes of all tables together.
-	setMaxBytes    = 512 << 10 // setMaxBytes limits the buffered changes of one table, unless each batch scans that table.
-	changeBytes    = 300       // changeBytes is the approximate memory of a buffered UPDATE or DELETE, without its values.
-	insertBytes    = 24        // insertBytes is the approximate memory of a buffered INSERT, without its values.
+	gatherMaxBytes = 4 << 20 // gatherMaxBytes limits the buffered changes of all tables together.
+	// setMaxBytes limits the row changes that are collected for one table before they are sent as multi-row statements. Updates and deletes of a
+	// table without a key are limited only by gatherMaxBytes, because each such statement scans the whole table.
+	setMaxBytes = 512 << 10
+	changeBytes = 300 // changeBytes is the approximate memory of a buffered UPDATE or DELETE, without its values.
+	insertBytes = 24  // insertBytes is the approximate memory of a buffered INSERT, without its values.
 )
 
 var keySeed = maphash.MakeSeed()
@@ -84,16 +87,17 @@ func newGather(mode gatherMode) *Gather {
 	return &Gather{mode: mode, tables: map[string]*gathered{}}
 }
 
-// movable reports whether rel's changes may be reordered. They may not if user code runs for them, because it could read other rows. Nor may they if
-// rel needs suspended triggers or a temporary view, because those last only until the end of the payload.
+// movable reports whether rel's row changes may be held back, and applied after later changes of other tables. They may not if user code runs for
+// them, because it could read other rows. Nor may they if they need triggers turned off, or a view that makes up for missing privileges: both are
+// undone at the end of each replicated transaction, whereas recovery holds changes back across several.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
 	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
 		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 
-// heldOf returns the buffer for a change of rel, where kind is 'I', 'U' or 'D'. It first sends the buffered changes that this change
-// must not overtake.
+// heldOf returns the buffer that collects rel's changes for multi-row statements, to add a change of kind 'I', 'U' or 'D'. Buffering reorders changes
+// by table and kind, so it first sends all buffered ones if their order matters: if user code could notice, or a user's logical slot decodes them.
 func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 	g, movable := t.gather, t.movable(rel)
 	if g.fixed != nil && g.fixed.rel == rel && g.fixedKind == kind {
@@ -123,7 +127,8 @@ func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 	return one, nil
 }
 
-// passes reports whether a new change of the given kind, if added to the buffer one, could be sent before an earlier buffered change.
+// passes reports whether adding a change of the given kind to a table's buffered row changes (one) could apply it before a change that preceded it.
+// Buffered changes are sent table by table, and within a table the deletes go first, then the updates, then the inserts.
 func (g *Gather) passes(one *gathered, kind byte) bool {
 	return one != g.order[len(g.order)-1] || kind != 'I' && len(one.inserts) > 0 || kind == 'D' && len(one.updates) > 0
 }
@@ -196,7 +201,8 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 	return t.addHeldBytes(one, size)
 }
 
-// endsLike reports whether the last buffered UPDATE assigns and compares the same columns as c. If so, c can be batched too, without a further check.
+// endsLike reports whether the last buffered UPDATE assigns and compares the same columns as c. If so, c fits a multi-row statement too, and the
+// caller need not check its columns' types and indexes again (fitsSet).
 func (one *gathered) endsLike(c *rowChange) bool {
 	n := len(one.updates)
 	return n > 0 && c.byContent == one.updates[n-1].byContent && c.sameShape(one.updates[n-1])

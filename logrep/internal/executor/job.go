@@ -21,8 +21,8 @@ type Job struct {
 
 	// Readers detects sessions that could read the database without going through mtm's gateway. If it is nil, no check is made.
 	Readers *DirectReaders
-	// Unread is set if, when the transaction was prepared, nobody could read the database without going through mtm's
-	// gateway. Only the worker's goroutine uses it.
+	// Unread is set if, when the transaction was prepared, nobody could read the database without going through mtm's gateway. The committing client
+	// may then be spared the wait for this node's COMMIT PREPARED. Only the goroutine that applies the transaction uses the field.
 	Unread bool
 }
 

@@ -13,9 +13,9 @@ import (
 // MarkOwnWrite is a statement that marks the open transaction as mtm's own work, so that capture does not report it as an unreplicated write.
 const MarkOwnWrite = sayRecovered
 
-// Mend repairs a table in the open transaction: it deletes the rows at ctids, and then inserts rows, which are bodies of Insert messages. As in
-// recovery, no trigger or rule fires, no foreign key is checked, and user code runs with its owner's rights. Generated columns that are listed in
-// table get their values from rows. After an error the caller must call MendAgain.
+// Mend repairs a table in the open transaction: it deletes the rows at ctids, and then inserts rows, which are bodies of Insert messages. No trigger
+// or rule fires, no foreign key is checked, and user code runs with its owner's rights. Generated columns that are listed in table get their values
+// from rows. After an error the caller must call MendAgain, which rolls back and reports whether a retry may succeed.
 func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
 	t := s.newTxn(&Job{GID: mtm.GID{Origin: s.cfg.Node}}, newGather(gatherRuns))
 	if err := t.mend(table, ctids, rows); err != nil {
@@ -29,8 +29,8 @@ func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) e
 }
 
 func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
-	// Treat the table as REPLICA IDENTITY FULL, so that regclass values of dropped objects are rewritten to harmless OIDs in
-	// key columns too (see stored).
+	// A regclass value whose object was dropped is another node's OID, and is rewritten so that it names no unrelated object here (see stored). Key
+	// columns are exempt unless the table has REPLICA IDENTITY FULL, so treat it as such: a repair must rewrite them too.
 	table.Identity = 'f'
 	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
 	if err != nil {
@@ -53,7 +53,9 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 		}
 	}
 	rel.leaveOut(nil)
-	rel.aliases = maps.Clone(rel.aliases) // Composite values are stored unchanged, because a repair compares them by their exact text.
+	// Do not rewrite the OIDs of dropped objects in regclass or similar fields of composite values. The repair compares composite values with the
+	// other node's by their exact text, so rewritten ones would still differ.
+	rel.aliases = maps.Clone(rel.aliases)
 	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
 		return slices.ContainsFunc(paths[0], func(step int) bool { return step > 0 })
 	})

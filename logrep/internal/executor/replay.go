@@ -22,16 +22,20 @@ type ddlReplay struct {
 	// ahead has the origin's results, read in advance, for the transaction's DDL statements that are not replayed yet. It is
 	// nil before the first one.
 	ahead []*ddlEnding
-	// ending has the origin's result of the outermost DDL statement that is being replayed, until the result on this node has been compared with it.
+	// ending has what the outermost DDL statement being replayed produced on its origin: the resulting object definitions, and the names of the
+	// tables whose rows were sent. It is kept until the definitions on this node have been compared with it.
 	ending *ddlEnding
 	last   ddl.Message // last is the most recently replayed DDL statement that was not nested in another.
 	bounds [][]byte    // bounds has the partition bounds that the DDL statement being replayed produced on its origin, as encoded boundsMessages.
-	attach bool        // attach is set while an ATTACH PARTITION is delayed until the bounds that it produced on its origin have arrived.
+	// attach is set while an ATTACH PARTITION is delayed until the partition bounds that it computed on its origin have arrived. An expression such
+	// as FROM (CURRENT_DATE) could give other bounds here.
+	attach bool
 	// restore is the SQL, from mtm.begin_replay, that enables users' event triggers again after a DDL statement has been replayed.
 	restore string
 }
 
-// ddlFrame applies a message frame that belongs to a DDL statement.
+// ddlFrame handles one of the logical decoding messages by which a DDL statement is replicated: its text, the partition bounds, rows or column
+// defaults that it computed on its origin, or the marker of its end.
 func (t *applyTxn) ddlFrame(m *pgoutput.Logical) error {
 	switch m.Prefix {
 	case payload.PrefixDDL:
@@ -82,7 +86,8 @@ func (t *applyTxn) beginDDL(content []byte) error {
 	return t.checkWrites()
 }
 
-// replayText runs the DDL statement d on this node, with its text edited or replaced as the origin's report requires. report may be nil.
+// replayText runs the DDL statement d on this node, so that it has the same effect as on its origin. report describes that effect, and may be nil. It
+// may supply other statements to run instead, or call for edits, such as replacing 'now' with the origin's time.
 func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	text, bare := ddl.WithoutRows(d.Text, d.Escapes())
 	if !bare && !report.RowsFollow() {
@@ -148,8 +153,9 @@ func (t *applyTxn) runPrinted(statements []string) error {
 	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser})
 }
 
-// endDDL handles an "mtm.ddlend" message. For the outermost statement, it applies partition bounds, and compares the local effect with
-// the origin's report.
+// endDDL handles the "mtm.ddlend" message that ends a replicated DDL statement. For the outermost statement, it gives new partitions the
+// bounds that were computed on the origin, which arrive after the statement's text. It then compares the resulting object definitions with
+// those that the origin reported.
 func (t *applyTxn) endDDL() error {
 	if t.skip = max(t.skip-1, 0); t.skip > 0 {
 		return nil
@@ -160,7 +166,9 @@ func (t *applyTxn) endDDL() error {
 	var err error
 	if r.bounds != nil {
 		err = t.followBounds()
-	} else if attach { // No bounds were sent, because no event trigger ran on the origin. Replay the ATTACH PARTITION as it was written.
+	} else if attach {
+		// An event trigger on the origin normally sends the partition bounds computed there. None ran, so replay the
+		// ATTACH PARTITION as it was written.
 		err = t.runDDL(r.last)
 	}
 	if err != nil {

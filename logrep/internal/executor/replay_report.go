@@ -20,14 +20,16 @@ import (
 // ddlEnding is the result that a DDL statement had on its origin. The messages with that result follow the statement, so they are read ahead, before
 // the statement is replayed.
 type ddlEnding struct {
-	report *ddl.Report     // report is the statement's effect on its origin, or nil if none was sent.
+	// report describes the object definitions that the DDL statement produced on its origin, and how to replay it. It is nil if none was sent.
+	report *ddl.Report
 	filled []ddl.TableName // filled lists the tables whose complete contents after the DDL statement were sent by its origin.
 	local  bool            // local is set if the DDL statement affected only temporary objects, or no object, and so is not replayed.
 	ended  bool
 }
 
-// empties reports whether to empty the tables in report.Emptied before replaying a DDL statement, so that it need not compute their rows. That is
-// done only if the origin has sent the rows of all of them.
+// empties reports whether to empty the tables that a DDL statement rewrites with computed values (report.Emptied), as ALTER COLUMN TYPE with USING
+// does, before it is replayed. The replay then computes nothing, and the origin's resulting rows are inserted afterwards. That is done only if the
+// origin has sent the rows of all those tables.
 func (e *ddlEnding) empties() bool {
 	return e.report != nil && len(e.report.Emptied) > 0 &&
 		!slices.ContainsFunc(e.report.Emptied, func(name ddl.TableName) bool { return !slices.Contains(e.filled, name) })
@@ -99,7 +101,9 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 	case payload.PrefixReport:
 		report := &ddl.Report{Raw: string(m.Content)}
 		if err := json.Unmarshal(m.Content, report); err != nil || report.V != 1 {
-			return err // A report of a later version is ignored, so the statement is replayed from its text alone.
+			// The origin's report of what the DDL statement produced is ignored if its format is newer than this release. The statement is then
+			// replayed from its text alone, and the result is not compared with the origin's.
+			return err
 		}
 		e.report = report
 	}
@@ -119,7 +123,8 @@ func (t *applyTxn) beginReplay() error {
 				return err
 			}
 		}
-		if err := t.beforeMessage(); err != nil { // The DDL statement must not see the emptied tables with their triggers suspended.
+		// Emptying the tables above turned their triggers off. Restore them, because the DDL statement must see the tables' real definitions.
+		if err := t.beforeMessage(); err != nil {
 			return err
 		}
 	}
@@ -140,7 +145,8 @@ func (t *applyTxn) takeForValid(report *ddl.Report) error {
 	return err
 }
 
-// checkWrites refuses a replayed DDL statement that has written to a table on this node whose rows the origin did not send to replace those writes.
+// checkWrites refuses a replayed DDL statement if functions that it called have written to a table on this node, unless the origin sent that table's
+// resulting rows, which replace the local ones. Such functions may write different rows on each node.
 func (t *applyTxn) checkWrites() error {
 	e := t.replay.ending
 	if e.report == nil || !e.report.RunsCode {

@@ -12,8 +12,9 @@ import (
 
 const CodeDeadlock = "40P01" // CodeDeadlock is PostgreSQL's SQLSTATE deadlock_detected.
 
-// Curable reports in again whether a transaction that failed with err may succeed if it is retried, and prepares s for the retry. news is true if
-// the session has adopted a new workaround, which can happen only a limited number of times. s may be nil.
+// Curable reports in again whether a transaction that failed to apply with err may succeed if it is retried, and prepares s for the retry. news is
+// true if the retry will avoid the error in a new way, such as skipping a constraint or sending rows one by one, which can happen only a limited
+// number of times. s may be nil.
 func (s *Session) Curable(err error) (again, news bool) {
 	var broken *BrokenError
 	if errors.As(err, &broken) {
@@ -28,12 +29,13 @@ func (s *Session) Curable(err error) (again, news bool) {
 	}
 	switch st.err.Code {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
-		// A cancel meant for another job, a GID that is already prepared (see Applier.attempt), or a deadlock within this node is worth a retry.
+		// These errors are worth a retry: a late cancel signal that was meant for the worker's previous transaction, a deadlock within this node, and
+		// a transaction name (GID) that is already prepared, which the caller then checks for and counts as success (see Applier.attempt).
 		return true, false
 	}
 	if st.err.Routine == "CheckCmdReplicaIdentity" && st.rel != nil && st.rel.facts != nil && st.rel.facts.Virtual {
-		// PostgreSQL reloaded the table, which undid the session's workaround (mtm.allow_changes) for updating a table with a virtual generated
-		// column and REPLICA IDENTITY FULL. The retry applies it again.
+		// PostgreSQL refuses to update a published table with a virtual generated column and REPLICA IDENTITY FULL. The session had evaded that check
+		// in its relation cache (mtm.allow_changes), but the cache entry was reloaded from the catalog. The retry evades it again.
 		return true, false
 	}
 	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {

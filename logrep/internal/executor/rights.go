@@ -19,15 +19,18 @@ import (
 // actor is the role, and the settings, with which the statements on a table run.
 type actor struct {
 	catalog.Rights
-	path bool // path is set if statements need the search_path with which the role's sessions begin.
+	// path is set if a function of the table has failed to find an unqualified name under the worker's empty search_path. Statements on the table
+	// then use the default search_path of the role as which they run.
+	path bool
 
 	// enter is SQL that applies the settings of the client that wrote the rows, for index expressions and generated columns. It is empty if the table
 	// does not depend on settings (see derive.go).
 	enter  string
 	config string // config is the default_text_search_config of the client session that wrote the rows on their own node.
 	given  string // given has the generated column values, as JSON, that the row being applied had on its own node (see derive_values.go).
-	// late is set if the table's trigger switches to the client's values of settings that affect parsing, such as array_nulls (lateSettings). The
-	// worker must then restore its own before the next statement.
+	// late is set if the client that wrote the rows had other values than the worker for settings that affect parsing, such as array_nulls
+	// (lateSettings). mtm's hidden row trigger switches to them once a row is parsed, for the table's index functions, so the worker must restore its
+	// own before the next statement.
 	late bool
 }
 
@@ -42,16 +45,19 @@ const (
 	toChange = "arwd"
 )
 
-// may reports whether a's role has all of privileges, given as ACL letters, on the table. If not, it must access the table through a helper view.
+// may reports whether the role as which a table's statements run has all of privileges, given as ACL letters, on the table. If not, it must use a
+// view that the worker creates and grants to it, and that accesses the table with a superuser's rights.
 func (a actor) may(privileges string) bool {
 	return a.Role == 0 || !strings.ContainsFunc(privileges, func(p rune) bool { return !strings.ContainsRune(a.Granted, p) })
 }
 
-// guarded reports whether statements on rel run inside mtm.run_all, with another role's rights or other settings than the worker's.
+// guarded reports whether statements on rel need another role's rights or other settings than the superuser session that applies the transaction has.
+// They then run inside the SQL function mtm.run_all, which switches to those and back.
 func (t *applyTxn) guarded(rel *applyRel) bool { return rel.as.contained() }
 
-// actorFor returns the role and search_path with which statements on table must run, given the role that controls it (rights). path means that the
-// table's functions use unqualified names, which can give an ordinary role control over a table that otherwise only superusers control.
+// actorFor returns the role and search_path with which statements on table must run. rights names the role that could attach code to the table,
+// usually its owner. path means that the table's functions use unqualified names. Even a superuser's table then runs as an ordinary role, if that
+// role could plant code in a schema of the search_path.
 func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (actor, error) {
 	if path && rights.Role == 0 {
 		key := table + " with path"
@@ -72,7 +78,8 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 	return actor{Rights: rights, path: path}, nil
 }
 
-// learnActor chooses the role and settings for statements on rel, for rows of the current origin session. rel.facts must be loaded.
+// learnActor chooses the role and settings for statements on rel, given the remote client whose rows are being applied. Index functions run under
+// that client's settings, and its search_path decides whose code they can reach, and thus the role. rel.facts must be loaded.
 func (t *applyTxn) learnActor(rel *applyRel) error { return t.learnActorFor(rel, t.writer) }
 
 // learnActorFor chooses the role and settings (rel.as) for statements on rel that apply rows written by the origin session w.
@@ -81,20 +88,23 @@ func (t *applyTxn) learnActorFor(rel *applyRel, w *writer) (err error) {
 		rel.derived = derivation{state: t.state}
 	}
 	rel.as, err = t.actorFor(rel.name, rel.facts.Rights, rel.quirk&quirkPath != 0)
-	// A table with a pg_node_tree column cannot be written by EXECUTE of a prepared statement, because that type accepts
-	// only NULL, and only as a constant.
+	// A pg_node_tree column accepts only NULL, and only as a constant, so neither COPY (byCopy) nor EXECUTE of a prepared statement can write its
+	// table. Clearing Plain makes each statement be sent as full text, with its values as literals.
 	rel.as.Plain = rel.as.Plain && rel.byCopy()
 	if err == nil {
 		err = t.learnSettings(rel, w)
 	}
 	if rel.derived.writer = w; err != nil {
-		rel.state = nil // Choosing the role and settings failed halfway, so force the table's definition to be loaded again.
+		// The role and settings for writing this table are only partly chosen. Mark its definition as not loaded, so that
+		// its next use chooses them again.
+		rel.state = nil
 	}
 	return err
 }
 
-// through returns rel, or a helper view of rel if the role that runs its statements lacks privileges. An owner may have revoked its own privileges,
-// be subject to row security, or own only a type or function that the table uses. The replicated change must be applied all the same.
+// through returns rel, or a view of rel if the role that runs its statements lacks privileges. The view belongs to a superuser, with whose rights it
+// accesses the table, and is granted to that role. An owner may have revoked its own privileges, be subject to row security, or own only a type or
+// function that the table uses. The replicated change must be applied all the same.
 func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	if rel.as.may(privileges) {
 		return rel
@@ -110,8 +120,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	// Rebuild the view's cached description if its columns have changed. Rows that DDL or a repair sends include the
-	// generated columns, while other rows do not.
+	// Rebuild the cached description of the view through which an unprivileged role writes rel, if its columns have changed. Rows that DDL computed,
+	// or that are copied from another node to repair the table, include the generated columns, while other rows do not.
 	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) {
 		v = newApplyRel(rel.Relation, rel.quirk)
 		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
@@ -120,7 +130,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	return v
 }
 
-// lentView identifies a view that gives role access to the rows of query, and that is dropped before the transaction ends.
+// lentView identifies a view of query that the apply worker, a superuser, creates and grants to role, because that role must apply or lock rows of a
+// table on which it lacks privileges. The view is dropped before the transaction ends.
 type lentView struct{ query, role string }
 
 // view returns the name of a view of query that a may read and write, and creates the view if needed. The view accesses its table with the rights of
@@ -141,7 +152,8 @@ func (t *applyTxn) view(query string, a actor, rel *applyRel) string {
 	return name
 }
 
-// dropViews drops the transaction's helper views, and restores suspended triggers and constraints, so that DDL or the commit does not see them.
+// dropViews undoes what the worker set up to apply rows, so that DDL or the commit does not see it. It drops the views through which roles without
+// privileges accessed tables, and restores the triggers and constraints that it turned off.
 func (t *applyTxn) dropViews() {
 	t.resume()
 	for _, name := range t.views {
@@ -150,8 +162,8 @@ func (t *applyTxn) dropViews() {
 	t.views, t.viewRels = nil, nil
 }
 
-// sendRow queues a statement on the table note.rel, to run with that table's role and settings. If the role lacks privileges, the statement must name
-// the table's helper view (see through).
+// sendRow queues a statement on the table note.rel, to run with the role (usually the table's owner) and the settings chosen for that table. If the
+// role lacks privileges on the table, the statement must name a view that grants them (see through).
 func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error {
 	return t.sendAs(note.rel.as, st, params, note)
 }
@@ -164,14 +176,15 @@ func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, 
 		a = child.as
 		a.Granted = ""
 	}
-	// A prepared plan is safe (Plain) only if the foreign key check runs no user's code. If the transaction is applied before those that it may have
-	// seen (PayloadEarly), the check may read the child table too, so that table must be free of such code as well.
+	// The foreign key check may reuse a prepared plan (Plain) only if it runs no user's code, which could deallocate the statement and crash
+	// PostgreSQL. If the transaction is applied before its predecessors have committed here (PayloadEarly), the check also looks for child rows
+	// without a parent, so the child table must be free of such code as well.
 	a.Plain = a.Plain && !fk.Casts && (child.as.Plain || !t.job.Payload.Has(mtm.PayloadEarly))
 	return a, err
 }
 
-// reachesParent reports whether the child table's role also controls the parent of fk and has the privileges on both, so that one
-// statement can use both tables.
+// reachesParent reports whether one statement can both change the child table and lock the rows that its foreign key fk refers to. For that, mtm must
+// access both tables as the same role, usually their owner, and the role must have the privileges to write the child and to lock the parent.
 func reachesParent(child actor, fk *catalog.ForeignKey) bool {
 	return child.Role == fk.Rights.Role && child.may(toChange) && actor{Rights: fk.Rights}.may(toLock)
 }
@@ -195,8 +208,9 @@ func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalo
 	return &own, a, nil
 }
 
-// checkDeferred queues the deferred constraint checks of tables that ordinary roles control, if such a role's code has run in the transaction.
-// COMMIT or PREPARE would otherwise run those checks with the worker's superuser rights.
+// checkDeferred queues a call that runs the deferred constraint checks now, each as the non-superuser role that could attach code to its table,
+// usually the owner. COMMIT or PREPARE would otherwise run that code with the worker's superuser rights. The call is needed only if such a role's
+// code has run in the transaction.
 func (s *Session) checkDeferred() {
 	if s.runners.called || s.tainted {
 		s.queue(s.statement("SELECT mtm.check_deferred($1, false)"), [][]byte{s.serverPath}, sentStmt{})

@@ -16,8 +16,8 @@ var rowLockModes = []mtm.RowLockMode{mtm.ForKeyShare, mtm.ForShare, mtm.ForNoKey
 
 // lockRows locks the rows that the transaction had locked on its origin. It finds them by key, as an UPDATE does.
 //
-// With mtm.PayloadEarly, the transaction that inserted a row may not have finished here yet, so a missing row is an error. Otherwise a missing row
-// needs no lock, because no transaction can have locked it here.
+// If the transaction is applied before those that it may have seen have committed here (mtm.PayloadEarly), one of them may still insert a row, so a
+// missing row is an error. Otherwise a row that this node lacks is skipped, because no transaction can hold a conflicting lock on it here.
 func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 	if !slices.Contains(rowLockModes, l.Mode) || len(l.Columns) == 0 {
 		return fmt.Errorf("%w: row locks on %s", payload.ErrPayload, postgres.QuoteIdent(l.Schema, l.Name))

@@ -31,8 +31,8 @@ import (
 const (
 	runAllSQL  = "SELECT mtm.run_all($1, $2)"
 	runPathSQL = "SELECT mtm.run_all($1, pg_catalog.array_prepend(mtm.enter_path($1, $3), $2))"
-	// noLockNoticesSQL is appended to runAllSQL or runPathSQL for a long statement, which each notice of a lock wait would quote in full. The lock
-	// monitor then finds a wait by polling, and the end of the call restores the setting.
+	// noLockNoticesSQL turns off log_lock_waits during one call of mtm.run_all, and is appended to runAllSQL or runPathSQL. mtm normally learns of a
+	// worker's lock waits from that setting's messages, but each would quote a very long statement in full. mtm then finds a wait by polling.
 	noLockNoticesSQL = " FROM pg_catalog.set_config('log_lock_waits', 'off', true)"
 
 	askSQL = "SELECT pg_catalog.to_json(mtm.run_all($1, CASE WHEN $3::pg_catalog.bool THEN ARRAY[mtm.enter_path($1, $4)] ELSE '{}' END, $2)) ->> 'answer'"
@@ -43,11 +43,12 @@ const (
 	codeForbidden   = "42501" // insufficient_privilege
 
 	makeRunnerLimit = 2 * time.Second
-	// makeRunnerPause is how long a session waits, after failing to create a role's SECURITY DEFINER procedure, before it tries to create any again.
+	// makeRunnerPause is how long a session waits, after failing to create the SECURITY DEFINER procedure through which it applies rows with an
+	// ordinary role's rights, before it tries to create one for any role again.
 	makeRunnerPause = time.Minute
 
-	// runnerStmts is how many prepared statements a session may keep if it runs statements as an ordinary role, because each such call (mtm.run_all)
-	// inspects all of them for tampering.
+	// runnerStmts is how many prepared statements a session may keep if it applies rows as an ordinary role. That role's functions could run PREPARE
+	// to replace one, so each switch back from the role (in the SQL function mtm.run_all) inspects them all.
 	runnerStmts = 512
 	textOID     = 25
 )
@@ -76,7 +77,8 @@ type runnerCall struct {
 	notes  []sentStmt
 }
 
-// add appends one statement to the call. write appends the statement's text to the buffer that it is given.
+// add appends one statement to those that a single call of the SQL function mtm.run_all will run with an ordinary role's rights. write appends the
+// statement's text to the buffer that it is given.
 func (c *runnerCall) add(note sentStmt, write func([]byte) []byte) {
 	start := len(c.array)
 	c.array = write(append(append(c.array, 0, 0, 0, 0), callMark...))
@@ -133,8 +135,8 @@ func (s *Session) askAs(a actor, st *applyStmt, params []string) (string, error)
 	return strings.Join(rows, ""), err
 }
 
-// textFor returns a function that appends the SQL for running st with the rights of a. That is an EXECUTE of the prepared statement if no user's code
-// could deallocate it meanwhile, and otherwise the whole statement. Either way params become literals.
+// textFor returns a function that appends the SQL for running st as the role a. That is an EXECUTE of the prepared statement if planning it runs no
+// user's code, which could deallocate it and crash PostgreSQL, and otherwise the whole statement. Either way params become literals.
 func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) []byte {
 	s.runners.called, s.runners.used = true, true
 	if a.Role != 0 && !a.Kept {
@@ -233,8 +235,8 @@ func (s *Session) endCall() {
 	if c.path {
 		sql, params = runPathSQL, append(params, s.serverPath)
 	}
-	// A batch of statements ends at batchBytes, so this size means that its last statement alone is that long. Turn off lock wait notices, each of
-	// which would quote it in full.
+	// Statements are sent as soon as they total batchBytes, so twice that size means that the last one alone exceeds batchBytes. Turn off
+	// PostgreSQL's messages about lock waits, each of which would quote that statement in full.
 	if len(c.array) > 2*batchBytes {
 		sql += noLockNoticesSQL
 	}
@@ -252,7 +254,8 @@ var (
 	inQuery   = regexp.MustCompile(`/\*(\d+)\*/$`)
 )
 
-// blameTail is how many bytes at the end of an error's context or internal query are searched for the failed statement's index.
+// blameTail is how many bytes at the end of an error's context or internal query are searched to find out which statement of a batch failed.
+// PostgreSQL quotes the failed statement there, and mtm ends each with an SQL comment that has its position in the batch.
 const blameTail = 1024
 
 // blame returns the statement in a call of mtm.run_all that caused err, or the first statement if that is unknown. It also removes the call's own
@@ -273,8 +276,8 @@ func blame(call []sentStmt, err *pgconn.PgError) sentStmt {
 	return call[0]
 }
 
-// tampered reports whether the error st shows that a role's code has created or deallocated prepared statements. If so, the next attempt uses no
-// named prepared statement.
+// tampered reports whether the error st shows that a user's function, such as an index's, has run PREPARE or DEALLOCATE in the worker's session. If
+// so, the transaction is applied again without any named prepared statement.
 func (s *Session) tampered(st *stmtError) bool {
 	if s.waived.wary || st.err.Code != codePrepared && st.err.Code != codeNotPrepared {
 		return false

@@ -10,14 +10,16 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// This file decides which apply failures can occur on a healthy node. Any other failure is marked as mtm.Error.Unable, and the majority then decides
-// whether the node or the transaction is at fault.
+// This file decides which failures to apply a remote transaction, such as conflicts, can occur on a healthy node. Any other failure is marked as
+// mtm.Error.Unable, since this node may be damaged. If a majority of the nodes can prepare the transaction, they may exclude this node and commit;
+// otherwise the transaction fails.
 
 func isUnable(err error) bool {
 	if _, is := errors.AsType[*excusedError](err); is {
 		return false
 	}
-	// SQLSTATE 55000 means that an operator has manually ended a user's prepared transaction on this node.
+	// Among mtm's own errors, two are no sign of a damaged node: a serialization failure, and SQLSTATE 55000, which means that an operator has
+	// manually ended a user's prepared transaction on this node.
 	if own, is := errors.AsType[*mtm.Error](err); is {
 		return own.Code != mtm.CodeSerialization && own.Code != "55000"
 	}
@@ -43,7 +45,8 @@ func (s *Session) Excuse(ctx context.Context, err error) error {
 	rel, missing := missingRow(err)
 	if !missing {
 		st, is := errors.AsType[*stmtError](err)
-		// Errors from md.c are the node's fault: wrong file permissions also give 42501.
+		// Only errors that a row's values can cause may be excused. Those from PostgreSQL's storage manager (md.c) always count as damage to this
+		// node, although wrong file permissions give 42501, the same SQLSTATE as a missing SQL privilege.
 		if !is || st.rel == nil || !slices.Contains(valueErrorClasses, st.err.Code[:2]) || st.err.File == "md.c" {
 			return err
 		}

@@ -37,7 +37,8 @@ const (
 	watchEvery = 500 * time.Millisecond
 	// stoppedChecks is how many checks in a row must find a process stopped by a signal or a debugger before it counts as frozen.
 	stoppedChecks = 3
-	// mutualWaitChecks is how many checks in a row must find a backend and its session waiting for each other before it counts as frozen.
+	// mutualWaitChecks is how many checks in a row must find a PostgreSQL backend waiting for its client, while mtm, which is that client, waits for
+	// the backend, before the backend counts as frozen.
 	mutualWaitChecks = 10
 	longWait         = 30 * time.Second // longWait is how often a warning is logged while a session keeps waiting for one answer from PostgreSQL.
 	OpenTimeout      = 20 * time.Second // OpenTimeout limits the time to connect and take a replication origin.
@@ -148,20 +149,22 @@ SELECT coalesce(wait_event_type || ' ' || wait_event, 'running'), pid IN (SELECT
   (SELECT min(s.pid) FROM stopped s WHERE s.pid <> a.pid), pg_blocking_pids(pid)
 FROM pg_stat_activity a WHERE pid = $1::int4`
 
-// wakeSQL wakes process $1, which still sleeps on a lock that nobody holds against it. PostgreSQL loses the wakeup if the lock is granted while the
-// notice about the wait is blocked in the socket. pg_log_backend_memory_contexts sends another signal, and logs nothing in a session that is set up
-// to report its lock waits.
+// wakeSQL wakes process $1, which still sleeps on a lock although no other process blocks it. PostgreSQL loses the wakeup if the lock is granted
+// while the backend is blocked sending its log_lock_waits message to the client. pg_log_backend_memory_contexts is called only for the signal that it
+// sends. It logs nothing, because mtm's workers run with log_min_messages = fatal.
 const wakeSQL = "SELECT pg_log_backend_memory_contexts($1::int4)"
 
-// examine checks a silent backend once. It terminates a frozen backend, reports a frozen blocker, wakes a backend that missed a lock
-// grant, and logs a long wait.
+// examine checks once on a PostgreSQL backend that has not answered mtm for a while. It terminates a backend that has stopped running, as after
+// SIGSTOP, and reports a blocking process in that state. It signals a backend that still sleeps on a lock which nobody holds, because PostgreSQL lost
+// the wakeup, and logs a long wait.
 func (d *Watchdog) examine(ctx context.Context, conn *pgconn.PgConn, b *WatchedBackend) error {
 	rows, err := postgres.Query(ctx, conn, backendSQL, strconv.Itoa(int(b.conn.PID())))
 	if err != nil || len(rows) == 0 || b.wire.pending() != b.wait.call {
 		return err
 	}
 	w, event := &b.wait, string(rows[0][0])
-	blocker, _ := strconv.ParseUint(string(rows[0][2]), 10, 32) // NULL parses as 0, which means that no stopped process blocks the backend.
+	// blocker is a process that blocks the backend and is suspended by SIGSTOP or a debugger. NULL parses as 0, which means that there is none.
+	blocker, _ := strconv.ParseUint(string(rows[0][2]), 10, 32)
 	w.stopped = streak(w.stopped, string(rows[0][1]) == "t")
 	w.deaf = streak(w.deaf, event == "Client ClientRead" || event == "Client ClientWrite")
 	w.blocked = streak(w.blocked, blocker != 0)

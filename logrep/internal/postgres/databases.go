@@ -23,11 +23,12 @@ type Databases interface {
 	Since(ctx context.Context, id mtm.DatabaseID) (mtm.LSN, error)
 	// Refusal returns the reason why no transaction may be applied to database id now, or nil if one may. It is cheap.
 	Refusal(id mtm.DatabaseID) *mtm.Error
-	// Arrange does the part of an order to create, rename or drop a database that cannot run in a transaction. It may be repeated. The caller must
-	// call done after it has tried to apply the transactional part.
+	// Arrange does the work of a replicated CREATE, RENAME or DROP of a database that cannot run in a transaction, such as copying the template.
+	// order is the command's description, as JSON. Arrange may be repeated. The caller must call done after it has tried to apply the replicated
+	// transaction gid, which does the rest.
 	Arrange(ctx context.Context, gid mtm.GID, order string) (done func(), err error)
-	// Undisturbed fails if the work that Arrange did for a database command (order) is outdated by the time that the command's transaction holds its
-	// locks. That happens if the template of a CREATE DATABASE was used while it was copied.
+	// Undisturbed fails if the template of a replicated CREATE DATABASE was used while Arrange copied it, so that the copy may be outdated. order is
+	// the command's description, as JSON. Undisturbed is called once the command's replicated transaction holds its locks.
 	Undisturbed(order string) error
 }
 
@@ -56,7 +57,8 @@ func (c Config) locate(ctx context.Context, conf *pgconn.Config) error {
 // recoveredPrefix begins the names of the transactions that recovery prepares (see RecoveredName).
 const recoveredPrefix = "mtm-recovered-"
 
-// RecoveredName returns the name under which recovery prepares the changes to database id, for the batch that ends at position at.
+// RecoveredName returns the name for PREPARE TRANSACTION that a node uses in database id while it catches up on a batch of missed transactions. at is
+// the position of the batch's last transaction in the stream of those that the node missed.
 func RecoveredName(at uint64, id mtm.DatabaseID) string {
 	return fmt.Sprintf("%s%d-%d", recoveredPrefix, at, id)
 }
