@@ -15,7 +15,8 @@ import (
 // Every client transaction that writes a system catalog is audited before it commits, to make sure that it leaves the catalogs equal on all nodes.
 // addUndecoded runs the audit for a transaction that is replicated, and Audit for one that would commit on this node alone.
 
-// auditWait bounds how long Audit and similar requests wait for their result. Capture may have no replication stream to serve them meanwhile.
+// auditWait bounds how long a caller waits for a job that inspects an open transaction in the WAL, such as the check that its catalog writes can be
+// replicated. The goroutines of the replication stream run these jobs, so none runs while the stream is down.
 const auditWait = 30 * time.Second
 
 var (
@@ -29,11 +30,12 @@ var (
 	}
 )
 
-// auditRequest is a job that needs the latest WAL, such as the check of an open transaction's catalog writes. The goroutine that flushes the WAL
-// calls it after the next flush, or with the error that prevented the flush.
+// auditRequest is a job that reads an open transaction's latest records from the WAL files, for example to check that its catalog writes can be
+// replicated. Only flushed WAL can be read, so the flushing goroutine calls the job after its next flush, or with the error that prevented the flush.
 type auditRequest func(ctx context.Context, a *auditing, err error)
 
-// auditing holds the resources for a job that inspects an open transaction right after a WAL flush, such as the check of its catalog writes.
+// auditing holds the resources for a job that reads an open transaction's records from the WAL files, for example to check that its catalog writes
+// can be replicated. The job runs right after a WAL flush, because only flushed WAL can be read.
 type auditing struct {
 	stream  *captureStream
 	conn    *pgconn.PgConn // a superuser's session in which the statement that reads WAL files is prepared (wal.Prepare)
@@ -69,8 +71,9 @@ func afterWALFlush[T any](ctx context.Context, c *Capture, do func(context.Conte
 	}
 }
 
-// Audit checks the catalog writes of the open transaction xid, which has made its last change. sends is true if the transaction cannot commit on
-// this node alone; it is then audited again when it is captured. Any error is an *mtm.Error, and the transaction must be rolled back.
+// Audit checks that the open transaction xid, which has made its last change, has no catalog write that would make the nodes' catalogs differ. sends
+// is true if the transaction has changes for the other nodes, and so cannot commit on this node alone; the check is then repeated when it is decoded
+// from the slot. Any error is an *mtm.Error, and the transaction must be rolled back.
 func (c *Capture) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
 	return afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (bool, error) {
 		verdict, _, err := a.check(ctx, xid)
@@ -115,8 +118,8 @@ func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	}
 }
 
-// check verifies that the catalog writes of the open transaction xid leave all nodes equal. It also returns the IDs of the (sub)transactions in which
-// xid has written pages of large objects.
+// check verifies that each catalog write of the open transaction xid is either replicated, as those of DDL are, or concerns only this node, as those
+// for a temporary table do. It also returns the IDs of the (sub)transactions in which xid has written pages of large objects.
 func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict, pageWriters []uint32, err error) {
 	s := a.stream
 	s.logMu.Lock()
@@ -151,8 +154,9 @@ func (s *captureStream) catalogLog(xid uint32) ([]wal.CatalogEntry, error) {
 	return entries, nil
 }
 
-// auditCatalogs audits the catalog writes of a decoded transaction before it is delivered. It skips a transaction from before this process
-// started, whose DDL announcements cannot be verified. Such a transaction is rolled back anyway, unless it was journaled already.
+// auditCatalogs returns an error if a decoded transaction has catalog writes that the other nodes would not repeat. It skips a transaction from
+// before this process started, because the messages with its DDL text are authenticated by tokens of the earlier process. Such a transaction is
+// rolled back anyway, unless it is already in mtm's journal.
 func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
 	if end <= s.began {
 		return nil

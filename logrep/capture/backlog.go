@@ -19,8 +19,8 @@ const (
 	backlogBytes = 1 << 20
 	// backlogEvery is the time between two measurements of the walsender's backlog.
 	backlogEvery = 20 * time.Millisecond
-	// backlogIdle is how long the walsender's lag is still measured after a large transaction last asked for it. It is also the pause after a failed
-	// measurement.
+	// backlogIdle is how long the walsender's lag is still measured after the last request for it. A worker that applies another node's large
+	// transaction makes such requests, in order to pause while decoding is behind. backlogIdle is also the pause after a failed measurement.
 	backlogIdle = time.Second
 )
 
@@ -45,7 +45,8 @@ func (c *Capture) watchBacklog(ctx context.Context) {
 	}
 }
 
-// measureBacklog measures the walsender's backlog until no apply has asked for it for backlogIdle. An unknown backlog counts as not behind.
+// measureBacklog repeatedly measures how much WAL the walsender has yet to decode, for the workers that apply other nodes' large transactions and
+// pause while it is behind. It returns when no worker has asked for backlogIdle. An unknown backlog counts as not behind.
 func (c *Capture) measureBacklog(ctx context.Context) error {
 	backlog := &c.cfg.Catalog.Backlog
 	defer backlog.SetBehind(false)
@@ -70,8 +71,9 @@ func (c *Capture) measureBacklog(ctx context.Context) error {
 	return nil
 }
 
-// noteBacklog measures the backlog once, and records whether large applies should pause for the sake of this node's commits. While reading of
-// the slot is suspended (Capture.Rest), the node has no commits, so nothing needs to pause.
+// noteBacklog checks once whether the walsender has much WAL left to decode. If it has, the workers that apply other nodes' large transactions should
+// pause, since each local commit waits until all earlier WAL is decoded. While reading of the slot is suspended (Capture.Rest), the node has no
+// commits, so nothing needs to pause.
 func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
 	backlog := &c.cfg.Catalog.Backlog
 	if c.resting.Load() != nil {
@@ -82,7 +84,8 @@ func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
 	defer cancel()
 	rows, err := postgres.Query(ctx, conn, behindSQL, c.awaitedSenders(), strconv.Itoa(backlogBytes))
 	backlog.SetBehind(len(rows) > 0)
-	// Flush now, or the writer and the walsender would both wait for the WAL writer's next round.
+	// Much of the undecoded WAL is not flushed yet, and the walsender reads only flushed WAL. Flush now, or the walsender, and the apply worker that
+	// pauses until it catches up, would both wait for the WAL writer's next round.
 	if len(rows) > 0 && string(rows[0][0]) == "t" {
 		return postgres.Run(ctx, conn, postgres.FlushWAL)
 	}

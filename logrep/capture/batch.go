@@ -49,7 +49,8 @@ const (
 	pauseLong               // sleep for up to idlePause, or until a commit waits for decoding
 )
 
-// pauseAfter chooses how the reader pauses after a batch with the given number of messages.
+// pauseAfter chooses how long the reader of the replication stream sleeps after it has read the given number of messages in one go. Sleeping lets
+// messages accumulate, which costs less CPU time than waking up for each, but it delays a commit that waits for decoding.
 func (c *Capture) pauseAfter(messages uint64) pause {
 	switch {
 	case !c.batch.on.Load():
@@ -74,7 +75,9 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 		timer, before := time.NewTimer(idlePause), c.heard.Load()
 		return socket.Quiet(conn, func(p socket.Pause) {
 			select {
-			case <-c.batch.hurry: // drop a stale signal: pauseAfter checks for waiting commits itself
+			case <-c.batch.hurry:
+				// Discard any earlier wake-up from a commit that began to wait for decoding. That commit may be done, and pauseAfter checks for
+				// waiting commits itself.
 			default:
 			}
 			heard := c.heard.Load()
@@ -96,15 +99,16 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 	}
 }
 
-// expect is called when a commit starts to wait for decoding, and no other commit does. It wakes the reader of the replication stream from a long
-// pause, and starts the timer that notices if the commit is not decoded soon.
+// expect is called when a commit starts to wait for decoding, and no other commit does. It wakes the reader of the replication stream, which sleeps
+// to save CPU time while no commit waits. It also starts a timer that triggers a status update to the walsender if the commit is not decoded soon.
 func (b *batching) expect() {
 	b.overdue.Reset(expectFirst)
 	await.Signal(b.hurry)
 }
 
 // follow records, after each replication message, whether the walsender is sending a large transaction and whether a streamed transaction is open.
-// Those two flags determine how long the reader pauses between batches.
+// The stream's reader sleeps between reads, so as not to wake up for each message. In either case it sleeps only briefly, since many messages may
+// come.
 func (b *batching) follow(s *captureStream) {
 	t := s.current()
 	setIfChanged(&b.large, t != nil && t.rows > largeRows)

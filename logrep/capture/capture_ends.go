@@ -86,10 +86,13 @@ func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 			err = log.CatchUp(ctx, end)
 		}
 	}
-	if err != nil { // a partial list would mislead: a rollback in it may be that of an earlier attempt
+	if err != nil {
+		// Return no partial list of COMMIT and ROLLBACK PREPARED records. A transaction can be rolled back, prepared again under the same name and
+		// then committed, so a partial list could show the wrong outcome.
 		return nil, err
 	}
-	// While the slot is being replaced there are two slots, whose lists overlap.
+	// While a lagging or broken slot is being replaced, the old and the new slot both exist. The WAL was then read once for each, so the same COMMIT
+	// or ROLLBACK PREPARED may be listed twice.
 	slices.SortFunc(ends, func(a, b mtm.Ended) int { return cmp.Compare(a.LSN, b.LSN) })
 	return slices.Compact(ends), nil
 }

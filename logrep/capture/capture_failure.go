@@ -44,8 +44,9 @@ type resumption struct {
 	at mtm.LSN
 	// streamed is the ID of a streamed transaction that cannot be decoded, or 0. Streaming stays off until that transaction has ended.
 	streamed uint32
-	// cause is the error with which to abort the in-progress transaction that PostgreSQL could not stream. If cause is nil, the transaction is left
-	// running, and the streaming of in-progress transactions is off only up to the present end of WAL.
+	// cause is the error with which to abort an open transaction whose decoding has failed while it was streamed; streaming stays off until it has
+	// ended. cause is nil if the failure may be temporary: the transaction then keeps running, and streaming is off only up to the present end of
+	// WAL.
 	cause *mtm.Error
 	// failed is the ID of the transaction that was being decoded when the last replication stream failed. A second failure in the same transaction
 	// makes capture skip it.
@@ -133,8 +134,9 @@ func tooLarge(pg *pgconn.PgError) bool {
 	return pg.Code == codeLimitExceeded || strings.Contains(pg.Message, "invalid memory alloc request size")
 }
 
-// skip makes the next stream start after an undecodable transaction that has ended. It refuses the transaction if this node's gateway ran it,
-// and reports an incident if a direct connection did.
+// skip makes the next replication stream start after the PREPARE or COMMIT record of a transaction that cannot be decoded. If this node has prepared
+// the transaction for a client, skip has it rolled back with cause. If it bypassed mtm on a direct connection, skip reports that the nodes' data may
+// differ.
 func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	c.resume.at = max(c.resume.at, at.end)
 	if c.resume.streamed == at.xid {
@@ -151,8 +153,8 @@ func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	}
 }
 
-// parsePreparedName returns the GID in the name of a prepared transaction. For a transaction that a user has prepared, that is the GID of the
-// transaction which announces it to the other nodes. The result is false if the name is not mtm's.
+// parsePreparedName extracts mtm's cluster-wide transaction name (GID) from a name in pg_prepared_xacts, or returns false if mtm did not choose that
+// name. A client's own PREPARE TRANSACTION is replicated by a separate transaction of mtm, and is named after that transaction's GID.
 func parsePreparedName(name string) (mtm.GID, bool) {
 	if gid, ours := mtm.ParseGID(name); ours {
 		return gid, true
@@ -175,8 +177,9 @@ const abortPause = 100 * time.Millisecond
 // sessionOfSQL finds the session that runs transaction $1, and whether it is a session that applies other nodes' transactions.
 const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
-// outlast gets the replication stream past an in-progress transaction xid that PostgreSQL could not stream. It aborts the transaction with the error
-// cause, unless cause is nil. It then waits until the stream has passed the present end of WAL, and returns that position.
+// outlast runs while the slot is read with streaming off, because decoding the open transaction xid has failed. It aborts xid with the error cause,
+// unless cause is nil. It then waits until the slot has been read to the present end of WAL, and returns that position. Streaming can resume there,
+// since PostgreSQL streams nothing before a stream's start.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
 	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {

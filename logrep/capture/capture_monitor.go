@@ -23,11 +23,13 @@ type captureLimits struct {
 	tick time.Duration
 	// lock bounds the wait for a lock that decoding needs. The transaction that is being decoded is then refused.
 	lock time.Duration
-	// frozen bounds the wait for a reply from a walsender that claims to be idle. The stream is then restarted.
+	// frozen bounds how long a walsender may leave status updates unanswered while pg_stat_activity shows it waiting for WAL, a state in which it
+	// normally replies at once. After that time the replication stream is restarted.
 	frozen time.Duration
 	// silence bounds the wait for any message from a walsender. The stream is then restarted.
 	silence time.Duration
-	// stall bounds the time in which the stream makes no progress. All transactions that wait for decoding are then refused.
+	// stall is how long the replication stream may make no progress while commits wait to be decoded. After that time, all of those transactions are
+	// aborted with a retryable error.
 	stall time.Duration
 }
 
@@ -100,8 +102,8 @@ func (m *captureMonitor) ask(ctx context.Context, question func(context.Context,
 	}
 }
 
-// checkExpected refuses the waiting transactions that the stream has skipped, and all waiting transactions if the stream has stalled for too
-// long.
+// checkExpected aborts the transactions whose commits wait in vain to be decoded from the slot: those that the replication stream has passed without
+// sending them, or all of them if the stream has made no progress for too long.
 func (m *captureMonitor) checkExpected(ctx context.Context) {
 	if moved := m.moved.Load(); moved != m.movedBefore || !m.awaited() {
 		m.movedBefore, m.stalled = moved, 0
@@ -124,8 +126,8 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 	}
 }
 
-// lateWithoutPosition lists the transactions that have waited for decoding for over one monitoring interval, and for which the monitor has not yet
-// noted a WAL position by which the replication stream must have delivered them.
+// lateWithoutPosition lists the transactions that have waited to be decoded for over one monitoring interval, and have no WAL position noted yet. The
+// caller notes the present end of WAL for each: if the replication stream gets there without sending the transaction, it has skipped it.
 func (m *captureMonitor) lateWithoutPosition() (late []*expectation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -33,9 +33,9 @@ func (s *captureStream) chooseOrigins(ctx context.Context) error {
 	return err
 }
 
-// checkOrigins returns errRestart if the stream filters by replication origin, and the WAL shows that a client has used an origin. The next
-// stream is unfiltered. checkOrigins is called before anything up to the WAL reader's position is delivered or confirmed, so the client's
-// transaction is sent again in full. The caller holds logMu.
+// checkOrigins returns errRestart if the walsender omits changes that have a replication origin, and the WAL shows that a client has used an origin,
+// so that its changes would not be replicated. The next stream is unfiltered. The check precedes the delivery or confirmation of any WAL that was
+// read, so the walsender then sends the client's transaction in full. The caller holds logMu.
 func (s *captureStream) checkOrigins() error {
 	if !s.skipsApplied || !s.log.ClientOrigin() {
 		return nil

@@ -34,7 +34,8 @@ var (
 	errUnreadable  = mtm.Conflict("The replication slot of this node cannot be read, and is being replaced.")
 )
 
-// noteFailure counts a stream's failure against the slot, unless the cause is transient, such as a lock, a cancellation or a shutdown.
+// noteFailure counts the failures of the replication stream at one WAL position; after failuresUnreadable of them, the slot is replaced. It ignores
+// transient causes, such as a lock timeout, a cancellation or a shutdown.
 func (c *Capture) noteFailure(err error) {
 	code := postgres.SQLState(err)
 	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
@@ -122,8 +123,8 @@ func (c *Capture) CheckPublication(ctx context.Context, conn *pgconn.PgConn) err
 	return nil
 }
 
-// clearForSlot prepares for the creation of a slot in place of a lost one. It repairs the publication, and refuses this node's prepared
-// transactions that were not delivered. They never will be, and PostgreSQL creates no slot before they have ended.
+// clearForSlot prepares for the creation of a slot in place of a lost one. It repairs the publication, and has this node's prepared transactions
+// rolled back if they were not decoded yet. Without the old slot they can never be replicated, and PostgreSQL creates no slot before they have ended.
 func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
 	if err != nil {
@@ -139,7 +140,8 @@ func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	for _, gid := range own {
 		c.mu.Lock()
 		_, delivered := c.recent[gid]
-		// The refusal needs a WAL position. Use one that is already acknowledged, so that acknowledging it again does not advance the slot.
+		// The call that has the undecoded transaction rolled back takes a WAL position, which the sink later acknowledges. Pass one that is already
+		// acknowledged, so that the slot does not advance.
 		acked := max(c.acked, 1)
 		c.mu.Unlock()
 		if !delivered {

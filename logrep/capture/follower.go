@@ -21,8 +21,9 @@ const publicationCheck = time.Second
 
 var errNoHome = errors.New("the slot of the home database is not being read yet")
 
-// Follower returns a Capture for database id, which reads a temporary copy of the home database's slot. c must be the home database's Capture.
-// Start the result with Follow. It has no slot of its own to renew.
+// Follower returns a Capture that decodes the transactions of database id, a replicated database other than the cluster's main (home) one. c must be
+// the main database's Capture. The result has no permanent slot to maintain: it reads a temporary copy of c's slot, made by
+// pg_copy_logical_replication_slot in database id. Start it with Follow.
 func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	cfg := c.cfg.In(id)
 	cfg.Ended, cfg.Follow, cfg.ReportOnce, cfg.SlotLost = nil, nil, nil, nil
@@ -31,9 +32,9 @@ func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	return f
 }
 
-// Follow prepares c, the Capture of a database other than the main (home) database, to run. c reads a copy of the main database's slot, so Follow
-// holds that slot back, and c can deliver all transactions that are prepared from now on. The caller must call run, but not while an earlier run is
-// active. run captures until ctx ends, and then lets the slot advance again.
+// Follow prepares c to decode a database other than the main (home) one. c will start from a temporary copy of the main database's slot
+// (pg_copy_logical_replication_slot), so Follow keeps that slot from advancing past transactions that are prepared from now on. The caller must call
+// run, but not while an earlier run is active. run decodes until ctx ends, and then lets the slot advance again.
 func (c *Capture) Follow() (run func(context.Context)) {
 	release := c.home.others.hold(c)
 	return func(ctx context.Context) {
@@ -90,16 +91,17 @@ func (c *Capture) copySlot(ctx context.Context, conn *pgconn.PgConn) (string, er
 
 func temporarySlot(conn *pgconn.PgConn) string { return fmt.Sprintf("mtm_follower_%d", conn.PID()) }
 
-// skipTo makes the next stream start at lsn, unless it starts later anyway. PostgreSQL sends a transaction that was prepared before lsn again at
-// its commit, so everything before lsn counts as delivered.
+// skipTo makes the next replication stream start at lsn, unless it starts later anyway. PostgreSQL sends a transaction that was prepared before lsn
+// again at its commit. So skipTo also records everything before lsn as already handed over for replication, which makes capture ignore that repeat.
 func (c *Capture) skipTo(lsn mtm.LSN) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acked, c.delivered, c.idle, c.resume.at = max(c.acked, lsn), max(c.delivered, lsn), max(c.idle, lsn), max(c.resume.at, lsn)
 }
 
-// startAnew recovers from an unreadable slot or a damaged publication in a database that has only a temporary copy of the main database's slot. It
-// moves the stream's start to where a new slot would begin, after the end of all transactions that are open now.
+// startAnew restarts decoding in a replicated database other than the main one, after its temporary slot has become unreadable or its publication was
+// damaged. It skips to where a new slot would begin, after the end of all transactions that are open now. This node's prepared transactions that are
+// skipped without having been decoded are rolled back.
 func (c *Capture) startAnew(ctx context.Context) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
 	if err != nil {

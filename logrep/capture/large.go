@@ -37,7 +37,8 @@ func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(conte
 // collected for the other nodes before the commit (LargeObjects).
 func (c *Capture) MissedLargeObjects() bool { return c.missedLarge.Load() }
 
-// largeMessage adds a message of mtm.send_large_objects to the payload. No rollback to a savepoint can follow such a message.
+// largeMessage adds changes of large objects, from a logical message of mtm.send_large_objects, to the data that t sends to the other nodes. That
+// function runs just before the commit, so no rollback to a savepoint can undo the message, and none has to be watched for.
 func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
 	if err := t.sendDDL(); err != nil {
 		return err
@@ -54,7 +55,8 @@ func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
 	})
 }
 
-// checkLarge refuses t unless its payload has all the changes of large objects that the WAL shows for it (logged).
+// checkLarge returns an error, which aborts t, unless the data that t sends to the other nodes has all the changes of large objects that the WAL
+// shows for t (logged).
 func (s *captureStream) checkLarge(t *capturedTxn, logged *audit.LargeObjects) error {
 	err := t.large.Check(logged)
 	if errors.Is(err, largeobj.ErrUnsent) {

@@ -12,8 +12,9 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Decoding prints an enum or a regclass value by the name that it had when its row was written. If another transaction has renamed or dropped
-// the object since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs the names that DDL removes.
+// Decoding prints an enum or a regclass value by the name that it had when its row was written. If another transaction has renamed or dropped the
+// object since, the other nodes would find no object, or the wrong one. So an event trigger writes the old names to the WAL (sql/schema/names.sql),
+// and capture aborts a concurrent transaction that may contain one of them.
 
 // These are the OIDs of the types whose values print as the name of a role or of another object, such as regrole and regclass, and of their arrays.
 var (
@@ -27,8 +28,8 @@ var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 const (
 	firstUserOID = 16384
 	maxName      = 63 // the length in bytes at which PostgreSQL truncates a name
-	// noWord is the placeholder that a set of words holds for an SQL name which has no ASCII letter, digit or underscore, and so splits into no
-	// words.
+	// noWord stands in for an SQL name that has no ASCII letter, digit or underscore. To find out whether a transaction mentions a dropped or renamed
+	// object, texts and names are compared as sets of such ASCII words, and this kind of name would yield none.
 	noWord = "?"
 	// maxNameWords bounds the words that are collected from a transaction's values and DDL, for comparison with the names of concurrently dropped or
 	// renamed objects. A full set is assumed to contain any name.
@@ -54,23 +55,32 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 	return n
 }
 
-// writtenNames sums up the names that a transaction may have used in its values and DDL, and that concurrent DDL could invalidate.
+// writtenNames sums up the object names that a transaction may contain: in its DDL, and in column values that are replicated as names, such as
+// regclass values and enum labels. If concurrent DDL renames or drops one of the objects, the transaction is aborted.
 type writtenNames struct {
 	// words has the words in the transaction's values of regclass and similar types, and in the constants of its DDL. Any of them may name an object.
 	words wordSet
 	// named has the words of the identifiers in the transaction's DDL statements, which may name objects that another transaction renames or drops.
 	named wordSet
-	// schemas has the words that may name a schema which the transaction's DDL has used: those of its identifiers, its search_path and its role.
+	// schemas has the possible names of the schemas that the transaction's DDL has used, split into lower-case words: its identifiers, its
+	// search_path and its role. They are compared with the schema of each object that another transaction renames or drops.
 	schemas wordSet
-	// uses has the OIDs of the objects on which the results of the transaction's DDL depend, to detect that another transaction has dropped one.
-	uses    wordSet
-	types   []uint32
-	labels  bool // the transaction's DDL has a constant, which may be a label of any enum
-	rows    bool // the transaction's DDL has a constant that may be a value of any row type
-	derives bool // the transaction may have written generated columns, which decoding leaves out
+	// uses has the OIDs of the objects on which the objects that the transaction's DDL has created or altered depend, according to pg_depend. The
+	// transaction is aborted if another one drops any of them concurrently.
+	uses  wordSet
+	types []uint32
+	// labels is true if the transaction's DDL has a constant. Its type is unknown, so a concurrent rename of any enum label aborts the transaction.
+	labels bool
+	// rows is true if the transaction's DDL has a constant that looks like a composite value. Its type is unknown, so a concurrent change of any row
+	// type aborts the transaction.
+	rows bool
+	// derives is true if the transaction may have written generated columns. Decoding leaves those out, so their types must be looked up in the
+	// catalog, to check that no concurrent DDL has changed one, as by renaming an enum label.
+	derives bool
 }
 
-// add records the types and names that an insert, update or delete has written to the given columns.
+// add records what an insert, update or delete has in the given columns: the object names in regclass and similar values, and the OIDs of types such
+// as enums. They are later compared with what concurrent DDL has renamed or dropped.
 func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte, body []byte) error {
 	for _, oid := range columns.types {
 		w.addType(oid)
@@ -116,7 +126,8 @@ func (w *writtenNames) addComputed(message []byte) {
 		Type uint32
 	}
 	if json.Unmarshal(message, &m) != nil {
-		return // no node can store the values of a malformed message
+		// No check for renamed types is needed: the other nodes cannot parse this message either, so they never store the column values in it.
+		return
 	}
 	for _, c := range slices.Concat(m.Head.Columns, m.Head.Generated) {
 		w.addType(c.Type)
@@ -124,7 +135,8 @@ func (w *writtenNames) addComputed(message []byte) {
 	w.addType(m.Type)
 }
 
-// addReport records the objects on which a DDL statement's results depend, from a message with payload.PrefixReport.
+// addReport records the OIDs on which the objects that a DDL statement has created or altered depend, so that a concurrent drop of one is detected.
+// message is the statement's report of its effects (payload.PrefixReport).
 func (w *writtenNames) addReport(message []byte) {
 	var report struct{ Uses string }
 	if json.Unmarshal(message, &report) == nil {
@@ -177,8 +189,8 @@ func (s *wordSet) add(text []byte) {
 	}
 }
 
-// mayName reports whether the texts whose words are in s may mention an object's name. words is that name, as blank-separated words. If known is
-// false, the name is unknown, and any text may mention it.
+// mayName reports whether a transaction's values or DDL, whose words are in s, may mention a dropped or renamed object. words is the object's name,
+// split at punctuation into blank-separated words, all of which must be in s. If known is false, the name is unknown, and any text may mention it.
 func (s wordSet) mayName(words string, known bool) bool {
 	lacks := func(word string) bool { return !s[word] }
 	return s != nil && (!known || len(s) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks))

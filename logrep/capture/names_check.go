@@ -46,8 +46,9 @@ type namedTxn struct {
 	tables  []uint32
 }
 
-// checkNames refuses t if it may have written a name that concurrent DDL has renamed or dropped. It skips a transaction from before this process
-// started, which is either journaled already or rolled back anyway. The caller holds logMu.
+// checkNames returns an error, which aborts t, if t's DDL or values (such as regclass or enum values) may name an object that concurrent DDL has
+// renamed or dropped. It skips a transaction from before this process started: either that is already in mtm's journal, or no other node knows of it
+// and it is rolled back. The caller holds logMu.
 func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	if w := &t.names; end <= s.began || w.words == nil && w.named == nil && w.types == nil && !w.derives || s.log.Transaction(xid) == nil {
 		return nil
@@ -68,8 +69,9 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.
 	return err
 }
 
-// awaitWriters delays a transaction that renames or drops objects until the in-flight transactions that may have written their names are
-// finished. It returns errNameInUse after writersWait. The caller holds logMu, which is released during the wait.
+// awaitWriters delays a transaction that renames or drops objects until the committing transactions whose DDL or values (such as regclass values) may
+// have the old names are finished, so that it cannot overtake them on another node. It returns errNameInUse after writersWait. The caller holds
+// logMu, which is released during the wait.
 func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint32) error {
 	if !s.log.Transaction(xid).Retires() {
 		return nil
@@ -109,9 +111,11 @@ func (t *namedTxn) Outdated(ctx context.Context) bool {
 	return outdated || err != nil
 }
 
-// outdatedIn reports whether t may have written a name that another transaction has renamed or dropped, as far as log has read the WAL.
+// outdatedIn reports whether t's DDL or column values (such as regclass or enum values) may name an object that another transaction has renamed or
+// dropped, as far as log has read the WAL.
 func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn.PgConn) (bool, error) {
-	// A transaction that has ended, perhaps even before it was registered, must leave the registry of those that renaming DDL waits for.
+	// DDL that renames or drops an object waits for the transactions listed in Naming, which may still need the old name on other nodes. Remove t
+	// from that list if it has ended, which may have happened even before it was added.
 	if log.Transaction(t.xid) == nil {
 		t.capture.cfg.Catalog.Naming.Leave(t.gid)
 	}

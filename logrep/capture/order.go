@@ -17,8 +17,9 @@ func orderFrame(o mtm.Order) ([]byte, error) {
 	return logicalBody(&pgoutput.Logical{Transactional: true, Prefix: payload.PrefixUserFinish, Content: content}), err
 }
 
-// Ordered delivers the prepared transaction gid without decoding it. The transaction must do nothing but issue o, the order to commit or roll
-// back a user's prepared transaction. So a node without a slot can end the prepared transactions that keep PostgreSQL from creating one.
+// Ordered hands the prepared transaction gid to the sink for replication, without reading it from the slot. The transaction must do nothing but
+// record o, a client's COMMIT or ROLLBACK PREPARED, so its content can be built from o. Thus a node without a slot can end the clients' prepared
+// transactions that keep PostgreSQL from creating one.
 func (c *Capture) Ordered(gid mtm.GID, o mtm.Order) {
 	c.cfg.Catalog.Announces(gid)
 	c.decoded(gid)

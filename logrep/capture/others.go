@@ -8,8 +8,9 @@ import (
 	"mtm"
 )
 
-// Only the home database has a permanent slot. A follower captures another database from a temporary copy of that slot, and runs only while it
-// is needed. So the home database's slot is not confirmed beyond any position at which a follower may have to start:
+// Only the cluster's main (home) database has a permanent replication slot. Each other replicated database is decoded on demand by its own Capture,
+// called a follower, from a temporary copy of that slot. So the permanent slot is not confirmed beyond any position at which a follower may have to
+// start:
 //
 //   - the position that a running follower has confirmed;
 //   - the first transaction in another database that no follower has decoded.
@@ -63,7 +64,8 @@ func (o *others) start() mtm.LSN {
 	return o.began
 }
 
-// opened is called when a stream starts. It records the end of the WAL at this process's start (began), and the slot's confirmed position.
+// opened is called when a replication stream starts. It records the slot's confirmed position, and began, the end of the WAL when this process
+// started, which separates this process's transactions from those of earlier runs.
 func (o *others) opened(began, confirmed mtm.LSN) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -77,8 +79,8 @@ func (o *others) passed(at mtm.LSN) { o.passedAt.Store(uint64(max(o.searched(), 
 // the WAL, such as commits in other databases.
 func (o *others) searched() mtm.LSN { return mtm.LSN(o.passedAt.Load()) }
 
-// confirm returns the position to confirm for the home database's slot: lsn, or less if another database still needs earlier WAL. The result
-// never decreases.
+// confirm returns the position to confirm for the node's only permanent slot, which is in the main (home) database. The other replicated databases
+// are decoded from copies of that slot, so the result is less than lsn if one of them still needs earlier WAL. The result never decreases.
 func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -109,8 +111,8 @@ func (o *others) hold(follower *Capture) (release func()) {
 	}
 }
 
-// Unseen maps the OID of each other database that may have undecoded transactions to the end position of the last of them. The slot retains
-// their WAL until Seen is called.
+// Unseen maps the OID of each database besides the main one that may have undecoded transactions to the end position of the last of them. Such a
+// database is decoded from a copy of the main database's slot, so that slot retains the transactions' WAL until Seen is called.
 func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	c.others.mu.Lock()
 	unseen := maps.Clone(c.others.unseen)
@@ -122,7 +124,8 @@ func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	return ends
 }
 
-// Seen records that the database with the given OID has nothing more to decode up to lsn, so that the slot may advance.
+// Seen records that the database with the given OID has nothing more to decode up to lsn. That database is decoded from a copy of the main database's
+// slot, which therefore no longer has to be held back before lsn for it.
 func (c *Capture) Seen(database uint32, lsn mtm.LSN) {
 	c.others.mu.Lock()
 	defer c.others.mu.Unlock()

@@ -35,8 +35,8 @@ func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, 
 	return ok, nil
 }
 
-// readSaidKey loads the key that encrypts the rows of mtm.said into s.saidKey. It finds no key while the transaction that creates the key is
-// still being streamed.
+// readSaidKey loads the key for the rows of mtm.said into s.saidKey. mtm's SQL code passes messages to capture through that table, and encrypts them
+// because other logical decoding clients see the rows too. No key is found while the transaction that creates it is still being streamed.
 func (s *captureStream) readSaidKey(ctx context.Context) error {
 	rows, err := postgres.Query(ctx, s.lists, "SELECT 1 WHERE pg_catalog.to_regproc('mtm.said_key') IS NOT NULL")
 	if err != nil || len(rows) == 0 {

@@ -2,44 +2,49 @@ package capture
 
 import "mtm"
 
-// pgoutput labels a streamed logical message with the top-level transaction, so the status of the message's subtransaction cannot be looked up.
-// But a chunk holds nothing that was aborted before it was sent. So a message survives if a later row change of the same chunk survives, called
-// its witness: the message's subtransaction encloses that of the change, or was released into one that does.
+// A logical message that was rolled back to a savepoint must not be replicated. But pgoutput labels a streamed message with the top-level
+// transaction, so the status of its subtransaction cannot be looked up. A later row change in the same streamed chunk, called its witness, stands in
+// for it. A chunk holds nothing that was aborted before it was sent, so the message's subtransaction encloses that of the change, or was released
+// into one that does. If the change is not rolled back, then neither is the message.
 
-// streamedMessages tracks whether a streamed transaction may contain a logical message that was rolled back to a savepoint. A message is known
-// to survive if its witness does, which is a later row change in the same chunk.
+// streamedMessages tracks whether a transaction that PostgreSQL streams in chunks may contain a logical message that was rolled back to a savepoint.
+// pgoutput does not tell a message's subtransaction. But a rollback that undoes a message also undoes the later row changes of the same chunk, whose
+// subtransactions are known.
 type streamedMessages struct {
 	// inChunk is true if the chunk of the transaction that PostgreSQL is now streaming has a logical message that affects what the other nodes
 	// receive.
 	inChunk bool
-	// witness is the oldest subtransaction that has changed a row since the last logical message of the current streamed chunk, or 0. If that
-	// subtransaction is not rolled back, then neither is the message.
+	// witness is the oldest subtransaction that has changed a row since the last logical message of the current streamed chunk, or 0. A rollback to a
+	// savepoint before the message would abort it too, so it stands in for the message's own subtransaction, which pgoutput does not tell.
 	witness uint32
 	// noted is true if a message with the transaction's metadata (payload.PrefixNote) has followed the last other logical message of the current
 	// streamed chunk.
 	noted bool
-	// witnesses has the subtransactions that changed a row after a logical message in an earlier streamed chunk. If one of them is aborted, that
-	// message may have been rolled back too.
+	// witnesses has, for each earlier streamed chunk, the subtransaction that changed a row after the chunk's last logical message. A rollback to a
+	// savepoint before the message would abort that subtransaction too, so its abort is the only sign that the message may be undone.
 	witnesses map[uint32]bool
-	// onNote is true if a logical message of an earlier streamed chunk was followed by no row change, only by the latest metadata message
-	// (payload.PrefixNote). That proves it was not rolled back only if no further metadata message arrives.
+	// onNote is true if an earlier streamed chunk has a logical message that was followed only by a message with commit options, such as "wait=off".
+	// The gateway writes the last of those at commit, after any rollback to a savepoint. So if no further one arrives, the first message is not
+	// undone.
 	onNote bool
 	// unproven is true if a logical message had no later row change in its streamed chunk, so that nothing shows whether a rollback to a savepoint
 	// has undone the message.
 	unproven bool
-	// doubtful is true if a subtransaction that changed a row after a logical message was aborted. The message may have been rolled back too, so the
-	// transaction must be decoded again.
+	// doubtful is true if an aborted subtransaction had changed a row after a streamed logical message, so the same rollback may have undone the
+	// message. The transaction must then be decoded again without streaming, which leaves out all that was rolled back.
 	doubtful bool
-	// lastNote is the WAL position of the transaction's latest metadata message (payload.PrefixNote). The gateway writes the final one at commit, and
-	// no rollback to a savepoint follows it.
+	// lastNote is the WAL position of the transaction's latest message with commit options, such as "wait=off". The gateway writes the final one at
+	// commit, so all of the transaction's rollbacks to savepoints precede that position.
 	lastNote mtm.LSN
 }
 
-// add records that the chunk which PostgreSQL is streaming has a logical message. No later row change shows yet that the message survives.
+// add records that the chunk which PostgreSQL is streaming has a logical message. Whether a rollback to a savepoint undoes the message can be
+// inferred only from what follows it, so add forgets the chunk's earlier row changes.
 func (m *streamedMessages) add() { m.inChunk, m.witness, m.noted = true, 0, false }
 
-// note records a message with the transaction's metadata (payload.PrefixNote) at the WAL position at. No rollback to a savepoint follows the final
-// such message, so only that one can prove that the logical messages before it survive.
+// note records a message with the transaction's commit options, such as "wait=off", at the WAL position at. The gateway writes the final one at
+// commit, when no rollback to a savepoint can follow, so earlier messages in its chunk cannot be undone any more. One that is not final proves
+// nothing.
 func (m *streamedMessages) note(at mtm.LSN) {
 	m.unproven = m.unproven || m.onNote
 	m.lastNote, m.noted, m.onNote = at, true, false
@@ -53,8 +58,9 @@ func (m *streamedMessages) change(subxid uint32) {
 	}
 }
 
-// endChunk is called when PostgreSQL has streamed one chunk of an open transaction. It saves the subtransaction whose survival would prove that the
-// chunk's logical messages were not rolled back, or records that there is none.
+// endChunk is called when PostgreSQL has streamed one chunk of an open transaction. It saves the subtransaction that changed a row after the chunk's
+// last logical message, or records that there is none. A rollback to a savepoint that undoes the message aborts that subtransaction too, and is
+// detected by that.
 func (m *streamedMessages) endChunk() {
 	switch {
 	case !m.inChunk:
@@ -71,6 +77,6 @@ func (m *streamedMessages) endChunk() {
 	m.inChunk = false
 }
 
-// abort records that subtransaction subxid was aborted. If its row change was the evidence that an earlier logical message survives, that message may
-// have been rolled back too.
+// abort records that subtransaction subxid was rolled back. If it had changed a row after a streamed logical message, the same rollback may have
+// undone the message, so the transaction is flagged to be decoded again.
 func (m *streamedMessages) abort(subxid uint32) { m.doubtful = m.doubtful || m.witnesses[subxid] }

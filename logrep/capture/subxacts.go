@@ -49,9 +49,9 @@ func (x *subxacts) steers(subxid uint32) {
 
 var errRolledBackEarly = mtm.Conflict("The transaction was rolled back on its own node before it was decoded.")
 
-// dropAborted removes the aborted subtransactions from t, which is streamed and has made its last change before end. If that cannot be done in
-// place, it drops t and returns errRestart. A stream that starts at end gets t without the aborted subtransactions, because PostgreSQL streams
-// nothing before its start position.
+// dropAborted removes the changes of aborted subtransactions from what was collected of t, a streamed transaction that has made its last change
+// before end. If they cannot be told apart, it discards all that was collected and returns errRestart. The next stream starts at end, and gets t in
+// one piece without the aborted subtransactions, because PostgreSQL streams nothing before its start position.
 func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm.LSN) error {
 	if t == nil || t.origin || t.out == nil || end != 0 && end <= s.resume.at {
 		return nil
@@ -117,7 +117,8 @@ type commitLog struct {
 
 const (
 	statusBatch = 10_000 // how many transactions one query checks
-	// maxSurvey bounds how many younger transaction IDs are looked up to prove that none of a transaction's subtransactions was aborted.
+	// maxSurvey bounds how many transaction IDs after a transaction's own are looked up in the commit log. Its subtransactions all have later IDs, so
+	// if no later ID is aborted, it has rolled nothing back to a savepoint.
 	maxSurvey = 100_000
 
 	nextXIDSQL = "SELECT pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())"

@@ -33,9 +33,9 @@ func (s *captureStream) progress() {
 	s.moved.Add(1)
 }
 
-// followLog keeps the WAL reader near the stream's position at, between transactions. So no commit waits for much WAL to be read, and the slot
-// is never confirmed beyond a segment that the reader needs. If fully is set, somebody is waiting, and the reader catches up however small its
-// lag.
+// followLog advances the reader of raw WAL, which finds what logical decoding omits, to about the replication stream's position at, between
+// transactions. So no commit waits for much WAL to be read, and the slot is never confirmed beyond a segment that the reader needs. fully makes the
+// reader catch up however small its lag, because a commit is overdue or the walsender wants a reply.
 func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
@@ -51,7 +51,8 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	}
 	s.others.passed(s.log.Passed())
 	for _, end := range s.log.Unsent(at) {
-		// For a database other than the main one, the transactions before the stream's start position were reported by an earlier stream.
+		// Report the unreplicated change only once. A database other than the main one rereads WAL from a fresh copy of the main database's slot, so
+		// an earlier stream has already reported the transactions that ended before this stream's start.
 		if s.home == nil || end > s.resume.at {
 			s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
 		}
@@ -59,8 +60,9 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	return nil
 }
 
-// readWALTo reads the WAL up to end, and restarts the stream if it must stop filtering by origin. It must be called before anything up to end is
-// delivered, skipped or confirmed. The caller holds logMu.
+// readWALTo reads the raw WAL up to end. It returns errRestart if that shows a client's use of a replication origin while the walsender omits all
+// changes with an origin. Call it before anything up to end is delivered, skipped or confirmed, or the client's changes could be lost. The caller
+// holds logMu.
 func (s *captureStream) readWALTo(ctx context.Context, end mtm.LSN) error {
 	if err := s.log.CatchUp(ctx, end); err != nil {
 		return err
@@ -81,16 +83,18 @@ func (s *captureStream) readFlushedWAL(ctx context.Context) error {
 	return s.readWALTo(ctx, end)
 }
 
-// mayPass reads the WAL up to end, which must happen before the stream delivers, skips or confirms anything up to there. It returns errRestart if the
-// stream must stop filtering by replication origin. It locks logMu itself.
+// mayPass scans the raw WAL up to end for a client's transaction that the walsender has omitted because it has a replication origin. It then returns
+// errRestart, to get an unfiltered stream. Call it before anything up to end is delivered, skipped or confirmed, or that transaction could be lost.
+// It locks logMu itself.
 func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	return s.readWALTo(ctx, end)
 }
 
-// addUndecoded checks t against what only the WAL shows (catalog writes and removed names), and adds its row locks. t is a transaction of this
-// node's gateway that has made its last change before end. An *mtm.Error means that the transaction is refused.
+// addUndecoded completes t, a local client's transaction, from the raw WAL up to end, which has all of t's changes. It checks that t's catalog writes
+// can be replicated, and that t names no object that was concurrently renamed or dropped. It then adds t's row locks. An *mtm.Error means that t must
+// be aborted.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()

@@ -6,21 +6,23 @@ import (
 	"mtm"
 )
 
-// Nothing can slow down a client's large statement other than COPY, so the node's commits are prompt only if the walsender keeps up with it.
-// When CPU time is short it does not: a Unix socket holds a millisecond of its output, and it blocks whenever mtmd is not scheduled. Sending the
-// transaction ahead to the other nodes competes for that CPU time, and is not urgent. So that transfer is throttled while commits are late.
+// Each local commit waits until the walsender has decoded all earlier WAL, including that of a client's large statement, which mtm cannot slow down
+// unless it is COPY. When CPU time is short, the walsender falls behind: a Unix socket holds a millisecond of its output, and it blocks whenever mtmd
+// is not scheduled. Sending the large transaction to the other nodes before its commit competes for that CPU time, and is not urgent. So that
+// transfer is throttled while commits wait for decoding for longer than lateCommit.
 
 const (
-	// lateCommit is how long a commit must have waited for decoding to count as late.
+	// lateCommit is how long a commit may wait for decoding. If one waits longer while CPU time is short, mtm throttles the sending of large,
+	// uncommitted transactions to the other nodes.
 	lateCommit = 100 * time.Millisecond
-	// lateReader is the threshold for detecting a shortage of CPU time: the brief sleeps of the replication stream's reader overrun by more than this
-	// on average.
+	// lateReader is the average oversleep above which CPU time counts as short. It is measured on the brief sleeps in which the replication stream's
+	// reader lets messages accumulate. During a shortage, the sending of large, uncommitted transactions to the other nodes may be throttled.
 	lateReader = 300 * time.Microsecond
 	// yieldFor is how long the early transfer of a large, still running transaction to the other nodes stays throttled after a local commit was last
 	// seen to wait too long for decoding.
 	yieldFor = 250 * time.Millisecond
-	// yieldTrickle is the factor by which the early transfer of a large transaction to the other nodes is slowed while local commits are late. One in
-	// this many appends to its file is still passed on, so that those nodes do not abandon the transaction as idle.
+	// yieldTrickle is the factor by which the sending of a large, uncommitted transaction to the other nodes is slowed while local commits wait too
+	// long for decoding. For this many newly decoded pieces one is still sent, so that those nodes do not abandon the transaction as idle.
 	yieldTrickle = 16
 	// catchUpSteps is how fast the early transfer of a large transaction to the other nodes catches up after throttling: this many delayed appends to
 	// its file are passed on for each new append.
@@ -58,8 +60,8 @@ func (y *yielding) follow(spill string) mtm.Follower {
 	return y
 }
 
-// settle lets the throttled transfer of a large transaction to the other nodes catch up completely, once the transaction's file has stopped growing.
-// Each keepalive calls it, so it runs at least about once a second.
+// settle releases all changes of a large, uncommitted transaction that throttling has held back from the other nodes, once no new changes have come
+// for yieldFor. It is called at each keepalive message of the walsender, and so at least about once a second.
 func (y *yielding) settle() {
 	if time.Since(y.grown) > yieldFor {
 		y.reportGrowth(len(y.unreportedSizes))
@@ -71,13 +73,14 @@ func (y *yielding) settle() {
 type yielding struct {
 	capture *Capture
 	to      mtm.Follower
-	// unreportedSizes has the size of the transaction's spill file after each append that is not yet released for sending to the other nodes, oldest
-	// first.
+	// unreportedSizes has the size of the file with the transaction's changes after each append that the sender to the other nodes has not been told
+	// of, oldest first. Withholding the sizes throttles that sender, to leave CPU time for decoding local commits.
 	unreportedSizes []int64
 	steps           int
 	// grown is when changes of the large transaction were last appended to its spill file.
 	grown time.Time
-	// until is when the transfer of the large transaction to the other nodes stops being throttled for the sake of local commits.
+	// until is when the throttling ends of the uncommitted transaction that is being sent to the other nodes. Sending it takes CPU time from logical
+	// decoding, for which local commits wait.
 	until time.Time
 }
 
@@ -86,7 +89,7 @@ func (y *yielding) Grew(size int64) {
 	y.unreportedSizes = append(y.unreportedSizes, size)
 	now := time.Now()
 	y.grown = now
-	// While throttling lasts it hides the shortage of CPU time, so assume that the shortage persists.
+	// Throttling the transfer to the other nodes frees CPU time on this machine, so no shortage can be measured meanwhile. Assume that it persists.
 	short := time.Duration(y.capture.batch.late.Load()) > lateReader || now.Before(y.until)
 	if short && y.capture.commitsAreLate() {
 		y.until = now.Add(yieldFor)
@@ -113,7 +116,8 @@ func (y *yielding) Ended(complete bool) {
 	y.to.Ended(complete)
 }
 
-// reportGrowth releases up to steps of the delayed appends to a large transaction's spill file for sending to the other nodes, in one call.
+// reportGrowth lets the sender transfer more of a large, uncommitted transaction to the other nodes. Appends to the transaction's file are withheld
+// from the sender in order to throttle it; reportGrowth tells it of the oldest ones, up to steps of them, in one call.
 func (y *yielding) reportGrowth(steps int) {
 	if steps = min(steps, len(y.unreportedSizes)); steps > 0 {
 		y.to.Grew(y.unreportedSizes[steps-1])

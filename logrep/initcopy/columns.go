@@ -83,7 +83,9 @@ func (d *Description) columnOrders() columnOrders {
 
 const firstParent = contained + ".first_parent"
 
-// firstParentSQL returns the statements that create the extra first parent which fixes the column order of table %[1]s, with the columns %[2]s.
+// firstParentSQL returns the statements that create a temporary first parent for the inheriting table %[1]s, with the columns %[2]s in the source
+// node's order. A restored table has its parents' columns first, so it needs this parent to get that order.
+//
 // Parents must agree on how a column is stored and whether it is generated. Before PostgreSQL 16, a child cannot define a column that a parent
 // generates. From 16 on, a child can generate only such a column.
 const firstParentSQL = `SELECT format('CREATE TABLE ` + firstParent + ` (%%s); %%s',

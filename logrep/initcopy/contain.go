@@ -21,11 +21,12 @@ import (
 //
 // All other expressions that a copy evaluates must be immutable.
 
-// contained is a schema that exists while a database is being copied. It records the functions that were made SECURITY DEFINER and the domain checks
-// that were disabled, so that they can be restored afterwards.
+// contained is a schema that exists while a superuser restores a database from another node. To keep ordinary roles' code from running with superuser
+// rights, mtm makes their functions SECURITY DEFINER and disables domain checks. The schema lists both, so that they can be restored.
 const contained = "mtm_contained"
 
-// containSQL restricts the code of ordinary roles to their own rights while the copy is filled. It may be run repeatedly.
+// containSQL keeps ordinary roles' functions and domain checks from running with superuser rights while a superuser restores a database from another
+// node. Loading rows and building indexes can call such code. It may be run repeatedly.
 const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained + `') IS NULL THEN
 	CREATE SCHEMA ` + contained + ` CREATE TABLE functions (id oid PRIMARY KEY) CREATE TABLE checks (id oid PRIMARY KEY, tree text);
 	CREATE FUNCTION ` + contained + `.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal STRICT AS 'textin';
@@ -50,9 +51,9 @@ UPDATE pg_catalog.pg_constraint SET conbin = ` + contained + `.node_tree(
 	'{CONST :consttype 16 :consttypmod -1 :constcollid 0 :constlen 1 :constbyval true :constisnull true :location -1 :constvalue <>}')
 FROM noted WHERE oid = id`
 
-// releaseSQL restores the functions and domain checks that were changed to restrict ordinary roles' code during the copy (containSQL). It drops the
-// bookkeeping schema before it restores the functions, because a user's event trigger may fire for the DROP. It does nothing in a copy that an older
-// mtmd began, which lacks the schema.
+// releaseSQL undoes the precautions against ordinary roles' code (containSQL) once a database is restored: it enables domain checks, and takes
+// SECURITY DEFINER off those roles' functions. It first drops the schema that lists them, because the DROP may fire a user's event trigger, which
+// must not run as superuser. It does nothing in a copy that an older mtmd began, which lacks the schema.
 const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` + contained + `') IS NOT NULL THEN
 	UPDATE pg_constraint SET conbin = ` + contained + `.node_tree(textout(tree)) FROM ` + contained + `.checks WHERE oid = id;
 	functions := ARRAY(SELECT id FROM ` + contained + `.functions);
@@ -60,10 +61,12 @@ const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` +
 	UPDATE pg_proc SET prosecdef = false WHERE oid = ANY (functions);
 END IF; END $$`
 
-// resetSQL undoes the settings that a role's function may have made.
+// resetSQL resets the session that restores a database. A statement of the restore, such as an index build, may have called a user's function that
+// changed settings.
 const resetSQL = "RESET ALL; " + pgpool.EventTriggersOn + "; " + emptyPath
 
-// contain runs f in a session on the database that is being filled, in which the code of ordinary roles has only those roles' rights.
+// contain runs f in a superuser's session on the database that is being restored from another node. Ordinary roles' functions, which loading rows or
+// building an index may call, run there with their owners' rights instead of the superuser's.
 func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 	err := t.inside(ctx, func(conn *pgx.Conn) error {
 		if err := run(ctx, conn, containSQL); err != nil {
@@ -74,8 +77,8 @@ func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 	return errors.Join(err, t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, releaseSQL) }))
 }
 
-// grantEarly runs the dump entries that set privileges on objects which already exist, and empties those entries. A dump has them at its end,
-// but a role's function that runs earlier may need the privileges.
+// grantEarly runs the entries of a pg_dump script that set privileges on existing objects, and empties them so that they do not run twice. A dump has
+// them at its end, but a user's function that the restore calls earlier, as for an index expression, may need the privileges.
 func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	for i, e := range entries {
 		if e.grants() && run(ctx, conn, e.sql) == nil {
@@ -99,10 +102,14 @@ func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error 
 			if err := run(ctx, conn, usualPath); err != nil {
 				return err
 			}
-		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)): // search_path skips a schema without USAGE
+		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)):
+			// A user's function may lack a privilege that the dump grants only later, so run the dump's GRANTs now. A missing USAGE on a schema shows
+			// as an unknown name, because search_path skips that schema.
 			granted = true
 			grantEarly(ctx, conn, rest)
-		case !widened && logrep.NeedsPath(err): // the application may set its own search_path in each session
+		case !widened && logrep.NeedsPath(err):
+			// A user's function may rely on a search_path that the application sets in each session, and that no dump has. As a last guess, add the
+			// schemas that this dump entry names.
 			widened = true
 			if err := run(ctx, conn, e.ownPath()); err != nil {
 				return err

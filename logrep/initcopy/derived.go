@@ -24,19 +24,20 @@ import (
 type Index struct {
 	Name     string
 	Settings map[string]string
-	// Doubtful is true if lookups in the index on the source node could not be shown to find its rows under Settings. The copy's index may then be
-	// built with other settings than the original.
+	// Doubtful is true if lookups in the source node's index could not be shown to find its rows under Settings. An index expression may depend on
+	// session settings such as TimeZone, so the rebuilt index may then have other entries than the original.
 	Doubtful bool
 }
 
-// Candidate settings for an index are tested on the first fitRows rows of its table. fitPatience bounds the time for all indexes together.
+// An index expression may depend on session settings such as TimeZone. Candidate settings are tested by looking up the first fitRows rows of the
+// table in the existing index. fitPatience bounds the time for all indexes together.
 const (
 	fitRows     = 50000
 	fitPatience = 10 * time.Second
 )
 
-// readIndexes finds the settings with which to build each index that has expressions. It opens its own session, in order to start from the
-// server's default settings, and needs no snapshot.
+// readIndexes finds, for each expression index of the source database, the session settings (such as TimeZone) under which lookups in it find its
+// rows, so that the copy can build it under the same ones. It opens its own session, to start from the server's defaults, and needs no snapshot.
 func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 	conn, err := connectWith(ctx, s.dsn, "", nil)
 	if err != nil {
@@ -63,9 +64,9 @@ func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 	return fitAll(ctx, prober, subjects, usual), ctx.Err()
 }
 
-// fitAll chooses the session settings, such as TimeZone, under which each expression index is built in the copy. It first tries, on all indexes, the
-// settings with which the database's sessions usually begin, because a search for others may use up the time. Settings that a search finds are tried
-// on the remaining indexes too.
+// fitAll finds, for each expression index, session settings (such as TimeZone) under which lookups in it find its rows; the copy builds it under
+// those. It first tries the database's usual settings on all indexes, because searching for others may use up the time limit, fitPatience. Settings
+// that a search finds are tried on the remaining indexes too.
 func fitAll(ctx context.Context, prober *indexprobe.Prober, subjects []indexprobe.Subject, usual map[uint32][]indexprobe.Settings) []Index {
 	ctx, cancel := context.WithTimeout(ctx, fitPatience)
 	defer cancel()
@@ -104,8 +105,8 @@ func analyze(ctx context.Context, conn *pgx.Conn, d Description) error {
 	return run(ctx, conn, resetSQL)
 }
 
-// indexSettings maps the canonical name of each index to the statements that set the settings for its build. A locale that this server lacks is
-// left out: few indexes depend on one, and no client could use it here.
+// indexSettings maps the fully quoted name of each expression index to the statements that set the session settings, such as TimeZone, under which it
+// must be built to match the source's. A locale that this server lacks is left out: few indexes depend on one, and no client could use it here.
 func (d *Description) indexSettings(ctx context.Context, conn *pgx.Conn) map[string]string {
 	all := map[string]string{}
 	for _, x := range d.Indexes {
@@ -148,9 +149,9 @@ func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	return nil
 }
 
-// valuesSQL returns, for each table that needs either, its stored generated columns and a special select list for copying its rows. A regclass or
-// similar value whose object was dropped prints as a number, which may be another object's OID in the copy. So the select list sets the number's
-// highest bit, as replication does.
+// valuesSQL finds the tables that have stored generated columns, or columns of regclass and similar types. It returns the generated columns, and a
+// select list for copying the rows. A regclass value whose object was dropped prints as a number, which may be another object's OID in the copy. So
+// the select list sets the number's highest bit, as mtm does when it replicates such a value, to make it name no object.
 const valuesSQL = `WITH RECURSIVE naming (type, depth) AS (
 	SELECT oid, 0 FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 	UNION SELECT t.oid, depth + (type <> typbasetype)::int FROM pg_type t JOIN naming ON type IN (typbasetype, typelem)
@@ -192,9 +193,9 @@ func (p Piece) allColumns() string {
 	return p.Columns + ", " + p.Generated
 }
 
-// waiveDerivedSQL returns SQL that turns the generated columns whose values the donor sends into plain columns, and the partitions whose key has
-// an expression into plain tables. Partitions stay checked if any definition may depend on OIDs, because the copy might not find a row in the
-// partition that it had on the donor.
+// waiveDerivedSQL returns SQL that lets COPY store rows exactly as the source node has them. It turns generated columns into plain ones, so that they
+// accept the source's values, and partitions whose key has an expression into plain tables, so that their bounds are not checked. Bounds stay checked
+// if any definition may depend on OIDs, because a row might then belong in another partition here.
 func waiveDerivedSQL(d Description) string {
 	var tables []string
 	for _, p := range d.Pieces {
@@ -211,8 +212,8 @@ func waiveDerivedSQL(d Description) string {
 	UPDATE pg_class SET relispartition = false FROM ` + copying + `.partitions WHERE oid = rel`
 }
 
-// restoreDerivedSQL restores the generated columns and partitions that waiveDerivedSQL has changed. It does nothing in a copy that an older mtmd
-// began, which has recorded none.
+// restoreDerivedSQL runs after the rows of another node's database are loaded. It makes the generated columns and partitions, which were turned into
+// plain columns and tables for the load, what they were. It does nothing if an older mtmd began the load, which has recorded none.
 const restoreDerivedSQL = `DO $$ BEGIN
 	IF to_regclass('` + copying + `.generated') IS NOT NULL THEN
 		UPDATE pg_attribute SET attgenerated = 's' FROM ` + copying + `.generated WHERE (attrelid, attnum) = (rel, num);

@@ -9,10 +9,10 @@ import (
 	"mtm"
 )
 
-// This file replaces a node's old copy by an empty database, in two steps: PrepareBlank destroys nothing, and Discard does nothing
-// unless PrepareBlank has run on this server.
+// This file replaces a node's replicated database by an empty one, so that the node can be initialized again from another node. That takes two steps:
+// PrepareBlank creates the empty database and destroys nothing, and Discard does nothing unless PrepareBlank has run on this server.
 
-// blank is the name of the empty database that PrepareBlank creates, and that Discard puts in the place of a node's old copy.
+// blank is the temporary name of the empty database that replaces a node's replicated database when the node is initialized again.
 const blank = "mtm_blank"
 
 // Locale is how a database stores and compares text.
@@ -93,9 +93,9 @@ func (l Locale) createSQL(name string) string {
 // durable makes a session's commits wait for the disk. That is needed because the caller records outside PostgreSQL that the work is done.
 const durable = "SET synchronous_commit = local"
 
-// Discard destroys the target's database with its prepared transactions, its slots and mtm's replication origins, and renames the database of
-// PrepareBlank to take its place. Before that it calls last, which can read the old database when no transaction holds a lock there any more.
-// Discard may be repeated.
+// Discard destroys this node's replicated database with its prepared transactions, its slots and mtm's replication origins, so that the node can be
+// initialized again. The empty database that PrepareBlank has created takes its name. Before that, Discard calls last, which can read the old
+// database when no transaction holds a lock there any more. Discard may be repeated.
 func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error {
 	return t.DiscardAll(ctx, func(id mtm.DatabaseID, conn *pgx.Conn) error {
 		if id != mtm.HomeDatabase {
@@ -105,7 +105,8 @@ func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error 
 	})
 }
 
-// DiscardAll is like Discard, but also calls last for each of the other replicated databases, which are dropped together with the home database.
+// DiscardAll drops all of this node's replicated databases, and replaces the main (home) one by the empty database that PrepareBlank has created. It
+// first calls last on each, as a final chance to read it, for example to save the positions of sequences.
 func (t *Target) DiscardAll(ctx context.Context, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		ready, err := names(ctx, conn, "SELECT datname::text FROM pg_database WHERE datname = "+mtm.QuoteLiteral(blank))

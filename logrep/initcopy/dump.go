@@ -212,8 +212,8 @@ func (o object) extension() string {
 	return o.name(5)
 }
 
-// unvalidated returns the entry's SQL, changed so that a CHECK which is added after the table's rows is marked valid without being evaluated.
-// The check is valid at the source, and evaluating it could run any query.
+// unvalidated returns the SQL of o, an entry of pg_dump's script. If o adds a CHECK constraint to a loaded table, the SQL is changed to mark it valid
+// without evaluating it. The check is valid at the source, and evaluating it could run any query.
 func (o object) unvalidated() string {
 	add, end := o.find("ADD", "CONSTRAINT"), o.find(";")
 	if !o.has(0, "ALTER", "TABLE") || add < 0 || !o.has(add+3, "CHECK") || !o.has(end-1, ")") && !o.has(end-2, "NO", "INHERIT") {
@@ -223,7 +223,8 @@ func (o object) unvalidated() string {
 		"WHERE contype = 'c' AND NOT convalidated AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid")
 }
 
-// withoutNumbers returns the entry's SQL without a sequence's parameters from START WITH to CACHE, which differ between the nodes.
+// withoutNumbers returns the SQL of o, an entry of pg_dump's script, without a sequence's parameters from START WITH to CACHE. Each node sets those
+// so that it generates other values than the rest, so a comparison of dumps must ignore them.
 func (o object) withoutNumbers() string {
 	return o.without(o.find("START", "WITH"), o.find("CACHE")+1)
 }

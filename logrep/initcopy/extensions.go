@@ -45,9 +45,9 @@ func readExtensions(ctx context.Context, conn *pgx.Conn, d *Description) (err er
 	return err
 }
 
-// asOwner wraps the statement create, so that x's owner creates the extension and the members get their owners. An owner that is no superuser is
-// made one until the statement has run. No other session sees that, and no code of an ordinary role exists yet. Missing members are skipped,
-// because the target may have another version of the extension.
+// asOwner wraps the CREATE EXTENSION statement create, so that the extension and its member objects get the owners that they have on the source node.
+// An owner that is no superuser is made one until the statement has run. That is safe: no other session sees it, and the restore has not created any
+// ordinary role's function yet. Missing members are skipped, because this server may have another version of the extension.
 func (x Extension) asOwner(create string, isSuperuser bool) string {
 	owner := ident(x.Owner)
 	sql := fmt.Sprintf("SET LOCAL ROLE %s; %s; RESET ROLE;", owner, create)

@@ -11,8 +11,8 @@ import (
 	"mtm/internal/base/hidden"
 )
 
-// When a node copies a replicated database other than the main (home) database from another node, it fills a database with a temporary, hidden name.
-// That database replaces no existing one until the node decides so.
+// When a node copies a replicated database other than the main (home) database from another node, it loads the data into a database with a temporary,
+// hidden name. This package does not rename the result: the caller gives it its real name once the copy is complete.
 
 // Properties holds the options of a database that CREATE DATABASE sets.
 type Properties struct {
@@ -29,8 +29,9 @@ func (s *Source) Properties(ctx context.Context) (p Properties, err error) {
 	return p, err
 }
 
-// Beside returns a Target that copies a further replicated database to the same server, into a database with the given temporary name. Call
-// CreateAnew on it instead of Create. The filled database is not swapped with an existing one.
+// Beside returns a Target that loads another of the source node's replicated databases into this server, under the given temporary name. Call
+// CreateAnew on it instead of Create. Do not call Swap, which is how the main database's copy replaces the old one: the result keeps its temporary
+// name.
 func (t *Target) Beside(name string) *Target {
 	other := *t
 	other.filling, other.maintenance = name, t.database

@@ -63,8 +63,8 @@ func TryDump(ctx context.Context, dsn string) error {
 	return s.dump(ctx, io.Discard, "--exclude-schema", "*")
 }
 
-// TryLogins checks that a Target can log in to the databases that it needs besides that of dsn: a maintenance database, and the one to be
-// filled.
+// TryLogins checks that the credentials of dsn allow the other logins needed to copy a database from another node to this server: to a maintenance
+// database such as template1, and to the new database that will receive the data.
 func TryLogins(ctx context.Context, dsn string) error {
 	_, err := NewTarget(ctx, dsn)
 	if err != nil {

@@ -23,8 +23,9 @@ func (q tableQuery) direct() string {
 	return "COPY (SELECT " + q.columns + " FROM ONLY " + q.table + q.rest + ") TO STDOUT" + rawBytes
 }
 
-// lent returns a COPY statement that runs the query with the rights of the role that controls the table, and has the same output as direct. Each
-// row passes through mtm.read_as as an array of texts.
+// lent returns a COPY TO statement that runs the query without superuser rights: as the table's owner or, if that is a superuser, as the ordinary
+// role whose code the table may call (mtm.controlling_role). Each row passes through mtm.read_as as an array of texts, but the output equals a plain
+// COPY's.
 func (q tableQuery) lent() string {
 	n := countColumns(q.columns)
 	names, texts, values := make([]string, n), make([]string, n), make([]string, n)

@@ -40,10 +40,11 @@ type Verdict struct {
 	Large *LargeObjects // the changes of large objects that must be sent to the other nodes, or nil if there are none
 }
 
-// Check audits the open or prepared transaction xid, whose catalog writes are listed in log. An *mtm.Error means that the transaction is
-// refused. conn must be a superuser's session with an empty search_path.
+// Check verifies that each catalog write of the open or prepared transaction xid, as listed in log, is either replicated or concerns only this node.
+// An *mtm.Error means that the transaction must be aborted. conn must be a superuser's session with an empty search_path.
 //
-// A schema mtm that is not upgraded yet writes no marks, and refuses unreplicable catalog writes by itself. Every transaction then passes.
+// The check needs the rows that schema mtm logs at the start and end of each DDL statement. A schema that is not upgraded yet logs none, and refuses
+// unreplicable catalog writes by itself. Every transaction then passes.
 func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, log []wal.CatalogEntry) (Verdict, error) {
 	if len(log) == 0 {
 		return Verdict{}, nil
@@ -91,8 +92,8 @@ func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (
 		return err
 	}
 	left = slices.DeleteFunc(left, m.local)
-	// Changes of roles are replicated by comparing the role catalogs before and after (mtm.tell_roles). The comparison misses some columns that a
-	// direct UPDATE can change, so such an update must still be refused.
+	// Changes of roles are replicated by comparing the role catalogs before and after a statement (mtm.tell_roles), so their writes were accepted
+	// above. But a direct UPDATE of such a catalog can change columns that are not compared, and would go unreplicated, so refuse it.
 	for _, w := range k.withRoles {
 		if m.direct[w.catalog] && !m.local(w) {
 			left = append(left, w)

@@ -10,7 +10,8 @@ func refuse(message, hint string) *mtm.Error {
 	return &mtm.Error{Code: mtm.CodeNotSupported, Msg: message, Detail: "The change would apply to this node only, so the transaction is rolled back.", Hint: hint}
 }
 
-// ErrUnannounced refuses DDL whose beginning or end was not announced by mtm itself.
+// ErrUnannounced aborts a transaction whose DDL cannot be replicated, because the records that mtm writes to the WAL before and after each DDL
+// statement are missing, unpaired, or forged by the client.
 var ErrUnannounced = refuse("DDL that was not announced to the other nodes cannot be replicated",
 	"Do not call mtm.announce, and leave event_triggers and mtm's own event triggers as they are.")
 

@@ -22,16 +22,18 @@ type facts struct {
 	createsTemporary bool // the transaction has locked a temporary schema to create an object in it
 	discards         bool // the transaction has locked a temporary schema to empty it
 	analyzesNew      bool // the transaction holds the lock of ANALYZE on a relation that it has created
-	// counted is true if PostgreSQL's cumulative statistics count an ANALYZE of a relation that the transaction has created. That proves the ANALYZE
-	// even if it wrote nothing to pg_statistic.
+	// counted is true if PostgreSQL's cumulative statistics count an ANALYZE of a relation that the transaction has created. An update of the
+	// relation's pg_class row can then be attributed to ANALYZE, and needs no replication, even if nothing was written to pg_statistic.
 	counted            bool
 	restoresStatistics bool // the server has functions that restore statistics, such as pg_restore_relation_stats
 }
 
 type oldRow struct {
-	local    bool
-	common   bool // the row is in pg_database, and describes a replicated database
-	analyzed bool // the row is in pg_class, and the transaction holds the lock of ANALYZE on the relation or on its table
+	local  bool
+	common bool // the row is in pg_database, and describes a replicated database
+	// analyzed is true for a row of pg_class if the transaction holds ShareUpdateExclusiveLock on that table or, for an index, on the indexed table.
+	// ANALYZE takes that lock, so an update of the row is taken for one of statistics, which needs no replication.
+	analyzed bool
 }
 
 // locksSQL is a WITH clause that selects the locks of transaction $1. The locks of a prepared transaction have no pid.
@@ -40,9 +42,9 @@ const locksSQL = `WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE grant
 	WHERE x.transactionid = $1::xid AND x.mode = 'ExclusiveLock'
 ), analyzed AS (SELECT relation FROM held WHERE mode = 'ShareUpdateExclusiveLock' AND locktype = 'relation') `
 
-// factsSQL finds evidence of which commands made the catalog writes of transaction $1, from its locks and from the catalog rows that it has replaced,
-// whose TIDs are $2 to $5. Each result row has a kind of finding, a catalog and a TID. A locked schema that is invisible counts as temporary: any
-// other new schema would leave an unexplained write to pg_namespace.
+// factsSQL gathers evidence that tells direct DML on catalogs from harmless commands such as ANALYZE. It reads the locks of transaction $1, and the
+// catalog rows that it has replaced, whose TIDs are $2 to $5. Each result row has a label (see readFacts), a catalog and a TID. A locked schema that
+// is invisible counts as temporary: creating any other schema outside replicated DDL is refused anyway, for its write to pg_namespace.
 const factsSQL = locksSQL + `
 SELECT CASE WHEN i.indrelid IS NULL THEN 'writing' ELSE 'direct' END, c.relname::text, ''
 FROM held l LEFT JOIN pg_index i ON i.indexrelid = l.relation JOIN pg_class c ON c.oid = coalesce(i.indrelid, l.relation)

@@ -9,12 +9,14 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Large objects are replicated as the catalog rows that the transaction leaves, which package largeobj sends before the commit. Only DROP OWNED
-// and REASSIGN OWNED are replayed as statements instead. One transaction cannot use both methods.
+// Large objects are replicated by sending their catalog rows, as they are at the end of the transaction, to the other nodes (package largeobj). Only
+// DROP OWNED and REASSIGN OWNED are replayed as statements instead. One transaction cannot do both, because the rows are sent last, and the other
+// nodes would run the statement on objects that lack the earlier changes.
 
 // LargeObjects lists a transaction's changes of large objects, except those that the other nodes repeat by replaying a statement.
 type LargeObjects struct {
-	// Writes counts the transaction's catalog writes for large objects. Any further write raises it, which reveals a change made after the listing.
+	// Writes counts the transaction's catalog writes for large objects. The count is sent along with the changed rows, and capture compares it with
+	// the WAL again at commit, to detect a change made after the rows were collected.
 	Writes            int64
 	Objects           []Version // the changed rows of pg_largeobject_metadata
 	Comments, Labels  []Version // the changed rows of pg_description and pg_seclabel
@@ -29,8 +31,9 @@ type Version struct{ Old, New string }
 // ofLargeObject reports whether w writes a large object, or something that belongs to one.
 func (w *write) ofLargeObject() bool { return w.catalog.ofLargeObjects() || w.belongsToLarge }
 
-// continuesLargeChange reports whether w belongs to the same change of a large object as the preceding write, before. PostgreSQL writes an object's
-// dependencies, and deletes its comment, right after the object itself. Any other command begins with another catalog, or with a mark.
+// continuesLargeChange reports whether the catalog write w belongs to the same change of a large object as the preceding write, before. PostgreSQL
+// writes an object's dependencies, and deletes its comment, right after the object itself. Any other command begins with another catalog, or with the
+// row that mtm logs at the start of a DDL statement.
 func (w *write) continuesLargeChange(before *write) bool {
 	if before == nil || before.position != w.position-1 || !before.ofLargeObject() {
 		return false
@@ -41,8 +44,8 @@ func (w *write) continuesLargeChange(before *write) bool {
 // ofObjectItself reports whether w creates or removes a large object, or changes its owner or its privileges.
 func (w *write) ofObjectItself() bool { return w.catalog == pgLargeobjectMetadata }
 
-// commandOnLarge handles the marker that says that the running statement is a command about large objects. It flags the statement's catalog writes as
-// ones whose rows are sent to the other nodes, which do not replay the statement.
+// commandOnLarge handles the row that mtm's SQL code logs when the running statement is about a large object, such as ALTER LARGE OBJECT. The other
+// nodes do not replay such a statement, so its catalog writes are flagged to be replicated by sending the changed rows.
 func (k *walk) commandOnLarge() {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -54,15 +57,18 @@ func (k *walk) commandOnLarge() {
 	}
 }
 
-// endLarge classifies w, a write to a large object, when the statement s that contains it ends. It reports whether the other nodes repeat the write
-// by replaying the statement, as they do for DROP OWNED and REASSIGN OWNED.
+// endLarge decides how w, a write to a large object, is replicated, when the statement s that contains it ends. It returns true if the other nodes
+// repeat w by replaying s, as for DROP OWNED and REASSIGN OWNED. Otherwise w is sent as a row if s is a command about large objects, or else flagged
+// as unreplicable.
 func (k *walk) endLarge(s span, end word, w *write) (replayed bool) {
 	switch {
 	case w.sent || w.hidden:
 	case end != wordLocal && (s.kind == wordOwned && !w.adds() || s.kind == wordCommand && w.reassigns()):
 		k.replaysLarge = k.replaysLarge || w.catalog.ofLargeObjects()
 		return true
-	default: // a function that the command called has made the write
+	default:
+		// The DDL statement does not change large objects itself, so a function that it called has made this write. Replaying the statement on the
+		// other nodes might not repeat it, so flag it as unreplicable.
 		w.hidden = true
 	}
 	return false
@@ -78,8 +84,8 @@ func (w *write) reassigns() bool {
 	return w.ofObjectItself() && w.updates() || w.catalog == pgShdepend
 }
 
-// takeLarge removes from the unexplained catalog writes (k.loose) the changes of large objects that must be sent to the other nodes as rows, and
-// returns them. It returns nil if there are none.
+// takeLarge returns the changes of large objects that must be sent to the other nodes as rows, or nil if there are none. It removes them from
+// k.loose, the catalog writes that are not yet known to be replicated or node-local, and that would otherwise abort the transaction.
 func (k *walk) takeLarge() *LargeObjects {
 	l := LargeObjects{files: map[wal.File]bool{}}
 	listed := map[*row]bool{}
@@ -119,8 +125,9 @@ func (l *LargeObjects) add(w *write, first bool) {
 	}
 }
 
-// checkFiles refuses the transaction if VACUUM FULL has moved rows that it wrote. That can happen because PostgreSQL releases its locks on the
-// catalogs of large objects early. The transaction holds such locks only after it has called mtm.large_object_writer.
+// checkFiles returns a retryable error if VACUUM FULL has rewritten a catalog since the transaction changed large objects in it, because the TIDs by
+// which the changed rows are fetched are then wrong. PostgreSQL releases its locks on those catalogs right after each change; mtm locks them only at
+// commit (mtm.large_object_writer).
 func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) error {
 	for f := range l.files {
 		if _, err := relationOf(ctx, conn, f); err != nil {

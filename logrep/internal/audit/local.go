@@ -6,8 +6,9 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// Some commands fire no event triggers, and write replicated catalogs without changing anything that the nodes share. The rules in this file
-// recognize them by their writes and locks. A direct INSERT, UPDATE or DELETE keeps its lock on the catalog, which those commands do not.
+// Commands such as ANALYZE, TRUNCATE and CLUSTER fire no event triggers, and write catalogs without changing any definition. The rules in this file
+// recognize their writes, which may stay unreplicated, so that the transaction is not aborted for them. A direct INSERT, UPDATE or DELETE keeps its
+// lock on the catalog, which those commands do not.
 
 // plainlyLocal reports whether the WAL alone shows that the catalog write w concerns only this node.
 func plainlyLocal(w *write) bool {
@@ -15,7 +16,8 @@ func plainlyLocal(w *write) bool {
 	return w.row.local || w.row.transient() || w.catalog == pgClass && w.updates() && w.newFile
 }
 
-// rewrite is the range of positions in a transaction's catalog log during which the transient table of a CLUSTER exists.
+// rewrite is the range of indexes, in the list of a transaction's catalog writes, between the creation and the drop of CLUSTER's transient table.
+// Writes to pg_class and related catalogs in that range belong to the CLUSTER, and need no replication.
 type rewrite struct{ from, to int }
 
 // rewrites finds the table rewrites, as by CLUSTER, among the catalog writes that no replicated statement explains. Each rewrite shows as a row of
@@ -29,7 +31,8 @@ func rewrites(loose []*write) (all []rewrite) {
 	return all
 }
 
-// maintenance holds the facts about a whole transaction by which its single writes are recognized as local maintenance, such as ANALYZE.
+// maintenance holds the facts about a transaction by which a write to a system catalog is attributed to a command such as ANALYZE or CLUSTER. Such a
+// write changes no definition, so it may commit without being replicated.
 type maintenance struct {
 	facts
 	rewrites   []rewrite
@@ -50,15 +53,16 @@ func (m *maintenance) local(w *write) bool {
 	case old.common:
 		return false
 	case w.catalog == pgDatabase:
-		// ALTER DATABASE keeps a lock on pg_database but not on its indexes, and GRANT keeps none. A new owner shows in pg_shdepend.
+		// Accept the write only if the locks show that ALTER DATABASE made it: that keeps a lock on pg_database, whereas a direct UPDATE also locks
+		// its indexes, and GRANT keeps no lock. A change of the owner is caught by its write to pg_shdepend.
 		return m.writing[pgDatabase] && !m.direct[pgDatabase] && !w.hidden
 	case w.catalog.eventless(), w.makesTable():
 		return false
 	case w.catalog.in(pgClass, pgAttribute, pgIndex, pgDepend) && (m.inRewrite(w.position) || w.row.origin == "" && m.inRewrite(w.row.born)):
 		return true
 	case w.catalog == pgClass && w.updates() && w.row.origin == "" && m.analyzesNew && (m.statistics || m.counted || m.restoresStatistics):
-		// The transaction has created the table and analyzed it. mtm itself may have written pg_class, so a lock on that catalog is no
-		// objection.
+		// The transaction has created the table and analyzed it, so this update only stores statistics. A lock on pg_class would normally indicate a
+		// direct UPDATE, but here mtm's own code may have taken it.
 		return true
 	case m.writing[w.catalog]:
 		return false
@@ -66,21 +70,26 @@ func (m *maintenance) local(w *write) bool {
 	return m.localByBuiltinCommand(w, old)
 }
 
-// localByBuiltinCommand reports whether w concerns only this node, given that a built-in command made the write, and not direct DML on the catalog.
+// localByBuiltinCommand reports whether the catalog write w needs no replication, because it concerns only temporary objects, statistics or physical
+// storage. The caller has established that a built-in command made the write, and not direct DML on the catalog.
 func (m *maintenance) localByBuiltinCommand(w *write, old oldRow) bool {
 	switch {
 	case w.op == wal.Deleted:
 		return m.discards
 	case w.inserts():
-		// An inserted catalog row is local only if it describes a new temporary table, as made by EXPLAIN ANALYZE of CREATE TEMP TABLE AS.
+		// A catalog row that was inserted outside any DDL that mtm saw may stay unreplicated only if it describes a new temporary table. EXPLAIN
+		// ANALYZE of CREATE TEMP TABLE AS makes such rows, because it fires no event trigger.
 		w.row.local = m.createsTemporary && w.catalog.in(pgClass, pgType, pgAttribute, pgIndex, pgDepend, pgShdepend)
 		return w.row.local
 	case w.catalog == pgClass:
-		// An update of pg_class is local if it only stores statistics, as ANALYZE and the functions that restore statistics do.
+		// An update of pg_class needs no replication if it only stores statistics, as ANALYZE and the functions that restore statistics do.
 		return w.row.local || old.analyzed || w.row.origin == "" && m.analyzesNew
-	case w.catalog == pgIndex: // REINDEX makes an index valid, and CLUSTER flags the index that it used
+	case w.catalog == pgIndex:
+		// An update of pg_index needs no replication if REINDEX has made the index valid, or CLUSTER has flagged the index that it used.
 		return m.newFiles || len(m.rewrites) > 0
-	case w.catalog == pgAttribute: // CLUSTER clears attmissingval; dropping a temporary sequence drops the defaults that use it
+	case w.catalog == pgAttribute:
+		// An update of pg_attribute needs no replication if CLUSTER has cleared attmissingval, or if dropping a temporary sequence has dropped the
+		// column defaults that use it.
 		return len(m.rewrites) > 0 && m.rewrites[0].to < w.position || m.discards
 	}
 	return false

@@ -5,24 +5,28 @@ import (
 	"strings"
 )
 
-// word is a keyword in a mark. A mark is a row that mtm's SQL code inserts into the table mtm.said, so that the WAL shows which statement made which
-// catalog writes. It consists of keywords, a "|", and a digest of the session settings in which mtm's event triggers keep their state.
+// word is a keyword in a mark: a row that mtm's SQL code inserts into the table mtm.said, so that the WAL shows which statement made which catalog
+// writes. A mark consists of keywords, a "|", and a digest of the session settings in which mtm's event triggers track the running DDL. Any client
+// can SET those, and the digest reveals if one has.
 type word string
 
 const (
-	// wordEnter marks in the WAL that one of mtm's SQL functions starts. The session settings in which mtm keeps its state must be as its functions
-	// last left them, or a client has tampered with them.
+	// wordEnter is logged in the WAL when one of mtm's SQL functions starts, with a digest of the session settings in which they track the running
+	// DDL. If that differs from the digest logged when the last one ended, a client has changed the settings, and its DDL is refused.
 	wordEnter word = "enter"
-	// wordReset marks in the WAL that one of mtm's SQL functions starts, and is about to overwrite all session settings in which mtm keeps its state.
+	// wordReset is logged in the WAL when one of mtm's SQL functions starts that clears the session settings in which mtm tracks the running DDL. It
+	// tells the audit that a client's earlier change of those settings is harmless, if no statement is running.
 	wordReset word = "reset"
-	// wordLeave marks in the WAL that one of mtm's SQL functions ends. The mark has a digest of mtm's session settings, to detect later tampering.
+	// wordLeave is logged in the WAL when one of mtm's SQL functions ends, with a digest of the session settings in which they track the running DDL.
+	// The audit compares it with the digest at the next function's start, to detect that a client has changed the settings.
 	wordLeave word = "leave"
 
 	// wordCommand marks in the WAL the start of a statement whose catalog writes follow: one that the gateway runs, or one that fires event triggers.
 	wordCommand word = "command"
 	// wordCode marks in the WAL the start of a statement that may call functions, which can behave differently when other nodes replay it.
 	wordCode word = "code"
-	// wordQuery marks in the WAL the start of a statement whose query the other nodes do not run, such as CREATE TABLE AS.
+	// wordQuery is logged in the WAL at the start of a statement such as CREATE TABLE AS, for which the other nodes receive the resulting rows
+	// instead of running the query. It tells the audit that they will not repeat the side effects of functions that the query calls.
 	wordQuery word = "query"
 	// wordOwned marks in the WAL the start of a DROP OWNED statement.
 	wordOwned word = "owned"
@@ -38,9 +42,11 @@ const (
 
 	// wordRoles marks in the WAL that mtm has recorded the present roles, in order to detect by comparison how the following statement changes them.
 	wordRoles word = "roles"
-	// wordTold marks in the WAL that mtm has compared the roles with its earlier record of them, and sends the differences to the other nodes.
+	// wordTold is logged in the WAL when mtm has compared the role catalogs with the copy that it saved before a statement, and sends the differences
+	// to the other nodes. The audit then accepts the writes to those catalogs in between as replicated.
 	wordTold word = "told"
-	// wordReassigned marks in the WAL that mtm sends the changes of roles since its earlier record of them to the other nodes, with a REASSIGN OWNED.
+	// wordReassigned is logged in the WAL when mtm sends the other nodes the changes of roles that a DO block has made, and the block has also run
+	// REASSIGN OWNED, which is sent too. The audit then accepts the block's changes of roles and of owners as replicated.
 	wordReassigned word = "reassigned"
 
 	// wordSend marks in the WAL that the transaction has changes for the other nodes, so it must not commit on this node alone.
@@ -59,9 +65,9 @@ type span struct {
 	// from is the index at which this statement's writes begin in the list of catalog writes that are not explained yet (walk.loose).
 	from int
 
-	// restorable is true while all statements nested in this one have changed only node-local objects. mtm's session settings may then return to
-	// their values at this statement's start without counting as tampering, as happens after the commands that PostgreSQL runs for REFRESH
-	// CONCURRENTLY. started is true once those values are recorded in state.
+	// restorable is true while all statements nested in this one have changed only unreplicated objects, such as temporary tables. PostgreSQL may
+	// then revert the session settings in which mtm tracks DDL to their values at this statement's start, as in REFRESH CONCURRENTLY, and that is not
+	// taken for a client's tampering. started is true once those values are recorded in state.
 	restorable, started bool
 	// state is a digest of the session settings that mtm's event triggers use, as they were at the statement's start.
 	state string
@@ -71,35 +77,42 @@ type span struct {
 // rows (marks) that mtm's SQL code logs before and after each statement.
 type walk struct {
 	spans []span
-	// loose has the catalog writes that are not yet explained by a replicated or node-local statement. Any that stay unexplained refuse the
-	// transaction.
+	// loose has the catalog writes that are not yet attributed to a statement which the other nodes replay, or which changes only temporary objects.
+	// Those left at the end could make the nodes differ, and abort the transaction unless they are harmless, as those of ANALYZE are.
 	loose []*write
-	// trusted is the nesting depth of mtm's own SQL functions at this point of the WAL. Only they may change mtm's session settings.
+	// trusted counts the calls of mtm's own SQL functions that have logged their start in the WAL, but not yet their end. While it is 0, a change of
+	// the session settings in which those functions track the running DDL must be a client's.
 	trusted int
-	// state is a digest of mtm's session settings as mtm's own SQL functions last left them. A later difference shows that a client has changed one.
+	// state is a digest of the session settings in which mtm's SQL functions track the running DDL, as those functions last left them. A later
+	// difference shows that a client has changed one, which could hide DDL from replication.
 	state string
 	// changed names the first of mtm's internal session settings that a client's code has changed, or is empty. Such a change refuses the
 	// transaction.
 	changed string
 
 	rolesNoted bool
-	// rolesFrom is the index, in the list of unexplained catalog writes, of the first write since mtm recorded the roles in order to detect changes.
+	// rolesFrom is the length that loose had when mtm saved a copy of the role catalogs before a statement. Writes to those catalogs from this index
+	// on are replicated by comparing the catalogs with that copy afterwards.
 	rolesFrom int
-	// withRoles has the writes to pg_authid and related catalogs that mtm replicates by comparing the roles before and after a statement.
+	// withRoles has the transaction's writes to pg_authid and related catalogs that mtm replicates by comparing the roles before and after a
+	// statement. They are kept to check that none was a direct UPDATE, whose effect the comparison may miss.
 	withRoles []*write
 
-	// next names the catalog whose next write mtm's own SQL code has announced as its own, or is empty.
+	// next names a catalog that mtm's own SQL code is about to update, as it has logged in the WAL (mtm.allow_writes), or is empty. If the next
+	// catalog write is such an update, it is accepted although it is outside any DDL statement.
 	next       string
 	rows       map[place]*row
 	sends      bool
 	statistics bool // the transaction has written pg_statistic
-	// broken is true if the marker rows that show where statements begin and end are unknown or do not pair up. The transaction is then refused.
+	// broken is true if the rows that mtm's SQL code logs at the start and end of each DDL statement have an unknown keyword, or do not pair up.
+	// Catalog writes then cannot be attributed to statements, so the transaction is aborted.
 	broken bool
-	// rewritten is true if pg_largeobject has moved to another data file, as by VACUUM FULL, since the transaction wrote it. It must then be retried.
+	// rewritten is true if pg_largeobject has moved to another data file, as by VACUUM FULL, since the transaction wrote it. The block numbers in the
+	// WAL then no longer locate the rows to replicate, so the transaction fails with a retryable error.
 	rewritten bool
 
-	// replaysLarge is true if the other nodes replay a statement that affects large objects, such as DROP OWNED. The transaction is refused if it
-	// also has changes of large objects that are sent as rows.
+	// replaysLarge is true if the other nodes replay a statement that affects large objects, such as DROP OWNED. Other changes of large objects reach
+	// them only at the end of the transaction, and so possibly in the wrong order. A transaction that has both is aborted.
 	replaysLarge bool
 }
 
@@ -171,8 +184,8 @@ func firstDifference(a, b string) string {
 	return "a setting of mtm"
 }
 
-// endSpan handles the marker for the end of the innermost running statement. It removes the catalog writes that the statement explains from the list
-// of unexplained ones (k.loose). An enclosing statement may explain the rest.
+// endSpan handles the row that mtm logs at the end of the innermost running DDL statement. It accepts the statement's catalog writes that the other
+// nodes repeat or do not need, by removing them from k.loose. The rest stay there, and may be accepted with an enclosing statement.
 func (k *walk) endSpan(end word) {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -184,7 +197,8 @@ func (k *walk) endSpan(end word) {
 		k.spans[i].restorable = k.spans[i].restorable && end == wordLocal
 	}
 	if s.kind == wordOwned && slices.ContainsFunc(k.loose[:min(s.from, len(k.loose))], (*write).ofObjectItself) {
-		// DROP OWNED follows a change of a large object, so the other nodes would replay it while their objects have the old owners and privileges.
+		// DROP OWNED follows a change of a large object, which reaches the other nodes only at the end of the transaction. They would replay DROP
+		// OWNED while the object has its old owner and privileges, so flag the transaction to be aborted.
 		k.replaysLarge = true
 	}
 	k.account(s.from, func(w *write) bool {
@@ -202,8 +216,9 @@ func (k *walk) endSpan(end word) {
 	})
 }
 
-// covers reports whether the catalog write w is explained by the statement during which it was made. end says whether that statement is replayed on
-// the other nodes, ran without event triggers, or was node-local. A function that the statement called may have made a write that is not explained.
+// covers reports whether the catalog write w is safe, because it is an expected part of the statement during which it was made. end says whether that
+// statement is replayed on the other nodes, ran without event triggers, or changed only temporary objects. In the last two cases, a write of another
+// kind comes from a function that the statement called, and would not be replicated.
 func covers(end word, w *write) bool {
 	switch end {
 	case wordSent:
@@ -234,8 +249,8 @@ func (k *walk) endRoles(reassigned bool) {
 	})
 }
 
-// account removes the catalog writes for which covered returns true from the list of unexplained writes (k.loose), from index from on. It adjusts the
-// indexes into that list that k holds, so that they stay with their writes.
+// account accepts catalog writes as replicated or harmless: it removes those for which covered returns true from k.loose, the writes still in
+// question, from index from on. It adjusts the indexes into that list that k holds, so that they stay with their writes.
 func (k *walk) account(from int, covered func(*write) bool) {
 	move := func(position *int, was, is int) {
 		if *position == was {

@@ -55,13 +55,14 @@ type row struct {
 	born    int    // the position of the insert in the transaction's log, if the transaction inserted the row
 	now     string // the TID of the row's latest version; "" if the row is deleted
 	deleted bool
-	// shared is true if one of the row's writes is explained by a statement that mtm has tracked, or was made by mtm's own code.
+	// shared is true if one of the catalog row's writes was accepted as part of a DDL statement, or was made by mtm's own code. The row may then
+	// exist on the other nodes too.
 	shared bool
 	local  bool // the catalog row need not exist on the other nodes, for example because it describes a temporary table
 }
 
-// transient reports whether the transaction inserted the catalog row r and deleted it again, outside any statement that mtm has tracked. Such a row
-// leaves nothing to replicate.
+// transient reports whether the transaction inserted the catalog row r and deleted it again, both outside any DDL statement that mtm's event triggers
+// or gateway saw. The other nodes then never get the row, so there is nothing to replicate.
 func (r *row) transient() bool { return r.origin == "" && r.deleted && !r.shared }
 
 // write is an insert, update or delete of a catalog row.
@@ -72,12 +73,16 @@ type write struct {
 	row      *row
 	file     wal.File
 	newFile  bool // the write comes with a new data file of a logged or unlogged relation
-	// hidden is true if a function that a statement called has made the write, so the other nodes might not repeat it when they replay the statement.
+	// hidden is true if the catalog write was made by a function that a DDL statement called, and not by the statement itself. The other nodes might
+	// not call the function when they replay the statement, or it might behave differently there.
 	hidden bool
 
-	pages          *wal.Pages // for pg_largeobject, the summary of all the row changes that this write stands for
-	belongsToLarge bool       // the row belongs to a large object, as its comment or dependency does
-	sent           bool       // a command about large objects made the write; such a command is not replayed, and its rows are sent
+	// pages is set for pg_largeobject, where one write value stands for a run of consecutive row changes. It has their counts and block ranges.
+	pages          *wal.Pages
+	belongsToLarge bool // the row belongs to a large object, as its comment or dependency does
+	// sent is true if a command such as ALTER LARGE OBJECT made the catalog write. The other nodes receive the changed row, and do not replay the
+	// command.
+	sent bool
 }
 
 func (w *write) inserts() bool { return w.op == wal.Inserted }
@@ -94,7 +99,9 @@ func (w *write) changesOwner() bool { return w.catalog.in(pgShdepend, pgNamespac
 func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, writes int) {
 	k = &walk{rows: map[place]*row{}}
 	var last *write
-	created := false // a new data file precedes the next catalog write
+	// created is true if the WAL has shown the creation of a data file since the last catalog write. The next catalog write is taken to belong to the
+	// new file, as the update of pg_class in a TRUNCATE does.
+	created := false
 	for i, e := range log {
 		switch rel := files[e.File]; {
 		case e.Op == wal.Marked && rel.marks:

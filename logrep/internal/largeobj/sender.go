@@ -16,8 +16,8 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// These constants bound one call of mtm.send_large_objects. The bound on old blocks is lower, because old rows are read in a session that others
-// wait for, and a block may have a hundred rows.
+// These constants bound the catalog rows and the blocks of pg_largeobject that one call of mtm.send_large_objects covers. The bound is lower for
+// blocks with deleted rows, of which a block may have a hundred: those are read in a session that other committing transactions need too.
 const (
 	partRows      = 1000
 	partOldBlocks = 512
@@ -27,7 +27,8 @@ const (
 // part is the JSON argument for one call of the SQL function mtm.send_large_objects. It tells the function which of the transaction's new rows of
 // large objects to read, and to emit as logical messages for the other nodes.
 type part struct {
-	// Say is a message that mtm.send_large_objects emits unchanged for the other nodes, such as a list of removed large objects.
+	// Say is a complete message for the other nodes, such as a list of removed large objects. mtm.send_large_objects emits it as it is, whereas for
+	// the other fields it must first read the rows that they point to.
 	Say *payload.LargeObjects `json:"say,omitempty"`
 	// Created and Changed have the TIDs, in pg_largeobject_metadata, of the large objects that the transaction has created and altered.
 	Created []string `json:"created,omitempty"`
@@ -42,14 +43,15 @@ type part struct {
 // step builds the argument for one call of mtm.send_large_objects.
 type step func(context.Context, *pgconn.PgConn) (part, error)
 
-// Sender produces the arguments (parts) for the calls of mtm.send_large_objects in one transaction, which stays open and idle meanwhile.
+// Sender replicates one transaction's changes of large objects, which logical decoding omits. It produces the arguments for a series of calls of
+// mtm.send_large_objects, each of which emits some of the changes as logical messages. The transaction stays open and idle between the calls.
 type Sender struct {
-	// writes is how many writes to large objects the WAL shows for the transaction. The first message carries it, so that capture can detect later
-	// writes.
+	// writes is how many writes to large objects the WAL showed for the transaction when the Sender was created. The first logical message that is
+	// emitted carries the count, so that capture can detect at commit that more were made since.
 	writes int64
 	steps  []step
-	// reads is how many of the remaining steps, which come first, must query a database session for the keys of rows that the transaction has
-	// removed.
+	// reads is how many of the next calls of Next need a database session, to look up the keys of rows that the transaction has removed. Removals
+	// come before all new rows.
 	reads int
 }
 
@@ -93,7 +95,8 @@ func NewSender(l *audit.LargeObjects, xids []uint32) *Sender {
 			parts = append(parts, part{Blocks: blocks})
 		}
 	}
-	// The writes have cancelled out, but capture still needs a message that shows that they were examined.
+	// The transaction's changes of large objects have cancelled out, as when it creates an object and removes it. Emit one message anyway, with the
+	// count of writes: capture aborts a transaction whose WAL has such writes that no message accounts for.
 	if len(parts)+len(s.steps) == 0 {
 		parts = append(parts, part{})
 	}
@@ -110,8 +113,8 @@ func (s *Sender) Done() bool { return len(s.steps) == 0 }
 // Reads reports whether the next call of Next needs a database session.
 func (s *Sender) Reads() bool { return s.reads > 0 }
 
-// Next returns the next argument for mtm.send_large_objects, in JSON. If Reads is true, conn must be a superuser's session with an empty
-// search_path.
+// Next returns the JSON argument for the next call of mtm.send_large_objects: the keys of some removed rows of large objects, or the locations of
+// some new rows to emit. If Reads is true, conn must be a superuser's session with an empty search_path.
 func (s *Sender) Next(ctx context.Context, conn *pgconn.PgConn) (string, error) {
 	p, err := s.steps[0](ctx, conn)
 	if err != nil {
@@ -128,7 +131,8 @@ func (s *Sender) Next(ctx context.Context, conn *pgconn.PgConn) (string, error) 
 	return string(text), err
 }
 
-// tids returns the old or the new TID of each version, as side selects, and leaves out empty ones.
+// tids returns one TID for each changed catalog row in versions: the row's TID before the transaction or after it, as side selects. It leaves out
+// rows that did not exist at that time.
 func tids(versions []audit.Version, side func(audit.Version) string) (list []string) {
 	for _, v := range versions {
 		if tid := side(v); tid != "" {
@@ -172,7 +176,8 @@ var errNotOfObject = &mtm.Error{
 	Detail: "It was made together with a change of a large object.", Hint: "Use the DDL statement that has this effect.",
 }
 
-// remove adds steps that read the keys of the rows at the TIDs in list with query, and report those rows as removed.
+// remove queues calls of mtm.send_large_objects that tell the other nodes which large objects, comments or security labels the transaction has
+// removed. list has the TIDs of their old catalog rows, and query looks up the objects' OIDs at those TIDs.
 func (s *Sender) remove(query oldRows, list []string) {
 	for chunk := range slices.Chunk(list, partRows) {
 		s.steps = append(s.steps, func(ctx context.Context, conn *pgconn.PgConn) (part, error) {
@@ -205,7 +210,8 @@ const oldPagesSQL = `SELECT p.* FROM json_to_recordset($1::json) b (first int8, 
 	SELECT loid, pageno, xmax FROM pg_largeobject WHERE ctid >= format('(%s,0)', first)::tid AND ctid <= format('(%s,65535)', last)::tid AND xmax <> 0 OFFSET 0) p
 	ORDER BY 1, 2`
 
-// removedPages returns a part that lists the large-object pages in blocks which one of xids has deleted or replaced. xids must be sorted.
+// removedPages returns the argument for a call of mtm.send_large_objects that tells the other nodes which pages of large objects to delete: those in
+// the given blocks of pg_largeobject that one of xids has deleted or replaced. xids must be sorted.
 func removedPages(ctx context.Context, conn *pgconn.PgConn, blocks []wal.Blocks, xids []uint32) (part, error) {
 	rows, err := queryWith(ctx, conn, oldPagesSQL, blocks)
 	if err != nil {

@@ -14,13 +14,16 @@ const framePages = 128
 
 // Tally counts the changes of large objects in one transaction's logical messages, for comparison with the WAL. The zero value is ready to use.
 type Tally struct {
-	// writes is how many writes to large objects the transaction's logical messages claim to cover. It must equal the number in the WAL.
+	// writes is how many writes to large objects the transaction had made when mtm.send_large_objects emitted them as logical messages for the other
+	// nodes. If the WAL has more at commit, a change would not be replicated.
 	writes  int64
-	objects int   // the number of large objects that the messages create, change or remove
-	pages   int64 // the rows of pg_largeobject that the messages add, minus those that they remove
+	objects int // the number of large objects that the messages create, change or remove
+	// pages is how many rows of pg_largeobject the other nodes are told to insert, minus those that they are told to delete.
+	pages int64
 }
 
-// Take counts the changes in a message with payload.PrefixObjects or payload.PrefixPages, and passes its content to frame as one or more frames.
+// Take handles a logical message with changes of large objects: their metadata (payload.PrefixObjects) or their data (payload.PrefixPages). It counts
+// the changes, for a later check against the WAL, and calls frame with one or more pieces of content to send to the other nodes.
 func (t *Tally) Take(prefix string, content []byte, frame func(kind byte, body []byte) error) error {
 	if prefix == payload.PrefixPages {
 		return t.takePages(content, frame)
@@ -51,7 +54,8 @@ func (t *Tally) takePages(content []byte, frame func(kind byte, body []byte) err
 	return err
 }
 
-// ErrUnsent refuses a transaction that has changed a large object which the gateway did not send, because it did not expect such a change.
+// ErrUnsent aborts a transaction whose change of a large object was not collected for the other nodes. To save a round trip, the gateway collects
+// such changes only if the transaction's SQL looks as if it could make any, and this time that prediction was wrong.
 var ErrUnsent = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "the transaction changed a large object in a way that mtm did not foresee",
 	Detail: "From now on this node checks each transaction for such changes.", Hint: "The transaction might succeed if retried.",
@@ -62,7 +66,8 @@ var errIncomplete = &mtm.Error{
 	Detail: "It changed one after its commit had begun, or locked rows of pg_largeobject.", Hint: "Change large objects only through their functions, before COMMIT.",
 }
 
-// Check returns an error unless the counted messages have all the changes that the WAL shows. logged is nil if the WAL shows none.
+// Check returns an error unless the logical messages passed to Take, which go to the other nodes, have all the changes of large objects that the WAL
+// shows for the transaction. logged is nil if the WAL shows none.
 func (t *Tally) Check(logged *audit.LargeObjects) error {
 	var want Tally
 	if logged != nil {

@@ -53,8 +53,8 @@ var (
 	askWorking = &question{"working", workingSQL, []string{"0", "0", "true"}}
 )
 
-// holderSQL describes session $1 if it still blocks session $2. It reads pg_locks only where that can matter, because conflicts on hot rows are
-// frequent, and their transactions are young.
+// holderSQL describes session $1 if it still blocks session $2. Reading pg_locks is costly, so it does that only if $2 waits for a table lock, or if
+// $1 waits for a lock itself and its transaction is over 50 ms old. That excludes the frequent, short conflicts on hot rows.
 const holderSQL = `
 SELECT (extract(epoch FROM h.xact_start) * 1000000)::int8,
   (extract(epoch FROM now() - h.xact_start) * 1000000)::int8,
@@ -70,8 +70,9 @@ SELECT (extract(epoch FROM h.xact_start) * 1000000)::int8,
 FROM pg_stat_get_activity($1::int4) h, pg_stat_get_activity($2::int4) w
 WHERE w.wait_event_type = 'Lock' AND h.pid = ANY (pg_blocking_pids(w.pid))`
 
-// workingSQL returns one row if session $1 and all that it waits for are active: none of them is a prepared transaction (PID 0), the waiting
-// walsender $2, idle in a transaction, or waiting for its client. If $3 is false, $1 must also be rewriting a table or building an index.
+// workingSQL decides whether session $1, whose lock blocks the walsender $2, may finish by itself and so need not be aborted. It returns one row if
+// $1 and all that it waits for are active: none is a prepared transaction (PID 0), the walsender, idle in a transaction, or waiting for its client.
+// If $3 is false, $1 must also be rewriting a table or building an index.
 const workingSQL = `
 WITH RECURSIVE chain (pid) AS (
   SELECT $1::int4 UNION SELECT unnest(pg_blocking_pids(pid)) FROM chain WHERE pid NOT IN (0, $2::int4)

@@ -16,8 +16,8 @@ type Wait struct {
 	App            string // Blocker's application_name, if it is a session of this program
 
 	GID string
-	// wanted is the lock mode that the waiting process requests, and held the mode that the blocking prepared transaction has. Either is 0 for a mode
-	// that table locks do not have.
+	// wanted is the lock mode that the waiting process requests, and held the mode that the blocking prepared transaction has. Either is 0 if it is
+	// not one of the eight modes of LOCK TABLE, as with the SIReadLock of a serializable transaction.
 	wanted, held mtm.LockMode
 }
 

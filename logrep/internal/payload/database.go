@@ -11,8 +11,8 @@ import (
 // mtm.apply_database and the daemon read its content.
 const PrefixDatabase = "mtm.database"
 
-// DatabaseOrder returns the order to create, rename or drop a database that p contains, if any. Such an order is always alone in a small
-// transaction of the home database.
+// DatabaseOrder returns the message in the transaction p that makes every node create, rename or drop a database, if there is one. Such a message is
+// always alone in a small transaction of the cluster's main (home) database.
 func DatabaseOrder(p mtm.Payload) (order string, found bool) {
 	if !p.Has(mtm.PayloadDDL) || p.Database != mtm.HomeDatabase || !bytes.Contains(p.Data, []byte(PrefixDatabase)) {
 		return "", false

@@ -10,8 +10,8 @@ const PrefixDerive = "mtm.derive"
 // IsDerive reports whether f holds the session settings under which the following rows were written, or a row's generated values (PrefixDerive).
 func (f Frame) IsDerive() bool { return f.hasPrefix(PrefixDerive) }
 
-// derivesInAnySession reports whether f holds session settings or generated values (PrefixDerive) that any applying session can adopt. A null setting
-// rules that out, because a session cannot unset an application's custom setting once it has it.
+// derivesInAnySession reports whether f holds a row's generated values, or settings for applying the following rows, that any apply session can use
+// whatever it has run before. That is false if a custom setting must be undefined (JSON null), because a session cannot undefine one that it has set.
 func (f Frame) derivesInAnySession() bool {
 	return f.IsDerive() && !bytes.Contains(f.Body, []byte(": null"))
 }

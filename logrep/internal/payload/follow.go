@@ -11,7 +11,8 @@ const followFrom = 1 << 20
 type following struct {
 	// begin starts sending the growing spill file to the other nodes. It is nil once it was called, or if the file is not to be sent early.
 	begin func(spill string) mtm.Follower
-	// rolledBack has the subtransactions that were rolled back before the early transfer to the other nodes began. They are reported when it begins.
+	// rolledBack has the subtransactions that were rolled back before this large transaction began to be sent to the other nodes, ahead of its
+	// commit. The sender is told of them when it starts, so that those nodes skip their changes.
 	rolledBack []uint32
 	to         mtm.Follower
 }
@@ -24,8 +25,8 @@ func (w *Writer) Follow(begin func(spill string) mtm.Follower) {
 	}
 }
 
-// RolledBack reports the rollback of a subtransaction to the Follower that sends the running transaction to the other nodes, if there is one. The
-// caller must still pass subxid to Finish. w may be nil.
+// RolledBack tells the other nodes of a subtransaction's rollback, if they are already receiving this uncommitted transaction or will. It does not
+// record the rollback in the payload itself, so the caller must also pass subxid to Finish, which writes that list. w may be nil.
 func (w *Writer) RolledBack(subxid uint32) {
 	switch {
 	case w == nil:

@@ -19,7 +19,8 @@ func (f Frame) hasPrefix(prefix string) bool {
 	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(prefix+"\x00"))
 }
 
-// onlyLocksRows reports whether f holds a footprint that has nothing but row locks, such as those that foreign keys take.
+// onlyLocksRows reports whether f holds a record of what the transaction locked or read (mtm.Footprint) that has nothing but row locks, such as those
+// that foreign keys take: no table locks, advisory locks or reads.
 func (f Frame) onlyLocksRows() bool {
 	// The content starts after the prefix, its terminating zero byte, and the 4-byte length.
 	const content = logicalHeader + len(mtm.FootprintPrefix) + 1 + 4

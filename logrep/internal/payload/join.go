@@ -16,8 +16,9 @@ const (
 	emptyTail = 8
 )
 
-// Joinable reports whether p can be merged with other payloads: it is small, and holds only row changes, their settings, row locks and positions
-// of sequences. Other logical messages apply to their transaction as a whole.
+// Joinable reports whether the transaction p can be merged with others, so that other nodes apply them as one and save work. It must be small, and
+// hold only row changes, the session settings under which they were made, row locks and positions of sequences. Any other logical message would
+// affect the whole merged transaction.
 func Joinable(p mtm.Payload) bool {
 	if p.Spill != "" || len(p.Data) > joinBytes {
 		return false

@@ -18,7 +18,8 @@ const (
 // IsLarge reports whether f carries changes of large objects.
 func (f Frame) IsLarge() bool { return f.Kind == KindObjects || f.Kind == KindPages }
 
-// The prefixes of the gateway's logical messages that capture turns into frames of KindObjects and KindPages.
+// These are the prefixes of the logical messages that replicate large objects: PrefixObjects for their metadata and removals, and PrefixPages for
+// their data. Capture forwards them to the other nodes as KindObjects and KindPages.
 const (
 	PrefixObjects = "mtm.objects"
 	PrefixPages   = "mtm.pages"
@@ -26,11 +27,12 @@ const (
 
 // LargeObjects is the part of a KindObjects frame that Go code reads. mtm.apply_large_objects reads the rest (sql/schema/largeobjects.sql).
 type LargeObjects struct {
-	// Writes is how many writes to large objects the WAL had for the transaction when they were listed. Only the first frame has it.
+	// Writes is how many writes to large objects the WAL had for the transaction when its changes were collected for sending, so that any later write
+	// can be detected. Only the transaction's first message about large objects has it.
 	Writes int64 `json:"writes,omitempty"`
 	// Removed lists the existing rows that the transaction has deleted or replaced. In the payload, all removals precede the new rows.
 	Removed Removed `json:"removed,omitzero"`
-	// Objects has one element for each new or changed large object.
+	// Objects has one element for each new or changed large object. Go code only counts them, so their fields are not decoded.
 	Objects []struct{} `json:"objects,omitempty"`
 }
 

@@ -2,7 +2,8 @@ package payload
 
 import "strings"
 
-// PrefixLocal is the prefix of the message to the other nodes that a table becomes local; its content is the table's name, quoted.
+// PrefixLocal is the prefix of the logical message which tells the other nodes that a table's rows are no longer replicated (mtm.make_table_local).
+// Its content is the table's name, quoted.
 const PrefixLocal = "mtm.local"
 
 // The prefixes of the logical messages that mtm itself writes and interprets.
@@ -10,23 +11,26 @@ const (
 	// PrefixNote is the prefix of the logical message with a transaction's metadata, as words like "wait=off".
 	PrefixNote = "mtm"
 	PrefixDDL  = "mtm.ddl" // a DDL statement (ddl.Message); the rows that the statement changed follow it
-	// PrefixDDLEnd is the prefix of the logical message that follows the rows which a DDL statement has changed, and may come twice. Its content is
-	// the statement's scope, which says for example that only temporary objects were changed.
+	// PrefixDDLEnd is the prefix of the logical message that ends a DDL statement, after the rows that it has changed. One statement may have two,
+	// from mtm's event trigger and from the gateway. The content says what kind of objects were changed, for example only temporary ones.
 	PrefixDDLEnd = "mtm.ddlend"
 	// PrefixDDLBefore and PrefixDDLRun enclose the changes that event triggers make before the DDL statement itself has changed anything.
 	PrefixDDLBefore, PrefixDDLRun = "mtm.ddlbefore", "mtm.ddlrun"
 
-	// PrefixRows, PrefixMissing and PrefixBounds follow mtm.ddl with what the statement computed on its origin: whole tables, values of added
-	// columns, and partition bounds. See rowsMessage and missingMessage.
+	// PrefixRows, PrefixMissing and PrefixBounds are the prefixes of logical messages with values that a DDL statement computed on the client's node,
+	// for the other nodes to use: whole tables, values of added columns, and partition bounds. They follow the message with the statement's text. See
+	// rowsMessage and missingMessage.
 	PrefixRows, PrefixMissing, PrefixBounds = "mtm.rows", "mtm.missing", "mtm.bounds"
 
-	// PrefixReport precedes mtm.ddlend with a report of what the statement did on its origin. See ddl.Report.
+	// PrefixReport is the prefix of the logical message that describes a DDL statement's effects on the client's node (ddl.Report). It comes before
+	// the message that ends the statement, and the other nodes compare it with the effects of their replay.
 	PrefixReport = "mtm.report"
 
 	// PrefixSetval reports that a client called setval(). See setvalMessage.
 	PrefixSetval = "mtm.setval"
 
-	// PrefixBlock reports that a range of a sequence was allocated, or that the sequence was restarted. See blockMessage.
+	// PrefixBlock is the prefix of the logical message by which a node tells the others that it has reserved a range of a sequence's values for its
+	// own use, or has restarted the sequence. See blockMessage.
 	PrefixBlock = "mtm.block"
 
 	// ScopeTemporary and ScopeNothing are the scopes of a DDL statement that is not replicated: it changed only temporary objects, or nothing.
@@ -42,6 +46,6 @@ func ReservedPrefix(prefix string) bool {
 	return prefix == PrefixNote || strings.HasPrefix(prefix, PrefixNote+".")
 }
 
-// PrefixRecovered is the prefix of the row that each transaction of recovery writes first, with mtm.say. Capture recognizes the transaction by
-// it.
+// PrefixRecovered labels the row that a node inserts into the table mtm.said, in its column prefix, at the start of each transaction that applies
+// commits which the node has missed. Capture recognizes the transaction by that row, and does not take it for a client's write.
 const PrefixRecovered = "mtm.recovered"

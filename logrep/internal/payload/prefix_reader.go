@@ -7,14 +7,16 @@ import (
 	"io"
 )
 
-// PrefixReader reads the rows at the start of a payload that is still being written. It stops before the first frame that is not a relation, an
-// insert, an update, a delete or a PrefixDerive message. Rest continues from there when the payload is complete.
+// PrefixReader reads the first row changes of a large transaction from a file that is still being written, so that they can be applied before the
+// commit. It stops before the first record that is not a relation, an insert, an update, a delete, or their settings and generated values
+// (PrefixDerive). Rest continues from there when the file is complete.
 type PrefixReader struct {
 	file    io.Reader
 	read    int64  // bytes taken from file
 	buf     []byte // the bytes that were read from file, but not consumed yet
 	skipped map[uint32]bool
-	// newest is the ID of the youngest subtransaction whose changes the reader has returned, or 0. A younger one can still be rolled back harmlessly.
+	// newest is the ID of the youngest subtransaction whose changes Next has returned to be applied, or 0. The rollback of a younger one is handled
+	// by skipping its changes; that of any other may come too late, since they may be applied already.
 	newest uint32
 }
 
@@ -96,11 +98,12 @@ func (r *PrefixReader) fill(n int, size int64) error {
 	return nil
 }
 
-// isNew reports whether subxid is younger than the subtransactions of all returned frames, so that none of its own frames was returned. The
-// comparison allows for wraparound.
+// isNew reports whether subxid is younger than every subtransaction whose changes Next has returned, so that none of its own can have been applied.
+// The comparison allows for wraparound.
 func (r *PrefixReader) isNew(subxid uint32) bool { return r.newest == 0 || int32(subxid-r.newest) > 0 }
 
-// RollBack makes r skip the frames of a subtransaction from now on. It returns ErrTakenBack if r may already have returned one of them.
+// RollBack makes r skip the changes of the rolled-back subtransaction subxid from now on. It returns ErrTakenBack if Next may already have returned
+// one of them, which the caller may have applied.
 func (r *PrefixReader) RollBack(subxid uint32) error {
 	if !r.skipped[subxid] && !r.isNew(subxid) {
 		return ErrTakenBack
@@ -109,8 +112,9 @@ func (r *PrefixReader) RollBack(subxid uint32) error {
 	return nil
 }
 
-// Rest returns a Reader for the frames that r has not consumed. file must be the same spill file, now complete and opened again. After an error
-// the caller closes it. Rest fails unless the frames that r has returned and skipped agree with the payload's final list of rollbacks.
+// Rest returns a Reader for the transaction's changes that r has not read yet. file must be the same spill file, now complete and opened again; after
+// an error the caller closes it. The complete file lists the rolled-back subtransactions. Rest fails if r may have returned a change of one of them,
+// or was told to skip a subtransaction that is not listed.
 func (r *PrefixReader) Rest(file io.ReadSeekCloser) (*Reader, error) {
 	rest, err := OpenSpill(file)
 	if err != nil {

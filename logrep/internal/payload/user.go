@@ -9,9 +9,9 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// The prefixes of the messages that prepare and finish a user's prepared transaction. Capture builds the messages from the rows of mtm.prepared,
-// which clients cannot write, and in the rows' subtransactions, so that a rollback to a savepoint cancels them. A client's own message with one
-// of these prefixes is ignored.
+// These are the prefixes of the messages that replicate a client's PREPARE TRANSACTION, and its COMMIT or ROLLBACK PREPARED. Capture derives them
+// from changes of mtm.prepared, the table of such transactions, which clients cannot write. A message counts as part of the subtransaction that
+// changed the row, so a rollback to a savepoint cancels it. A client's own message with one of these prefixes is ignored.
 const (
 	PrefixUserPrepare = "mtm.prepare"
 	PrefixUserFinish  = "mtm.finish"
@@ -26,7 +26,8 @@ type UserPrepareMessage struct {
 	Prepared string `json:"prepared"`
 }
 
-// UserFinishMessage is the content of "mtm.finish": a row of mtm.prepared that was updated with the decision to commit or roll back.
+// UserFinishMessage is the content of the logical message "mtm.finish", which makes the other nodes commit or roll back a transaction that a client
+// has prepared with PREPARE TRANSACTION. Capture builds it when that decision is stored in mtm.prepared, the table of such transactions.
 type UserFinishMessage struct {
 	V       int    `json:"v"` // the version of the message's format, always 1
 	GID     string `json:"gid"`

@@ -40,7 +40,8 @@ type Sink struct {
 	Blocks    chan [2]mtm.GID
 	Conflicts chan uint32
 	Refusals  chan Applied
-	// Handled is the sink's answer when the applier reports that a local session blocks it: true claims that the test deals with that session.
+	// Handled is what the Conflict callback returns when a local session blocks the applier. If it is true, the applier leaves that session to the
+	// test; otherwise it cancels or terminates the session itself.
 	Handled bool
 
 	mu   sync.Mutex
@@ -169,8 +170,8 @@ func (p *Pair) Prepare(sql ...string) Captured {
 	return p.Next(gid)
 }
 
-// Next asserts that gid is the next transaction to be captured, and returns it. It skips earlier held-open transactions, which are captured
-// again after a reconnect until the slot has moved past their commit.
+// Next asserts that gid is the next transaction to be decoded from node A's slot, and returns it. It skips repeats of earlier transactions that were
+// replicated while still open, without PREPARE: after a reconnect, those are decoded again until the slot has moved past their commit.
 func (p *Pair) Next(gid mtm.GID) Captured {
 	p.T.Helper()
 	c := Wait(p.T, p.Sink.Captures, "Captured")

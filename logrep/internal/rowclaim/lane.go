@@ -42,8 +42,8 @@ type question struct {
 	answered chan answer // receives the result; has capacity 1, so that the querying goroutine never blocks
 }
 
-// answer holds the keys for all TIDs that were requested in one file. Several callers share it, so it must not be modified. relation is 0 if the
-// file's rows need no keys.
+// answer holds the key hashes of locked rows of one table, which were looked up by their TIDs. Several callers share it, so it must not be modified.
+// relation is 0 if the rows need no cluster-wide locks, because the table is not replicated or is locked exclusively.
 type answer struct {
 	relation uint32
 	table    mtm.TableName
@@ -127,8 +127,8 @@ func (l *lane) answerAll(ctx context.Context, questions []question) {
 	}
 }
 
-// read queries one table for the TIDs and key hashes of the rows that q asks for. It also returns the OID of the role with whose rights the rows were
-// read, if any.
+// read queries one table for the rows that q asks for. It returns each row's TID and the hash of its primary or unique key, which names the row in
+// cluster-wide locks. role is the OID of the role with whose rights the query ran: "0" for a superuser, and empty if the table was not read.
 func (l *lane) read(ctx context.Context, q question) (a answer, role string) {
 	results, err := l.session.run(ctx, func(b *pgconn.Batch) {
 		b.ExecParams("BEGIN", nil, nil, nil, nil)

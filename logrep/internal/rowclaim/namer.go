@@ -12,8 +12,8 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// quickLimit bounds a query for the keys of locked rows in the session that serves all tables not known to be slow. Other requests may be queued
-// behind the query.
+// quickLimit bounds a query for the keys of locked rows in the shared session, where other requests may be queued behind it. A query that takes
+// longer is repeated in a separate session, and so are later ones for the same table, until it is fast again.
 const quickLimit = 250 * time.Millisecond
 
 // maxSlow bounds how many tables are remembered as slow to query for the keys of locked rows. At the limit, all of them are forgotten.
@@ -44,9 +44,9 @@ func (n *Namer) Run(ctx context.Context) {
 	other.Wait()
 }
 
-// Name returns the rows of locks with their keys, in order, and omits a lock that is no stronger than an earlier one on the same row. It also
-// omits versions that only the locking transaction sees, tables that are not replicated, and the tables in exclusive, which the transaction has
-// locked exclusively. whole is false if a table could not be read.
+// Name translates row locks from the TIDs that the WAL has to hashes of the rows' primary or unique keys, which are valid on all nodes. It keeps
+// their order, and omits a lock that is no stronger than an earlier one on the same row. It also omits row versions that only the locking transaction
+// sees, unreplicated tables, and the exclusively locked tables in exclusive. whole is false if a table could not be read.
 func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uint32) (rows []mtm.TakenRow, whole bool, err error) {
 	places := map[wal.File][]wal.TID{}
 	for _, l := range locks {
@@ -103,8 +103,9 @@ func (n *Namer) noteSlow(file wal.File, slow bool) {
 	}
 }
 
-// Search returns the rows that have one of the ids, and lie within the given number of pages of the row near. Each result has the lock mode of
-// near.
+// Search finds the local TIDs of rows that other nodes have locked, from ids, the hashes of their keys. A hash has no index, so Search scans only the
+// given number of pages around near, a row that a SKIP LOCKED statement has just been denied. Each result has the lock mode of near, which is the
+// mode that the statement wants.
 func (n *Namer) Search(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) (rows []mtm.LockedRow, err error) {
 	texts := make([]string, len(ids))
 	for i, id := range ids {

@@ -22,9 +22,11 @@ const (
 	// waitersSQL lists the processes that wait for the session, for a row or for a table.
 	waitersSQL = "SELECT pid FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 
-	// While rows are locked, the Occupier first checks for waiters after firstLook, and then backs off to intervals of lastLook.
+	// While the Occupier holds local locks that stand in for other nodes' row locks, it polls for sessions that wait for them, and then releases them
+	// briefly. It polls first after firstLook, and backs off to intervals of lastLook.
 	firstLook, lastLook = 2 * time.Millisecond, 20 * time.Millisecond
-	// releasePause is how long the Occupier leaves its rows unlocked, so that a waiter can take them.
+	// releasePause is how long the local locks that stand in for other nodes' row locks are released, so that a session that waits for one can take
+	// it.
 	releasePause = time.Millisecond
 )
 
@@ -33,8 +35,9 @@ var weakestConflicting = map[mtm.LockMode]mtm.RowLockMode{
 	mtm.ForUpdate.Mode(): mtm.ForKeyShare, mtm.ForNoKeyUpdate.Mode(): mtm.ForShare, mtm.ForShare.Mode(): mtm.ForNoKeyUpdate, mtm.ForKeyShare.Mode(): mtm.ForUpdate,
 }
 
-// Occupier locks rows in the local PostgreSQL on behalf of their holders on other nodes, in one transaction for all callers. It releases its
-// locks briefly whenever a session waits for them, so a row may be free at any moment. It is safe for concurrent use.
+// Occupier locks rows in the local PostgreSQL that are locked on other nodes, so that local statements with SKIP LOCKED skip them, and those with
+// NOWAIT fail. It uses one transaction for all callers. No session should wait for these locks, so it releases them briefly whenever one does, and a
+// row may be free at any moment. It is safe for concurrent use.
 type Occupier struct {
 	// changed wakes the locking goroutine when a request to lock rows is added or withdrawn. It has capacity 1, so signals coalesce.
 	changed chan struct{}
@@ -46,7 +49,8 @@ type Occupier struct {
 	occupations map[*occupation]bool
 }
 
-// occupation is one active call of Occupy: the rows that one client's statement must find locked.
+// occupation is one active call of Occupy. It has rows that other nodes have locked, and that must be locked locally too while a client's statement
+// runs, so that its SKIP LOCKED or NOWAIT takes effect.
 type occupation struct {
 	pid     uint32
 	rows    []mtm.LockedRow
@@ -59,8 +63,8 @@ func NewOccupier(cfg postgres.Config) *Occupier {
 	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, occupations: map[*occupation]bool{}}
 }
 
-// Occupy tries to keep process pid from locking the rows in their modes, until leave is called. leave reports whether the process has waited for
-// one of the rows.
+// Occupy locks rows that other nodes hold in a separate local session, until leave is called, so that SKIP LOCKED or NOWAIT in process pid finds them
+// locked. Each lock conflicts with the row's Mode, which pid wants. This is best effort. leave reports whether pid has waited for one of the rows.
 func (o *Occupier) Occupy(ctx context.Context, pid uint32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
 	s := &occupation{pid: pid, rows: rows, ready: make(chan struct{})}
 	o.change(func() { o.occupations[s] = false })
@@ -96,7 +100,9 @@ func (o *Occupier) Run(ctx context.Context) {
 			return
 		case <-o.changed:
 			if o.follow(ctx); occupied && o.locked != nil {
-				continue // keep the timer, or constant changes would postpone the check for waiters forever
+				// Do not reset the timer for the next poll for sessions that wait for the locked rows. A steady flow of requests would otherwise
+				// postpone it forever.
+				continue
 			}
 			looks = 0
 		case <-timer.C:
@@ -134,7 +140,8 @@ func (o *Occupier) follow(ctx context.Context) {
 	}
 }
 
-// wanted returns the rows of all active requests, or nil if there are none. fresh has the requests whose callers still wait for their locks.
+// wanted returns the rows that must be locked locally, for all calls of Occupy that have not been released, or nil if there are none. fresh has the
+// calls that are new since last time: they block until their rows are locked, and the caller must wake them.
 func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*occupation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -152,8 +159,8 @@ func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*occupation) {
 	return rows, fresh
 }
 
-// relock adds statements to b that change the locked rows from o.locked to wanted. Only the end of the transaction can release a row. Rows that
-// were tried before are tried again, since another session may have held them then.
+// relock adds statements to b that make the session lock exactly the rows in wanted, which other nodes hold. Releasing any row takes a ROLLBACK. The
+// statements use SKIP LOCKED, so they cover all wanted rows each time: another session may have held one at the last attempt.
 func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 	open := o.session.conn.TxStatus() != 'I'
 	if open && slices.ContainsFunc(slices.Collect(maps.Keys(o.locked)), func(row mtm.LockedRow) bool { return !wanted[row] }) {
@@ -177,7 +184,8 @@ func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 	}
 }
 
-// releaseForWaiters releases the rows for a moment if a session waits for one: an apply worker, or a statement that does not skip locked rows.
+// releaseForWaiters briefly releases the local locks that stand in for other nodes' row locks, if a session waits for one. They are meant only for
+// SKIP LOCKED and NOWAIT, and must not block an apply worker or an ordinary statement.
 func (o *Occupier) releaseForWaiters(ctx context.Context) {
 	results, err := o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams(waitersSQL, nil, nil, nil, nil) })
 	if err == nil && len(results[0].Rows) == 0 && o.session.conn.TxStatus() == 'T' {

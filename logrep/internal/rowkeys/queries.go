@@ -23,8 +23,9 @@ type table struct {
 	mtm.TableName
 	OID              uint32
 	Tablespace, Node uint32
-	// Altered is true if other nodes may fail to find the table's rows by the text of their keys. They take the locks after applying the
-	// transaction, which may have changed the table's name, its file, or the meaning of that text.
+	// Altered is true if the other nodes must lock the whole table, instead of the rows that the replicated transaction has locked. They look the
+	// rows up by their keys in text form, after applying the transaction, whose DDL may have renamed or rewritten the table, or changed how a key's
+	// text is parsed.
 	Altered bool
 	// Keys lists the columns of each unique index, the preferred index first. A row is identified by the first key in which it has no NULL.
 	Keys [][]string
@@ -34,10 +35,13 @@ type table struct {
 type row []*string
 
 const (
-	// tablesSQL describes the replicated tables among the files with tablespaces $1 and filenodes $2. $3 has the relations that the transaction
-	// has locked ACCESS EXCLUSIVE: a file that no other session knows may belong to one of them. $4 and $5 have the filenodes and TIDs of the
-	// catalog rows that the transaction has updated, and $6 is true if it has replicated DDL. DDL can change the meaning of a key's text, unless
-	// its type is built in and names no object. A key that contains a domain's value may fail to parse while any domain has a NOT VALID check.
+	// tablesSQL returns the name and unique keys of each replicated table among the data files (tablespaces $1, filenodes $2) in which a transaction
+	// has locked rows. $3 has the relations that it has locked ACCESS EXCLUSIVE, which are included if a file is unknown, since it may have rewritten
+	// them. $4 and $5 have the filenodes and TIDs of the catalog rows that it has updated, and $6 is true if it has replicated DDL.
+	//
+	// "altered" means that other nodes must lock the whole table, since a key's text may not find its row there. DDL can change the meaning of that
+	// text unless its type is built in and is not like regclass. A key that contains a domain's value may fail to parse while any domain has a NOT
+	// VALID check.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
 			'tablespace', a.tablespace::int8, 'node', a.node::int8,
@@ -95,7 +99,8 @@ func (f *Finder) connect(ctx context.Context) error {
 	return err
 }
 
-// begin takes a snapshot, and describes the tables in which txn has row locks. flushed is a WAL position after all updates that the snapshot sees.
+// begin takes a snapshot, and returns the names and unique keys of the tables in which txn has row locks. flushed is a WAL position after all updates
+// that the snapshot sees. Reading the WAL that far shows which version of a locked row is visible, if another transaction has updated it.
 func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, ddl bool) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
@@ -121,7 +126,8 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	batch.ExecPrepared(tablesStatement, [][]byte{
 		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
 	}, nil, nil)
-	// Do not wait for a table lock: whoever blocks it is itself waiting for the captured transaction.
+	// Do not wait for table locks while reading the keys. The committing transaction has locked these tables already, so a read can be blocked only
+	// by a stronger request that is queued behind that transaction, which in turn waits for the read.
 	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil)
 	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
@@ -190,8 +196,8 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	return found, nil
 }
 
-// end releases the snapshot. For each table that was read for the first time, it creates a permanent runner: the routine that runs queries with
-// the rights of the table's owner.
+// end rolls back the transaction in which the keys of locked rows were read. Each read needs a routine that runs it with the rights of the table's
+// owner, and one that a read creates is lost in the rollback. So end then creates a permanent one for each table that was read for the first time.
 func (f *Finder) end(ctx context.Context) error {
 	if f.conn.IsClosed() {
 		f.Close()

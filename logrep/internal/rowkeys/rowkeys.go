@@ -32,8 +32,9 @@ const (
 type Finder struct {
 	cfg  postgres.Config
 	conn *pgconn.PgConn
-	// runners has the OIDs of the tables that were read. The value is true once a permanent runner (a routine with the owner's rights) was
-	// requested for the table, which saves creating one for each query.
+	// runners has the OIDs of the tables in which keys of locked rows were read. A read may run the table owner's code, so it goes through a routine
+	// with only that role's rights. The value is true once the Finder has tried to create that routine permanently, which saves creating it for each
+	// query.
 	runners map[uint32]bool
 }
 
@@ -118,8 +119,9 @@ func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, em
 	return ctx.Err()
 }
 
-// rowLocks groups locks by key columns and strength. found has the rows that existed before the transaction. complete is false if a lock that
-// other nodes need cannot be expressed by a key.
+// rowLocks converts row locks from TIDs to values of a unique key, by which other nodes can lock the same rows, grouped by key columns and strength.
+// found has the key values of the rows that existed before the transaction; only those need locks. complete is false if such a row may be locked but
+// cannot be identified, for example because it has no unique key without a NULL.
 func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool) (rows []mtm.RowLocks, complete bool) {
 	for _, lock := range locks {
 		values, existed := found[lock.TID.String()]

@@ -82,8 +82,8 @@ func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
 // CreateTimeout bounds one attempt to create a slot, which waits for every transaction that is open or prepared.
 const CreateTimeout = 3 * time.Second
 
-// Live returns a row for each of the node's slots that can be read: its name, and how many bytes of WAL are not yet sent to its reader. The
-// second column is NULL if the slot has no reader.
+// Live returns a row for each of the node's usable slots: its name, and how many bytes of WAL are not yet sent to its reader, or NULL if it has no
+// reader. There can be two while the slot is being replaced. A slot that is still being created, or has lost its WAL, is left out.
 func Live(ctx context.Context, conn *pgconn.PgConn, slot string) ([][][]byte, error) {
 	names := Names(slot)
 	return postgres.Query(ctx, conn, "SELECT s.slot_name, (pg_current_wal_flush_lsn() - a.sent_lsn)::text FROM pg_replication_slots s "+

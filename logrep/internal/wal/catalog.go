@@ -31,7 +31,7 @@ type CatalogEntry struct {
 	xid   uint32 // the transaction or subtransaction that made the entry
 }
 
-// XID returns the ID of the transaction or subtransaction that made the entry.
+// XID returns the ID of the transaction or subtransaction that made the catalog write, or other event in the WAL, that e describes.
 func (e CatalogEntry) XID() uint32 { return e.xid }
 
 // MaxCatalogBytes bounds the memory for the catalog entries of one transaction. It allows about four million writes.
@@ -117,8 +117,9 @@ const (
 	maxOwnerless  = 64
 )
 
-// created handles the record that creates a data file. The record has no transaction ID if it is the first record of a subtransaction that
-// already had its locks, as in a second TRUNCATE. The next subtransaction that begins with a catalog update is then taken for the file's owner.
+// created handles the WAL record that creates a data file. A subtransaction that already has its locks, as in a second TRUNCATE, has no ID yet when
+// it writes this record. It gets one with the update of pg_class that follows, so the file is attributed to the next subtransaction that begins with
+// a catalog update.
 func (k *tracker) created(r *record, c *cursor) {
 	e := CatalogEntry{Op: Created, File: c.file(), xid: r.xid}
 	if c.u32() == initFork {
@@ -133,8 +134,9 @@ func (k *tracker) created(r *record, c *cursor) {
 	}
 }
 
-// These constants describe a row of mtm.said in its insert record: 5 bytes of header, 1 of padding, an id of 16 bytes, and two texts. A text of
-// up to 126 bytes has a 1-byte length. A longer text is aligned, and has a 4-byte length. A mark is too short to be compressed.
+// These constants locate the columns of the table mtm.said in an insert record. mtm logs where DDL statements begin and end by rows with markPrefix.
+// A row has 5 bytes of header, 1 of padding, an id of 16 bytes, and the texts prefix and content. A text of up to 126 bytes has a 1-byte length. A
+// longer text is aligned, and has a 4-byte length. These rows are too short to be compressed.
 const (
 	markPrefix   = "mtm.mark"
 	prefixAt     = 5 + 1 + 16 + 1
@@ -143,8 +145,9 @@ const (
 	longTextHead = 3 + 4
 )
 
-// marked handles an insert record. If the row looks like one that mtm's SQL code writes to the table mtm.said, to mark the start or end of a
-// statement or to log a dropped or renamed object, marked adds it to the transaction t.
+// marked checks whether an insert record has a row by which mtm's SQL code logs the start or end of a statement, or a dropped or renamed object. It
+// adds the row to t's catalog entries or to t's renames and drops. It goes by the row's bytes alone, so users of those lists must check that the
+// table is mtm.said, which clients cannot write.
 func (k *tracker) marked(t *Transaction, r *record) {
 	if len(r.blockData) <= contentAt {
 		return

@@ -7,12 +7,13 @@ import (
 	"mtm"
 )
 
-// Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such transactions when they commit without
-// mtm, and so on this node alone. They were not prepared, and lack the marker that mtm writes into each transaction that it commits without PREPARE:
-// a client's that cannot be prepared (held open), or its own for recovery or repair.
+// Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such a transaction if it bypasses mtm, and
+// commits on this node alone: it is not prepared, and has no identifying row or message of mtm. mtm writes one into each transaction that it commits
+// without PREPARE, which are clients' transactions that PostgreSQL cannot prepare, and its own transactions for recovery or repair.
 
-// recoveredPrefix begins the row of mtm.said that identifies a transaction of recovery or repair. openPrefix begins the logical message that
-// identifies a held-open transaction.
+// These prefixes identify, in the WAL, the transactions that mtm commits without PREPARE. recoveredPrefix is in a row that mtm inserts when it
+// applies missed commits or repairs data. openPrefix is in a logical message in a client's transaction that PostgreSQL cannot prepare, as after
+// NOTIFY.
 const (
 	recoveredPrefix = "mtm.recovered"
 	openPrefix      = mtm.OpenPrefix + "\x00"
@@ -21,8 +22,9 @@ const (
 	maxUnsent     = 64
 )
 
-// vouched flags r's transaction as committed by mtm, and not on a direct connection, if r is the marker that mtm writes into a transaction that it
-// does not prepare: a client's that stays open while the other nodes prepare it, or its own for recovery or repair.
+// vouched checks whether r is the row or message by which mtm identifies a transaction that it commits without PREPARE, and flags the transaction as
+// not bypassing mtm. Such a transaction is either a client's that PostgreSQL cannot prepare, as after NOTIFY, or one in which mtm applies missed
+// commits or repairs data.
 func (k *tracker) vouched(r *record) {
 	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(recoveredPrefix))
 	if t := k.owner(r); t != nil && (row || r.holdsOpen()) {
@@ -36,8 +38,8 @@ func (r *record) holdsOpen() bool {
 	return r.manager == managerMessage && len(r.data) > messageHeader && bytes.HasPrefix(r.data[messageHeader:], []byte(openPrefix))
 }
 
-// noteUnsent handles the commit record of a transaction that was not prepared. If the transaction changed large objects without mtm, its end is
-// added to k.unsent.
+// noteUnsent handles the commit record of a transaction that was not prepared. If the transaction bypassed mtm and changed large objects, the change
+// is on this node only. The record's end position is then queued in k.unsent, so that capture can alert the operator.
 func (k *tracker) noteUnsent(r *record) {
 	t := k.open[r.xid]
 	if t == nil || t.vouched || r.end <= k.known || len(k.unsent) == maxUnsent {

@@ -22,13 +22,16 @@ func (s Strength) Mode() mtm.RowLockMode {
 	return [...]mtm.RowLockMode{KeyShare: mtm.ForKeyShare, Share: mtm.ForShare, NoKeyUpdate: mtm.ForNoKeyUpdate, Update: mtm.ForUpdate}[s]
 }
 
-// Bounds on what is kept of one transaction. An entry takes 16 to 32 bytes.
+// These constants bound how many row locks and written row versions the WAL reader remembers for one open transaction. Each takes 16 to 32 bytes.
 const (
-	// MaxRowLocks is how many row locks of a transaction are listed. For further locks, only their files are recorded.
+	// MaxRowLocks is how many row locks of a transaction are remembered one by one, for the other nodes to take. For further locks only the table's
+	// data file is recorded, and the other nodes lock the whole table.
 	MaxRowLocks = 1_000_000
-	// maxUpdates is how many updates of a transaction are remembered, to trace a lock on its own new row version back to the original row.
+	// maxUpdates is how many updates of a transaction are remembered, to trace a lock on its own new row version back to the original version. Only
+	// that one is visible to the session that reads the locked row's key for the other nodes.
 	maxUpdates = 100_000
-	// maxInserts is how many inserts of a transaction are remembered. Forgetting one only costs a lookup that finds nothing.
+	// maxInserts is how many inserts of a transaction are remembered, so that its locks on its own new rows can be ignored. For a forgotten insert,
+	// the locked row's key is looked up in another session, which harmlessly finds no row.
 	maxInserts = 1000
 )
 
@@ -44,11 +47,12 @@ const (
 // mark records that a subtransaction has locked, updated or deleted a row version. An update or delete is recorded only on a version that its
 // transaction has locked.
 type mark struct {
-	owner    *Transaction
-	xid      uint32
-	offset   uint16
-	kind     markKind
-	strength Strength // the mode of the row lock; unset if the entry records an update or a delete
+	owner  *Transaction
+	xid    uint32
+	offset uint16
+	kind   markKind
+	// strength is the mode in which the subtransaction has locked the row version. It is unset if kind is an update or a delete.
+	strength Strength
 }
 
 // version is a row version that a subtransaction has written.
@@ -78,8 +82,9 @@ type lockTable struct {
 	marks  map[page][]mark
 	multis multiCache
 
-	// vacant is the heap page that most recently lost its last recorded row lock, and vacatedBy is the transaction that held it. The page's empty
-	// entry stays in the maps, because a bulk update locks and frees the page again for each of its rows.
+	// vacant is the heap page whose list of row locks has most recently become empty, and vacatedBy is the transaction that held the last lock.
+	// Removing the page from marks and from that transaction's pages is deferred, because a bulk update adds a lock for each row and drops it again
+	// at the row's update.
 	vacant    page
 	vacatedBy *Transaction
 }
@@ -181,7 +186,8 @@ func (l *lockTable) dropLockOfUpdate(p page, update mark) {
 	}
 }
 
-// covers reports whether a change of kind k blocks everything that a row lock of strength s blocks, also on the nodes that apply the change.
+// covers reports whether an update or delete (k) of a row blocks everything that a lock of strength s on the row blocks. The lock then need not be
+// replicated, because applying the change has the same effect on the other nodes.
 func (k markKind) covers(s Strength) bool { return k == markDeleted || k == markUpdated && s < Update }
 
 // changed records an update or a delete. It removes the same subtransaction's locks that the change covers, since they cannot outlive it. So
@@ -205,7 +211,8 @@ func (l *lockTable) changed(p page, change mark) {
 	}
 }
 
-// keep stores left as the recorded row locks and changes of heap page p, after the caller has removed some that belong to transaction t.
+// keep replaces the list of row locks, updates and deletes on heap page p by left, which is what remains after the caller has removed some of
+// transaction t's. It lowers t's count of them accordingly.
 func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	t.locks.marks -= len(l.marks[p]) - len(left)
 	if len(left) == 0 && (p != l.vacant || t != l.vacatedBy) {
@@ -232,8 +239,8 @@ func (l *lockTable) release(t *Transaction) {
 	l.forgetVacant()
 }
 
-// multiCache holds the members of the latest multixacts. The record of a lock on a row with other lockers names only the multixact, which the
-// locking session has just created or read.
+// multiCache holds the members of the latest multixacts, from the WAL records that created them. The record of a lock on a row with other lockers
+// names only a multixact, and its members tell which mode the new locker took. That multixact is usually recent, so a small cache suffices.
 type multiCache struct{ slots [4096]multi }
 
 type multi struct {

@@ -9,8 +9,8 @@ import "bytes"
 // prepareNameAt is the offset of the transaction's name in the data of a PREPARE record.
 const prepareNameAt = 72
 
-// origins inspects a record for a client's use of a replication origin (see Reader.ClientOrigin). It must see each record before the tracker
-// forgets the transaction that the record ends.
+// origins inspects a WAL record for a client's use of a replication origin. A replication stream that filters by origin, to skip what this node
+// applies for others, would lose that client's changes. origins must see each record before the tracker forgets the transaction that the record ends.
 func (k *tracker) origins(r *record) {
 	if r.xid == 0 {
 		return
@@ -32,10 +32,12 @@ func (k *tracker) origins(r *record) {
 	}
 }
 
-// WatchOrigins makes the reader treat only prepared transactions whose names begin with ownPrefix as those of this node's clients. Without the
-// call, it treats all prepared transactions as the clients'.
+// WatchOrigins tells the reader that this node's clients' prepared transactions have names that begin with ownPrefix. ClientOrigin reports a
+// replication origin in those, but not in transactions applied for other nodes, which always have one. Without the call, all prepared transactions
+// count as the clients'.
 func (r *Reader) WatchOrigins(ownPrefix string) { r.tracker.ownPrefix = []byte(ownPrefix) }
 
-// ClientOrigin reports whether the reader has passed the end of a transaction that a stream with "origin = none" would wrongly skip or cut: a
-// client's transaction that has any record with a replication origin, or another that has records both with and without one.
+// ClientOrigin reports whether the reader has passed the end of a transaction whose changes a replication stream with "origin = none" would wrongly
+// omit, in whole or in part. That is a local client's transaction with a replication origin in any record, or any transaction that has records both
+// with and without one.
 func (r *Reader) ClientOrigin() bool { return r.tracker.clientOrigin }

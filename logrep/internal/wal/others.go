@@ -27,11 +27,13 @@ type Others interface {
 // Watch makes the reader report the events of other databases to others.
 func (r *Reader) Watch(others Others) { r.tracker.others = others }
 
-// Passed returns a WAL position up to which the reader has reported all commits in other databases, and all ends of mtm's prepared transactions.
+// Passed returns a WAL position up to which the reader has notified the receiver given to Watch of all commits in databases other than the slot's,
+// and of all commits and rollbacks of mtm's prepared transactions.
 func (r *Reader) Passed() mtm.LSN { return max(r.tracker.passed, r.tracker.known) }
 
-// reportToOthers notifies the watcher k.others if r commits or prepares a writing transaction in another database, or ends one of mtm's prepared
-// transactions. It must see each record before the tracker forgets the transaction that the record ends.
+// reportToOthers notifies k.others if r commits or prepares a writing transaction in a database other than the slot's, so that this database gets
+// decoded too. It also reports the end of each of mtm's prepared transactions. It must be called before the transaction that r ends is removed from
+// k.open.
 func (k *tracker) reportToOthers(r *record) {
 	if k.passed = r.end; k.others == nil {
 		return

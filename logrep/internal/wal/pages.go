@@ -14,7 +14,8 @@ type Blocks struct {
 	Last  uint32 `json:"last"`
 }
 
-// maxGap is how many unwritten blocks a range may enclose, so that interleaved writers do not need a separate range for each block.
+// The blocks of pg_largeobject that a transaction has written are remembered as ranges, which are later scanned for its rows. maxGap is how many
+// other blocks in a row a range may enclose, so that interleaved writers do not need a separate range for each block.
 const (
 	maxGap     = 16
 	rangeBytes = 8
@@ -46,8 +47,8 @@ func (p *Pages) clone() *Pages {
 	return &c
 }
 
-// addPage counts e, an insert or delete in pg_largeobject, in the summary entry at the end of the log. It starts a new summary if the last entry is
-// of another kind or subtransaction.
+// addPage records e, an insert or delete in pg_largeobject, in a transaction's list of catalog writes. To save memory, consecutive ones share one
+// entry with their counts and block ranges. A new entry begins after any other kind of write, or in another subtransaction.
 func (l *catalogLog) addPage(e CatalogEntry) {
 	if n := len(l.entries); n == 0 || l.entries[n-1].Op != Paged || l.entries[n-1].xid != e.xid {
 		l.add(CatalogEntry{Op: Paged, File: e.File, Pages: &Pages{}, xid: e.xid})

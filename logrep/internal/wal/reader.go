@@ -19,7 +19,8 @@ const (
 	fetchTimeout = 30 * time.Second
 	// slackBytes is how far a reader may lag behind in the WAL. Reading that much delays a commit by a fraction of a millisecond.
 	slackBytes = 128 << 10
-	// slackTime is how long the WAL reader may lag behind, so that an unreplicated change of a large object is reported soon after its commit.
+	// slackTime is how long the WAL reader may lag behind, which saves queries while no commit needs it. The limit ensures that the operator is soon
+	// alerted to a change of a large object that has bypassed mtm, which only this reader can detect.
 	slackTime = time.Second
 )
 

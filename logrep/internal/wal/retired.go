@@ -3,8 +3,8 @@ package wal
 import "slices"
 
 // Retirement records that a transaction may have renamed or dropped an object, so that a concurrent transaction which uses the old name cannot be
-// replicated. It comes from an inserted row that looks like one that mtm's event trigger logs in mtm.said, or from a change of a shared catalog, for
-// which no event trigger fires. The caller must check which table File is.
+// replicated. It comes from a row in which mtm's event trigger logs the old name, or from a change of a shared catalog, for which no event trigger
+// fires. The reader matches the row by its bytes alone, so the caller must check that File is mtm's message table mtm.said, or pg_authid.
 type Retirement struct {
 	File File
 	// Message identifies the renamed or dropped object, as the event trigger mtm.retire_names has logged it. It is empty for a change of a shared
@@ -13,12 +13,12 @@ type Retirement struct {
 	xid     uint32 // the transaction or subtransaction that made the change
 }
 
-// retirePrefix is the prefix of the rows in the table mtm.said that log a renamed or dropped object. It must be as long as markPrefix, since both are
-// read at the same offsets of an insert record.
+// retirePrefix is the value of the column prefix in the rows by which mtm's event trigger logs a renamed or dropped object, in the table mtm.said. It
+// must be as long as markPrefix, the value in the rows that delimit DDL statements, since both are read at the same offsets of an insert record.
 const retirePrefix = "mtm.name"
 
-// maxRetirement is the length of the longest message that logs a renamed or dropped object: a digit, a slash, and the names of the object and its
-// schema between blanks.
+// maxRetirement is the greatest length of the text by which the event trigger mtm.retire_names logs a renamed or dropped object. The text has a digit
+// (1 if DDL can name the object without locking it), a slash, and the names of the object and its schema, each between blanks.
 const maxRetirement = 2 + 2*(1+63+1)
 
 // maxRetired is how many of the latest renames and drops of objects are remembered at least, for all committed transactions together and for each

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// RowLock is a lock on a row version that no change by the same transaction covers.
+// RowLock is a row lock that the other nodes must take explicitly, because the transaction has not also updated or deleted the row in a way that
+// blocks as much.
 //
-// Other sessions see one version of each locked row that existed before the transaction, and that version is listed. A lock on the transaction's
-// own new version is reported on the version that it replaces, and FOR KEY SHARE follows other transactions' updates. The list may also have
-// versions that nobody sees. Their TIDs may have been reused, so the list may name more rows than are locked.
+// TID is the version of the row that other sessions see. So a lock on the transaction's own new version is reported on the version that it replaces,
+// and FOR KEY SHARE follows other transactions' updates. Transaction.RowLocks may also return versions that nobody sees. Their TIDs may have been
+// reused, so it may name more rows than are locked.
 type RowLock struct {
 	TID      TID
 	Strength Strength
@@ -22,8 +23,8 @@ type FileLocks struct {
 	Rows []RowLock // the locked row versions with their lock modes, sorted by TID
 	// Partial is true if the transaction had more than MaxRowLocks locks, so that Rows lacks some.
 	Partial bool
-	// Untraced is true if the transaction made too many updates to remember. A FOR UPDATE lock on a version that no other session sees may then
-	// be a lock on an existing row, which the transaction has updated.
+	// Untraced is true if the transaction made too many updates to remember. A FOR UPDATE lock on a version that no other session sees is normally on
+	// a newly inserted row, and can be ignored. Now it may be on an updated row that cannot be identified, so other nodes must lock the whole table.
 	Untraced bool
 }
 
@@ -84,8 +85,8 @@ func (t *Transaction) locksOn(p page) map[uint16]RowLock {
 	return locks
 }
 
-// ownVersions maps each row version that t is known to have written to the version that the row had before t, or to the zero TID if t inserted
-// it.
+// ownVersions maps each row version that t has written to the version that the row had before t, or to the zero TID if t inserted it. It serves to
+// find the locked version that other sessions can see. Writes beyond maxUpdates and maxInserts were not remembered, and are missing.
 func (t *Transaction) ownVersions() map[place]TID {
 	replaced := make(map[place]TID, len(t.locks.written))
 	for _, v := range t.locks.written {
@@ -100,8 +101,8 @@ func (t *Transaction) ownVersions() map[place]TID {
 	return replaced
 }
 
-// onExistingRow moves a lock on the transaction's own row version to the version that other sessions see. needed is false if they see no version
-// of the row, or if the transaction's update covers the lock.
+// onExistingRow returns lock with the TID that other sessions see, if it is on a row version that the transaction wrote itself. needed is false if
+// the other nodes need not take the lock: the transaction has inserted the row, or applying its update blocks as much as the lock does.
 func onExistingRow(lock RowLock, file File, replaced map[place]TID) (_ RowLock, needed bool) {
 	old, own := replaced[place{file, lock.TID}]
 	if !own {

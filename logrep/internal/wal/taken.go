@@ -33,8 +33,9 @@ func (l *takenLog) add(lock TakenLock) {
 	l.locks = append(l.locks, lock)
 }
 
-// Taken lists t's row locks within span, in WAL order. A lock on a version that t wrote is reported on the version that it replaced, which other
-// sessions see. If whole is false, the earliest locks from span.Since on are missing.
+// Taken lists, in WAL order, the row locks that t took from position span.Since on, and from span.Earlier on those at least as strong as
+// span.Weakest. A lock on a version that t wrote is reported on the version that it replaced, which other sessions see. Only t's latest locks are
+// remembered: whole is false if some from span.Since on were forgotten.
 func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 	first, _ := slices.BinarySearchFunc(t.taken.locks, span.Earlier, func(l TakenLock, at mtm.LSN) int {
 		if l.at < at {
@@ -51,8 +52,8 @@ func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 		if l.at >= span.Since {
 			return t.aborted[l.XID] && !span.Undone
 		}
-		// An update may lock its row, but carries only FOR KEY SHARE over to the new version. So a stronger lock on the new version has its own
-		// record.
+		// Omit an earlier lock on a row version that t has since updated, unless FOR KEY SHARE is wanted: the update itself may have taken it. An
+		// update carries only FOR KEY SHARE over to the new version, so any stronger lock on that version has its own record, and is listed.
 		passed := updated[place{l.File, l.TID}] && !l.multi && span.Weakest > mtm.ForKeyShare.Mode()
 		return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest || passed
 	})

@@ -53,15 +53,16 @@ type tracker struct {
 	lastXID uint32
 	last    *Transaction // the top-level transaction of the latest WAL record that was looked up, as a cache
 
-	// ownerless has the creations of data files whose WAL records have no transaction ID, until a later catalog update shows which subtransaction
-	// made them.
+	// ownerless has the creations of data files whose WAL records have no transaction ID, as in a repeated TRUNCATE. Each is attributed to the next
+	// subtransaction that begins with a catalog update, so that the update is recognized as only assigning the new file.
 	ownerless []CatalogEntry
 	// retired has the renames and drops of objects by committed transactions, to find the open transactions that may have used the old names.
 	retired retiredLog
 
 	// known is the slot's confirmed position when the reader started. The reader has seen every transaction that ends later from its first record on.
 	known mtm.LSN
-	// unsent has the end positions of the transactions that committed changes of large objects on this node alone, until they are reported.
+	// unsent has the end positions of the transactions that bypassed mtm and committed changes of large objects on this node alone. Capture fetches
+	// them with Reader.Unsent, and alerts the operator that the nodes differ.
 	unsent []mtm.LSN
 
 	// ownPrefix begins the names of the transactions that this node prepares for its own clients, as opposed to those that it applies for other

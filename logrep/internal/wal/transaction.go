@@ -16,14 +16,14 @@ type Transaction struct {
 	taken     takenLog
 	exclusive []exclusiveLock
 	catalog   catalogLog
-	// vouched is true if the WAL shows that mtm commits this transaction without preparing it: it is a client's transaction that stays open while the
-	// other nodes prepare it, or mtm's own for recovery or repair.
+	// vouched is true if the WAL shows that this transaction does not bypass mtm, although it will commit without PREPARE. It is either a client's
+	// transaction that PostgreSQL cannot prepare, as after NOTIFY, or one in which mtm applies missed commits or repairs data.
 	vouched  bool
 	prepared bool
 
 	retires retiredLog
-	// retiredBefore is how many renames and drops of objects other transactions had committed when this transaction wrote its first WAL record. Later
-	// ones are concurrent with this transaction, and may invalidate names that it has used.
+	// retiredBefore is how many committed renames and drops of objects the reader had seen since its start, when this transaction wrote its first WAL
+	// record. Later ones are concurrent with this transaction, and may invalidate names in its DDL or in its regclass and enum values.
 	retiredBefore int
 }
 
