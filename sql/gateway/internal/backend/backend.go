@@ -19,7 +19,8 @@ type Owner uint8
 // The possible receivers of PostgreSQL's response to a message.
 const (
 	Client Owner = iota
-	// Exposed responses go to the gateway, except that an error goes to the client, because PostgreSQL skips the client's messages after it.
+	// Exposed marks a message that the gateway sends among the client's. The gateway consumes a successful response, but an error goes to the client,
+	// because PostgreSQL skips the client's messages after it.
 	Exposed
 	Gateway
 )
@@ -54,7 +55,7 @@ type Traits uint8
 
 // The flags that a client's message can have.
 const (
-	// Reads marks a statement whose text shows no write, whatever its command tag suggests.
+	// Reads marks a statement whose text shows no write. COPY TO needs the flag, because its command tag is the same as that of COPY FROM.
 	Reads Traits = 1 << iota
 	// Chains marks a statement that ends a transaction block and begins the next (COMMIT AND CHAIN).
 	Chains
@@ -102,8 +103,8 @@ type Line struct {
 
 // The names that the gateway reserves for its own portal and prepared statements.
 const (
-	// ownPortal is the portal of the gateway's statements. It is closed after each statement, so that a response is still outstanding if an error
-	// follows the CommandComplete.
+	// ownPortal is the portal in which the gateway runs its own statements. A Close follows each Execute. An error that arrives after the
+	// CommandComplete then takes the place of the CloseComplete, and is not attributed to the next statement.
 	ownPortal = "_mtm_portal"
 	once      = "_mtm_once"
 	// Missing names a prepared statement that never exists. The gateway raises its own errors by binding this name. PostgreSQL then fails the
@@ -160,7 +161,8 @@ func (l *Line) AddStep(step plan.Step, owner Owner) {
 	}
 	portal := ownPortal
 	if step.Flags&plan.Ends != 0 {
-		// A failed statement may have left ownPortal open, so use the unnamed portal.
+		// A statement such as ROLLBACK may follow a failed one, whose Close PostgreSQL skipped. Binding the gateway's named portal would then fail as
+		// a duplicate, so use the unnamed portal.
 		portal = ""
 	}
 	l.out = wire.AppendExecute(wire.AppendBind(l.out, portal, name, step.Params...), portal)
@@ -205,7 +207,7 @@ func (l *Line) AddSync(owner Owner) {
 // Release allows all messages that were queued so far to be written to PostgreSQL. Until then, they only collect in the buffer.
 func (l *Line) Release() { l.released = len(l.out) }
 
-// Due returns the number of released bytes that wait to be written to PostgreSQL.
+// Due returns how many buffered bytes may be written to PostgreSQL now: those of the messages that were queued before the last call of Release.
 func (l *Line) Due() int { return l.released }
 
 // maxSpare bounds the buffer that is kept between writes, in bytes.

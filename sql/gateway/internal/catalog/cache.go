@@ -34,11 +34,11 @@ type Cache struct {
 	audited atomic.Bool
 	// begun counts the refreshes of the cached catalog that have started. A refresh sees all DDL that was committed before its start.
 	begun atomic.Uint64
-	// flushed is the serial number of the last catalog refresh that succeeded. Settle uses it to tell whether a refresh that began after its call has
-	// finished.
+	// flushed is the serial number of the last catalog refresh that succeeded. A caller that must see all DDL committed so far (Settle) needs no
+	// refresh of its own if one that began after its call has succeeded.
 	flushed atomic.Uint64
-	// lookAt is the earliest time, in Unix nanoseconds, of the next refresh for catalog changes that leave the catalog's Version unchanged, such as
-	// ANALYZE. It limits how often such changes are read.
+	// lookAt is the earliest time, in Unix nanoseconds, at which the cache may next be refreshed for catalog changes that are not replicated DDL,
+	// such as ANALYZE or temporary tables. It limits how often those frequent changes are read.
 	lookAt atomic.Int64
 }
 
@@ -61,7 +61,8 @@ const (
 	// flushLimit bounds the wait for the log of catalog changes to catch up with committed DDL. After a timeout, all objects are read instead of only
 	// the changed ones.
 	flushLimit = time.Second
-	// lookEvery is how often the Cache reads changes that bring no new Version: temporary objects, ANALYZE, and DDL that bypassed the gateway.
+	// lookEvery is how often, at most, the Cache reads catalog changes that are not replicated DDL: temporary objects, ANALYZE, and DDL that bypassed
+	// the gateway. Replicated DDL is read at the next use of the Cache.
 	lookEvery = time.Second
 )
 
@@ -169,11 +170,11 @@ func (c *Cache) Events() graph.Facts {
 
 // Lessons is what the gateway infers when PostgreSQL refuses to prepare a transaction for a reason that the cached catalog did not predict.
 type Lessons struct {
-	// Suspects are the functions that the transaction called. Until the catalog changes, transactions that call them commit without PREPARE
-	// TRANSACTION (they are held open).
+	// Suspects are the functions that the refused transaction called, one of which presumably made PREPARE TRANSACTION fail. Until the catalog
+	// changes, transactions that call them are not prepared, but stay open until the cluster has decided their commit.
 	Suspects []string
-	// Wary is true if the transaction sent a notification. The cause may be a trigger whose creation bypassed the gateway, so the catalog is read
-	// again.
+	// Wary is true if PREPARE TRANSACTION failed because of a NOTIFY that the gateway did not predict. The cached catalog may lack the trigger that
+	// sent it, if that was created on a direct connection, so the catalog is read again to predict the next one.
 	Wary bool
 }
 
@@ -198,7 +199,8 @@ type Check uint8
 
 // The sets of commits that are checked for writes to system catalogs: none, some or all.
 const (
-	// CheckNone means that no commit calls mtm.check_commit(), which does not exist before the cluster is created.
+	// CheckNone means that no commit is checked for writes to system catalogs, because the SQL function that detects them, mtm.check_commit(), does
+	// not exist before the cluster is created.
 	CheckNone Check = iota
 	// CheckSuspect means that a commit calls mtm.check_commit(), which detects writes to system catalogs, only if its transaction may have made such
 	// a write. This is the normal case.
@@ -227,5 +229,6 @@ func (c *Cache) Check() Check {
 	return CheckNone
 }
 
-// Uninstalled records that schema mtm was dropped from the database, so that the next commit looks up again which of its functions exist.
+// Uninstalled records that the database has no schema mtm any more. The next commit then looks up again whether mtm's SQL functions exist, instead of
+// calling a missing one and failing.
 func (c *Cache) Uninstalled() { c.audited.Store(false) }

@@ -15,8 +15,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// PostgreSQL runs the query of a cursor WITH HOLD during COMMIT. The transaction is read-only by then, and a function that traps errors
-// would hide that it could not write. So such a COMMIT is refused unless each query is known not to reach both a trap and a write.
+// PostgreSQL runs the query of a cursor WITH HOLD during COMMIT, too late for its writes to be replicated. The gateway therefore makes the
+// transaction read-only first, but a function that traps errors would hide that it could not write. So such a COMMIT is refused unless each query is
+// known not to reach both an exception handler and a write.
 //
 // PostgreSQL supplies the text of each cursor's query, whoever declared it. The code that a query reaches is looked up in the committed catalog. If
 // the transaction has itself changed code, that catalog is out of date, so the queries are assumed to reach everything.
@@ -26,7 +27,8 @@ type heldCursors struct {
 	// Texts has, in hexadecimal, the query string that declared each cursor, which may contain other statements too. An entry is nil if the string
 	// is too long to analyze.
 	Texts []*string
-	// Touched has the types that the transaction has changed, and all objects on which its new definitions depend.
+	// Touched has the types that the transaction has changed, and the objects on which its new tables, defaults, triggers and the like depend. The
+	// cached catalog lacks these uncommitted dependencies, so a cursor's query is assumed to run the code of all of them.
 	Touched []address
 	// ChangesCode is true if the transaction has created, altered or dropped something other than tables and their parts.
 	ChangesCode bool
@@ -45,8 +47,8 @@ var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
-// tableParts lists the system catalogs that describe tables and their parts, such as defaults and triggers, and large objects. A new row in one of
-// them cannot make a query run new code, except through the objects that the row depends on.
+// tableParts lists the system catalogs that describe tables and their parts, such as defaults and triggers, and large objects. If a transaction's DDL
+// changed only these, the cached catalog still shows what code its cursors WITH HOLD can run, given the objects that the new rows depend on.
 const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
 	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace,pg_catalog.pg_largeobject}'::pg_catalog.regclass[]::pg_catalog.oid[]"
 
@@ -81,8 +83,8 @@ var ErrHeldTrap = &mtm.Error{
 		"Change functions and views, and drop constraints, in another transaction.",
 }
 
-// CheckHeldCursors returns an error if the queries of a transaction's cursors WITH HOLD could silently lose writes at COMMIT. answer is the result
-// of HeldCursorsSQL.
+// CheckHeldCursors returns an error if the query of a cursor WITH HOLD could silently lose writes. That query runs during COMMIT, after the gateway
+// has made the transaction read-only, so a function that traps errors would hide its failed write. answer is the result of HeldCursorsSQL.
 func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	var held heldCursors
 	if err := json.Unmarshal([]byte(answer), &held); err != nil {
@@ -152,7 +154,8 @@ func (r *Snapshot) ofCursors(hexadecimal string) (found graph.Facts) {
 		}
 	}
 	if !declared || strings.Contains(text, `\`) {
-		// The meaning of a backslash depends on the settings that the session had when it sent the text.
+		// Analyze the whole query string. If it has a backslash, the split into statements may be wrong, because the meaning of a backslash depends
+		// on settings such as standard_conforming_strings at the time when the client sent the string.
 		return r.Of(statement.ReadCode(text))
 	}
 	return found

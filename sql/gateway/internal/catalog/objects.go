@@ -25,8 +25,9 @@ const (
 	temporarySQL = `SELECT unnest(ARRAY[objid, (SELECT typarray FROM pg_type WHERE (tableoid, oid) = (classid, objid))]) FROM pg_depend
 		WHERE refclassid = 'pg_namespace'::regclass AND refobjid = $1`
 
-	// namesSQL selects a nameRow for each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It adds the tables
-	// that inherit from those objects, because a child whose parent has no columns may be missing from the log of changes.
+	// namesSQL selects the kind, name and properties of each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It
+	// adds the inheritance children of those tables: changed objects are learned from the cache invalidations in the WAL, which may not name a child
+	// whose parent has no columns.
 	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema) FROM (
 			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(

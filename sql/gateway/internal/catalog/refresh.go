@@ -13,13 +13,14 @@ import (
 
 // Log reports which catalog objects have changed.
 type Log interface {
-	// Flush waits until the log contains every catalog change that is committed now.
+	// Flush waits until this log of catalog changes, which is filled by reading PostgreSQL's WAL, has caught up with every commit so far.
 	Flush(ctx context.Context) error
 	// Since returns the changes after the given mark, in all databases, and the mark of the last change. whole is false if some are missing.
 	Since(mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool)
 	// Mark returns the position of the last known change.
 	Mark() mtm.CatalogMark
-	// Settling reports whether DDL may have committed that the Version does not reflect yet. Call Settling before reading the Version.
+	// Settling reports whether a commit of DDL is in progress, so that PostgreSQL may show new definitions before the catalog's change marker
+	// (Version) has moved. Call Settling before reading the Version; in the other order, a commit that ends between the two calls is missed.
 	Settling() bool
 }
 
@@ -82,7 +83,8 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 // Private holds a session's temporary objects, which the shared Snapshot leaves out.
 type Private struct {
 	objects map[uint32]*graph.Object
-	// over and is cache the last merge of a session's temporary objects into the shared catalog: over is the shared catalog, and is the result.
+	// These fields cache the last result of Over, which adds the session's temporary objects to the catalog that all sessions share. The field "over"
+	// is the shared catalog that was used, and the field "is" has the combined one.
 	over, is *Index
 }
 

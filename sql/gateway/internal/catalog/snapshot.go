@@ -30,7 +30,8 @@ type Snapshot struct {
 	// builtins has the side effects of PostgreSQL's built-in functions, such as sending a notification, by OID. It is nil if the catalog was never
 	// read.
 	builtins map[uint32]statement.Effects
-	// suspects names the functions that are assumed to make a transaction unpreparable (see Lessons).
+	// suspects names the functions that a transaction had called when PostgreSQL unexpectedly refused to prepare it. Other callers of these functions
+	// are assumed to be unpreparable too.
 	suspects []string
 	// lockingViews has the locking clauses of views and rules, by relation name.
 	lockingViews map[string]statement.Clauses
@@ -70,10 +71,12 @@ func (x *Index) with(objects map[uint32]*graph.Object) *Index {
 	return x
 }
 
-// Settled reports whether no DDL can have committed since r was read, so that PostgreSQL has used no definition that r lacks.
+// Settled reports whether no DDL can have committed since r was read. If so, the statements that ran meanwhile used only the functions, views and
+// triggers that r describes, and predictions from r hold.
 func (r *Snapshot) Settled() bool { return r.Follows() && r.settled() }
 
-// Follows reports whether r was refreshed from a log of all catalog changes. If not, r may lack relations.
+// Follows reports whether r is kept up to date from the WAL's record of all catalog changes, and its last refresh succeeded. If not, r may lack
+// relations, such as those created on a direct connection, and cannot predict which ones a transaction uses.
 func (r *Snapshot) Follows() bool { return r.settled != nil && !r.unread }
 
 // Outdated reports whether the catalog may have changed since r was read. It returns false for a nil or never-read Snapshot.
@@ -105,8 +108,8 @@ func (r *Snapshot) Settings(code statement.Code) []string {
 	return slices.Compact(names)
 }
 
-// Unprepares reports whether reading or writing (as how says) the relation runs code that makes PREPARE TRANSACTION fail. Code that only a further
-// write would fire does not count.
+// Unprepares reports whether reading or writing (as how says) the relation runs code that makes PREPARE TRANSACTION fail, such as a trigger that
+// notifies. If that code writes other tables, their triggers do not count.
 func (x *Index) Unprepares(oid uint32, how graph.Kind) bool {
 	leads := func(to graph.Node) bool { return x.At(to).Direct&statement.Unpreparable != 0 }
 	return slices.ContainsFunc(x.From(graph.Node{Kind: graph.Use, OID: oid}), leads) ||

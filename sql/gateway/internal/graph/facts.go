@@ -8,8 +8,8 @@ type Facts struct {
 	// Direct has the side effects, such as writing or taking an advisory lock, that the SQL code is likely to have: its own, and those of the
 	// functions that it calls and the views that it reads. Those of the triggers that it may fire are kept apart, in Fired.
 	Direct statement.Effects
-	// Fired has the side effects, such as sending a notification, that the SQL code has only possibly: those of triggers, rules and defaults that its
-	// writes may run, and those of objects whose name in the code may be a mere column name.
+	// Fired has the side effects, such as sending a notification, that a statement or function may have but often does not. They come from the
+	// triggers, rules and defaults of the tables that it writes, and from views whose name appears where it may just as well be a column's.
 	Fired    statement.Effects
 	Commands statement.Commands
 	// Refused is true if the code may call a built-in function that fails in a read-only transaction.
@@ -22,11 +22,13 @@ func (f Facts) All() statement.Effects { return f.Direct | f.Fired }
 // May reports whether the code may have any of the effects e. Code that cannot be analyzed (statement.Obscure) may have every effect.
 func (f Facts) May(e statement.Effects) bool { return f.All()&(e|statement.Obscure) != 0 }
 
-// Runs reports whether the code may run any of the commands c. Code that cannot be analyzed may run every command.
+// Runs reports whether the statement or function that f describes may run any of the SQL commands flagged in c, such as LISTEN or setval(). Code that
+// cannot be analyzed may run every command.
 func (f Facts) Runs(c statement.Commands) bool { return f.Commands&c != 0 || f.May(0) }
 
-// LosesWrites reports whether the code could try to write in a read-only transaction without a visible error: an exception handler may trap the
-// error, and PostgreSQL 15 raises none for large objects.
+// LosesWrites reports whether the statement or function that f describes could lose a write unnoticed in a read-only transaction, which is how the
+// gateway runs reads. An exception handler may trap the read-only error, and PostgreSQL 15 allows writes to large objects there, which would not be
+// replicated.
 func (f Facts) LosesWrites() bool {
 	return f.May(statement.WritesLarge) || f.May(statement.Undoes) && (f.Refused || f.May(statement.Writes))
 }

@@ -19,9 +19,10 @@ type Function struct {
 	Trigger  bool
 	// Unary is true if the function can be called with one argument, and therefore also in field notation (x.f).
 	Unary bool
-	// OfRow is true if the function's first argument can be a row.
+	// OfRow is true if the function's first argument can be a row, so that what looks like a column reference (t.name) may be a call of the function.
 	OfRow bool
-	// TakesText is true if an argument is a text, a name or a relation, which a C function might run or read.
+	// TakesText is true if the function has a parameter of a type such as text, name or regclass. A C function might run such an argument as SQL, or
+	// read the table that it names.
 	TakesText bool
 }
 
@@ -30,9 +31,9 @@ func (f Function) Compiled() bool {
 	return f.Language == "" || f.Language == "c" || f.Language == "internal"
 }
 
-// repeatable lists name prefixes of the built-in volatile functions that are safe to call again after a rollback: they only read, are rolled back,
-// or merely leave a gap in a sequence. Every other volatile built-in, including those of future versions, gets statement.Lingers. Advisory lock
-// functions have separate effects.
+// repeatable lists name prefixes of the built-in volatile functions that are safe to call again after a rollback: they only read, are rolled back, or
+// merely leave a gap in a sequence. Every other volatile built-in, including those of future versions, is assumed to do something that no rollback
+// undoes (statement.Lingers), so its statement is never retried. Advisory lock functions are listed because they are tracked separately.
 var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr gen_random_uuid gin_ lastval nextval random setseed setval timeofday txid_ uuid
 	lo_close lo_creat lo_from_bytea lo_get lo_import lo_lseek lo_open lo_put lo_tell lo_truncate lo_unlink loread lowrite plpgsql_
 	pg_advisory_ pg_try_advisory_ pg_available_ pg_blocking_pids pg_clear_ pg_collation_ pg_control_ pg_current_ pg_database_ pg_export_snapshot
@@ -60,7 +61,8 @@ func (f Function) Read(source string) (code statement.Code) {
 		}
 	case slices.Contains(knownSymbols, source):
 		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" {
-			// The trigger arguments of these two functions name relations, which the graph cannot list.
+			// The contrib triggers autoinc and check_primary_key use relations that their trigger arguments name. The gateway does not read those
+			// arguments, so it cannot predict which relations are used.
 			code.Commands = statement.Unlisted
 		}
 	case strings.HasPrefix(source, "dblink_"): // dblink runs SQL in another session, which a rollback does not undo
@@ -101,7 +103,9 @@ func (f Function) Object(code statement.Code) *Object {
 	}
 	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
 	if f.Language == "" {
-		o.Traits = 0 // the traits of a built-in count for the objects that use it
+		// A built-in exists in every database, so a property such as taking advisory locks is recorded on the user's objects that call it instead.
+		// Otherwise every database would seem to have such code.
+		o.Traits = 0
 		switch name {
 		case "set_config", "pg_logical_emit_message":
 			// A call of set_config or pg_logical_emit_message is not looked up by name, because the lexer derives its side effects from its
@@ -135,7 +139,8 @@ func TraitsOf(effects statement.Effects) (traits Traits) {
 
 // Pseudo-functions, which represent effects that belong to no real function. No real function has these OIDs.
 var (
-	// NamedDraw represents a call of nextval() whose sequence is known.
+	// NamedDraw is the dependency graph's node for nextval() with a constant sequence name. Unlike nextval() of a computed name, it still lets the
+	// gateway predict which sequences a transaction uses.
 	NamedDraw = Node{Kind: Call, OID: 1}
 	// ForeignServer represents access to a foreign server. Every foreign table has an edge to it.
 	ForeignServer = Node{Kind: Call, OID: 2}

@@ -23,29 +23,39 @@ type Kind byte
 // The kinds of nodes in the dependency graph. A relation has one node for each kind of access, and some kinds imply others: inserting or updating
 // (Fill, Change) implies writing (Write), which implies mentioning the relation (Use).
 const (
-	// Call is a function that is called.
+	// Call is the kind of dependency graph node that stands for a function which SQL code may call.
 	Call Kind = 'f'
-	// Use is a relation that is mentioned. It leads to the relation's view query, its policies and the types of its columns.
+	// Use is the kind of dependency graph node for a relation that SQL code mentions in any way. Its edges lead to what may run then: the relation's
+	// view query, its policies and the code of its columns' types.
 	Use Kind = 'u'
 	// Write is a relation whose rows are written. It leads to the relation's triggers, rules and checks, and the functions in its defaults.
 	Write Kind = 'w'
-	// Fill is a relation that code names as the target of a write. It leads to the sequences in the relation's defaults.
+	// Fill is the kind of dependency graph node for a table that SQL code names as the target of a write. Its edges lead to the sequences that the
+	// table's column defaults may use.
 	Fill Kind = 'd'
-	// Change is a relation whose rows are updated or deleted. It leads along the foreign keys that reference the relation.
+	// Change is the kind of dependency graph node for a table whose rows are updated or deleted. Its edges lead to the tables that reference it by
+	// foreign keys, which PostgreSQL then reads or writes too.
 	Change Kind = 'c'
-	// Scan is a relation whose rows are read by the session's own backend, never by parallel workers, so that its statistics counters show the read.
+	// Scan is the kind of dependency graph node for a table that only the session's own backend reads, never a parallel worker. The session's
+	// statistics counters then show whether a serializable transaction really read the table.
 	Scan Kind = 's'
-	// Query is a relation whose rows a query reads, possibly in parallel workers, whose reads the session's statistics counters do not show.
+	// Query is the kind of dependency graph node for a table that a query reads, possibly in parallel workers. The session's statistics counters omit
+	// the workers' reads, so they cannot prove that a serializable transaction did not read the table.
 	Query Kind = 'q'
-	// Heirs leads to the partitions and inheritance children of a table, which are treated like the table itself.
+	// Heirs is the kind of dependency graph node whose edges lead from a table to its partitions and inheritance children. Reading or writing the
+	// table counts as reading or writing those too.
 	Heirs Kind = 'h'
-	// Type is a data type. It leads to the type's checks, casts and operators.
+	// Type is the kind of dependency graph node for a data type. Its edges lead to the code that using the type may run: its checks, casts and
+	// operators.
 	Type Kind = 't'
-	// Field is an operator, or a function that is called in field notation (x.f).
+	// Field is the kind of dependency graph node for code that SQL runs without the syntax of a call: an operator, or a function in field notation
+	// (x.f).
 	Field Kind = 'o'
-	// Events is the node that stands for an event such as DDL. Its edges lead to the functions of the user's event triggers.
+	// Events is the kind of the one node that stands for events such as DDL in the dependency graph of database objects. Its edges lead to the
+	// functions of the user's event triggers.
 	Events Kind = 'e'
-	// Anywhere leads to code that any statement may run without naming it: user-defined casts and standard operators between built-in types.
+	// Anywhere is the kind of the one dependency graph node that every statement is assumed to use. Its edges lead to code that may run without being
+	// named: user-defined casts and standard operators between built-in types.
 	Anywhere Kind = '*'
 )
 
@@ -83,13 +93,14 @@ type Object struct {
 	Edges  []Edge
 	Traits Traits
 	Code   *statement.Code // the summary of a function's body; nil for other objects
-	// Refused is true for a built-in or C function that is assumed to fail in a read-only transaction.
+	// Refused is true for a built-in or C function, such as nextval(), that PostgreSQL presumably refuses in a read-only transaction. Its body cannot
+	// be analyzed, so that is inferred from its being volatile and parallel unsafe.
 	Refused bool
 }
 
-// Replaces reports whether old, the previous object with this OID, is a user-defined function, type or operator. PostgreSQL alters those without
-// waiting for the transactions that use them. For a type, Replaces also copies the old names to o, because an already compiled function keeps using
-// the type under them. Both o and old may be nil.
+// Replaces reports whether putting o in the place of old, the cached object with the same OID, redefines a user's function, type or operator.
+// PostgreSQL alters those without waiting for their users, so the caller must distrust its predictions for open transactions. For a type, Replaces
+// also copies the old names to o, because an already compiled function keeps using the type under them. Both o and old may be nil.
 func (o *Object) Replaces(oid uint32, old *Object) (code bool) {
 	if old == nil || oid < firstUserOID {
 		return false
@@ -151,8 +162,8 @@ func (g *Graph) With(objects map[uint32]*Object) *Graph {
 	return &next
 }
 
-// tally adds by (1 or -1) to the graph's counts of objects with each of o's properties, as o enters or leaves the graph. It returns o's edges. o may
-// be nil.
+// tally adds by (1 or -1) to the number of objects that have each of o's Traits, such as being temporary, as the relation or function o enters or
+// leaves the dependency graph. It returns o's edges. o may be nil.
 func (g *Graph) tally(o *Object, by int) []Edge {
 	if o == nil {
 		return nil

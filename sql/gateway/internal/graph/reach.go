@@ -6,23 +6,24 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reach summarizes the code and the relations that are reachable from one node.
+// Reach summarizes what using one function, relation or name may lead to, through any chain of calls, views, triggers and foreign keys: the side
+// effects, and the relations and sequences that may be used.
 type Reach struct {
 	Facts
 	// Settings names the settings that the code is known to change for the session.
 	Settings []string
-	// Relations has the OIDs of the reached relations, by kind of access. The lists are complete unless the code is statement.Unlisted or
-	// statement.Obscure.
+	// Relations has the OIDs of the tables and views that using one function or relation may access in turn, by kind of access, such as read or
+	// write. The lists are incomplete if some code on the way computes relation names (statement.Unlisted) or cannot be analyzed (statement.Obscure).
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
-	// Traits has the properties, such as being temporary, of all relations that the code may use. A deferrable trigger (Defers) counts only if its
-	// table may be written.
+	// Traits combines the properties of all relations that using one function or relation may access in turn. From them a commit learns whether to
+	// expect temporary tables or deferred triggers. A deferrable trigger (Defers) counts only if its table may be written.
 	Traits Traits
 }
 
-// Roots calls visit for each name in the SQL code that may mean a function, relation or operator; a search of the graph starts from these. likely is
-// false if the name's position makes that meaning improbable, as when it may be a mere column name.
+// Roots calls visit for each name in the SQL code that may mean a function, relation or operator. Following the dependencies of these objects yields
+// all that the code may run. likely is false if the name's position makes that meaning improbable, as when it may be a mere column name.
 func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	each := func(kind Kind, names []string, likely bool) {
 		for _, name := range names {
@@ -39,8 +40,8 @@ func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	visit(Node{Kind: Anywhere}, true)
 }
 
-// Sources calls visit for each name of a relation whose rows the SQL code may read. These nodes serve only to list the relations that are read, and
-// add no side effects.
+// Sources calls visit for each name of a relation whose rows the SQL code may read. Callers use these names only to list the tables that a
+// transaction may have read; the side effects of the code come from Roots.
 func Sources(code *statement.Code, visit func(n Node)) {
 	for _, name := range code.Queried {
 		visit(Node{Kind: Query, Name: name})
@@ -50,12 +51,13 @@ func Sources(code *statement.Code, visit func(n Node)) {
 	}
 }
 
-// ofRelation reports whether nodes of kind k are relations.
+// ofRelation reports whether k stands for an access to a relation, such as a read or a write, as opposed to a function, a type or an operator.
 func (k Kind) ofRelation() bool {
 	return k == Use || k == Write || k == Fill || k == Change || k == Scan || k == Query
 }
 
-// stored returns the key under which the edges of n are kept. All kinds of access to a relation's name share one list, under Use.
+// stored returns the key under which the dependency graph keeps the edges that start at n. A relation's name means the same relations whether it is
+// read or written, so its edges are kept only once, under the kind for any mention (Use).
 func (n Node) stored() Node {
 	if n.OID == 0 && n.Kind.ofRelation() {
 		n.Kind = Use
@@ -84,21 +86,22 @@ func sorted[T uint32 | string](list []T) []T {
 	return slices.Clip(slices.Compact(list))
 }
 
-// way says how the walk reached a node, and thus how certain it is that the node's code runs. Each value is one bit.
+// way says how a search through the dependencies of SQL code arrived at a function or relation, such as by a direct call or through a trigger, and
+// thus how certain it is to be used. Each value is one bit.
 type way uint8
 
 const (
 	direct way = 1 << iota
-	// anywhere marks code that any statement may run without naming it, such as a user-defined cast. A write in such code is not predicted, and is
-	// left for default_transaction_read_only to catch; otherwise every read would need a transaction block.
+	// anywhere marks code that any statement may run without naming it, such as a user-defined cast. A write in such code is not predicted, or else
+	// the gateway would wrap every read in a writable transaction block to replicate it. default_transaction_read_only catches that write instead.
 	anywhere
-	// fired marks code that only possibly runs: the triggers and rules of a written table, or an object whose name is computed or may be a mere
-	// column.
+	// fired marks code that only possibly runs: the triggers and rules of a written table, or an object that is matched only by a name computed at
+	// run time, or by a word that may just as well name a column.
 	fired
 )
 
-// As returns the side effects f unchanged if likely is true, that is, if the name in the SQL text probably means the object that has them. Otherwise
-// it downgrades them from likely (Direct) to merely possible (Fired).
+// As returns f, the side effects of an object whose name appears in some SQL text, unchanged if the name likely means that object. Otherwise it
+// downgrades them from likely (Direct) to merely possible (Fired), which are too uncertain to make the gateway run a read as a write.
 func (f Facts) As(likely bool) Facts {
 	if likely {
 		return f
@@ -132,7 +135,8 @@ func (w *walker) visit(n Node, by way) {
 		w.function(n.OID, by)
 	}
 	for _, l := range w.links.get(n.stored()) {
-		if n.OID == 0 && n.Kind.ofRelation() && n.Kind != Use { // the name may be a type's too
+		if n.OID == 0 && n.Kind.ofRelation() && n.Kind != Use {
+			// n is a name that is read or written as a table. Skip any type of that name, and pass the kind of access on to the relations.
 			if l.to.Kind != Use {
 				continue
 			}
@@ -142,8 +146,8 @@ func (w *walker) visit(n Node, by way) {
 	}
 }
 
-// anyRelation handles a relation name that is computed at run time, by visiting every relation that it could mean. Only nodes with outgoing edges
-// can add facts, so the others are skipped.
+// anyRelation handles a relation name that is computed at run time, by collecting the side effects of every relation that it could mean. A relation
+// without edges in the dependency graph has no triggers, view query or other code, and is skipped.
 func (w *walker) anyRelation(kind Kind) {
 	if w.found.Commands |= statement.Unlisted; kind == Scan || kind == Query {
 		return

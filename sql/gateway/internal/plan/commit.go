@@ -25,12 +25,13 @@ type Request struct {
 	Order *mtm.Order
 }
 
-// Prelude supplies the statements for a client's own PREPARE TRANSACTION, which a second transaction announces to the other nodes. In each method,
-// gid names that announcing transaction.
+// Prelude supplies the SQL that carries out a client's own PREPARE TRANSACTION. The client's transaction is prepared locally, and the gateway then
+// commits a second one on all nodes, whose logical message tells them about the first. In each method, gid names the second transaction.
 type Prelude interface {
 	// Prepare returns the steps that prepare the client's open block.
 	Prepare(gid mtm.GID) []Step
-	// Announce returns the statements that begin a second transaction, which tells the other nodes about the one that the client has prepared.
+	// Announce returns the statements that begin a second transaction, since the client's is prepared and can run nothing more. Its commit on all
+	// nodes tells them that the client's transaction is prepared, and under which name.
 	Announce(gid mtm.GID) []Step
 	// Undo returns the step that rolls back the transaction that Prepare has prepared.
 	Undo(gid mtm.GID) Step
@@ -41,13 +42,15 @@ type Mode uint8
 
 // The ways in which a transaction block can commit.
 const (
-	// Unknown means that PostgreSQL must be asked what the block wrote (see State.Writes).
+	// Unknown means that the command tags do not show whether the transaction wrote a replicated table, as after a SELECT that calls a function.
+	// PostgreSQL must be asked (State.Writes) before a local or cluster-wide commit is chosen.
 	Unknown Mode = iota
 	// Everywhere commits atomically on all nodes.
 	Everywhere
 	// Here commits on this node alone.
 	Here
-	// Sealed commits on this node alone, after SET TRANSACTION READ ONLY, because cursors or re-deferred triggers could still write during COMMIT.
+	// Sealed commits a transaction that has written nothing replicated on this node alone, after SET TRANSACTION READ ONLY. Otherwise cursors WITH
+	// HOLD or re-deferred triggers could still write during COMMIT, and the other nodes would never get that write.
 	Sealed
 )
 
@@ -75,13 +78,15 @@ type Wrote string
 const (
 	WroteNothing Wrote = "nothing" // the transaction has no transaction ID
 	WroteTable   Wrote = "table"   // the transaction wrote a replicated table, or ran DDL in a function
-	// WroteLarge means that the transaction must be replicated, and may also have written a large object.
+	// WroteLarge means that the transaction has written something that must be replicated, and that the session's statistics counters also suggest a
+	// write to a large object. The counters may include earlier transactions.
 	WroteLarge  Wrote = "large"
 	WroteCursor Wrote = "holds" // the transaction has declared a cursor WITH HOLD
 	WroteElse   Wrote = "else"
 )
 
-// Mode returns how the block must commit, given PostgreSQL's report w of what it wrote. Its deferred triggers must have run.
+// Mode returns whether the transaction block must commit on all nodes or only on this one, given PostgreSQL's report w of what it wrote. Its deferred
+// triggers must have run.
 func (b *Block) Mode(w Wrote) Mode {
 	switch {
 	case w == WroteNothing:
@@ -97,9 +102,10 @@ const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 // ownLocks is a FROM item with a WHERE clause that selects the session's own rows of pg_locks, under the alias l.
 const ownLocks = "pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid()"
 
-// wroteSQL is an expression that yields a Wrote. Its parameters come from Reach.written. Without a list of candidate tables, it searches pg_locks
-// for a lock that only a write takes. It ignores ShareUpdateExclusiveLock, which creating a temporary child table takes, and DML never does. It
-// asks PostgreSQL's caches whether a table is replicated, since the snapshot may be older than the table.
+// wroteSQL is an SQL expression for what the open transaction has written, such as 'table' or 'nothing' (a Wrote). It checks the statistics counters
+// of the tables that the gateway predicts were used (Reach.written). Without a prediction, it searches pg_locks for a lock that only a write takes.
+// It ignores ShareUpdateExclusiveLock, which creating a temporary child table takes, and DML never does. It asks PostgreSQL's caches whether a table
+// is replicated, since the snapshot may be older than the table.
 var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND (COALESCE(pg_catalog.current_setting('mtm.ddl_nested', true), '') = 'on' ` +
 	`OR CASE WHEN ` + Listed + ` THEN (SELECT $3::pg_catalog.bool) OR EXISTS (SELECT FROM ` + Among(2) + ` WHERE CASE WHEN ` + Changed +
 	` THEN pg_catalog.pg_relation_is_publishable(r) END) ELSE EXISTS (SELECT FROM ` + ownLocks + ` AND l.locktype = 'relation' ` +
@@ -107,12 +113,12 @@ var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS
 	`AND (SELECT c.relnamespace = pg_catalog.to_regnamespace('mtm')::pg_catalog.oid FROM pg_catalog.pg_class c WHERE c.oid = l.relation) IS NOT TRUE) END) ` +
 	`THEN CASE WHEN ` + mayHaveWrittenLarge + ` THEN 'large' ELSE 'table' END WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
 
-// maxAsked is the most tables that a commit checks for writes. A transaction with an ID that may have written more tables, such as many partitions,
-// is assumed to have written one, because committing on all nodes is always correct.
+// maxAsked is the most tables whose statistics counters a commit reads to decide whether it must go to all nodes. If a transaction may have written
+// more tables, such as many partitions, having a transaction ID is enough: committing on all nodes is always correct.
 const maxAsked = 64
 
 // written returns the parameters of the query that asks whether a transaction has written a replicated table (wroteSQL), chiefly the tables to check.
-// Those include tables that seem to be only read, in case the analysis missed a write.
+// Those include tables that seem to be only read, in case the gateway's analysis of the SQL text and its functions missed a write.
 func (r *Reach) written() []string {
 	tables := r.Relations(graph.Use)
 	if len(tables) > maxAsked {
@@ -136,7 +142,8 @@ var (
 	Characteristics = Declare("characteristics", Qualify(`SELECT ' ISOLATION LEVEL ' || pg_catalog.current_setting('transaction_isolation') `+
 		`|| CASE pg_catalog.current_setting('transaction_deferrable') WHEN 'on' THEN ' DEFERRABLE' ELSE '' END `+
 		`|| CASE pg_catalog.current_setting('transaction_read_only') WHEN 'on' THEN ' READ ONLY' ELSE '' END`))
-	// HeldCursors describes the transaction's cursors WITH HOLD, as input for catalog.Cache.CheckHeldCursors.
+	// HeldCursors returns the queries of the transaction's cursors WITH HOLD, and what its DDL has changed. From these,
+	// catalog.Cache.CheckHeldCursors decides whether a query might try to write when it runs during COMMIT.
 	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL).Flagged(Pinned)
 	// Seal makes the transaction read-only, so that code which runs during COMMIT cannot write.
 	Seal = readOnly
@@ -145,10 +152,10 @@ var (
 	// Ping is a trivial query that fails if the transaction is aborted.
 	Ping = Declare("ping", "SELECT 'here'")
 
-	// unpreparable returns "open" if PREPARE TRANSACTION would fail because of a cursor WITH HOLD or a temporary relation. If the transaction's
-	// relations are listed, $2 says whether one is temporary. Otherwise the query searches pg_locks for a temporary or dropped relation, and for a
-	// trigger that notifies. A serializable transaction is left to fail at PREPARE: if it were held open, PostgreSQL might refuse its COMMIT too
-	// late.
+	// unpreparable returns "open" if PREPARE TRANSACTION would fail because of a cursor WITH HOLD or a temporary relation, so that the transaction
+	// must stay open until the cluster has decided. If the gateway could predict the relations used, $2 says whether one is temporary. Otherwise the
+	// query searches pg_locks for a temporary or dropped relation, and for a trigger that notifies. A serializable transaction is left to fail at
+	// PREPARE, because PostgreSQL might refuse its COMMIT after the cluster has decided to commit it.
 	unpreparable = Declare("open", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'serializable' `+
 		`WHEN `+holdsCursor+` THEN 'open' WHEN `+Listed+` THEN CASE WHEN (SELECT $2::pg_catalog.bool) THEN 'open' ELSE '' END `+
 		`WHEN EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() `+
@@ -170,21 +177,21 @@ var (
 
 	writes        = Declare("locks", "SELECT "+wroteSQL)
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
-	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. Using a sequence counts as a write to a
-	// table, if the other nodes must learn of that use.
+	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. Using a sequence counts as a write to a table
+	// if mtm.drawn() has something to report to the other nodes, such as a setval().
 	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
-	// fireAgain runs the triggers that were deferred again. Only a user's trigger can cause that, and mtm.fire_deferred() writes, so the call is
-	// skipped unless such a trigger may exist.
+	// fireAgain runs the triggers that a user's trigger deferred anew while SET CONSTRAINTS ALL IMMEDIATE ran it. mtm.fire_deferred() writes, and so
+	// gives even a reading transaction an ID; the call is therefore skipped unless a deferrable user trigger may have fired.
 	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
 		` AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0)) END`))
 
-	// doubt checks whether the transaction ran code that PostgreSQL cannot prepare. $3 lists the tables whose writes fire such code. The result is
-	// "t" if $2 is true or one of those tables was changed. It is "f" if $4 says that only foreign keys reach those tables, and none was scanned.
-	// Otherwise it lists the OIDs of the locked relations, each prefixed with the letter of its graph.Kind.
+	// doubt checks whether the transaction ran code that makes PREPARE TRANSACTION fail. $3 lists the tables whose triggers are such code. The result
+	// is "t" if the gateway is sure already ($2), or one of those tables was changed. It is "f" if only foreign key actions could write those tables
+	// ($4), and none was scanned. Otherwise it lists the OIDs of the locked relations, prefixed with u (read) or w (written), for Holds to look up.
 	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'f' `+
 		`WHEN (SELECT $2::pg_catalog.bool) OR EXISTS (SELECT FROM `+Among(3)+` WHERE `+Changed+`) THEN 't' `+
 		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
@@ -198,9 +205,9 @@ var (
 // Writes returns the query that asks PostgreSQL what the open transaction has written. The query's result is a Wrote.
 func (s *State) Writes() Step { return writes.With(s.Reach().written()...) }
 
-// LastWrites returns statements that run the deferred triggers, and then report what the transaction has written (a Wrote). If its writes to system
-// catalogs must be audited, a blank and its ID follow. The audit is needed because logical decoding never sees a transaction that commits on this
-// node alone, and so cannot refuse those writes.
+// LastWrites returns statements that run the deferred triggers, and then report what the transaction has written (a Wrote). If it may have written
+// system catalogs, the result also has a blank and the transaction's ID, so that the caller can have those writes checked for changes that would not
+// be replicated. Logical decoding never sees a transaction that commits on this node alone, and so cannot refuse them itself.
 func (s *State) LastWrites(check catalog.Check) []Step {
 	r := s.Reach()
 	steps := s.NoteSequences(r.runDeferred())
@@ -227,15 +234,16 @@ func (s *State) Unpreparable() Step {
 	return unpreparable.With(r.Condition(!r.Defines && !r.Runs(statement.OpensSequence)), strconv.FormatBool(r.Traits&graph.Temporary != 0))
 }
 
-// NoteEvents records what the event triggers of the open block may have done.
+// NoteEvents adds the possible side effects of the user's event triggers, such as notifications or changed settings, to those of the open
+// transaction, whose DDL may have fired them. The commit then allows for these effects.
 func (s *State) NoteEvents(events graph.Facts) {
 	s.noteUnnamed(events.All())
 	s.Block.ran.unlisted = s.Block.ran.unlisted || events.Runs(statement.Unlisted)
 }
 
-// Doubt returns a query that decides whether the block must be held open instead of prepared: its code may have done something that PostgreSQL
-// cannot prepare, or changed settings that cannot be restored. Pass the query's result to Holds. events has the effects of event triggers. The
-// second result is false if the block can be prepared without asking.
+// Doubt returns a query that decides whether the transaction must skip PREPARE TRANSACTION, and stay open until the cluster has decided its commit:
+// it may have done something that PostgreSQL cannot prepare, or changed settings that cannot be restored. Pass the query's result to Holds. events is
+// what its event triggers may have done, such as NOTIFY. The second result is false if the transaction can be prepared without asking.
 func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	r := s.Reach()
 	certain := s.unpreparable(s.Block.Effects|events.All()) || !s.restorable()
@@ -249,8 +257,8 @@ func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	return doubt.With(r.Condition(true), strconv.FormatBool(certain), OIDs(watched), strconv.FormatBool(onlyByKeys)), true
 }
 
-// Holds reports whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must stay open during its commit instead. answer is
-// the result of the query from Doubt: "t", "f", or a list of the relations that the transaction has locked.
+// Holds reports whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must stay open while the other nodes prepare its
+// changes. answer is the result of the query from Doubt: "t" (it did), "f" (it did not), or the locked relations, whose triggers and views decide.
 func (s *State) Holds(answer string) bool {
 	for lock := range strings.FieldsSeq(answer) {
 		if oid, err := strconv.ParseUint(lock[1:], 10, 32); err == nil && s.Node.Catalog.Unprepares(uint32(oid), graph.Kind(lock[0])) {
@@ -263,9 +271,9 @@ func (s *State) Holds(answer string) bool {
 // Prepare returns the PREPARE TRANSACTION statement for gid.
 func Prepare(gid mtm.GID) Step { return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | UsersCode) }
 
-// Hold returns the steps that replace PREPARE TRANSACTION for a transaction that stays open during its commit. They emit a logical message that
-// makes PostgreSQL decode the transaction at once, and return the transaction's ID. After a failed upsert, that decoding needs
-// mtm.allow_streaming().
+// Hold returns the steps that replace PREPARE TRANSACTION for a transaction that stays open during its commit. They emit a logical message that makes
+// PostgreSQL decode the transaction at once, and return the transaction's ID. mtm.allow_streaming() first inserts a row, because an upsert that
+// failed halfway leaves an incomplete change, and PostgreSQL streams nothing of the transaction until its next insert.
 func Hold(gid mtm.GID) []Step {
 	return []Step{Once("SELECT mtm.allow_streaming()"), hold.With(gid.String()), Seal}
 }
@@ -273,8 +281,8 @@ func Hold(gid mtm.GID) []Step {
 // Chain returns the BEGIN that starts the next transaction of an AND CHAIN, with the given isolation level and modes.
 func Chain(characteristics string) Step { return Once("BEGIN READ WRITE" + characteristics) }
 
-// Closing collects the last statements that a transaction runs before it is prepared or held open. Features add to Before and After. By then the
-// transaction has its permit to commit, and so its GID.
+// Closing collects the last statements that a transaction runs before PREPARE TRANSACTION, or before it waits unprepared for the cluster's decision.
+// The session's plug-ins add theirs to Before and After. By then the node's commit coordinator has admitted the commit, and assigned its GID.
 type Closing struct {
 	State    *State
 	GID      mtm.GID
@@ -282,14 +290,14 @@ type Closing struct {
 	Check    catalog.Check
 	Reach    *Reach
 
-	// Before has the statements that run first when a transaction is about to be prepared, ahead of the one that writes its logical message to the
-	// WAL.
+	// Before has the statements that run first when a transaction is about to be prepared. They precede the gateway's pg_logical_emit_message(),
+	// which ensures that logical decoding sees the transaction even if it changed no row.
 	Before []Step
-	// After has the last statements before PREPARE TRANSACTION. If one of them returns a row, that row replaces the transaction's isolation level as
-	// the result that the gateway reads.
+	// After has the last statements before PREPARE TRANSACTION. The gateway keeps only the last row that its statements return, which normally has
+	// the isolation level; a statement here may return another, such as what a serializable transaction has read.
 	After []Step
-	// Prepared, if not nil, is called with the result of the closing steps once the transaction is prepared, before the cluster is told. It may
-	// return a warning for the client.
+	// Prepared, if not nil, is called once the transaction is prepared, before the cluster is told. answer is the result of the last query before
+	// PREPARE TRANSACTION: the isolation level, or what a serializable transaction has read. Prepared may return a warning for the client.
 	Prepared func(answer string) *mtm.Error
 }
 
@@ -300,8 +308,9 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}
-	// mtm.check_commit() marks the new system catalog rows that are local to this node, so that the check for unreplicated catalog writes accepts
-	// them: those of a temporary schema, or of a database's settings.
+	// Call mtm.check_commit() too if the transaction may have written system catalog rows that are rightly local to this node: those of a temporary
+	// schema (held), or of a database's settings (ALTER, DO or CALL). The function reports these rows, so that mtm does not refuse the transaction
+	// for changing a catalog without replication. An older schema mtm needs the call at every commit (CheckAll).
 	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
 		return append(append(c.Before, emitChecked), c.After...)
 	}
@@ -311,23 +320,25 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 // Suspects returns the user functions that the block has called. They are blamed if PostgreSQL unexpectedly refuses to prepare the block.
 func (b *Block) Suspects() []string { return b.called }
 
-// Refused records that PREPARE TRANSACTION failed with e, of SQLSTATE 0A000, and returns what other sessions should learn from that. suspects are
-// the functions that the block called, and level is the result of its Closing steps. catalogs is true if the gateway reads the catalog, and so can
-// find the triggers that notify.
+// Refused records that PREPARE TRANSACTION failed with e, of SQLSTATE 0A000, and returns the likely causes, so that other sessions can avoid the
+// failure. suspects are the functions that the block called. level is its isolation level or, if serializable, perhaps the list of its reads.
+// catalogs is true if the gateway reads the catalog, and so can find the triggers that notify.
 func (s *State) Refused(e *mtm.Error, suspects []string, level string, catalogs bool) (l catalog.Lessons) {
 	l.Wary = catalogs && strings.Contains(e.Msg, "NOTIFY")
 	if l.Wary && (level == "serializable" || strings.HasPrefix(level, AccessPrefix)) {
-		// A serializable transaction is never held open, so learning more about it would not help.
+		// Finding the trigger that notifies would not help a retry, because a serializable transaction cannot commit on all nodes without PREPARE
+		// TRANSACTION.
 		return catalog.Lessons{}
 	}
 	if strings.Contains(e.Msg, "PREPARE") {
 		l.Suspects = suspects
 	}
-	// If a NOTIFY made PREPARE TRANSACTION fail, only this transaction's retry is expected to fail too. Any other cause marks the whole session.
+	// If a NOTIFY made PREPARE TRANSACTION fail, only this transaction's retry is expected to fail too. After any other cause, such as a temporary
+	// table, every later commit of the session first checks whether it can be prepared.
 	s.Temporary, s.Block.Temporary = s.Temporary || !l.Wary, true
 	return l
 }
 
-// AccessPrefix starts the result of a serializable transaction's last query before PREPARE TRANSACTION, if that result lists what the transaction has
-// read instead of giving its isolation level.
+// AccessPrefix starts the list of what a serializable transaction has read, which the gateway queries just before PREPARE TRANSACTION to detect
+// conflicts between nodes. The prefix tells the list from the usual result at that point, the name of the isolation level.
 const AccessPrefix = "access "

@@ -11,8 +11,8 @@ import (
 // PostgreSQL does not report in advance that a function has sent a notification or used a foreign server, and a refused PREPARE TRANSACTION aborts
 // the transaction. The gateway therefore predicts such effects from the code that the transaction may have run.
 
-// maxCalls bounds each list of names that is kept for a transaction, or for a session's prepared statements. Code with more names counts as
-// statement.Obscure, that is, as able to do anything.
+// maxCalls bounds each list of function, table or setting names that is collected from a transaction's statements, or a session's prepared
+// statements. Code with more names counts as statement.Obscure, that is, as able to do anything.
 const maxCalls = 5000
 
 // TakesLock is the set of effects that mean taking an advisory lock, at session or transaction level.
@@ -22,8 +22,8 @@ const TakesLock = statement.SessionLock | statement.TransactionLock
 // large objects and use of sequences. The commit then asks PostgreSQL whether they really happened.
 const asked = statement.LocksTable | statement.TransactionLock | statement.WritesLarge | statement.Draws
 
-// remember adds the side effects of a statement's code, and the names that it mentions, to the running summary kept. If a list of names would exceed
-// maxCalls, kept is marked as able to do anything (statement.Obscure).
+// remember adds one statement's side effects, and the functions and tables that it names, to kept, which summarizes many statements, such as all
+// those of a transaction. If a list of names would exceed maxCalls, kept is marked as able to do anything (statement.Obscure).
 func remember(kept *statement.Code, code statement.Code) {
 	kept.Effects, kept.Commands = kept.Effects|code.Effects, kept.Commands|code.Commands
 	add := func(to *[]string, names []string) {
@@ -46,7 +46,8 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Scanned, code.Scanned)
 }
 
-// keptCode accumulates code that the shared catalog Snapshot does not contain, such as prepared statements, and caches its possible effects.
+// keptCode summarizes SQL that only one session knows, such as its prepared statements or uncommitted functions, and which the gateway's cached
+// catalog therefore lacks. It also caches the side effects that this SQL may have, such as writes or notifications.
 type keptCode struct {
 	code statement.Code
 	any  bool
@@ -67,11 +68,12 @@ func (k *keptCode) of(known *catalog.Snapshot) graph.Facts {
 	return k.facts
 }
 
-// Prepares records the code of a prepared statement, which a later EXECUTE may run.
+// Prepares records the side effects of a prepared statement and the names that it mentions, so that the gateway can predict what a later EXECUTE may
+// do.
 func (s *State) Prepares(code statement.Code) { s.prepared.add(code) }
 
-// NeedsCatalog reports whether Node.Catalog must be refreshed before st is planned. Plain DDL needs no refresh; otherwise a series of DDL
-// statements would read the catalog after each one.
+// NeedsCatalog reports whether the cached catalog must be refreshed before st is planned, in order to predict what its functions and triggers do. DDL
+// that runs no such code needs no refresh, which keeps a series of DDL statements from reading the catalog after each one.
 func (s *State) NeedsCatalog(st Statement) bool {
 	return st.Kind == statement.Read || st.OnLogin != "" || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
 }
@@ -80,7 +82,8 @@ func runsCode(st *statement.Statement) bool {
 	switch c := &st.Body; {
 	case !st.ReadsOrWrites():
 		return false
-	case st.Timing == statement.Stored: // ALTER TABLE may compute a value for each row
+	case st.Timing == statement.Stored:
+		// CREATE, ALTER and PREPARE only store their code for later. The exception is an ALTER TABLE that evaluates DEFAULT or USING for each row.
 		computes := func(word string) bool { return word == "default" || word == "using" }
 		return st.Verb == "alter" && len(c.Calls) > 0 && (slices.ContainsFunc(c.Targets, computes) || slices.ContainsFunc(c.Calls, computes))
 	default:
@@ -103,7 +106,8 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	case st == LargeCall.Statement:
 		return graph.Facts{}
 	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any):
-		// A statement whose text the gateway has not analyzed may do anything, unless it runs a statement whose code is known from SQL's PREPARE.
+		// The gateway could not read the statement's text, for example because it is too long, so assume every side effect. The exception is a Bind
+		// of a statement that SQL's PREPARE has defined, whose text was read then.
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
 		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
@@ -146,7 +150,8 @@ func (s *State) noteEffects(st Statement) {
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
 		if st.Kind != statement.Session {
-			// The only session command that stores code is PREPARE, whose code was already recorded when its text was parsed (Planner.Read).
+			// Remember the function, trigger or view that the statement defines, since this transaction may run it before the cached catalog has it.
+			// SQL's PREPARE (of kind Session) is skipped, because Planner.Read has already recorded its query for EXECUTE.
 			b.defined.add(st.Body)
 		}
 		return
@@ -181,7 +186,9 @@ func (s *State) noteFacts(facts graph.Facts) {
 	s.Temporary = s.Temporary || facts.Direct&statement.MakesTemporary != 0
 	s.SessionLocks = s.SessionLocks || facts.All()&statement.SessionLock != 0
 	if facts.Direct&statement.Emits != 0 {
-		b.tags |= tagWrote | tagForgot // force a commit on all nodes, whatever the transaction's locks show
+		// A logical message must reach the other nodes, but takes no table lock by which the commit would notice a write. So force a commit on all
+		// nodes.
+		b.tags |= tagWrote | tagForgot
 	}
 }
 
@@ -231,7 +238,8 @@ func (s *State) mayWrite(read Statement) bool {
 		facts = facts.And(known.Of(read.Body))
 	}
 	if read.Has(statement.BlockOnly) && len(read.Types) == 0 {
-		// PostgreSQL rejects the statement outside a block, without running it.
+		// A statement such as LOCK TABLE works only in a transaction block. Open none for it, so that PostgreSQL rejects it as usual, without running
+		// it.
 		return false
 	}
 	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
@@ -240,15 +248,17 @@ func (s *State) mayWrite(read Statement) bool {
 	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Any(graph.Traps) || facts.May(statement.WritesLarge))
 }
 
-// privateCode is the code of a session's temporary objects, which the shared catalog Snapshot lacks. Any statement of the session may run this
-// code.
+// privateCode summarizes the SQL in a session's temporary functions, views, triggers and defaults, which the gateway's cached catalog lacks. The
+// gateway does not track which statement uses which of these objects, and so assumes that any statement of the session may run them.
 type privateCode struct {
-	// named summarizes every statement of the session that may have created a temporary object: its side effects, and the functions and tables that
-	// it names.
+	// named has the side effects, functions and tables of every statement of the session that may have created a temporary object. It shows whether a
+	// read could, through such an object, try to write and hide the read-only error.
 	named keptCode
-	// stored has the definitions of the session's temporary views, functions, triggers and defaults.
+	// stored has the side effects, functions and tables of the session's temporary views, functions, triggers and defaults. What they may do beyond a
+	// rollback, such as changing a setting or using a sequence, is attributed to each query of the session.
 	stored keptCode
-	// traps is true if a temporary function has an exception handler.
+	// traps is true if one of the session's temporary functions has an exception handler, which could hide the error of a write in a read-only
+	// transaction. All of the session's reads then run in writable transactions.
 	traps bool
 }
 

@@ -68,7 +68,8 @@ type Planner struct {
 	Features []Feature
 }
 
-// Observe passes e to every feature.
+// Observe notifies each of the session's plug-ins, such as cluster-wide locking, of an event such as a completed statement or the end of a
+// transaction.
 func (pl *Planner) Observe(e Event) {
 	for _, f := range pl.Features {
 		f.Observe(e)

@@ -47,14 +47,15 @@ func (s *Settings) Misread(text string) bool {
 	return strings.Contains(text, `\`)
 }
 
-// ReadOnlyDefault tracks the value of default_transaction_read_only that the client has asked for. In PostgreSQL, the gateway keeps the setting on.
+// ReadOnlyDefault tracks the value of default_transaction_read_only that the client has asked for. In PostgreSQL, the gateway keeps the setting on
+// regardless, so that no write can commit outside the transactions that it replicates.
 type ReadOnlyDefault struct {
 	Current bool
 	atStart bool // the value at session start, which RESET and DISCARD ALL restore
 	atIdle  bool // the value before the open transaction, which a rollback restores
 }
 
-// NewReadOnlyDefault returns the ReadOnlyDefault of a session that starts with the given value.
+// NewReadOnlyDefault starts to track the client's own value of default_transaction_read_only, which is on at the start of the session if on is true.
 func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on, on} }
 
 // Undo reverts the client's default_transaction_read_only to its value from before the open transaction, as a rollback does.

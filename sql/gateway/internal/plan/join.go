@@ -5,14 +5,16 @@ import (
 	"mtm/sql/statement"
 )
 
-// Tools that load test fixtures enable or disable the triggers of all tables in one Query. Where possible, the gateway replicates such a series and
-// locks its tables as one statement, so the other nodes need no message for each ("light DDL": package schema, light.sql).
+// Tools that load test fixtures enable or disable the triggers of all tables in one Query. Where possible, the gateway treats such a series as one
+// DDL statement, so that it locks the tables and is replicated once, and not once for each table. Schema mtm calls this "light" DDL, because it runs
+// no user code and its text alone is enough to replicate it (package schema, light.sql).
 
-// maxJoined is the most ENABLE or DISABLE TRIGGER statements that Join merges, so that all their tables can be locked in advance.
+// maxJoined is the most ENABLE or DISABLE TRIGGER statements that are replicated as one statement. The limit ensures that all the tables of that
+// statement can be locked in advance.
 const maxJoined = 500
 
-// AreLight returns "t" if ENABLE and DISABLE TRIGGER statements may be merged: the session has no temporary schema, mtm.begin_light exists, and the
-// user has no enabled event trigger.
+// AreLight returns "t" if consecutive ENABLE and DISABLE TRIGGER statements may be replicated as one, by their text alone: the session has no
+// temporary schema, schema mtm is new enough to support that (mtm.begin_light), and the user has no enabled event trigger.
 var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 AND pg_catalog.to_regproc('mtm.begin_light') IS NOT NULL "+
 	"AND NOT ("+catalog.EventTriggersSQL+")").Flagged(Pinned)
 

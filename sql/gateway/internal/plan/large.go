@@ -12,16 +12,18 @@ import (
 // costs a round trip, so the gateway asks only if the transaction's code may have made any. Capture refuses a transaction that this prediction
 // missed.
 
-// Sending says which transactions are checked for large objects.
+// Sending says which commits ask PostgreSQL whether their transaction has changed large objects, in order to send those changes to the other nodes.
 type Sending uint8
 
 // The policies for checking transactions for changes to large objects, which logical decoding does not replicate by itself.
 const (
 	// SendsNone checks no transaction for changes to large objects, because this gateway has no means to replicate them.
 	SendsNone Sending = iota
-	// ChecksLikely checks the transactions whose code may have written a large object.
+	// ChecksLikely looks for changes to large objects, in order to replicate them, only in transactions whose statements or functions may have made
+	// any.
 	ChecksLikely
-	// ChecksAll checks every transaction, because a write to a large object was missed on this node.
+	// ChecksAll looks for changes to large objects at every commit, because the gateway once failed to predict such a change on this node, and the
+	// transaction had to be refused.
 	ChecksAll
 )
 
@@ -42,11 +44,12 @@ var (
 	SendLarge = Declare("send_large", "SELECT mtm.send_large_objects($1::pg_catalog.jsonb, $token::pg_catalog.text)")
 )
 
-// LargeWriter returns steps that run the deferred triggers, and then yield the transaction's ID if it may have written a large object.
+// LargeWriter returns SQL statements whose result is the transaction's ID if it may have written a large object. They run the deferred triggers
+// first, because those may write one too.
 func (s *State) LargeWriter() []Step { return append(s.Reach().runDeferred(), largeWriter) }
 
-// ChecksLarge reports whether the open block must be checked for changes to large objects. shown is true if an earlier query found signs of such
-// changes.
+// ChecksLarge reports whether the commit must ask PostgreSQL for the transaction's changes to large objects, in order to replicate them. shown is
+// true if the commit has already seen, in the statistics counters, writes to system catalogs such as pg_largeobject.
 func (s *State) ChecksLarge(shown bool) bool {
 	likely := shown || s.Block.Effects&statement.WritesLarge != 0
 	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely

@@ -16,15 +16,15 @@ const (
 	// Outside means that no transaction block is open.
 	Outside Place = iota
 	// Wrapping is the transaction block that the gateway opens around a client's autocommit request, so that it can commit the writes on all nodes.
-	// The statement was first planned as if no block were open.
+	// The client knows of no block, so the gateway refuses no statement for being inside one.
 	Wrapping
 	// Implicit is a block that the gateway has opened within a Query, where PostgreSQL would use an implicit transaction block.
 	Implicit
 	// Pipeline is a block that the gateway has opened within an extended-protocol batch. Like a client's block, it allows savepoints and AND CHAIN.
 	Pipeline
-	// Explicit is a block that the client has opened.
+	// Explicit means that the statement runs in a transaction block that the client has opened with BEGIN.
 	Explicit
-	// FailedOne is a client's block that an error has aborted.
+	// FailedOne means that the statement runs in a client's transaction block that an error has aborted (status E in ReadyForQuery).
 	FailedOne
 )
 
@@ -113,7 +113,8 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		return
 	}
 	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) {
-		// A DO block that may change roles through a function that it calls is treated as DDL on roles.
+		// A DO block may run CREATE ROLE or ALTER ROLE through a function that it calls, and no event trigger reports those. Treat the block as DDL
+		// on roles, so that the resulting state of the roles is sent to the other nodes.
 		p.Statement.Statement = &statement.Statement{Kind: statement.DDL, Flags: st.Flags | statement.Roles, Start: st.Start, End: st.End, Body: st.Body}
 	}
 	p.control()
@@ -202,8 +203,8 @@ func (p *Plan) control() {
 	case p.Where == Outside:
 		p.Action = Begin
 		if wants := p.State.NeedsReadWrite(p.Statement); wants && !p.Writable {
-			// The client has changed default_transaction_read_only since it prepared this BEGIN, so the access mode in the prepared text must be
-			// corrected.
+			// At Parse, the gateway appends READ WRITE to a BEGIN if the client's default_transaction_read_only is off, since the real setting is
+			// always on. The client has changed its value since then, so correct the transaction's access mode.
 			p.After = append(p.After, readWrite)
 		} else if !wants && p.Writable {
 			p.After = append(p.After, readOnly)
@@ -219,9 +220,9 @@ func (p *Plan) control() {
 	}
 }
 
-// inFailedBlock plans a statement in an aborted block, where PostgreSQL accepts only those that end the block or roll back to a savepoint. AND
-// CHAIN needs care: unless PostgreSQL itself began the failed block by AND CHAIN, it would give the next block the session's defaults, including
-// the read-only default that the gateway forces.
+// inFailedBlock plans a statement in an aborted block, where PostgreSQL accepts only those that end the block or roll back to a savepoint. There AND
+// CHAIN gives the next block the session's defaults, which the gateway keeps read-only to prevent unreplicated writes. So the gateway emulates AND
+// CHAIN, unless the failed block itself came from an AND CHAIN that PostgreSQL ran, whose modes survive the error.
 func (p *Plan) inFailedBlock() {
 	b := &p.State.Block
 	switch chain := p.Has(statement.Chain); {

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// Pin sets fixed planner settings before a Pinned step, and Unpin restores the session's values after it. Without them, a plan that needs a method
-// which the session has disabled would look very expensive, and be JIT-compiled at each run. Neither step returns a row.
+// Pin sets fixed planner settings before one of the gateway's own queries that joins or sorts (flag Pinned), and Unpin restores the session's values
+// after it. Without them, a plan that needs a method which the session has disabled would look very expensive, and be JIT-compiled at each run.
+// Neither statement returns a row.
 var Pin, Unpin = pinning("jit=off", "enable_indexscan=on", "enable_nestloop=on", "max_parallel_workers_per_gather=0")
 
 func pinning(settings ...string) (pin, unpin Step) {

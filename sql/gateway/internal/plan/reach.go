@@ -11,37 +11,42 @@ import (
 	"mtm/sql/statement"
 )
 
-// A commit must know which relations its transaction has used. pg_locks shows that exactly, but reading it copies the locks of all sessions. The
-// gateway therefore lists the relations that the block's code can reach, and the session's statistics counters show which of those were used.
-// pg_locks is read only if the list may be incomplete: after DDL, or after code that cannot be analyzed.
+// A commit must know which relations its transaction has used, for example to see whether it wrote a replicated or a temporary table. pg_locks shows
+// that exactly, but reading it copies the locks of all sessions. The gateway therefore lists the relations that the transaction's statements may use,
+// directly or through functions, views and triggers, and the session's statistics counters show which of those were used. pg_locks is read only if
+// the list may be incomplete: after DDL, or after code that cannot be analyzed.
 
-// maxSnapshots is the most catalog snapshots that are tracked for one block. If the catalog changes more often, the commit falls back to pg_locks.
+// maxSnapshots is the most versions of the cached catalog that are kept for one transaction, to predict which relations it may have used. If
+// concurrent DDL changes the catalog more often, the commit finds those relations in pg_locks instead.
 const maxSnapshots = 8
 
 // ran records the code that a transaction block has run, from which Reach lists the relations that the block may have used.
 type ran struct {
 	code  statement.Code
-	types []uint32            // the OIDs of the user-defined types of the block's parameters
+	types []uint32            // the OIDs of the user-defined types of parameters in the transaction's Parse messages
 	by    []*catalog.Snapshot // the catalog snapshots whose definitions PostgreSQL may have used
 	// queries is true once the transaction has run a query, a write, or any other statement that may run user code, as opposed to only plain DDL.
 	queries bool
-	// defines is true if the transaction has run plain DDL that executes no user code, such as DROP or GRANT, before any query.
+	// defines is true if the transaction began with DDL that executes no user code, such as DROP or GRANT. Its commit can then assume that no
+	// function ran and no sequence was used, unless a query follows, which may use definitions that the cached catalog lacks.
 	defines  bool
 	fills    bool // a statement has named a table as the target of a write
 	executes bool // the block has run a statement that PREPARE has defined
 	unlisted bool
 }
 
-// addSnapshot records that the transaction may run functions and triggers as the cached catalog known defines them. Its commit lists the relations
-// that it may have used under each recorded version of the catalog.
+// addSnapshot records a version of the cached catalog whose functions and triggers the transaction may run. Concurrent DDL can change them while it
+// is open, so the commit considers every recorded version when it predicts which relations the transaction has used.
 func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	switch n := len(r.by); {
 	case n > 0 && r.by[n-1] == known:
 	case n > 0 && r.by[n-1].Redefined != known.Redefined:
-		// The block may have run an intermediate version of a function, type or operator that neither snapshot describes.
+		// A function, type or operator was redefined between the last recorded version of the catalog and this one, perhaps more than once. The
+		// transaction may have run a definition that neither has, so its relations cannot be predicted.
 		r.unlisted = true
 	case n > 1 && r.by[n-1].Index == known.Index && r.by[n-1].Follows():
-		// Replace an equivalent snapshot, but never the first, which shows whether the catalog has changed during the block.
+		// The last recorded version of the catalog has the same definitions as the new one, so replace it. The transaction's first version always
+		// stays, because it shows whether DDL has committed since the transaction began.
 		r.by[n-1] = known
 	case n < maxSnapshots:
 		r.by = append(r.by, known)
@@ -50,11 +55,12 @@ func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	}
 }
 
-// Begins records the catalog snapshot at the start of a block. A session reloads a changed function only when it takes a lock, so the block may
-// still run the definitions of this moment later on.
+// Begins records the gateway's cached catalog at the start of a transaction block, for the commit's prediction of the relations that the block used.
+// A backend reloads a changed function only when it takes a lock, so the block may still run the definitions of this moment later on.
 func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 
-// noteReach records the code of st, whose side effects are facts, so that the commit can list the relations that the transaction may have used.
+// noteReach adds the functions and tables that st names to the open transaction's record, from which the commit predicts the relations that it may
+// have used. facts are the statement's side effects, some of which make that prediction impossible.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
 	switch {
@@ -81,17 +87,18 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 	}
 }
 
-// Readies records a statement that is parsed or bound, but not executed at once. Its code may run anyway: PostgreSQL checks its parameters, and
-// FETCH can run its portal.
+// Readies counts a statement that is parsed or bound, but not executed at once, in the prediction of which relations the transaction has used. Its
+// functions may run anyway: PostgreSQL checks its parameters, and FETCH can run its portal.
 func (s *State) Readies(st Statement) { s.noteReach(st, s.Facts(st.Statement)) }
 
-// unlisted reports whether code with these facts may use relations in ways that the gateway's lists and PostgreSQL's statistics counters do not
-// show.
+// unlisted reports whether SQL with the given side effects may use relations that the gateway cannot predict, or that PostgreSQL's statistics
+// counters do not show, as with LOCK TABLE or a new temporary table. The commit must then read pg_locks.
 func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
-// MayChange returns the tables with the given trait in which st may update or delete rows. If listed is false, st may change any table.
+// MayChange returns the tables in which st may update or delete rows, and that have the property trait, such as a virtual generated column. If listed
+// is false, the tables cannot be predicted, and st may change any table.
 func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables []uint32, listed bool) {
 	known := s.Node.Catalog
 	if !known.Any(trait) && !s.Block.Defines() {
@@ -110,7 +117,8 @@ func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables [
 // Defines reports whether the block has run any DDL statement, even one that changed nothing.
 func (b *Block) Defines() bool { return b.DDL || b.ran.defines }
 
-// onlyDefines reports whether a DDL statement is known to take no value from a sequence, and to run no code except the operators of keys.
+// onlyDefines reports whether a DDL statement is known to take no value from a sequence, and to run no code except the operators and casts that
+// compare the columns of a key constraint, such as a foreign key.
 func onlyDefines(st *statement.Statement) bool {
 	clauses := strings.Fields(st.Clauses)
 	switch {
@@ -138,7 +146,8 @@ func (t *temporary) discard(had bool) {
 // TemporarySchema returns the OID of the session's temporary schema, as input for KnowsTemporary.
 var TemporarySchema = Declare("temporary_schema", "SELECT pg_catalog.pg_my_temp_schema()")
 
-// LacksTemporary reports whether the session's temporary objects should be read before the block commits.
+// LacksTemporary reports whether the gateway should reload the definitions of the session's temporary objects before the commit. It needs them to
+// predict which relations the transaction has used, and they may have changed.
 func (s *State) LacksTemporary() bool {
 	t, r := &s.temporary, &s.Block.ran
 	return t.stale && (t.used || s.Temporary) && !r.unlisted && !r.defines && s.Node.Catalog.Follows()
@@ -159,8 +168,8 @@ type Reach struct {
 	// Listed is true if the gateway could predict, from the transaction's code, all relations and sequences that it may have used; queries must still
 	// test the SQL condition Listed. If false, the lists are empty, and the commit must read pg_locks instead.
 	Listed bool
-	// Defines is true if the transaction has run nothing but DDL that executes no user code. The predicted lists of the relations that it used omit
-	// those that this DDL has locked.
+	// Defines is true if the transaction has run nothing but DDL that executes no user code. The gateway does not work out which relations such DDL
+	// locks, so a commit that needs to know them must read pg_locks.
 	Defines bool
 
 	ran    ran
@@ -169,8 +178,9 @@ type Reach struct {
 	latest *catalog.Index
 }
 
-// Reach predicts, from the code that the open transaction has run, its side effects and the relations and sequences that it may have used. A
-// transaction without any client statement is the gateway's own, whose code is not recorded, so its relations count as unknown.
+// Reach predicts the open transaction's side effects, and the relations and sequences that it may have used, so that its commit need not read
+// pg_locks. A transaction without client statements is one that the gateway runs for itself; its SQL is not recorded, so its relations count as
+// unknown.
 func (s *State) Reach() *Reach {
 	b := &s.Block
 	b.ran.addSnapshot(s.Node.Catalog)
@@ -192,8 +202,8 @@ func (s *State) reachOf(r ran) *Reach {
 	}
 	var objects *catalog.Private
 	if t := &s.temporary; !t.stale {
-		// If the session's temporary objects may have changed since they were read, found.schema stays 0. Queries then trust the predicted list of
-		// relations only if the session has no temporary schema (see Listed).
+		// Use the definitions of the session's temporary objects only if they are current. Otherwise found.schema stays 0, which makes the commit's
+		// queries read pg_locks if the session has a temporary schema, instead of trusting the relations that are predicted here (see Listed).
 		objects, found.schema = t.objects, t.schema
 	}
 	for _, known := range r.by {
@@ -247,14 +257,14 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 // Counted reports whether PostgreSQL's statistics counters cover all that the block did, that is, its code cannot have turned track_counts off.
 func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
-// MayHave reports whether the transaction may have had any of the given side effects, such as taking an advisory lock. If the relations that it used
-// are unknown, MayHave also returns true when any object in the database has the corresponding property, trait.
+// MayHave reports whether the transaction may have had any of the given side effects, such as taking an advisory lock. trait is the flag of functions
+// and tables that cause those effects. If the relations that the transaction used are unknown, any such object in the database counts.
 func (r *Reach) MayHave(effects statement.Effects, trait graph.Traits) bool {
 	return r.All()&effects != 0 || !r.Listed && r.latest.Any(trait)
 }
 
-// Outgrown reports whether concurrent DDL lets the transaction's code use more sequences than the earlier prediction r lists. If tables is true,
-// additional tables count too. r must be a complete prediction (Listed).
+// Outgrown reports whether concurrent DDL lets the transaction use more sequences than r lists. r is the complete prediction (Listed) from which the
+// commit chose the sequences and tables to check, so that check may have missed one. If tables is true, additional tables count too.
 func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
@@ -266,14 +276,15 @@ func (s *State) Outgrown(r *Reach, tables bool) bool {
 	return grown
 }
 
-// ErrRedefined aborts a transaction if concurrent DDL made its list of used relations incomplete, and that was noticed too late to ask PostgreSQL
-// again.
+// ErrRedefined aborts a transaction that concurrent DDL may have let use a sequence or table which its commit did not check for use. If that is
+// noticed only after the transaction's last query, the check cannot be repeated.
 var ErrRedefined = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "could not serialize access because a table or function of this transaction was altered concurrently",
 	Hint: "The transaction might succeed if retried.",
 }
 
-// Unsettled reports whether DDL may have committed while the block ran. If so, it marks the block's list of relations as incomplete (not Listed).
+// Unsettled reports whether DDL, such as a new trigger, may have committed while the transaction ran, and so led it to tables that the cached catalog
+// does not predict. If so, the commit's later queries read pg_locks instead of trusting the prediction.
 func (s *State) Unsettled() bool {
 	r := &s.Block.ran
 	if r.unlisted || !slices.ContainsFunc(r.by, func(known *catalog.Snapshot) bool { return known.Follows() && !known.Settled() }) {
@@ -288,9 +299,9 @@ func (s *State) Unsettled() bool {
 // each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
 const Listed = "(SELECT pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid)"
 
-// Condition returns the parameter $1 of the SQL condition Listed, by which a query chooses between the predicted list of the transaction's relations
-// and a search of pg_locks. The value is the OID of the session's temporary schema. If the list is incomplete, or the caller passes false because its
-// query needs more than the list, the value makes the condition false.
+// Condition returns the parameter $1 of the SQL condition Listed, by which a commit's query either trusts the gateway's prediction of the
+// transaction's relations, or searches pg_locks. The value is the OID of the temporary schema that the prediction covers, which must still be the
+// session's. If the prediction is incomplete, or holds is false, the value forces the search of pg_locks.
 func (r *Reach) Condition(holds bool) string {
 	if !r.Listed || !holds {
 		return "1" // no schema has this OID

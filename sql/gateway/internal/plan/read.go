@@ -19,9 +19,11 @@ type Statement struct {
 	Writable bool
 }
 
-// Placeholder statements, for requests that have no text which the lexer has read.
+// Placeholders that stand in for a classified statement where there is none: for an empty query, a text that the lexer cannot read, or a fast-path
+// FunctionCall. They let the session plan such requests like any other.
 var (
-	// Unread is a statement of which nothing is known. It runs alone, and is assumed to write.
+	// Unread stands for a statement that the gateway cannot analyze, such as a text that is too long, or a fast-path FunctionCall. It is assumed to
+	// write, and its text is sent in a way that lets PostgreSQL accept only one statement.
 	Unread = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
 	// LargeCall is a call of a function for large objects, by the fast-path interface.
 	LargeCall = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
@@ -44,7 +46,8 @@ func Refused(e *mtm.Error) Statement {
 // Splitter splits a query string into classified statements, and returns false if it cannot. It is statement.Split, or a cache of its results.
 type Splitter func(text string) ([]*statement.Statement, bool)
 
-// Read splits text into statements, and appends at least one to stmts. PostgreSQL is later sent their Source, with State.Patches applied.
+// Read splits text into statements, and appends at least one to stmts. Each keeps the original text; the gateway's edits, such as READ WRITE after a
+// BEGIN, are applied only when it is sent to PostgreSQL (State.Patches).
 //
 // If ok is false, the lexer could not read the text, and one placeholder represents it. The text may still hold several statements, including a
 // COMMIT, so it must be sent in a Parse message, in which PostgreSQL refuses multiple statements.
@@ -101,7 +104,7 @@ func (s *State) NeedsReadWrite(st Statement) bool {
 func (s *State) Patches(st Statement) []statement.Patch {
 	hide := st.Hide
 	if len(hide) > 0 && s.Node.Catalog.Has("setval") {
-		// A call of setval may refer to the user's own function of that name.
+		// The user has a function named setval, which a call without a schema may mean. So do not rewrite such calls to mtm.setval().
 		hide = slices.DeleteFunc(slices.Clone(hide), statement.Patch.AssumesSetval)
 	}
 	switch {
@@ -126,10 +129,12 @@ func (st Statement) Kept() Statement {
 	return st
 }
 
-// Own returns the text of st alone, as the client sent it. It is empty if the lexer did not read the statement, or if Kept has dropped the text.
+// Own returns the text of st as the client sent it, without the other statements of its query string. It is empty if the lexer did not read the
+// statement, or for a prepared query or DML statement whose text was not stored (Kept).
 func (st Statement) Own() string {
 	if st.End > len(st.Source) {
-		// The statement's offsets come from a cache that ignores digits, so they may belong to a longer text than this one.
+		// Texts that differ only in the digits of their constants share one cached analysis, so the statement's offsets may belong to a longer text
+		// than this one.
 		return st.Source
 	}
 	return st.Text(st.Source)

@@ -7,11 +7,11 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn returns an SQL FROM item whose column d describes the transaction's use of sequences, for the other nodes (the result of mtm.drawn). The item
-// has no row if the session's statistics show that it has read none of the sequences that its code can reach, and so has used none. $1 comes from
-// Reach.Condition, and State.Draws supplies the three parameters from $n on.
+// Drawn returns an SQL FROM item whose column d has what the other nodes must learn of the transaction's use of sequences (the result of mtm.drawn).
+// The item has no row if the session's statistics show that it has read none of the sequences that its statements may use. $1 says whether the
+// gateway could predict those sequences (Reach.Condition), and the three parameters from $n on describe them (State.Draws).
 //
-// The candidate sequences are passed in the setting mtm.drawn_from, which is empty if they are not listed. A schema that is not upgraded yet
+// The sequences to examine are passed in the setting mtm.drawn_from, which is empty if they could not be predicted. A schema that is not upgraded yet
 // ignores the setting. The item avoids joins, because PostgreSQL would JIT-compile the query if the session had disabled the join method.
 func Drawn(n int, standing, mayLock string) string {
 	used := fmt.Sprintf(`SELECT CASE WHEN %s AND (SELECT $%d::pg_catalog.bool) THEN (ARRAY(SELECT r FROM %s `+
@@ -21,8 +21,9 @@ func Drawn(n int, standing, mayLock string) string {
 }
 
 // Draws returns three parameters for the query that asks PostgreSQL which sequences the transaction has used (see Drawn). The first is false if the
-// transaction may have called setval(), whose sequence cannot be predicted. The second lists the sequences that its code can reach, and whose use
-// would show in the session's page-read statistics. The third lists those whose use may not show there, such as sequences with CACHE above 1.
+// transaction may have called setval(), whose sequence cannot be predicted. The second lists the sequences that it may have used, and whose use would
+// show in the statistics, because nextval() fetches the sequence's page. The third lists those for which that is not sure, as with CACHE above 1,
+// where values come from the session's memory.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
 	for _, oid := range r.Sequences() {
@@ -35,7 +36,8 @@ func (s *State) Draws(r *Reach) []string {
 	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent)}
 }
 
-// DrawsNothing reports whether the block is known to have used no sequence, so that PostgreSQL need not be asked.
+// DrawsNothing reports whether the open transaction is known to have used no sequence, so that its commit can skip the query for the sequence values
+// that the other nodes must learn of.
 func (s *State) DrawsNothing(r *Reach) bool {
 	return r.Listed && !s.temporary.stale && !s.setsSequence() && len(r.Sequences()) == 0
 }
@@ -50,8 +52,8 @@ var noteSnapshot = Declare("note_snapshot", Qualify(`SELECT FROM pg_catalog.set_
 // Overtaken reports whether DDL has been committed since the block's first statement, so that its snapshot may lack an object.
 func (s *State) Overtaken() bool { return s.Block.firstCatalog.Outdated() }
 
-// NoteSequences appends steps that set two hints for the SQL function mtm.drawn: that the block's snapshot may lack a sequence, and that its code
-// may have called setval(). Each step is added only if it applies.
+// NoteSequences appends SQL statements that pass two hints to mtm.drawn(), which reports a transaction's use of sequences to the other nodes. One
+// hint makes it check for a sequence that is newer than the transaction's snapshot, and the other for a setval(). Each is added only if it applies.
 func (s *State) NoteSequences(steps []Step) []Step {
 	if s.Overtaken() {
 		steps = append(steps, noteSnapshot)
@@ -65,7 +67,8 @@ func (s *State) NoteSequences(steps []Step) []Step {
 	return steps
 }
 
-// MayHaveDrawn reports whether the block's code may have used a sequence. A transaction can do that without getting a transaction ID.
+// MayHaveDrawn reports whether the open transaction's statements, functions or defaults may have used a sequence, which the other nodes may have to
+// learn of. That needs no transaction ID, so a transaction without one may still have something to replicate.
 func (s *State) MayHaveDrawn() bool {
 	r := s.Reach()
 	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || len(r.Sequences()) > 0 || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)

@@ -11,9 +11,9 @@ import (
 )
 
 // PREPARE TRANSACTION keeps a transaction's SETs, even if the cluster then aborts the transaction, so the gateway must restore the old values.
-// PostgreSQL does not list an application's custom settings. The gateway therefore takes the names from the code, and reads their values after each
-// transaction that may have changed them. If that is not enough, the transaction is held open instead of prepared, so that a rollback undoes
-// everything. If it cannot be held open either, a failed commit ends the session.
+// PostgreSQL does not list an application's custom settings. The gateway therefore takes the names from the statements and function bodies, and reads
+// their values after each transaction that may have changed them. If a name or an old value is unknown, the transaction is not prepared, but stays
+// open until the cluster has decided, so that a plain ROLLBACK undoes everything. If that is impossible too, a failed commit ends the session.
 
 // maxSettings is the most settings whose values are saved for a session. maxValues bounds the total size of the hex-encoded values, in bytes.
 const maxSettings, maxValues = 200, 64 << 10
@@ -112,8 +112,8 @@ func (s *State) SaveSettings() []Step {
 // session_authorization comes first, because setting it resets role.
 var identityFirst = map[string]int{"session_authorization": -2, "role": -1}
 
-// RestoreSettings returns the steps that undo the open block's SETs, in case it is prepared and then aborted. steps is nil if the block has changed
-// no setting. ok is false if the earlier values are unknown.
+// RestoreSettings returns the statements that undo the open transaction's SETs. PREPARE TRANSACTION makes those permanent, so they would survive if
+// the cluster then aborted the transaction. steps is nil if it has changed no setting. ok is false if the earlier values are unknown.
 func (s *State) RestoreSettings() (steps []Step, ok bool) {
 	if ok = s.restorable(); !ok || len(s.Block.sets) == 0 {
 		return nil, ok

@@ -31,8 +31,8 @@ type State struct {
 	Undone bool
 	Block  Block
 
-	// The following fields persist across transactions.
-	// Temporary is true if PostgreSQL may refuse to prepare this session's transactions, usually because of temporary objects.
+	// Temporary is true if the session has done something that makes PREPARE TRANSACTION fail, usually creating a temporary object. A later
+	// transaction fails only if it uses such an object, so each commit must check. Temporary and all fields below it persist across transactions.
 	Temporary bool
 	// SessionLocks is true if the session may hold session-level advisory locks.
 	SessionLocks bool
@@ -98,8 +98,8 @@ type tags uint8
 const (
 	tagRan   tags = 1 << iota // the transaction has run a statement that may have written
 	tagWrote                  // the transaction has run a statement that is known to have written
-	// tagForgot means that the transaction has run RESET. That may have cleared the setting mtm.ddl_nested, which records DDL inside a function, so
-	// PostgreSQL can no longer show that the transaction has nothing to replicate.
+	// tagForgot means that the transaction has run RESET. That may have cleared the setting mtm.ddl_nested, by which the commit learns that a
+	// function has run DDL. If the transaction has an ID, it therefore commits on all nodes to be safe.
 	tagForgot
 	tagAlters // the transaction has run ALTER, DO or CALL, which may write system catalogs
 	tagLocks  // the transaction has run TRUNCATE or LOCK TABLE
@@ -134,7 +134,7 @@ func (s *State) Completed(tag string, chain bool) (begun bool) {
 		begun, s.Began = !s.Began, true
 		s.Begins()
 	case "COMMIT", "PREPARE TRANSACTION":
-		// ROLLBACK is left out, because ROLLBACK TO SAVEPOINT has the same tag.
+		// The transaction has ended. The tag ROLLBACK does not prove that, because ROLLBACK TO SAVEPOINT has it too, so it has no case here.
 		begun, s.Began, s.saved.stale = true, chain, s.saved.stale || s.saved.changed
 	}
 	return begun
@@ -189,7 +189,8 @@ func (s *State) Runs(st Statement) {
 		b.tags |= tagRan
 	}
 	if st.Has(statement.Temporary) {
-		// LISTEN, UNLISTEN and NOTIFY mark only their own transaction, and not the session, because every connection pool sends UNLISTEN.
+		// This transaction cannot be prepared. A temporary object also makes the session's later commits check for that. LISTEN, UNLISTEN and NOTIFY
+		// do not, because every connection pool sends UNLISTEN.
 		s.Temporary, b.Temporary = s.Temporary || st.Kind != statement.Session, true
 	}
 	b.Locked = b.Locked || st.Locks != nil && st.Locks.Explicit

@@ -32,14 +32,17 @@ type StepFlags uint8
 
 // The options for a statement that the gateway runs in a client's session.
 const (
-	// Token makes the session append a token as the last parameter. The token authenticates the logical message that the step emits.
+	// Token marks a statement that emits a logical message, and gets a secret token as its last parameter. By that token, mtm's logical decoding
+	// tells the gateway's messages from any that a client forges.
 	Token StepFlags = 1 << iota
-	// Ends marks a step that ends the transaction, which may already be aborted.
+	// Ends marks a statement of the gateway's that ends the transaction, such as ROLLBACK. It must work after an error too, so it runs in the unnamed
+	// portal: a failed statement may have left the gateway's named one open.
 	Ends
-	// UsersCode marks a statement of the gateway's that may run user code, such as deferred triggers. Its errors keep their CONTEXT field, which is
-	// otherwise removed because it could show a secret token among the parameters. Such a statement must have no parameters.
+	// UsersCode marks a statement of the gateway's that may run user code, such as deferred triggers. Its errors keep their CONTEXT field. That field
+	// is otherwise removed, because it could show a parameter with the secret that would let a client forge the gateway's logical messages. Such a
+	// statement must have no parameters.
 	UsersCode
-	// Silent keeps the step's notices from the client.
+	// Silent marks a statement of the gateway's whose notices and warnings from PostgreSQL are not forwarded to the client.
 	Silent
 	// ParseOnly has PostgreSQL parse the step without running it.
 	ParseOnly
@@ -49,8 +52,9 @@ const (
 	Pinned
 )
 
-// Declare returns a Step that is prepared once per session, so that later runs cost only a Bind and an Execute. In text, $token expands to the
-// proof of an authentication token, which the session passes as an extra last parameter. $token_ddl expands to a proof that may announce DDL.
+// Declare returns a Step that is prepared once per session, so that later runs cost only a Bind and an Execute. In text, $token expands to a value
+// that proves to mtm's logical decoding that a message comes from the gateway. It is derived from a secret, which the session passes as an extra last
+// parameter. $token_ddl is the same for a message that carries DDL.
 func Declare(name, text string) Step {
 	s := Step{Name: "_mtm_" + name, Text: text}
 	if strings.Contains(text, "$token") {
@@ -63,8 +67,9 @@ func Declare(name, text string) Step {
 	return s
 }
 
-// proof returns an SQL expression that replaces the secret of the token in parameter $n with a hash of the token, the purpose and the transaction
-// ID. A token without a secret is left unchanged.
+// proof returns an SQL expression that authenticates a logical message as the gateway's, without revealing a secret to other readers of the WAL.
+// Parameter $n has a token, a blank and the secret; the secret is replaced with a hash of $n, the purpose (DDL or another message) and the
+// transaction ID. If $n has no secret, it is left unchanged.
 func proof(n int, purpose string) string {
 	token := "$" + strconv.Itoa(n) + "::pg_catalog.text"
 	return "pg_catalog.regexp_replace(" + token + ", ' .*', pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(" +
@@ -128,20 +133,21 @@ type Job func(ctx context.Context, c Conn) *mtm.Error
 type Conn interface {
 	// Ask runs steps followed by a Sync, and returns the first column of the last row. The client sees neither results nor errors.
 	Ask(steps ...Step) (string, *mtm.Error)
-	// Probe runs steps between the client's messages, without a Sync. If a step fails, the client receives that error.
+	// Probe runs the gateway's own SQL statements between the client's messages, without a Sync, and returns the first column of the last row. If a
+	// statement fails, the client receives that error.
 	Probe(steps ...Step) (string, *mtm.Error)
 	// Commit commits the open block. If it returns an error, the block has been rolled back.
 	Commit(Request) *mtm.Error
 	// Rollback ends the open block, if there is one.
 	Rollback()
-	// Restart must precede each attempt of a transaction that the Job runs itself. It first waits for the transactions against which the last
-	// attempt lost a conflict.
+	// Restart must precede each attempt of a transaction that a plug-in runs on its own in the session. It waits for the transactions against which
+	// the last attempt lost a conflict, and then returns an error if the node may not run statements now.
 	Restart() *mtm.Error
 	// Await runs w, a wait that happens outside PostgreSQL. The wait ends early on a cancel request, an abort or the end of the session. It also
 	// ends with ctx, whose cause is then the error.
 	Await(ctx context.Context, w Wait) *mtm.Error
-	// Block keeps the session's backend in a statement that waits for a lock, until ctx ends. It may return sooner. Block is meant to be called
-	// from Wait.Check.
+	// Block keeps the session's backend waiting for a dummy advisory lock until ctx ends, while the real wait happens in the gateway.
+	// pg_cancel_backend() can then end that wait, and idle timeouts do not apply. Block may return sooner, and is meant to be called from Wait.Check.
 	Block(ctx context.Context) *mtm.Error
 	// Warn sends the client a warning.
 	Warn(*mtm.Error)

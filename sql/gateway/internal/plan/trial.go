@@ -10,16 +10,20 @@ import (
 // Trial controls a statement that may have to run several times, such as SELECT FOR UPDATE. The session withholds each run's response, and undoes
 // and repeats the run until Judge accepts it. The methods that take no context must not block.
 type Trial interface {
-	// Steps returns the gateway's SQL statements that run before and after each run of the client's statement. before must have a result callback
-	// (Note).
+	// Steps returns the gateway's SQL statements that run before and after each execution of the client's statement, to find out which rows it
+	// locked. before must have a result callback (Step.Note), because the session calls it without checking for nil.
 	Steps() (before, behind Step)
-	// Judge is called after each run. It returns nil to accept the run, or ErrAgain to have it undone and repeated.
+	// Judge is called after each execution of a statement such as SELECT FOR UPDATE, to check its row locks against those of other nodes. It returns
+	// nil to let the client have the result, or ErrAgain to have the statement undone and repeated.
 	Judge(ctx context.Context, c Conn, run Run) *mtm.Error
-	// Prepare is called after a run of the client's statement was undone, before the statement runs again. An error fails the statement.
+	// Prepare is called after the client's statement was undone, usually because another node has locked one of its rows. It waits until another
+	// execution can succeed, for example for that row's lock. An error fails the statement.
 	Prepare(ctx context.Context, c Conn) *mtm.Error
-	// Abandon is called when the statement has finally failed.
+	// Abandon is called when the client's statement has failed and will not be repeated. It releases the cluster-wide row locks that were taken for
+	// the statement.
 	Abandon(ctx context.Context, c Conn) *mtm.Error
-	// Sure reports whether the next run is likely to be accepted, so that a long response need not be held back.
+	// Sure reports whether the next execution of a statement such as SELECT FOR UPDATE is unlikely to be undone for another node's row locks. A long
+	// response may then stream to the client, instead of being held back.
 	Sure() bool
 }
 
@@ -29,12 +33,14 @@ type Run uint8
 // The ways in which one run of a repeatable statement, such as SELECT FOR UPDATE, can end.
 const (
 	Repeatable Run = iota
-	// Last is a run of a statement that cannot be undone and repeated, so Trial.Judge must accept it or fail it, and must not return ErrAgain.
+	// Last is an execution of a statement such as SELECT FOR UPDATE that cannot be undone and repeated, for example because the client has some of
+	// its rows. The check of its row locks (Trial.Judge) must accept it or fail it, and must not return ErrAgain.
 	Last
-	// Rehearsal is a run of a statement whose response was too long to buffer, and was discarded. If Trial.Judge accepts the run, the statement runs
-	// one last time, and that response streams to the client.
+	// Rehearsal is an execution of a statement such as SELECT FOR UPDATE whose response was discarded, being too long to buffer while its row locks
+	// are checked against other nodes. If none conflicts, the statement runs one last time, and that response streams to the client.
 	Rehearsal
-	// Erring is a run that has failed and was undone. If Judge returns nil, the client gets the run's error.
+	// Erring is an execution of a statement such as SELECT FOR UPDATE that has failed and was undone. The error may come from a row that another node
+	// was changing, so Trial.Judge may have the statement repeated. If Judge returns nil, the client gets the error.
 	Erring
 )
 

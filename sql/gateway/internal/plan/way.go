@@ -8,7 +8,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// Form is how the client has sent a request.
+// Form says whether the client has sent a request by the simple or the extended query protocol.
 type Form uint8
 
 // The two forms of a client's request: the simple and the extended query protocol.
@@ -27,7 +27,8 @@ const (
 	// Guarded sends the statements outside a transaction block, with default_transaction_read_only on, and holds back the response. If they fail
 	// because they try to write, they run again in a writable block that the gateway opens (Wrapped).
 	Guarded
-	// Unguarded turns the read-only default off first, for a statement that PostgreSQL refuses both in a block and in a read-only transaction.
+	// Unguarded turns default_transaction_read_only off before the statement. The gateway otherwise keeps it on to prevent unreplicated writes, but
+	// PostgreSQL refuses this statement both in a transaction block and in a read-only transaction.
 	Unguarded
 	// Wrapped runs the statements in a block that the gateway opens and commits, and retries after a conflict.
 	Wrapped
@@ -55,8 +56,8 @@ func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone boo
 // Way chooses how a request is sent to PostgreSQL. plans must come from PlanAll. repeatable is true if the request's messages can be sent again.
 func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	for i := range plans {
-		// Mark every read that may write before the checks below can return, because the decision to open a block (NeedsBlock) relies on the marks
-		// too.
+		// Flag as a write each SELECT that may write through a function, or that locks rows across nodes, so that it gets a writable transaction
+		// block. This precedes the returns below, because NeedsBlock relies on the flags too.
 		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(p.Statement)) {
 			p.MarkWrote()
 		}
@@ -94,7 +95,8 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 		return true
 	case p.Kind == statement.DDL:
 		return form == Batch || !p.Alone
-	case p.Kind == statement.CopyFrom && form == Batch: // PostgreSQL ignores a Sync that arrives during COPY FROM STDIN
+	case p.Kind == statement.CopyFrom && form == Batch:
+		// Send the COPY separately from the messages after it, because PostgreSQL ignores a Sync that arrives during COPY FROM STDIN.
 		return true
 	case p.State.Status == Idle:
 		return n > 1 && (p.Kind == statement.Read && p.Locks != nil ||
@@ -103,17 +105,19 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 	return len(p.Before) > 0 || len(p.After) > 0
 }
 
-// runsGuarded reports whether st, one of n in its request, may run outside of a block.
+// runsGuarded reports whether st, one of n statements in its request, may first be tried without a transaction block, in read-only mode. If it then
+// turns out to write, the gateway repeats the request in a block that it commits on all nodes.
 func (s *State) runsGuarded(st Statement, form Form, n int) bool {
 	if n > 1 && (st.Has(statement.Lasting) || st.Kind == statement.Local && form == Query) {
-		// The request could not be repeated if another of its statements turned out to write.
+		// Use a writable block from the start. If another statement failed in read-only mode, the request would have to be repeated, and this one,
+		// such as a FETCH or a PREPARE, must not run twice.
 		return false
 	}
 	return Plain(st)
 }
 
-// Plain reports whether st is safe to run outside a transaction block: it does not look like a write, and it leaves default_transaction_read_only
-// on.
+// Plain reports whether st can run outside the transaction blocks that the gateway replicates, without the risk of an unreplicated write. It must not
+// look like a write, nor turn off default_transaction_read_only, which the gateway keeps on to catch unexpected writes.
 func Plain(st Statement) bool {
 	switch st.Kind {
 	case statement.Read, statement.Session:
@@ -126,8 +130,8 @@ func Plain(st Statement) bool {
 
 // Attempt holds the options for the next run of a request that the gateway wraps in its own transaction block.
 type Attempt struct {
-	// AtOnce sends PREPARE TRANSACTION together with the client's statement, which saves a round trip. The session must then obtain the node's
-	// permission to commit first, and holds it while the statement runs.
+	// AtOnce sends PREPARE TRANSACTION together with the client's statement, which saves a round trip. The node's commit coordinator must then admit
+	// the commit before the statement runs, and any change of cluster membership has to wait for the statement.
 	AtOnce bool
 	// Once is true if the request cannot be retried, because the client's data is not buffered or a rollback would not undo all its effects.
 	Once bool
@@ -145,16 +149,16 @@ func IsDML(plans []Plan) bool {
 	return len(plans) == 1 && plans[0].Kind == statement.Write && plans[0].Has(statement.PlainDML)
 }
 
-// FirstAttempt decides how an autocommit request first runs in the gateway's transaction block: whether it may be retried, and whether PREPARE
-// TRANSACTION is sent together with its statement.
+// FirstAttempt chooses the options for the first try of an autocommit write, which the gateway wraps in a transaction block in order to commit it on
+// all nodes by two-phase commit: whether it may be retried, and whether PREPARE TRANSACTION is sent together with its statement.
 func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	a := Attempt{Once: !repeatable}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
 		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
-	// PREPARE TRANSACTION is never sent together with a statement that the gateway sees for the first time. If that statement were slow, it would be
-	// cancelled and repeated, which wastes the sequence values that it took.
+	// PREPARE TRANSACTION is never sent together with a statement that the gateway sees for the first time. A statement sent that way blocks changes
+	// of cluster membership, so a slow one is cancelled and repeated, which wastes the sequence values that it took.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
@@ -164,8 +168,8 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	return a
 }
 
-// Steps returns the gateway's SQL to run before first, the request's first statement. That SQL turns check_function_bodies off, if this attempt
-// retries the creation of a function whose body names a temporary object.
+// Steps returns the gateway's SQL to run before first, the request's first statement. That SQL turns check_function_bodies off when a CREATE FUNCTION
+// is retried, because checking a body that names a temporary object made the transaction impossible to prepare or to apply on other nodes.
 func (a *Attempt) Steps(first Statement) []Step {
 	if a.bare && first.Has(statement.Routine) {
 		return []Step{noBodies}
@@ -176,12 +180,13 @@ func (a *Attempt) Steps(first Statement) []Step {
 // Fallback reports whether a request whose commit failed with e should be retried in another way, and adjusts a for that retry. If first is DDL,
 // Fallback may change its Source. The fallbacks are tried in this order:
 //
-//   - The request is simply repeated, since the gateway may not have known that it touches temporary objects.
+//   - The request is simply repeated, since the gateway has only now learned that it uses temporary objects, and will allow for them.
 //   - A function whose body names a temporary object is created with check_function_bodies off; the failed attempt has checked the body.
 //     REFRESH runs without CONCURRENTLY, and then needs no temporary table.
-//   - The transaction is held open instead of being prepared.
+//   - The transaction is not prepared, but stays open in the session until the cluster has decided its commit.
 func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
-	// Class 42 comes from another node, which lacks the temporary object that the function's body names.
+	// A function whose body names a temporary object fails on the other nodes, which lack that object. Their error, of class 42, comes back as the
+	// error of the commit, and calls for a retry without the check of the body.
 	bodyNamesOne := a.temporary && first.Has(statement.Routine) && strings.HasPrefix(e.Code, "42")
 	switch {
 	case e.Code != mtm.CodeNotSupported && !bodyNamesOne:
@@ -198,14 +203,14 @@ func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
 	return again
 }
 
-// NeedsBlock reports whether the gateway must open an Implicit block for the next statements of a Stepwise request, up to the next transaction
-// control statement. complete is true if no more messages follow. ended is true if a transaction has ended in this request, which may have
-// committed a change of default_transaction_read_only.
+// NeedsBlock reports whether the gateway must open a transaction block for the next statements of a request that it sends one by one, up to the next
+// transaction control statement. Only in such a block can a write be committed on all nodes. complete is true if no more messages follow. ended is
+// true if a transaction has ended in this request, which may have committed a change of default_transaction_read_only.
 //
-// Even a read needs a block, because it may turn out to write, and a Stepwise request is never retried.
+// Even a read needs a block, because it may turn out to write, and such a request is never retried.
 func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
-	// begun means that PostgreSQL has started a transaction, which a later BEGIN could not make writable. bound means that a Bind has not been
-	// executed yet.
+	// begun means that PostgreSQL has started a transaction, read-only by the gateway's default, and taken a snapshot, after which BEGIN READ WRITE
+	// would fail. bound means that a Bind has not been executed yet.
 	begun, bound := false, false
 	read := false
 	for use, st := range next {

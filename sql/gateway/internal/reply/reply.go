@@ -15,7 +15,8 @@ const (
 	WriteAt = 16 << 10
 	// readLimit is how much of a read's response is held back. Reads are rarely retried, and the client may be waiting for the first rows.
 	readLimit = 16 << 10
-	// answerLimit is how much of any other response is held back.
+	// answerLimit is how much of the response to a write or a locking statement is held back from the client, so that the statement can be retried
+	// unnoticed after a conflict.
 	answerLimit = 1 << 20
 	// cancelHold is how many more bytes of a response are held back from the client while a cancel request is in flight, so that the cancelled
 	// statement can still be retried unnoticed.
@@ -33,7 +34,8 @@ const (
 	None Hold = iota
 	// Answer holds back the response to a read, up to readLimit bytes, so that the read can be retried unnoticed if it turns out to write.
 	Answer
-	// Complete holds back all output up to answerLimit. Beyond that limit, it still holds back each CommandComplete and what follows it.
+	// Complete holds back the response to a write until its commit is decided, so that the write can be retried unnoticed. Beyond answerLimit bytes,
+	// rows are let through, but not a CommandComplete or what follows it, which the client would take as proof of the commit.
 	Complete
 )
 
@@ -52,7 +54,8 @@ type Buffer struct {
 	holding bool
 	// spilled is true if output that should have been held back was released early.
 	spilled bool
-	// extra is the number of bytes that may be held back beyond the usual limit.
+	// extra raises the limit on how many bytes of a response are held back from the client. It is set when the gateway is about to cancel the
+	// statement, so that the statement can still be retried unnoticed.
 	extra int
 	stage stage
 	// failed is true if the response to the client's current request contains an ErrorResponse.
@@ -111,8 +114,8 @@ func (b *Buffer) add(msg []byte) {
 	}
 }
 
-// AddComplete appends a CommandComplete to the client's output. While a commit's outcome is pending (the policy Complete), the message is held back
-// even if earlier rows had to be sent, because the client would take it as proof of the commit.
+// AddComplete appends a CommandComplete to the client's output. If the gateway has yet to commit the statement's transaction, the message is held
+// back even if earlier rows overflowed the buffer and were sent, because the client would take it as proof of the commit.
 func (b *Buffer) AddComplete(msg []byte) {
 	if b.stage.on {
 		b.completeStaged(msg)
@@ -125,8 +128,8 @@ func (b *Buffer) AddComplete(msg []byte) {
 	b.Add(msg)
 }
 
-// AddAside appends an asynchronous message, such as a notification, ahead of any held-back output. The message is never dropped, and is delayed
-// only while a response is staged.
+// AddAside appends an asynchronous message, such as a notification, ahead of any response that is held back from the client for a possible retry. The
+// message is never dropped. It is delayed only during a statement that may be undone and repeated, such as SELECT FOR UPDATE (see Stage).
 func (b *Buffer) AddAside(msg []byte) {
 	if b.stage.on {
 		b.stage.asides = append(b.stage.asides, msg...)
@@ -175,7 +178,8 @@ func (b *Buffer) SendNotices() {
 	}
 }
 
-// Hold lets all output that was held back go to the client, and sets the policy h for holding back the output that follows.
+// Hold lets all buffered output go to the client, and sets how much of the output that follows is held back until the next call of Hold. A request
+// whose response the client has not seen can be retried unnoticed.
 func (b *Buffer) Hold(h Hold) {
 	b.free, b.hold, b.holding, b.spilled, b.extra = len(b.buf), h, h != None, false, 0
 }
@@ -221,7 +225,8 @@ func (b *Buffer) DropResults() {
 		}
 	}
 	b.buf = b.buf[:first]
-	b.Leased = b.Leased && (left || !b.Intact()) // the node needs its permission to serve reads (its lease) only if the client still gets results
+	// Results of reads may be sent only while the node holds its lease. Lift that condition if the client gets no results now that these are dropped.
+	b.Leased = b.Leased && (left || !b.Intact())
 }
 
 // DropLastComplete removes the last CommandComplete that is held back.

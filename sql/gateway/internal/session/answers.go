@@ -121,8 +121,9 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 	return nil
 }
 
-// notice forwards a NoticeResponse to the client, unless it could reveal one of the gateway's authentication tokens. LOG and DEBUG notices about
-// the gateway's own statements are dropped, because they can show parameters, or a plan in which the token is spelled differently.
+// notice forwards a NoticeResponse to the client, unless it could reveal a token, the secret parameter that authenticates the gateway's logical
+// messages. LOG and DEBUG notices about the gateway's own statements are always dropped: they can show parameters, or a plan that has the token as a
+// constant in an encoding that a search for its prefix would miss.
 func (s answers) notice(e *backend.Expect, msg []byte) {
 	severity := wire.Field(msg[5:], 'V')
 	logged := severity == "LOG" || strings.HasPrefix(severity, "DEBUG")
@@ -195,7 +196,9 @@ func (s answers) ready(msg []byte) error {
 func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 	code := wire.Field(msg[5:], 'C')
 	if e.Owner != backend.Client && e.Flags&plan.UsersCode == 0 {
-		msg = wire.SetField(msg, 'W', "") // the context may show a token (log_parameter_max_length_on_error)
+		// Remove CONTEXT, which may show the parameters (log_parameter_max_length_on_error), and so the secret with which a client could forge the
+		// gateway's logical messages.
+		msg = wire.SetField(msg, 'W', "")
 	}
 	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" {
 		// These errors come from PostgreSQL's storage layer, so no client can fake them.
@@ -212,8 +215,8 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 		s.pg.Mode = backend.Normal
 	}
 	if s.result.ended && code == mtm.CodeQueryCanceled && (e.Op == 'S' || e.Op == 'C' && e.Owner != backend.Client) {
-		// If it logs durations, PostgreSQL can act on a cancel request after CommandComplete. The transaction has ended regardless, so ignore the
-		// error.
+		// The gateway's COMMIT or PREPARE TRANSACTION has succeeded, so ignore this query_canceled error. PostgreSQL can still act on a cancel
+		// request after CommandComplete, while it logs the statement's duration.
 		s.conflict.cause = nil
 		return
 	}

@@ -65,8 +65,9 @@ func (s closer) dismiss(e *mtm.Error) {
 	s.then(s.close)
 }
 
-// lost is the state that replaces any state which needs PostgreSQL, once that connection is gone. Before the session closes, a finished commit is
-// still reported to the client, a held-open transaction still learns its outcome, and a running Job must return.
+// lost is what the session runs, in place of whatever it was going to do, once its connection to PostgreSQL is gone. Before the session closes, a
+// finished commit is still reported to the client, an unprepared transaction that awaits the cluster's decision still learns its outcome, and any
+// blocking work of a plug-in (a Job) must return.
 func (s closer) lost() {
 	switch answer := s.end.answer; {
 	case answer != nil:
@@ -83,8 +84,8 @@ func (s closer) lost() {
 	}
 }
 
-// close ends the session. If the session holds a commit permit, close first reports the commit as failed. The cluster never precommits a
-// transaction that is not known to be prepared, so it aborts this one, whatever happened in PostgreSQL.
+// close ends the session. If it was committing on all nodes, and PostgreSQL never confirmed the PREPARE TRANSACTION, close first reports a failure to
+// the commit coordinator. The cluster never decides to commit without that confirmation, so it aborts the transaction even if it was prepared.
 func (s closer) close() {
 	s.await(forCancels, func() {
 		d := s.commit

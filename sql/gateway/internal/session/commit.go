@@ -15,7 +15,9 @@ import (
 //	classify → written → audited → here ─────────→ done
 //	    └─────────┴─────────┴→ everywhere → (large →) doubt → (hold →) distribution → done
 //
-// PostgreSQL is queried only for what the statements' command tags do not show. Any error leads to abort.
+// The upper row finds out what the block wrote, checks its writes to system catalogs, and commits locally. The lower row sends any changes to large
+// objects, checks whether PostgreSQL can prepare the block (doubt), readies it to stay open if not (hold), and runs the commit protocol
+// (distribution). PostgreSQL is queried only for what the statements' command tags do not show. Any error leads to abort.
 type commit struct {
 	s *Session
 	plan.Request
@@ -39,18 +41,21 @@ type outcome struct {
 type verdict uint8
 
 const (
-	// ended means that the block has ended, and the caller must answer the client.
+	// ended means that the transaction has been committed or, if the outcome has an error, rolled back. The caller must send the client the
+	// CommandComplete or that error.
 	ended verdict = iota
 	// forward means that the block is still open and needs no other node, so the caller must forward the client's COMMIT.
 	forward
-	// skipped means that the client's Parse or Bind of the COMMIT has failed. The client has that error, and the block remains.
+	// skipped means that the COMMIT was not carried out, because the client's Parse or Bind of it has failed. The client has that error, and its
+	// transaction block stays open in the failed state.
 	skipped
 )
 
 func (s *Session) commitBlock(c commit) {
 	s.history.opening = plan.Step{}
 	if c.s = s; c.chain && !s.plan.OnlyReads() {
-		// Read the transaction's modes for AND CHAIN now, before the commit may make it READ ONLY.
+		// Read the transaction's modes for AND CHAIN now. The commit may make it READ ONLY, to keep cursors and triggers from writing too late for
+		// replication, and the next transaction must not inherit that.
 		c.ask(func(value string) {
 			c.characteristics = value
 			c.classify()
@@ -116,8 +121,8 @@ func (c *commit) choose() {
 	}
 }
 
-// lastWrites runs the deferred triggers, and asks PostgreSQL what the block wrote. It asks a second time if concurrent DDL may have let the block
-// write a table that the first query did not list.
+// lastWrites runs the deferred triggers, and asks PostgreSQL whether the transaction wrote any of the tables that the gateway predicts it used. If
+// concurrent DDL, such as a new trigger, may have led it to other tables, lastWrites asks a second time, by pg_locks.
 func (c *commit) lastWrites(check catalog.Check) {
 	c.ask(func(value string) {
 		if !strings.HasPrefix(value, string(plan.WroteTable)) && c.s.plan.Unsettled() {
@@ -161,8 +166,9 @@ func (c *commit) audited(mode plan.Mode, wrote plan.Wrote) {
 	c.checkCursors(wrote == plan.WroteCursor, func() { c.ask(func(string) { c.here(mode) }, plan.Seal) })
 }
 
-// checkCursors aborts the commit if a cursor WITH HOLD could silently lose writes during COMMIT. has says whether there are such cursors. The
-// deferred triggers must have run.
+// checkCursors aborts the commit if the query of a cursor WITH HOLD may try to write and trap the error. That query runs during COMMIT, when the
+// gateway has made the transaction read-only, so the write would be lost silently. has says whether there are such cursors. The deferred triggers
+// must have run.
 func (c *commit) checkCursors(has bool, next func()) {
 	if !has {
 		next()
@@ -171,8 +177,8 @@ func (c *commit) checkCursors(has bool, next func()) {
 	c.ask(func(value string) { c.call(CheckCursors{value}, func(Result) { next() }) }, plan.HeldCursors)
 }
 
-// here commits on this node alone. It does not forward a COMMIT AND CHAIN of a block that the gateway has made READ ONLY (plan.Sealed), because
-// PostgreSQL would make the next block READ ONLY too.
+// here commits on this node alone. If the gateway has made the block READ ONLY to prevent writes during COMMIT (plan.Sealed), a COMMIT AND CHAIN is
+// not forwarded, because the next block would be READ ONLY too. The gateway then sends its own COMMIT and BEGIN.
 func (c *commit) here(mode plan.Mode) {
 	s := c.s
 	if s.env.Count(PlainCommits); c.forwards && (mode == plan.Here || !c.chain) {
@@ -188,7 +194,8 @@ func (c *commit) here(mode plan.Mode) {
 // everywhere commits on all nodes. catalogs is true if the block may have written a system catalog, and so perhaps a large object.
 func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
 
-// inspect checks whether temporary objects or cursors would make PostgreSQL refuse to prepare the block. If so, the block is held open instead.
+// inspect checks whether temporary objects or cursors would make PostgreSQL refuse to prepare the transaction. If so, it stays open while the other
+// nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.
 func (c *commit) inspect() {
 	st := &c.s.plan.State
 	c.call(Inspect{DDL: st.Block.Defines()}, func(r Result) {
@@ -210,7 +217,8 @@ func (c *commit) inspect() {
 	})
 }
 
-// doubt holds the block open if its code may have done something that PostgreSQL cannot prepare, and otherwise prepares it.
+// doubt prepares the transaction, unless its functions or triggers may have done something that PostgreSQL cannot prepare, such as NOTIFY. In that
+// case it stays open while the other nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.
 func (c *commit) doubt() {
 	prepare := func() { c.distribute(&distribution{suspects: c.s.plan.Block.Suspects()}) }
 	step, asks := c.s.plan.Doubt(c.inspected.Events)

@@ -22,8 +22,9 @@ type Winner struct {
 
 // conflict tracks the abort of the session's transaction by a remote one, and the client's recent lost conflicts, which give its retries priority.
 //
-// An abort begins when cause is set. A running statement is cancelled, and fails with cause. An idle block is marked rollbackDue: the session
-// replaces it with an empty block, and keeps the error in unreportedError for the client's next statement.
+// An abort begins when cause is set. A running statement is cancelled, and fails with cause. An idle transaction is marked rollbackDue: the session
+// rolls it back to free its locks, and begins a new one, since the client believes that one is open. The client's next statement gets the error
+// (unreportedError).
 type conflict struct {
 	cause           *mtm.Error
 	rollbackDue     bool
@@ -38,8 +39,8 @@ type conflict struct {
 	lostAt time.Time
 	// losses counts the conflicts with other nodes that the client has lost in a row. Repeated losses postpone the abort of its next attempt.
 	losses int
-	// lostTo identifies the client's last lost conflict, by the winning transaction or by the client's own losing one. The retry first waits for the
-	// remote transactions that change the same rows (Session.yield), and then clears lostTo.
+	// lostTo names a transaction whose rows the client's retry will need: the remote winner if that aborted the client's transaction, or the client's
+	// own if its commit failed. The retry first waits for the remote transactions that change those rows (Session.yield), and then clears lostTo.
 	lostTo mtm.GID
 	// yieldTimedOut is true if the last wait for conflicting remote transactions timed out.
 	yieldTimedOut bool
@@ -61,8 +62,8 @@ const (
 
 func (c *conflict) aborting() bool { return c.rollbackDue && c.cause != nil }
 
-// takeCause clears the pending abort and returns its error, or nil if there is none. It records the abort as a lost conflict of a transaction with
-// the given age.
+// takeCause clears a request to abort the session's transaction, usually for a remote one that needs its locks, and returns the error for the client,
+// or nil if there is no request. It records the loss with age, the transaction's timestamp, so that a retry keeps its priority.
 func (c *conflict) takeCause(age uint64, now time.Time) *mtm.Error {
 	e := c.cause
 	c.cause, c.rollbackDue = nil, false
@@ -82,7 +83,8 @@ func (c *conflict) noteLoss(e *mtm.Error, age uint64, now time.Time) {
 	c.losses++
 }
 
-// noteOutcome records how the commit of gid ended; e is nil if it committed.
+// noteOutcome updates the client's record of lost conflicts after the commit of gid; e is nil if it committed. Success clears the record. After a
+// conflict, the retry will keep the timestamp age as its priority, and first wait for the remote transactions that change the same rows.
 func (c *conflict) noteOutcome(gid mtm.GID, age uint64, e *mtm.Error, now time.Time) {
 	if c.noteLoss(e, age, now); e == nil {
 		c.since, c.lostTo, c.yieldTimedOut = 0, mtm.GID{}, false
@@ -95,9 +97,9 @@ func (c *conflict) lostLately(now time.Time) bool {
 	return c.since > 0 && now.Sub(c.lostAt) < retryWithin
 }
 
-// spared reports whether the transaction may run a moment longer instead of being aborted, so that it can reach its commit, where the older
-// transaction wins. The client's first attempt must be older than the winner. The client must also have lost more than once recently, or have timed
-// out while it waited for its turn.
+// spared reports whether the transaction may run a moment longer, although the remote transaction by needs its locks. It can then reach its commit,
+// where the older of the two wins. The client's first attempt must be older than by. The client must also have lost more than once recently, or have
+// waited in vain, before this retry, for other nodes to stop changing its rows.
 func (c *conflict) spared(by Winner, now time.Time) bool {
 	if c.losses < 2 && !c.yieldTimedOut || !c.lostLately(now) || c.since >= by.Age {
 		return false
@@ -108,7 +110,8 @@ func (c *conflict) spared(by Winner, now time.Time) bool {
 	return now.Before(c.sparedTo)
 }
 
-// stalls reports whether a COPY FROM STDIN has ignored its abort for longer than copyPatience. The first call starts the clock.
+// stalls reports whether a COPY FROM STDIN is still running copyPatience after the gateway first cancelled it for a conflicting remote transaction.
+// PostgreSQL ignores cancel requests while it waits for the client's data. The first call starts the clock.
 func (c *conflict) stalls(now time.Time) bool {
 	if c.stalled.IsZero() {
 		c.stalled = now
@@ -145,8 +148,9 @@ func needsNoCancel(owed []backend.Expect, again bool) bool {
 	return slices.ContainsFunc(owed, brief) && !slices.ContainsFunc(owed, other) || !again && !slices.ContainsFunc(owed, runs)
 }
 
-// replaceBlock rolls back the block of an idle client that has lost a conflict, and opens an empty block with the same modes. Parse and Describe
-// still work there, as if the conflict had not happened yet. If the old block had failed, the new one is made to fail too.
+// replaceBlock rolls back the transaction of an idle client that has lost a conflict, which frees its locks, and begins an empty one with the same
+// modes. The client gets the conflict's error with its next statement; a Parse or Describe still succeeds, since in PostgreSQL those never fail for a
+// conflict. If the old block had failed, the new one is made to fail too.
 func (s receiver) replaceBlock(cause *mtm.Error) {
 	b, failed := &s.plan.Block, s.plan.Status == plan.Failed
 	*b = plan.Block{ReadOnly: b.ReadOnly && s.plan.Status == plan.InBlock, Native: b.Native || s.plan.Status == plan.InBlock, Chain: b.Chain}
@@ -168,9 +172,9 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 
 var errCanceled = wire.AsError(context.Canceled)
 
-// yield delays a retry until the transactions that beat the client's last attempt have finished, since an earlier retry would only lose again. It
-// waits for a moment in which no other node changes the same rows, so on a hot row the other node's clients commit one after another. If that takes
-// too long, this client gets priority (see conflict.spared). next receives an error only if the client has cancelled.
+// yield delays a client's retry after a lost conflict until no other node is changing the same rows, since an earlier retry would only lose again. On
+// a hot row, the other node's clients thus keep committing undisturbed. If the wait times out, the retry runs anyway, and remote transactions may not
+// abort it for a moment (see conflict.spared). next receives an error only if the client has cancelled.
 func (s *Session) yield(next func(*mtm.Error)) {
 	gid := s.conflict.lostTo
 	s.conflict.lostTo = mtm.GID{}
@@ -193,20 +197,20 @@ func (s *Session) yield(next func(*mtm.Error)) {
 // so that they span a few commits on a slow machine too.
 type Pace struct {
 	Commit time.Duration // the moving average of the duration of commits
-	// MinSlow is the least time for which a statement may run with permission to commit, before it is cancelled and run again without that permission
-	// (gateway.Config.SlowStatement).
+	// MinSlow is the least time for which a statement that was sent together with its PREPARE TRANSACTION may run (gateway.Config.SlowStatement).
+	// Such a statement blocks changes of cluster membership, so after that it is cancelled, and repeated with a separate commit.
 	MinSlow time.Duration
 }
 
 // After returns the new moving average for p.Commit, after one more commit that took d.
 func (p Pace) After(d time.Duration) time.Duration { return p.Commit + (d-p.Commit)/16 }
 
-// yieldQuiet and yieldMax time the retry after a lost conflict. The retry waits until no other node has changed its rows for yieldQuiet, but at most
-// for yieldMax. Pace.Turn raises both if commits are slow.
+// yieldQuiet and yieldMax time the retry after a lost conflict. The retry waits until no other node has changed the contested rows for yieldQuiet,
+// but at most for yieldMax. Both times are extended if commits are slow (Pace.Turn).
 const yieldQuiet, yieldMax = 10 * time.Millisecond, 200 * time.Millisecond
 
-// Turn returns how long a client that has lost a conflict waits before its retry: until no other node has changed its rows for quiet, but at most
-// for limit.
+// Turn returns how long a client waits before it retries a transaction that has lost a conflict with another node. It waits until no other node has
+// changed the contested rows for the time quiet, but no longer than limit.
 func (p Pace) Turn() (quiet, limit time.Duration) {
 	return min(max(2*p.Commit, yieldQuiet), 10*yieldQuiet), min(max(10*p.Commit, yieldMax), 5*yieldMax)
 }

@@ -22,7 +22,9 @@ func (s direct) start() {
 		s.send()
 		return
 	}
-	s.ask(func() { // the statement may fire a user's event trigger, which may write, so ask whether one exists
+	// This statement is to run outside a transaction block with the read-only default off, where a write by a user's event trigger would commit
+	// without replication. If such a trigger exists, run the statement in a block that the gateway commits.
+	s.ask(func() {
 		if s.result.value == "f" {
 			s.send()
 			return
@@ -36,7 +38,9 @@ func (s direct) send() {
 	switch s.way {
 	case plan.Guarded:
 		s.out.Hold(reply.Answer)
-	case plan.Unguarded: // receiver.receive turns the read-only default on again after the request
+	case plan.Unguarded:
+		// PostgreSQL refuses this statement under default_transaction_read_only, which the gateway keeps on to prevent unreplicated writes. Turn the
+		// setting off; receiver.receive turns it on again after the request.
 		s.add(backend.Gateway, plan.GuardOff)
 		s.pg.AddSync(backend.Gateway)
 	}
@@ -94,7 +98,9 @@ func (s direct) answered() {
 		}
 		if !r.shown {
 			s.env.Count(Repeated)
-			w := &wrapped{s: s.Session, sentBefore: true} // the response to the read-only attempt is still held back
+			// What looked like a read has tried to write, and the client has seen nothing of that attempt. Repeat the request in a writable
+			// transaction block.
+			w := &wrapped{s: s.Session, sentBefore: true}
 			w.start()
 			return
 		}
@@ -123,8 +129,8 @@ func (s direct) replace() {
 func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
 	case plan.ErrDeclined:
-		// The gateway's replacement has declined, so send the client's statement to PostgreSQL after all. It goes as a simple Query, whose response
-		// looks like that to an Execute and a Sync.
+		// The gateway's own implementation of this statement has chosen to do nothing, so send the client's statement to PostgreSQL after all. It
+		// goes as a simple Query, whose response looks like that to an Execute and a Sync.
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
 		r.plans[0].Action = plan.Send
 		if way := s.plan.Way(r.form, r.plans, false); way == plan.Unguarded || way == plan.Forward {

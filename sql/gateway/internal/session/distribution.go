@@ -12,7 +12,9 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// distribution is one commit on all nodes, from the request for a commit permit to the cluster's outcome.
+// distribution is one commit on all nodes. The session asks the node's commit coordinator to admit the commit (a permit, with its GID), runs PREPARE
+// TRANSACTION, reports the result to the coordinator, and waits for the cluster's decision. announce is only for a client's own PREPARE TRANSACTION,
+// and obey only for a transaction that cannot be prepared, and that the session itself must commit or roll back when told to.
 //
 //	request → permitted → prepare → (announce →) answered → reported → (obey → held.go) → decided → end
 //	              └─────────────────────────────────┴→ notPrepared → end
@@ -25,15 +27,15 @@ type distribution struct {
 	suspects  []string
 	holds     bool // PostgreSQL would refuse to prepare the transaction, so it is held open
 	cursors   bool // the held-open transaction has declared a cursor WITH HOLD
-	// statement, if not nil, queues the client's statements only after the node has permitted the commit, so that they and PREPARE TRANSACTION reach
-	// PostgreSQL in one round trip.
+	// statement, if not nil, queues a client's autocommit statement that has not run yet. It is called once the commit coordinator has admitted the
+	// commit and assigned its GID, so that the statement and PREPARE TRANSACTION reach PostgreSQL in one round trip.
 	statement func(next func())
 	next      func(outcome)
 
 	gid   mtm.GID
 	phase phase
-	// since is when the commit's current wait began, for its timeouts: when the node permitted the commit or, in phase waiting, when the transaction
-	// was reported as prepared or held open.
+	// since is the start of the commit's current wait, for its timeouts. It is set when the commit coordinator admits the commit, and again when the
+	// session tells the coordinator that the transaction is ready, and starts to wait for the cluster's decision.
 	since   time.Time
 	closing plan.Closing
 	slow    slowWatch
@@ -41,7 +43,8 @@ type distribution struct {
 
 	restore    []plan.Step // the steps that undo the transaction's SETs if it is aborted
 	restorable bool
-	// redefined is true if concurrent DDL may have let the transaction use relations that its commit did not check. The commit then fails.
+	// redefined is true if concurrent DDL may have let the transaction use a sequence, or if serializable a table, that its commit did not check for
+	// use. The other nodes would not learn of that use, so the commit fails.
 	redefined bool
 	prepared  bool // PostgreSQL has prepared the transaction, and so has kept its SETs
 
@@ -52,18 +55,23 @@ type distribution struct {
 type phase uint8
 
 const (
-	permitted phase = iota // the node has permitted the commit, and the client's statement may still be running
-	preparing              // the client's statements are done, and PREPARE TRANSACTION is next or running
-	waiting                // the transaction is prepared or held open, and awaits the cluster's decision
+	// permitted means that the commit coordinator has admitted the commit and assigned its GID. That happens in advance for a statement that is sent
+	// together with its PREPARE TRANSACTION, so the statement may still be running.
+	permitted phase = iota
+	preparing       // the client's statements are done, and PREPARE TRANSACTION is next or running
+	// waiting means that the transaction awaits the cluster's decision: prepared or, if PostgreSQL cannot prepare it, still open in the session.
+	waiting
 )
 
-// history is what the session remembers about its current and recent transactions.
+// history is what the session remembers about its current and recent transactions, such as when one began and which committed last. It serves to rank
+// transactions in conflicts, to restart them, and to refuse reads from a stale snapshot.
 type history struct {
 	// beganAt is when the open transaction began.
 	beganAt time.Time
 	// onlyBegan is true if the last request was a lone BEGIN, which takes no snapshot.
 	onlyBegan bool
-	// opening is the BEGIN with which the open block can be restarted. It is zero once the block has run anything else.
+	// opening is the BEGIN of the open transaction, as long as nothing else has run in it, and is zero afterwards. A first statement such as SELECT
+	// FOR UPDATE can then be undone by ROLLBACK and this BEGIN, without a savepoint.
 	opening plan.Step
 	// retreated is when the session last undid a statement such as SELECT FOR UPDATE, in order to release its row locks and run it again.
 	retreated time.Time
@@ -78,8 +86,8 @@ type history struct {
 
 func (s *Session) distribute(d *distribution) {
 	d.s = s
-	// Wait for cancel requests in flight before asking for permission to commit, because a change of cluster membership waits for every permitted
-	// commit.
+	// Nothing is sent to PostgreSQL while a cancel request is in flight. Wait for those before the commit coordinator admits this commit, because
+	// from then on any delay also holds up changes of cluster membership.
 	s.await(forCancels, d.request)
 }
 
@@ -133,7 +141,8 @@ func (d *distribution) permitted(r Result) {
 		return
 	}
 	if e := s.conflict.takeCause(s.micros(), now); e != nil {
-		// This is the last point at which a pending abort stops the commit.
+		// A conflicting remote transaction has asked to abort this one. This is the last chance to do so here; once PREPARE TRANSACTION is sent, the
+		// commit protocol decides between the two.
 		d.notPrepared(failure(e), false)
 		return
 	}
@@ -180,8 +189,8 @@ func (d *distribution) prepare() {
 	}
 }
 
-// announce runs after a client's own PREPARE TRANSACTION. It prepares a second transaction, which announces the client's to the cluster. The
-// announcement is certified for serializability with the reads of the client's transaction.
+// announce runs after a client's own PREPARE TRANSACTION. That transaction must stay prepared, so announce prepares a second one, whose commit on all
+// nodes tells them of the first and its name. The check for serialization conflicts between nodes uses the reads of the client's transaction.
 func (d *distribution) announce() {
 	s, first := d.s, d.s.result
 	if first.tag != tagPrepared {
@@ -198,7 +207,8 @@ func (d *distribution) announce() {
 		}
 		failed := failure(plan.Bare(cmp.Or(s.result.err, errRolledBack)))
 		s.rollback(func() {
-			// If this rollback of the client's prepared transaction fails, the daemon rolls it back later.
+			// The other nodes cannot be told of the client's prepared transaction, so its PREPARE TRANSACTION must fail: roll it back. If that fails
+			// too, the daemon rolls it back later.
 			s.ask(func() { d.notPrepared(failed, s.result.err != nil) }, d.Prelude.Undo(d.gid))
 		})
 	}, plan.Prepare(d.gid))
@@ -251,7 +261,8 @@ func (d *distribution) reported(r Result) {
 	if s.env.Count(Prepared); r.Err != nil {
 		s.Jobs().Warn(r.Err)
 	}
-	d.phase, d.since, s.conflict.cause = waiting, s.env.Now(), nil // a pending abort came too late, so drop it
+	// Drop any request to abort the transaction for a conflicting remote one: only the cluster's decision can abort it now.
+	d.phase, d.since, s.conflict.cause = waiting, s.env.Now(), nil
 	if s.cancel.byClient {
 		d.giveUp()
 	}
@@ -294,8 +305,8 @@ func (d *distribution) end(o outcome) {
 	})
 }
 
-// restoreSettings undoes the SETs of a prepared transaction that the cluster has aborted, and ends the session if it cannot. A cancel request can
-// interrupt the steps, so they are tried up to left times.
+// restoreSettings undoes the SETs of a transaction that the cluster has aborted, which its PREPARE TRANSACTION had made permanent. It ends the
+// session if it cannot. A cancel request can interrupt the restoring statements, so they are tried up to left times.
 func (d *distribution) restoreSettings(o outcome, left int) {
 	s, answer := d.s, d.s.result
 	switch {

@@ -25,10 +25,12 @@ type Signals struct {
 	Disconnect bool // close the connection to PostgreSQL
 	// Cancels is the number of cancel requests to send to PostgreSQL. The driver calls CancelSent after each.
 	Cancels int
-	// Slow is true if one of the cancel requests is for a statement that has run too long with permission to commit. The node limits how many of
-	// those are sent at a time (Env.MayCancelSlow), so the sender must release the slot afterwards.
+	// Slow is true if one of the cancel requests is for a statement that was sent together with its PREPARE TRANSACTION, and has blocked changes of
+	// cluster membership for too long. Only a few such requests may be in flight (Env.MayCancelSlow), so the sender must record when this one is
+	// done.
 	Slow bool
-	// GiveUp, if not zero, is a commit to abort, if that is still possible.
+	// GiveUp, if not zero, names the session's committing transaction, whose client has cancelled or disconnected. The commit coordinator is to abort
+	// it, unless the cluster has already decided its outcome.
 	GiveUp mtm.GID
 }
 
@@ -43,8 +45,8 @@ type (
 	Admit struct {
 		Lease, Write, DDL, Catalog bool
 
-		// Snapshot asks whether the node may serve reads (holds its lease) at this moment only, because the transaction is about to take a snapshot
-		// that later statements may read from.
+		// Snapshot asks whether the node may serve reads (holds its lease) now, without another check when the response is sent. It is for a message
+		// such as Parse, which returns no rows, but takes a snapshot that the transaction's later statements may read from.
 		Snapshot bool
 		// Brief shortens the wait for the node's permission to serve reads (its lease) before a snapshot is taken. It is set for queries such as
 		// mtm.status(), which must answer even while the node is in trouble.
@@ -53,32 +55,36 @@ type (
 	// CatchUp waits until the node has finished the commits that it lags behind on. Optional is true if the request may run even without that,
 	// because it reads no table and keeps no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect fetches what a commit needs from the catalog cache. Result.Check says whether to check for writes to system catalogs, and Result.OK is
-	// true if the gateway reads the catalog at all. If DDL is set, Result.Events has the side effects of event triggers; otherwise the cache is
-	// refreshed.
+	// Inspect readies the cached catalog for a commit. Result.Check says whether to check for writes to system catalogs, and Result.OK is true if the
+	// gateway reads the catalog at all. If the transaction ran DDL, Result.Events has the side effects of event triggers, and the cache is refreshed
+	// only if there are any, so that a series of DDL does not reload it at each commit.
 	Inspect struct{ DDL bool }
-	// Settle brings the catalog up to date, also with DDL whose commit has not been reported yet.
+	// Settle refreshes the gateway's cached catalog with all DDL that PostgreSQL has committed, even DDL that is too recent to have invalidated the
+	// cache.
 	Settle struct{}
 	// ReadTemporary reads the objects of the session's temporary schema into Result.Private.
 	ReadTemporary struct{ Schema uint32 }
-	// Audit checks the writes to system catalogs of a transaction that is about to commit on this node alone. Result.OK is true if the transaction
-	// must commit on all nodes instead.
+	// Audit checks whether a transaction that is about to commit on this node alone has changed system catalogs in a way that concerns the other
+	// nodes. Result.OK is true if it has, and so must commit on all nodes instead. Result.Err refuses the transaction.
 	Audit struct{ XID uint32 }
 	// LargeObjects returns the transaction's changes to large objects in Result.Parts, which is nil if there are none.
 	LargeObjects struct{ XID uint32 }
-	// NextPart returns the next part of the changes to large objects in Result.Value, which is empty after the last part.
+	// NextPart fetches the next chunk of a transaction's changes to large objects from the iterator Of, so that the session can write it to the WAL
+	// for the other nodes. The chunk is in Result.Value, which is empty after the last one.
 	NextPart struct{ Of Parts }
-	// CheckCursors calls catalog.Cache.CheckHeldCursors, which refuses cursors WITH HOLD that could lose writes during COMMIT.
+	// CheckCursors returns an error if the query of a cursor WITH HOLD may try to write and trap the error. That query runs during COMMIT, in
+	// read-only mode, so the write would be lost silently. Answer is the result of plan.HeldCursors.
 	CheckCursors struct{ Answer string }
 
 	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
 		Age uint64
-		// Order, if not nil, is the COMMIT PREPARED or ROLLBACK PREPARED of a client's prepared transaction that this commit carries to all nodes.
+		// Order, if not nil, is a client's COMMIT PREPARED or ROLLBACK PREPARED. The gateway carries it out by committing a small transaction of its
+		// own, the one that asks for permission here, which tells all nodes to end the client's prepared transaction.
 		Order *mtm.Order
 	}
-	// Report tells the coordinator how PREPARE TRANSACTION ended after a Permit. Err is nil if the transaction is prepared. Result.Err is a warning
-	// for the client.
+	// Report tells the commit coordinator, which has admitted the commit GID, how its PREPARE TRANSACTION ended. Err is the failure, or nil if the
+	// transaction is prepared. The call's own result (Result.Err) is only a warning for the client.
 	Report struct {
 		GID mtm.GID
 		Err *mtm.Error
@@ -95,13 +101,14 @@ type (
 		GID mtm.GID
 		XID uint64
 	}
-	// Obeyed tells the coordinator that the session has carried out an Order for its held-open transaction.
+	// Obeyed tells the commit coordinator that the session has confirmed, committed or rolled back its transaction, as ordered. Such orders are given
+	// for a transaction that PostgreSQL cannot prepare, and that therefore stays open during its commit on all nodes.
 	Obeyed struct {
 		GID   mtm.GID
 		Order Order
 	}
-	// Gone tells the coordinator that the session has lost its held-open transaction. Unless RolledBack is set, it is unknown whether the
-	// transaction committed.
+	// Gone tells the commit coordinator that an error or a broken connection has ended a transaction which stayed open, unprepared, during its commit
+	// on all nodes. Unless RolledBack is set, it is unknown whether the transaction committed in the local PostgreSQL.
 	Gone struct {
 		Held
 		RolledBack bool
@@ -125,10 +132,12 @@ type (
 	// that transaction was seen to end.
 	AwaitWinner struct {
 		Lost *mtm.Error
-		// Waited is the time already spent waiting for this winner, and Passed is the time since the request began.
+		// Waited is how long the client's request has already waited for the same conflicting transaction, and counts against lock_timeout. Passed is
+		// the time since the request began, and counts against statement_timeout.
 		Waited, Passed time.Duration
 	}
-	// Run executes blocking work of one of the session's plug-ins (plan.Feature), which may run SQL in the session meanwhile.
+	// Run executes Job, Go code of one of the session's plug-ins that may block, for example to get a lock from another node. Until it returns, the
+	// Job may run its own SQL in the session.
 	Run struct{ Job plan.Job }
 )
 
@@ -220,7 +229,8 @@ type calls struct {
 	interruptible bool // the session is waiting outside PostgreSQL, where a cancel request to PostgreSQL has no effect
 }
 
-// call asks the driver to perform c, and enters the state next with the result.
+// call requests the blocking operation c from the code that does the session's I/O. The session pauses until Return delivers the result, and then
+// continues with next.
 func (s *Session) call(c Call, next func(Result)) {
 	s.calls.due, s.calls.returns = c, append(s.calls.returns, next)
 	s.calls.interruptible = s.calls.interruptible || Interruptible(c)
@@ -289,7 +299,8 @@ func (s *Session) View() View {
 	}
 }
 
-// Waiting returns the text of the client's statement if that is waiting outside PostgreSQL, and otherwise "".
+// Waiting returns the text of the client's statement if that is waiting in the gateway, for example for another node's lock, where pg_stat_activity
+// does not show it. Otherwise it returns "".
 func (s *Session) Waiting() string {
 	switch r := &s.request; {
 	case !s.calls.interruptible:
@@ -318,7 +329,9 @@ type Standing struct {
 	Last     mtm.GID // the last transaction that committed
 	LastLive mtm.GID // the last transaction that committed or may have committed
 
-	Tentative bool      // the running statement would release its row locks and run again, rather than fail
+	// Tentative is true if a conflict with a remote transaction would not fail the running statement, such as SELECT FOR UPDATE, but make it release
+	// its row locks and run again.
+	Tentative bool
 	Retreated time.Time // when the session last undid a statement to release its locks, or lost a conflict
 	Aborted   bool      // the open transaction is being aborted
 	Cancelled bool      // the client has cancelled the request

@@ -11,7 +11,8 @@ import (
 
 // held is the extra state of a commit on all nodes whose transaction PostgreSQL cannot prepare, and which stays open in the session instead.
 type held struct {
-	xid uint64 // the transaction's ID while it is held open, or else 0
+	// xid is the transaction's ID while the session keeps it open and unprepared for the cluster's decision, and otherwise 0.
+	xid uint64
 	// orders are the commit coordinator's instructions (confirm, commit or abort) for the open transaction that are not carried out yet.
 	orders          []Order
 	sentCommit      bool
@@ -19,11 +20,13 @@ type held struct {
 	failure         *mtm.Error // the error of the local COMMIT, or nil
 }
 
-// obey carries out the coordinator's next order for the held-open transaction: confirm, commit or abort.
+// obey carries out the commit coordinator's next order for a transaction that stays open because PostgreSQL cannot prepare it: to confirm that it is
+// still alive, to commit it, or to roll it back.
 func (d *distribution) obey() {
 	s := d.s
 	if s.end.stopping {
-		// The daemon is stopping. After its restart, it asks PostgreSQL what became of the transaction.
+		// The daemon is stopping, so no order to commit or roll back the open transaction will come. Disconnect to free its locks. After its restart,
+		// the daemon asks PostgreSQL whether the transaction committed.
 		d.abandon()
 		d.awaitOutcome()
 		return
@@ -62,17 +65,19 @@ func (d *distribution) obeyed(order Order) {
 	})
 }
 
-// rolledBack handles an error that has aborted the held-open transaction in PostgreSQL: it rolls back, and tells the coordinator.
+// rolledBack handles an error in a transaction that stayed open during its commit on all nodes, because PostgreSQL cannot prepare it. It rolls the
+// transaction back, and tells the commit coordinator that this node no longer has it.
 func (d *distribution) rolledBack() { d.s.rollback(func() { d.gone(true) }) }
 
-// broken handles the loss of the connection to PostgreSQL while a transaction is held open. If COMMIT was already sent, its result is unknown.
+// broken handles the loss of the connection to PostgreSQL during the commit on all nodes of a transaction that could not be prepared, and so ends
+// with its connection. If COMMIT was already sent, its result is unknown.
 func (d *distribution) broken() {
 	d.abandon()
 	d.gone(!d.sentCommit)
 }
 
-// abandon closes the connection to PostgreSQL, so that a backend that is still alive releases its locks. The node may need those locks to prepare
-// the transaction again.
+// abandon closes the connection to PostgreSQL, so that a backend that is still alive releases the locks of its unprepared transaction. If the cluster
+// commits that transaction all the same, the node must apply it again from its journal, and needs those locks.
 func (d *distribution) abandon() {
 	s := d.s
 	closer{s}.cut(s.end.eviction)
@@ -85,8 +90,8 @@ func (d *distribution) gone(rolledBack bool) {
 	d.s.call(Gone{Held{d.gid, d.xid}, rolledBack}, func(Result) { d.awaitOutcome() })
 }
 
-// explain returns the error for the client, given the cluster's outcome e and a possible failure of the local COMMIT of a held-open transaction. If
-// only the local COMMIT failed, the client gets a warning.
+// explain returns the error for the client, given the cluster's outcome e. A transaction that could not be prepared runs a plain COMMIT after the
+// cluster has decided, and that can still fail. Its rows are then applied from the journal, so the client gets only a warning.
 func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 	switch {
 	case d.failure == nil:
@@ -95,7 +100,8 @@ func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,
 		})
 	case e.Code == mtm.CodeConnectionLost:
-		// The transaction had nothing for the other nodes, so the local failure aborted it. Report that failure.
+		// The local COMMIT failed, and the transaction had changed nothing that is replicated, so no other node has prepared it and nothing can
+		// restore it. Report the error of the COMMIT.
 		return d.failure
 	}
 	return e

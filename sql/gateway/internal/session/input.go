@@ -56,7 +56,8 @@ func (s *Session) Return(r Result) {
 	s.advance()
 }
 
-// Order delivers the coordinator's order for the held-open transaction gid. An order for any other transaction is ignored.
+// Order delivers the commit coordinator's order to confirm, commit or roll back the transaction gid, which stays open in this session because
+// PostgreSQL cannot prepare it. An order for any other transaction is ignored.
 func (s *Session) Order(gid mtm.GID, o Order) {
 	if d := s.commit; d != nil && d.gid == gid {
 		d.orders = append(d.orders, o)
@@ -64,8 +65,9 @@ func (s *Session) Order(gid mtm.GID, o Order) {
 	}
 }
 
-// Tick runs the session's timers, which send delayed notices and cancel slow commits. It also has an idle session check whether the node wants it to
-// end. unread is true if a write to the client is blocked.
+// Tick runs the session's timers. They send notices that were held back with the response of a still running statement, cancel a statement that
+// blocks changes of cluster membership for too long, and give up the commit of a client that has left. Tick also has an idle session check whether
+// the node wants it to end. unread is true if a write to the client is blocked.
 func (s *Session) Tick(unread bool) {
 	now := s.env.Now()
 	if !s.noticesDue.IsZero() && !now.Before(s.noticesDue) {
@@ -85,8 +87,8 @@ type cancellation struct {
 	signals  Signals
 	inFlight int  // the number of cancel requests that have not reached PostgreSQL yet
 	byClient bool // the client has cancelled the current request
-	// slow is true if the gateway has cancelled the statement because it ran too long with permission to commit, which blocks changes of cluster
-	// membership.
+	// slow is true if the gateway has cancelled the statement for running too long. That happens only to a statement that was sent together with its
+	// PREPARE TRANSACTION, because changes of cluster membership must wait for it.
 	slow bool
 }
 
@@ -107,8 +109,8 @@ func (s *Session) Cancel() {
 	}
 }
 
-// TakeCancel removes one pending request from Signals.Cancels, for a caller that sends it to PostgreSQL itself. It returns false if there is none
-// to take.
+// TakeCancel takes over one pending request to cancel the session's running statement, for a caller that must know when PostgreSQL has received it,
+// and so sends it itself. It returns false if there is none to take.
 func (s *Session) TakeCancel() bool {
 	signals := &s.cancel.signals
 	if signals.Cancels == 0 || signals.Slow {
@@ -140,7 +142,8 @@ func (s *Session) Abort(by Winner) bool {
 	case d != nil && d.beyondAbort() && !d.stuck(now), s.trial.absorbs(by):
 		return true
 	case s.pg.Idle():
-		// No statement runs, so have the session roll the block back. Even a failed block still holds the locks that it took before a savepoint.
+		// The remote transaction needs this one's locks, and there is no statement to cancel, so have the session roll the block back. Even a failed
+		// block still holds the locks that it took before a savepoint.
 		if s.plan.Began && !c.rollbackDue && !c.spared(by, now) {
 			c.cause, c.rollbackDue, c.lostTo = by.Cause, true, by.GID
 			s.env.Count(Conflicts)
@@ -153,7 +156,9 @@ func (s *Session) Abort(by Winner) bool {
 	again := c.cause != nil
 	c.cause, c.lostTo = by.Cause, by.GID
 	switch {
-	case needsNoCancel(s.pg.Owed(), again): // the block is rolled back once the outstanding messages are answered
+	case needsNoCancel(s.pg.Owed(), again):
+		// The outstanding messages, such as a BEGIN or a Parse, finish quickly. Once they are answered, the session rolls the transaction back, which
+		// frees its locks for the remote one.
 	case s.pg.Mode == backend.CopyIn && c.stalls(now):
 		closer{s}.cut(by.Cause)
 		s.advance()

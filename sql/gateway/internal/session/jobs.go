@@ -27,8 +27,8 @@ const (
 // errLost is the result of a Job's request when the connection to PostgreSQL has ended.
 var errLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost"}
 
-// serve starts to handle a request of a plug-in's Job, such as an SQL query, by making state the session's next state. It fails the request if the
-// connection to PostgreSQL is gone.
+// serve has the session run the function state next, on behalf of blocking Go code (a plan.Job) that wants it to run SQL, commit or roll back. The
+// request fails if the connection to PostgreSQL is gone.
 func (j Jobs) serve(state func()) {
 	j.s.calls.job, j.s.history.opening = jobAsks, plan.Step{}
 	if j.s.then(state); j.s.end.cause != nil {
@@ -46,7 +46,8 @@ func (j Jobs) answerAsked() { j.answer(Result{Value: j.s.result.value, Err: j.s.
 
 func (j Jobs) answerWith(e *mtm.Error) { j.answer(Result{Err: e}) }
 
-// Answer returns the result of the Job's last request, once. It returns false while the result is not ready.
+// Answer returns the result of the last SQL query, commit or other request that blocking Go code (a plan.Job) has made to the session. It returns
+// false while the result is not ready, and after it has been fetched.
 func (j Jobs) Answer() (Result, bool) {
 	if j.s.calls.job != jobAnswered {
 		return Result{}, false
@@ -58,8 +59,8 @@ func (j Jobs) Answer() (Result, bool) {
 // Ask starts to run SQL statements for a plug-in's Job, followed by a Sync. The client sees neither results nor errors (plan.Conn.Ask).
 func (j Jobs) Ask(steps []plan.Step) { j.serve(func() { j.s.ask(j.answerAsked, steps...) }) }
 
-// Probe starts to run SQL statements for a plug-in's Job between the client's messages, without a Sync. An error goes to the client
-// (plan.Conn.Probe).
+// Probe starts to run SQL statements for blocking Go code (a plan.Job) in the middle of the client's pipeline, without a Sync, which would end an
+// implicit transaction. An error goes to the client, since PostgreSQL skips the client's messages after it (plan.Conn.Probe).
 func (j Jobs) Probe(steps []plan.Step) {
 	j.serve(func() {
 		j.s.result.value = ""

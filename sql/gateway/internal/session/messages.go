@@ -252,8 +252,8 @@ func (s *Session) Parsed(name string) *statement.Query {
 	return nil
 }
 
-// runsApart reports whether the gathered messages end with the first Execute of a pipeline, and that statement must run as a request of its own.
-// PostgreSQL runs the first statement of a pipeline outside any block, so it accepts VACUUM there, and refuses LOCK.
+// runsApart reports whether the buffered messages end with the first Execute of a pipeline, and its statement depends on being outside a transaction
+// block: PostgreSQL accepts VACUUM there, and refuses LOCK. The gateway then runs the statement by itself, as if a Sync followed.
 func (n names) runsApart(r *request) bool {
 	last := len(r.messages) - 1
 	if last < 0 || r.script != nil || r.messages[last].typ != 'E' || slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'E' }) < last {
@@ -340,11 +340,12 @@ func (s sender) send(m *message) {
 	case m.typ == 'P':
 		e.Prepared, e.Position = m.prepared, m.prepared.Position
 	case m.typ == 'B' && m.prepared != nil:
-		// Record the portal again, because an earlier message may have ended a transaction, which drops all portals.
+		// Note which statement the portal runs. That was done when the request was planned, but a transaction may have ended since then, which clears
+		// the session's map of portals.
 		e.Prepared, s.names.portals[m.name] = m.was, m.prepared
 	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name:
-		// A Describe counts as unable to wait for a lock (Brief) only if it follows a BEGIN or ROLLBACK message with the same name. Describing
-		// another statement may wait for a lock.
+		// A Describe of the BEGIN or ROLLBACK that was just parsed or bound cannot wait for a lock (Brief), so an abort need not cancel it.
+		// Describing any other statement may wait for one.
 		e.Traits |= owed[len(owed)-1].Traits & backend.Brief
 	}
 	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
@@ -366,7 +367,9 @@ func (s sender) runs(stmts []plan.Statement) backend.Traits {
 			traits = 0
 		}
 		if st.Has(statement.DeallocatesAll) {
-			s.pg.Forget() // one of the gateway's statements may be queued before the DEALLOCATE is answered
+			// DEALLOCATE ALL drops the gateway's prepared statements too. Mark them for a new Parse now, because one may be queued before the
+			// DEALLOCATE is answered, and would then fail.
+			s.pg.Forget()
 		}
 	}
 	if len(stmts) == 1 && isBrief(stmts[0]) {

@@ -20,10 +20,12 @@ const (
 // receiver groups the methods of the session's state machine that read the client's messages and start its requests.
 type receiver struct{ *Session }
 
-// mayBegin reports whether the next message may be read: a request begins when the driver has taken the answer to the one before.
+// mayBegin reports whether the client's next message may be read. A new request begins only when the whole response to the previous one has been
+// taken from the buffer to be written to the client.
 func (s receiver) mayBegin() bool { return s.request.begun || s.out.Due() == 0 }
 
-// receive is the state between messages. It runs any pending work, and then handles the client's next messages.
+// receive is the session's state between the client's messages. It first does any work that is due, such as rolling back a transaction that has lost
+// a conflict, and then handles the next messages.
 func (s receiver) receive() {
 	s.in.workMayBeDue, s.plan.Node = false, s.env.Node()
 	if s.startPendingWork() {
@@ -104,8 +106,8 @@ func (s receiver) startPendingWork() bool {
 func (s receiver) guardAgain() {
 	s.askUntil(plan.GuardOn, func() bool { return !s.plan.Settings.GuardOff || s.plan.Status == plan.Failed }, func() {
 		if s.plan.Status == plan.Failed {
-			// The gateway's SET has aborted the client's block, whose rollback will undo the client's SET. The client must learn why the block
-			// failed.
+			// The gateway's SET default_transaction_read_only = on has failed, and aborted the client's block. The rollback will undo the client's
+			// SET that turned it off, so no retry is needed, but the client must learn why the block failed.
 			s.conflict.unreportedError = s.result.err
 		}
 		s.then(s.bound.receive)

@@ -36,7 +36,8 @@ func (s receiver) admitAll() {
 		}
 		return
 	}
-	for _, st := range r.stmts { // EXECUTE can run what a Parse has prepared
+	// SQL's EXECUTE can run a statement that a Parse message has prepared. Record that statement's contents, so that its side effects are predicted.
+	for _, st := range r.stmts {
 		if st.Query != nil && st.Query.Executes != "" && s.names.statements[st.Query.Executes] != nil {
 			s.plan.Prepares(s.names.statements[st.Query.Executes].Body)
 		}
@@ -60,8 +61,9 @@ func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) 
 	return a
 }
 
-// admit performs the check a, and enters next with the node's refusal, or with nil. A result must still be current when the client receives it, and
-// the node may be cut off from the cluster in between. The read lease is therefore checked now, and again before each write of the response.
+// admit asks whether the node may run a statement, such as a read or a write, and calls next with the refusal, or with nil. A result must still be
+// current when the client receives it, and the node may be cut off from the cluster in between. The node's lease, a majority's permission to serve
+// reads, is therefore checked now, and again before each write of the response.
 func (s *Session) admit(a Admit, next func(*mtm.Error)) {
 	if a == (Admit{}) {
 		next(nil)

@@ -15,9 +15,9 @@ import (
 // script runs a client's request one statement at a time, because the gateway must act between them, as for BEGIN, COMMIT or DDL. Statements outside
 // the client's transaction blocks run in a block that the gateway opens (plan.Implicit), like PostgreSQL's implicit transaction.
 //
-// The statements of a Query are sent one by one, each as its own Query, and each is waited for. The messages of a Batch are pipelined, so the field
-// where predicts the kind of block in which they will run. Before that changes, confirm makes sure that nothing has failed. A Batch may arrive in
-// several parts, which share one script.
+// The statements of a simple Query are sent one by one, each as its own Query, and each is waited for. Extended-protocol messages are pipelined, so
+// the field where predicts whether they will run in the client's block, the gateway's, or none. Before a block begins or ends, confirm waits to see
+// that no earlier message has failed. A pipeline may arrive in several parts, which share one script.
 type script struct {
 	s     *Session
 	where plan.Place
@@ -28,7 +28,8 @@ type script struct {
 	// lagging is set if the node lacks commits of other nodes, and the wait for them has failed. The first message that may read gets this error.
 	lagging *mtm.Error
 
-	// noJoin is true once a query has shown that this request's ENABLE or DISABLE TRIGGER statements must be replicated one by one, and not merged.
+	// noJoin is true if this request's ENABLE or DISABLE TRIGGER statements cannot be replicated as one statement, for example because the user has
+	// an event trigger. It saves asking PostgreSQL again (plan.AreLight) for each of them.
 	noJoin bool
 	failed bool // the rest of the request is skipped
 	// fresh is true if the gateway has opened a transaction block for the request, and no statement has run in it yet.
@@ -76,7 +77,9 @@ func (sc *script) next() {
 			sc.statement(r.stmts[m.from])
 			return
 		case m.typ == 'B' && !m.prepared.EndsBlock() && s.plan.Status != plan.Failed && s.conflict.mustReport(m.prepared.Statement, s.plan.Status):
-			s.fail(s.conflict.takeUnreported(m.prepared.Statement, s.plan.Status)) // a statement that ends the block gets the error at its Execute instead
+			// A conflict aborted the transaction while the client was idle, so report that at this Bind. A COMMIT gets the error at its Execute
+			// instead, where the block is rolled back too.
+			s.fail(s.conflict.takeUnreported(m.prepared.Statement, s.plan.Status))
 			sc.failed = true
 		default:
 			if (sender{s}).send(m); m.long {
@@ -114,8 +117,8 @@ func (sc *script) openBlock() {
 	s.then(sc.next)
 }
 
-// join merges consecutive ENABLE or DISABLE TRIGGER statements of a Query into one, so that they are replicated together. It first asks PostgreSQL
-// whether that is safe (plan.AreLight).
+// join merges consecutive ENABLE or DISABLE TRIGGER statements of a Query into one, which saves locking and replicating each separately. It first
+// asks PostgreSQL whether temporary tables or a user's event triggers might be involved, which rule that out (plan.AreLight).
 func (sc *script) join() {
 	s, r := sc.s, &sc.s.request
 	s.result = result{}
@@ -149,7 +152,8 @@ func (sc *script) confirm(all bool, next func()) {
 	})
 }
 
-// onlyOwn reports whether the only outstanding messages that may fail are the statement's own: the last Bind, and the Parse of p.
+// onlyOwn reports whether, of the messages that PostgreSQL has yet to answer (owed), only the last Bind and the Parse of p, the statement about to
+// run, may fail. If so, the session need not wait to learn whether an earlier statement has failed.
 func onlyOwn(owed []backend.Expect, p *backend.Prepared) bool {
 	for i, e := range slices.Backward(owed) {
 		if e.Op == 'B' {
@@ -239,7 +243,8 @@ func (sc *script) act() {
 		}
 		return
 	}
-	// The responses to the statement's own Parse and Bind need not be awaited if its Execute is forwarded too, or if the commit checks them itself.
+	// Before the gateway carries out a statement itself, it must know that the client's Parse and Bind of it have succeeded. It need not wait for
+	// them if it forwards the Execute too (BEGIN, ROLLBACK), or for a COMMIT, whose handling checks them later (commit.abort).
 	passes := p.Action == plan.Begin || p.Action == plan.Abort || p.Action == plan.Commit
 	sc.confirm(!passes || p.Has(statement.Chain) || sc.where == plan.Implicit, func() {
 		if p.Warning != nil {
@@ -335,11 +340,14 @@ func (sc *script) begin() {
 			sc.refuse(e)
 			return
 		}
-		// Another block may have ended earlier in this request. Its record of writes is kept, which at worst costs one more query at commit.
+		// Reset only the block's modes. If another transaction ended earlier in this request, the flags for what it wrote stay set, which at worst
+		// makes this one's commit ask PostgreSQL needlessly what it has written.
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
 		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
-			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // BEGIN may have waited for a conflicting transaction, and no snapshot is taken yet
+			// A retry may have waited here for the transaction that beat it. Tell the plug-ins that the snapshot is still to be taken, so that
+			// serializable checks do not count the commits up to now as concurrent.
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 			s.history.opening = s.plan.Reopening(p.Statement)
 		}
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
@@ -381,8 +389,8 @@ func (sc *script) commit() {
 	s := sc.s
 	s.out.Hold(reply.None)
 	s.await(forTaken, func() {
-		// Earlier results were written to the client first, because they may be sent only while the node may serve reads (holds its lease). The
-		// commit's response must reach the client even without that.
+		// The wait above let earlier results go to the client, since they may be sent only while the node holds its lease (its permission to serve
+		// reads). They cannot hold up the commit's response now, which must reach the client even if the lease is lost.
 		s.commitBlock(commit{Request: plan.Request{Age: sc.age}, chain: sc.plan.Has(statement.Chain), forwards: true, next: sc.committed})
 	})
 }
@@ -427,8 +435,8 @@ func (sc *script) endPart() {
 	case r.end == atSync:
 		s.finish()
 	case sc.where == plan.Outside && !sc.failed:
-		// Later messages may need a writable block, which cannot begin once a Parse has read the catalog. So end PostgreSQL's implicit transaction,
-		// which has done nothing yet. asyncpg needs this: it sends Parse, Describe and Flush before its first Bind.
+		// Later messages may need BEGIN READ WRITE, which PostgreSQL refuses once a Parse has taken a snapshot in the read-only implicit transaction.
+		// So end that transaction, which has done nothing yet. asyncpg needs this: it sends Parse, Describe and Flush before its first Bind.
 		sc.restart()
 	default:
 		if sc.unconfirmed = true; r.end == atFlush {
@@ -439,8 +447,8 @@ func (sc *script) endPart() {
 	}
 }
 
-// restart ends PostgreSQL's implicit transaction with a Sync, so that the following messages start a new request. After an error, they are skipped
-// instead.
+// restart ends PostgreSQL's implicit transaction, which is read-only, with a Sync of the gateway's. The client's following messages are then planned
+// afresh, and can get a writable transaction. After an error, they are skipped instead.
 func (sc *script) restart() {
 	s := sc.s
 	s.sync(backend.Exposed, func() {

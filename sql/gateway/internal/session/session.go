@@ -18,10 +18,11 @@ type Env interface {
 	Split(text string) ([]*statement.Statement, bool)
 	Token() string
 	Pace() Pace
-	// Dismissal returns the error with which the session must end before it runs anything more, or nil. idle is true if it has no transaction.
+	// Dismissal returns the error with which the session must end before it runs anything more, for example because the node is stopping, or nil.
+	// idle is true if the session has no transaction; a node that is being drained ends only those.
 	Dismissal(idle bool) *mtm.Error
-	// MayCancelSlow reports whether the session may cancel a slow statement now. The node allows only a few such cancel requests at a time, and a
-	// true result reserves one of those slots.
+	// MayCancelSlow reports whether the session may now cancel a statement that has blocked changes of cluster membership for too long (see
+	// slowWatch). The node allows only a few such cancel requests at a time, and a true result reserves one of those slots.
 	MayCancelSlow() bool
 	Count(Counter)
 }
@@ -127,7 +128,8 @@ func (s *Session) advance() {
 		case !relaying && usesBackend && s.pg.Mode == backend.CopyIn && receiver{s}.copyMessage():
 		default:
 			if s.waits == forReady && s.pg.Mode == backend.Skipping && !relaying {
-				// One of the gateway's statements has failed, so PostgreSQL skips the Query behind it. Only a Sync makes it send a ReadyForQuery.
+				// The gateway sent a statement of its own, by the extended protocol, ahead of the client's simple Query. It has failed, so PostgreSQL
+				// skips that Query, and only a Sync makes it send a ReadyForQuery.
 				s.pg.AddSync(backend.Gateway)
 			}
 			if usesBackend || relaying {

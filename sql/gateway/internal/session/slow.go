@@ -6,9 +6,9 @@ import (
 	"mtm"
 )
 
-// A change of cluster membership waits for all commits that the node has permitted. A statement that got this permission in advance may be waiting
-// for a lock that only the change would free. To break that deadlock, such a statement is cancelled after a while, and run again without the
-// permission.
+// A change of cluster membership waits for all commits that the node has admitted. To save a round trip, an autocommit statement may be admitted
+// before it runs, and be sent together with its PREPARE TRANSACTION. It may then wait for a lock that only the change would free, such as that of a
+// failed node's transaction. To break that deadlock, such a statement is cancelled after a while, and repeated with a separate commit.
 
 // errSlow is the cause with which a slow statement is cancelled. A client sees it only if the statement cannot be retried because part of the
 // response was sent, which happens when the client is slow to read its rows.
@@ -17,14 +17,15 @@ var errSlow = &mtm.Error{
 	Detail: "The client did not read the result rows.", Hint: "The transaction might succeed if retried.",
 }
 
-// unreadLimit is for how many timer ticks a statement that already has permission to commit may wait for its client to read rows, before it is
-// cancelled. The limit is generous, because such a statement has already done its work.
+// unreadLimit is how long a statement that was sent together with its PREPARE TRANSACTION may wait for its client to read rows, as a multiple of the
+// usual threshold for a slow statement. It is then cancelled, since it blocks changes of cluster membership. The limit is generous, because such a
+// statement has already done its work.
 const unreadLimit = 50
 
-// slowWatch cancels a statement that holds a commit permit for too long. It repeats the cancel request with backoff, because one that arrives
-// before PostgreSQL starts the statement has no effect. Each cancellation wastes the work done, and may cost a process. The threshold therefore
-// scales with the duration of commits, and the node sends only a few requests at a time; otherwise a slow machine would do nothing but cancel. The
-// zero value is inactive.
+// slowWatch cancels a statement that was sent together with its PREPARE TRANSACTION and runs too long, since changes of cluster membership wait for
+// it. It repeats the cancel request with backoff, because one that arrives before PostgreSQL starts the statement has no effect. Each cancellation
+// wastes the work done, and may make PostgreSQL fork a process to receive it. The threshold therefore scales with the duration of commits, and the
+// node sends only a few requests at a time; otherwise a slow machine would do nothing but cancel. The zero value is inactive.
 type slowWatch struct {
 	due          time.Time
 	first, after time.Duration

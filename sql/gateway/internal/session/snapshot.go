@@ -8,9 +8,10 @@ import (
 	"mtm/sql/statement"
 )
 
-// A transaction may keep its first snapshot until it ends. For reads to be fresh (S7), anything that may take a snapshot therefore needs the node's
-// read lease, even if it returns no user rows: a Parse, a Bind, PREPARE or mtm.status(). A node without a lease still runs these, since they must
-// work while it is in trouble. It then refuses the later statements of that transaction that would read.
+// Reads must see all acknowledged commits (S7), which is sure only while the node holds its lease, a majority's permission to serve reads. A
+// transaction may keep its first snapshot until it ends, so anything that may take a snapshot needs the lease, even if it returns no user rows: a
+// Parse, a Bind, PREPARE or mtm.status(). A node without a lease still runs these, since they must work while it is cut off or catching up. It then
+// refuses the later statements of that transaction that would read.
 
 var errStaleSnapshot = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "this transaction began while the node was not online",
@@ -59,7 +60,8 @@ func (s *Session) admitRequest(next func(*mtm.Error)) {
 func (s *Session) denial(ofNode *mtm.Error) *mtm.Error {
 	switch {
 	case ofNode != nil && s.request.form == plan.Batch:
-		// The refused statement's Parse and Bind still go to PostgreSQL, and their snapshot would survive a rollback to a savepoint.
+		// The node refuses the statement, for example because it is not up to date, but its Parse and Bind still go to PostgreSQL. Their snapshot may
+		// lack other nodes' commits, and would survive a rollback to a savepoint.
 		s.history.staleSnapshot = true
 	case ofNode == nil && s.history.staleSnapshot:
 		return errStaleSnapshot

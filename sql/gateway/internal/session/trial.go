@@ -30,15 +30,19 @@ type trial struct {
 	undo    undo
 	opening plan.Step // the BEGIN with which the block can be restarted
 	phase   trialPhase
-	// last is true if the statement's current run cannot be undone and repeated, for example because the client already has some of its rows.
+	// last is true if the statement cannot be undone and repeated after a conflict with another node's row locks, for example because the client
+	// already has some of its rows.
 	last bool
-	// entered is true once the first run has begun, which means that the client's Parse and Bind, and the savepoint, have succeeded.
+	// entered is true once PostgreSQL has reached the client's statement: its Parse and Bind have succeeded, and so has any savepoint that the
+	// gateway set in order to undo it.
 	entered bool
-	// needsSavepoint is true if a run without a savepoint has failed, and so left no trace of its locks. The next run gets a savepoint.
+	// needsSavepoint is true if the statement failed without a savepoint, which aborted the transaction, so the gateway could not ask which rows it
+	// had locked. Those show whether a conflict with another node caused the error, so the statement is repeated under a savepoint.
 	needsSavepoint bool
 	// preemptedBy is the error with which the current run was cancelled in favor of a remote transaction, or nil.
 	preemptedBy *mtm.Error
-	// retreats counts the runs that were cancelled in favor of remote transactions.
+	// retreats counts how often the statement was cancelled and undone to release its row locks for a remote transaction. The pause before it is
+	// repeated grows with the count.
 	retreats int
 
 	reported map[string][]byte // the last ParameterStatus of each setting that a run has changed
@@ -49,22 +53,24 @@ type undo uint8
 
 const (
 	never undo = iota
-	// byRestart rolls back the whole block, which has run nothing else, and begins it again. That is cheaper than a savepoint: a row that a
-	// subtransaction has locked gets a multixact when it is changed, and index scans then visit the row until it is pruned.
+	// byRestart undoes a transaction's first statement, so that it can be repeated, by ROLLBACK and a new BEGIN. That is cheaper than a savepoint: a
+	// row that a subtransaction has locked gets a multixact when it is changed, and index scans then visit the row until it is pruned.
 	byRestart
 	bySavepoint
 )
 
-// trialPhase says whether a repeatable statement, such as SELECT FOR UPDATE, currently holds row locks that it would release for a conflicting remote
-// transaction by undoing its run, instead of failing.
+// trialPhase says whether a statement such as SELECT FOR UPDATE can still be undone and executed again. While it can, a remote transaction that needs
+// one of its row locks does not make the whole transaction fail.
 type trialPhase uint8
 
 const (
-	// settled means that the statement cannot release locks by undoing a run, so a conflict aborts its whole transaction.
+	// settled means that the statement cannot be undone to release its row locks now, so a remote transaction that needs one of the session's locks
+	// aborts the whole transaction.
 	settled trialPhase = iota
 	// tentative means that the statement is running, and would be undone and repeated after a conflict with a remote transaction.
 	tentative
-	// judged means that the statement's run has ended, and the gateway is deciding whether to keep it, or is undoing it.
+	// judged means that the statement has been executed, and the gateway is checking whether another node has locked one of the same rows, or is
+	// undoing the statement for that reason.
 	judged
 )
 
@@ -72,9 +78,9 @@ const (
 // its transaction can win or lose conflicts like any other.
 const firstRetreat, longestRetreat = 2 * time.Millisecond, 100 * time.Millisecond
 
-// try runs the statement of messages[at], whose plan is p, so that it can be undone and repeated, as SELECT FOR UPDATE may need. Of the outstanding
-// messages, only the statement's own Parse and Bind, and the gateway's SQL, may still fail. next is called when PostgreSQL has answered everything,
-// with Session.result set as for any other statement.
+// try runs the statement of messages[at], whose plan is p, so that it can be undone and repeated if it locks a row that another node has locked. The
+// caller must ensure that no earlier statement of the client can still fail; this one's Parse and Bind, and the gateway's SQL, may be unanswered.
+// next is called when PostgreSQL has answered everything, with Session.result set as for any other statement.
 func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 	if s.willSkip() {
 		s.sync(backend.Exposed, next)
@@ -109,8 +115,9 @@ func (n names) hasPortalBut(m *message) bool {
 	return false
 }
 
-// run sends the client's statement to PostgreSQL once, between the gateway's queries that decide whether this run is kept (plan.Trial.Steps). rebind
-// is true if an earlier run has used up the portal, so the Bind is sent again.
+// run sends the client's statement to PostgreSQL once, between the gateway's queries that find out which rows it locks (plan.Trial.Steps). If another
+// node has locked one of them, the statement will be undone. rebind is true if an earlier execution has used up the portal, so the Bind is sent
+// again.
 func (t *trial) run(rebind bool) {
 	s := t.s
 	if s.result.done = false; !t.last {
@@ -140,8 +147,8 @@ func (t *trial) ran() {
 		t.phase = judged
 	}
 	if t.preemptedBy = nil; preemptedBy != nil && s.conflict.cause == preemptedBy {
-		// The cancel request, sent for a conflicting remote transaction, came too late to stop this run of the statement. The abort is requested
-		// again if it is still needed.
+		// The cancel request, sent for a conflicting remote transaction, came too late to stop the statement. Drop the conflict; if the remote
+		// transaction is still blocked, the node asks again to abort this one.
 		s.conflict.cause = nil
 	}
 	switch e := s.result.err; {
@@ -166,8 +173,9 @@ func dependsOnData(e *mtm.Error) bool {
 	return !slices.Contains([]string{"08", "0A", "25", "26", "34", "3F", "40", "42", "53", "54", "55", "57", "58", "XX"}, e.Code[:min(2, len(e.Code))])
 }
 
-// doubt handles a run that failed with e, possibly because it saw outdated rows. It undoes the run, and lets Trial.Judge decide between a retry and
-// the error. A run without a savepoint is first repeated with one.
+// doubt handles a locking statement that failed with e, possibly because of a row that another node was changing. It rolls back to the savepoint, and
+// lets the check of the row locks (Trial.Judge) choose between a retry and the error. If there was no savepoint, the transaction is restarted, and
+// the statement first repeated under one.
 func (t *trial) doubt(e *mtm.Error) {
 	if t.undo == byRestart {
 		t.needsSavepoint = true
@@ -215,8 +223,8 @@ func (t *trial) judge() {
 	})
 }
 
-// call runs job, a blocking callback that judges or prepares a run of the client's statement, and keeps the statement's recorded result from being
-// overwritten. next receives the job's error, or that of a conflict that has aborted the transaction meanwhile.
+// call runs job, a blocking callback that checks or waits for the cluster-wide row locks of the client's statement. The job may run SQL, so call
+// saves and restores Session.result. next receives the job's error, or that of a conflict that has aborted the transaction meanwhile.
 func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	s, answer := t.s, t.s.result
 	s.call(Run{job}, func(r Result) {
@@ -228,11 +236,12 @@ func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	})
 }
 
-// steps runs SQL of the gateway's, such as ROLLBACK TO SAVEPOINT, and passes its error to next. The recorded result of the client's statement is
-// preserved.
+// steps runs the gateway's own SQL statements, such as ROLLBACK TO SAVEPOINT, and passes their error to next. They would overwrite the result of the
+// client's statement in Session.result, so that is saved and restored.
 func (t *trial) steps(next func(*mtm.Error), steps ...plan.Step) {
 	s, answer := t.s, t.s.result
-	s.pg.AddFence(backend.Gateway) // close the portal that a failed step may have left open
+	// A failed statement of the gateway's may have left its named portal open. Close it, or else the next Bind would fail as a duplicate.
+	s.pg.AddFence(backend.Gateway)
 	s.ask(func() {
 		e := s.result.err
 		s.result = answer
@@ -240,7 +249,8 @@ func (t *trial) steps(next func(*mtm.Error), steps ...plan.Step) {
 	}, steps...)
 }
 
-// accept ends the trial: it releases the run's response to the client if e is nil, and otherwise fails the statement with e.
+// accept ends the handling of a statement that might have had to be undone and repeated, such as SELECT FOR UPDATE. If e is nil, the client gets the
+// buffered response of the last execution; otherwise the statement fails with e.
 func (t *trial) accept(e *mtm.Error) {
 	if e != nil {
 		t.s.out.Discard()
@@ -252,7 +262,8 @@ func (t *trial) accept(e *mtm.Error) {
 	t.s.then(t.next)
 }
 
-// report holds back a ParameterStatus until the trial ends, since the run that caused it may be undone.
+// report holds back a ParameterStatus that arrives during a statement such as SELECT FOR UPDATE, which the gateway may undo and repeat. When the
+// statement is over, the client gets only the last value of each setting.
 func (t *trial) report(name string, msg []byte) {
 	if t.reported == nil {
 		t.reported = map[string][]byte{}
@@ -288,7 +299,8 @@ func (t *trial) again(pause time.Duration) {
 	t.steps(undone, plan.UndoTrial)
 }
 
-// restart undoes a run by rolling back the whole block, and beginning it again with the same BEGIN.
+// restart undoes the transaction's first statement, which releases its row locks for a conflicting remote transaction, by rolling back and sending
+// the same BEGIN again.
 func (t *trial) restart(next func()) {
 	s := t.s
 	block, answer := s.plan.Block, s.result
@@ -315,8 +327,8 @@ func (t *trial) repeat(e *mtm.Error) {
 	t.run(t.bind != nil)
 }
 
-// fail ends the trial with the error e. It raises e outside the trial's savepoint, so that PostgreSQL releases the same locks as for a plain error
-// of the statement.
+// fail makes the client's statement fail with e, without repeating it. It raises e outside the savepoint that the gateway set for undoing the
+// statement, so that PostgreSQL releases the same locks as for a plain error of the statement.
 func (t *trial) fail(e *mtm.Error) {
 	s := t.s
 	raise := func(*mtm.Error) {

@@ -11,8 +11,9 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// wrapped runs a request in a transaction block that the gateway opens and commits. While the whole response is held back, the request can be
-// retried:
+// wrapped runs an autocommit request in a transaction block that the gateway opens and commits. While the whole response is held back, the request
+// can be retried after a conflict. A retry first waits for the transaction that won, then for other nodes to stop changing the same rows (yield), and
+// checks that the node may still run the request (admit):
 //
 //	start → try → ran → committed → finish
 //	         ↑     ↓        ↓
@@ -71,14 +72,16 @@ func (w *wrapped) send(next func()) {
 	s, r := w.s, &w.s.request
 	s.out.Drop()
 	if s.out.Hold(reply.Complete); w.attempt.Once && r.replaces() {
-		// The request cannot be retried, so stream its response as for a pipeline.
+		// The request replaces a prepared statement that it uses, so it cannot be sent again. Pass its response to the client as it arrives, instead
+		// of holding it back for a retry.
 		s.out.Hold(reply.None)
 	}
 	s.result, s.conflict.cause, s.conflict.rollbackDue = result{catch: true}, nil, false
 	s.plan.ReadOnly.Undo()
 	s.plan.Block.Temporary = s.plan.Block.Temporary || w.attempt.Hold
 	for _, m := range r.messages {
-		// Close the statements that an earlier attempt prepared. This precedes BEGIN, where no cancel request can prevent it.
+		// On a retry of the request, close the statements that its earlier Parse messages created, or those would fail as duplicates. Do that before
+		// BEGIN: a cancel request could make the BEGIN fail, and PostgreSQL would skip the messages after it.
 		if w.sentBefore && s.names.madeBy(m) {
 			s.pg.AddClose(m.name, backend.Gateway)
 		}
@@ -113,8 +116,8 @@ func (w *wrapped) committedAtOnce(o outcome) {
 
 func (w *wrapped) committed(o outcome) {
 	if o.held && plan.IsDML(w.s.request.plans) {
-		// The transaction had to be held open, perhaps because of a trigger. Expect the same next time, and do not send PREPARE TRANSACTION with
-		// the statement.
+		// PostgreSQL could not prepare this transaction, perhaps because a trigger ran NOTIFY, so it stayed open during its commit. Expect the same
+		// next time, and do not send PREPARE TRANSACTION together with the statement.
 		w.s.request.stmts[0].MarkSlow()
 	}
 	if o.err == nil || !w.again(o.err, true) {
@@ -131,7 +134,8 @@ func (w *wrapped) failed(answer result, atCommit bool) {
 	case atCommit && !answer.shown && fromPostgreSQL(e):
 		w.end(e)
 		return
-	case answer.done && alone: // the only statement succeeded, but a later step failed
+	case answer.done && alone:
+		// The client's only statement succeeded, but the gateway's own SQL after it failed, so its results must not reach the client.
 		s.out.DropResults()
 	}
 	switch {
@@ -160,8 +164,8 @@ func withoutBlock(msg []byte, code string, alone bool) []byte {
 	return msg
 }
 
-// end answers a request whose statements have run; e is the error of its commit, or nil. The held-back Close messages are acknowledged without
-// waiting for PostgreSQL: they cannot fail, and the end of the transaction has already closed the portals.
+// end answers a request whose statements have run; e is the error of its commit, or nil. The client's trailing Close messages were not sent to
+// PostgreSQL, since a retry needs what they close. They are acknowledged without waiting: they cannot fail, and the portals are closed already.
 func (w *wrapped) end(e *mtm.Error) {
 	s, r := w.s, &w.s.request
 	if e == nil || fromPostgreSQL(e) {
@@ -175,7 +179,8 @@ func (w *wrapped) end(e *mtm.Error) {
 	if e != nil {
 		s.tellCommitFailed(e)
 	}
-	s.out.Hold(reply.None) // release the outcome now, whatever becomes of the Close messages
+	// Let the buffered response go to the client now, without waiting for PostgreSQL to answer the Close messages that were queued above.
+	s.out.Hold(reply.None)
 	s.finish()
 }
 
@@ -229,7 +234,8 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 	now := s.env.Now()
 	s.call(AwaitWinner{Lost: lost, Waited: w.awaited.begin(*lost.Winner, now), Passed: now.Sub(w.began)}, func(r Result) {
 		if s.conflict.since > 0 {
-			// Treat the conflict as lost only now, so that the retry keeps the priority of the first attempt, however long it waited for the winner.
+			// A retry keeps the first attempt's priority only if it comes within retryWithin of the lost conflict. Restart that clock, so that the
+			// wait for the winning transaction does not count.
 			s.conflict.lostAt = s.env.Now()
 		}
 		if r.Err != nil {
