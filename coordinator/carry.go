@@ -8,48 +8,58 @@ import (
 	"mtm"
 )
 
-// This file lets a client's commit survive the failure of another node (S11): the origin keeps the transaction prepared, and proposes it again in
-// a new group. docs/design.md has the safety argument.
+// This file lets a client's commit survive the failure of another node (S11). The origin, the node that ran the transaction, keeps it prepared,
+// and proposes it to the other nodes again in a new group: a batch of transactions that commit as one, under a GID of the batch's own.
+// docs/design.md has the safety argument.
 //
 //   - R1. A transaction that may be proposed again is never sent under its own GID, but in a group, if need be a group of one.
 //   - R2. The transaction is sent again only when its last group is decided as aborted, and is rolled back on all members.
-//   - R3. The transaction enters a later generation only if its origin is a donor, which has prepared every commit since then while the
-//     transaction held its locks.
+//   - R3. The transaction is sent again after a change of membership only if its origin has missed no commit (is a donor). The origin has then
+//     prepared every commit since the transaction took its locks, so none of them conflicts with it.
 //   - R4. Another node reports the transaction as aborted only when its origin can no longer propose it.
 
 const (
 	firstPause = 10 // firstPause is the backoff before a transaction's third attempt, in milliseconds. The second attempt has none.
 	maxPause   = 500
-	// freeTries is how many attempts to commit a transaction a member may fail to apply before the attempts' own duration counts against the time
-	// limit for retries (Config.CarryFor). The time between attempts always counts.
+	// freeTries applies to a commit that is retried because another node fails to apply it. Up to this many attempts, only the time between
+	// attempts counts against the time limit for retries (Config.CarryFor), since a large transaction may take long to apply. Later failed attempts
+	// count in full, so that the retries end.
 	freeTries = 2
 )
 
-// CarryPlant holds bugs that the simulator can inject into the rules for proposing a transaction again, to check that it finds them.
+// CarryPlant switches on deliberate bugs, to check that the simulator finds them. They break the rules by which a node keeps a client's transaction
+// prepared when another node fails during the commit, and later sends it to the other nodes again.
 type CarryPlant struct {
-	// SentAsPart is an injected bug: a transaction that was sent under its own GID, and aborted, is sent again inside a group (breaks R1).
+	// SentAsPart is an injected bug: a transaction is first sent to the other nodes under its own GID, and after an abort is retried under another
+	// GID. The other nodes then hold a final abort for a transaction that may still commit (breaks rule R1).
 	SentAsPart bool
-	// Undecided is an injected bug: the transactions of a group are sent again before the abort of that group is decided (breaks R2).
+	// Undecided is an injected bug: a batch of transactions is sent to the other nodes a second time before the abort of the first attempt is
+	// decided, so both attempts may commit (breaks rule R2).
 	Undecided bool
-	// Survivors is an injected bug: a transaction commits with the votes of only those members that are still connected (breaks S5).
+	// Survivors is an injected bug: a transaction commits once the members that are still connected have prepared it. Safety requires that every
+	// member has prepared it, connected or not (guarantee S5).
 	Survivors bool
-	// NoDonor is an injected bug: a node that may have missed commits proposes its transaction again in a later generation (breaks R3).
+	// NoDonor is an injected bug: after a change of membership, a node retries the commit of its prepared transaction although it may have missed
+	// other commits meanwhile, which may conflict with that transaction (breaks rule R3).
 	NoDonor bool
-	// TellsAborted is an injected bug: a node reports a transaction as aborted while its origin may still propose it again (breaks R4).
+	// TellsAborted is an injected bug: a node that is asked for a transaction's outcome answers "aborted" while the node that ran the transaction
+	// may still retry the commit, and succeed (breaks rule R4).
 	TellsAborted bool
-	// OwnGen is an injected bug: a group of transactions does not record the generation in which they began, so they are assumed to be of the
-	// generation in which the group is sent.
+	// OwnGen is an injected bug: a batch of transactions that is resent after a change of membership omits the number of the old membership
+	// (generation). That number is part of the transactions' GIDs, so the batch then names the wrong transactions.
 	OwnGen     bool
 	MixedGens  bool // MixedGens is an injected bug: transactions that began in different generations are committed together as one group.
 	LostAborts bool // LostAborts is an injected bug: a client's commit fails when a peer is lost, instead of being proposed again.
-	// AsConflict is an injected bug: a client's commit fails, instead of being proposed again, when a member refuses it because
-	// of that member's own fault.
+	// AsConflict switches on a deliberate bug for the simulator. When another node refuses a transaction because of trouble with that node or its
+	// link, the client's commit fails as after a conflict, instead of being retried.
 	AsConflict bool
-	// WithOld is an injected bug: transactions are proposed again although a node runs an older release that does not support that.
+	// WithOld is an injected bug: a node retries commits that another node's failure has interrupted, although some node runs an older release,
+	// which may report such a transaction as aborted after the first attempt.
 	WithOld bool
 }
 
-// attempts is the origin's record of its attempts to commit one transaction, each in a different group. Times are in milliseconds.
+// attempts records how often and for how long this node has tried to commit one of its clients' transactions. After another node's failure the
+// transaction stays prepared, and is sent to the members again under a new GID. Times are in milliseconds.
 type attempts struct {
 	count uint64
 	// cause is why the last attempt to commit the transaction was aborted. The client may get this error when the retries time out.
@@ -57,30 +67,30 @@ type attempts struct {
 	// refusers are the members that voted against an attempt to commit the transaction because of a fault of their own, not a conflict.
 	refusers mtm.NodeSet
 	began    uint64 // began is when the transaction was first sent to the other members for their votes.
-	// left is when the transaction was last sent to the members or, if later, when the time since then was last charged to
-	// its time limit for retries.
+	// left is the start of the time that is added to waited if a member fails to apply the current attempt to commit. It is when the attempt was
+	// sent or, so that no time counts twice, when another member last failed to apply it.
 	left uint64
 	// outvotedAt is when a majority first prepared the transaction while some member could not apply it. If that lasts, this node
 	// asks to exclude the member.
 	outvotedAt uint64
 	notBefore  uint64
-	// fewest is the smallest number of members that the cluster has had while the transaction waited to be sent. Each new low restarts the
-	// transaction's time limit for retries.
+	// fewest is the smallest number of members that the cluster has had while this commit was being retried after node failures. Each new low
+	// restarts the time limit for those retries, since the node that was just excluded may have hidden a second faulty one.
 	fewest int
 	// waited is how much of its time limit for retries (Config.CarryFor) the transaction has used up, not counting the current wait.
 	waited uint64
 	since  uint64 // since is when the transaction began its current wait to be sent to the members, or 0 if it is not waiting.
 }
 
-// carryPossible reports whether this node may propose a transaction again after another node's failure. All configured nodes must
-// support that feature (R1, R4).
+// carryPossible reports whether this node may retry a commit that another node's failure has interrupted, by sending the still prepared transaction
+// to the members again. All configured nodes must support that, or one might report the transaction as aborted too early (rules R1 and R4, above).
 func (n *Node) carryPossible() bool {
 	all := n.gen.Configured
 	return n.m != nil && n.cfg.CarryFor > 0 && all.Len() > 1 && (n.able.carry.With(n.cfg.ID).Contains(all) || n.cfg.Plant.Carry.WithOld)
 }
 
-// mayEnter reports whether this node may propose its own transaction t in the current generation. If t began in an earlier generation, this node
-// must be a donor, that is, hold all earlier commits (R3).
+// mayEnter reports whether this node may send its prepared transaction t to the current members for their votes. If the membership has changed
+// since t began, this node must have missed no commit (be a donor), since a missed commit could conflict with t (rule R3, above).
 func (n *Node) mayEnter(t *txn) bool {
 	donor := !n.stale(t) || n.gen.Members.Has(n.cfg.ID) && n.m.IsDonor() || n.cfg.Plant.Carry.NoDonor
 	return n.carryPossible() && donor && !n.m.Detached() && !n.ofEarlierEpoch(t.gid)
@@ -92,8 +102,9 @@ func (t *txn) unsent() bool {
 	return t.coord != nil && t.coord.permitted && !t.coord.isGroup && !t.journaled && t.outcome == undecided
 }
 
-// mayWait reports whether t may stay prepared until another node's failure is resolved, judging only by what is known before t is decoded. It is
-// false on a node that is cut off from the majority, where t would wait in vain.
+// mayWait reports whether a client's transaction t may stay prepared until a failed node has returned or is excluded, instead of failing at
+// once. It does not look at t's changes, which may not be decoded from the WAL yet. It is false on a node that is cut off from the majority,
+// where t would wait in vain.
 func (n *Node) mayWait(t *txn) bool {
 	all := n.gen.Configured
 	quorum := n.up().IsMajorityOf(all) || n.cfg.Referee && all.Len() == 2 || n.sole() || n.cfg.Plant.Carry.NoDonor
@@ -115,8 +126,8 @@ func (n *Node) movedOn() *mtm.Error {
 	return mtm.Interrupted(fmt.Sprintf("The cluster moved on to %v.", n.gen))
 }
 
-// hopeless returns the error with which a transaction that waits to be sent must fail, or nil if it may keep waiting. It also starts the clock of
-// that wait. obstacle is the current result of Node.obstacle.
+// hopeless returns the error with which t, a prepared transaction that waits to be sent to the other nodes, must fail, or nil if it may keep
+// waiting. It also starts the clock of that wait. obstacle is why this node cannot send now, such as an unreachable member, or nil.
 func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 	a := &t.coord.attempts
 	// Restart the time limit when a member is excluded: one faulty node may have hidden another.
@@ -137,7 +148,8 @@ func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 	return nil
 }
 
-// leaves records that a new attempt to commit the transaction is sent now, which ends the current wait.
+// leaves records that the transaction is now sent to the other nodes, in a new attempt to commit it. The time for which it has been waiting to be
+// sent is added to its total wait, which is limited.
 func (a *attempts) leaves(now uint64) {
 	if a.since != 0 {
 		a.waited, a.since = a.waited+now-a.since, 0
@@ -145,8 +157,8 @@ func (a *attempts) leaves(now uint64) {
 	a.count, a.began, a.left = a.count+1, cmp.Or(a.began, now), now
 }
 
-// refusedBy records that member has voted against t, a group of clients' transactions, with the error why. Each of those transactions keeps the
-// record, because they are retried separately.
+// refusedBy records that member has voted against t, a batch of clients' transactions, with the error why. Each transaction is retried separately,
+// so each records which nodes were at fault, for the report of stuck commits, and how much of its time limit for retries is used up.
 func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	for _, p := range t.coord.parts {
 		a := &p.coord.attempts
@@ -159,8 +171,9 @@ func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	}
 }
 
-// again queues transaction p for another attempt to commit, with backoff, after the group in which it was sent has been aborted (R2). p is then sent
-// alone and by the protocol with two round trips, so this node can abort it without asking another node.
+// again queues transaction p for another attempt to commit, with backoff, after the batch in which it was sent to the other nodes has been
+// aborted (rule R2). p is then sent alone, and this node collects all votes before it proposes the commit. Until that proposal, it can abort p
+// without asking another node.
 func (n *Node) again(p *txn) {
 	c := p.coord
 	c.joinable, c.offerable = false, false
@@ -170,15 +183,16 @@ func (n *Node) again(p *txn) {
 	n.queue.txns = append(n.queue.txns, p)
 }
 
-// MayCheckpoint reports whether the journal may be checkpointed. It is false while a transaction waits to be proposed again: only its aborted
-// group's record names it, so a checkpoint would drop it, and its spill file could be removed.
+// MayCheckpoint reports whether the journal may be checkpointed, which drops the records of ended transactions. It is false while a commit
+// waits to be retried: only the record of its aborted attempt names the transaction, so a checkpoint would lose it, and the file that holds its
+// changes could be removed.
 func (n *Node) MayCheckpoint() bool {
 	return !slices.ContainsFunc(n.queue.txns, func(t *txn) bool { return t.coord.attempts.count > 0 })
 }
 
-// mayReturn reports whether another node may still propose its transaction gid again, so that this node must not report it as
-// aborted (R4). gid must be in no group that is known here. Once all members of a generation without the origin are online, the
-// origin is no longer a donor, and cannot propose it.
+// mayReturn reports whether the node that ran transaction gid may still retry its commit, so that this node must not report gid as aborted (rule
+// R4). Call it only if no attempt to commit gid is known here. Retries are over once that node is excluded and all remaining members are online: it
+// may then have missed conflicting commits.
 func (n *Node) mayReturn(gid mtm.GID) bool {
 	if gid.Origin == n.cfg.ID || n.cfg.CarryFor == 0 || n.ofEarlierEpoch(gid) || n.cfg.Plant.Carry.TellsAborted {
 		return false
@@ -186,7 +200,8 @@ func (n *Node) mayReturn(gid mtm.GID) bool {
 	return n.gen.Members.Has(gid.Origin) || !n.m.OnlinePeers().Contains(n.gen.Members)
 }
 
-// plantedAbort runs the injected bugs of CarryPlant that act when t is aborted. It reports whether one of them has replaced the abort.
+// plantedAbort runs the deliberate bugs, enabled only by the simulator, that act when another node's failure is about to abort t. It returns true
+// if a bug has instead gone on to commit t, or queued t for a retry, so that the caller must not abort it.
 func (n *Node) plantedAbort(t *txn, why *mtm.Error) bool {
 	switch plant, c := n.cfg.Plant.Carry, t.coord; {
 	case !why.NodeFault || !t.journaled:

@@ -2,9 +2,10 @@ package coordinator
 
 import "mtm"
 
-// Latency probes and Forget messages (which let nodes discard finished transactions) each cost a journal sync, which would delay the sync of a
-// commit. While one-round-trip commits keep arriving, this background work ("chores") therefore shares the sync of a commit's vote. A probe then
-// writes to PostgreSQL while that commit waits for other nodes.
+// Two kinds of background work ("chores") each cost an fsync of mtmd's own log, the journal: the test writes by which a node measures its latency
+// (probes), and the Forget messages that let nodes discard finished transactions. That fsync would delay a commit's. So while one-round-trip
+// commits keep arriving, the work shares the fsync that makes this node's vote on a commit durable. A probe's write in PostgreSQL then happens
+// while that commit waits for other nodes anyway.
 
 // choresWait is how many milliseconds after a commit's journal sync background work, such as a latency probe, is deferred. The work can then share
 // the sync of the next commit, instead of delaying that commit with a sync of its own.
@@ -16,8 +17,8 @@ type chores struct {
 	// syncs is true if handling the current event has journaled a vote on a commit, so that background work can share that journal sync.
 	syncs bool
 	until uint64 // until is the time up to which background work, such as a latency probe, waits to share the journal sync of a commit.
-	// forgets are received Forget messages, which let this node discard finished transactions. They wait here to share a commit's journal sync; to
-	// the protocol they merely arrive late.
+	// forgets are received Forget messages, which let this node drop the outcomes of transactions that all members have finished. Handling one
+	// writes a journal record, so they wait here to share the fsync of a commit. To the protocol they merely arrive late.
 	forgets []mtm.Message
 
 	// stalledEnd is the time up to which latency probes and other background work do not wait to share a commit's journal sync. It is set after this
@@ -25,9 +26,9 @@ type chores struct {
 	stalledEnd uint64
 }
 
-// noteDelay takes millis, the duration of some work on this node. If that counts as slow (Config.SlowAfter), latency probes stop waiting for a
-// commit's journal sync, for one measurement window. Probes that were tied to commits would run only between the stalls of a node that stalls
-// intermittently, and miss them.
+// noteDelay takes millis, the duration of some work on this node. The test writes that measure this node's disk latency normally wait for a commit,
+// to share its fsync. If millis counts as slow (Config.SlowAfter), they stop waiting for one measurement window. On a node that stalls
+// intermittently they would otherwise run only between the stalls, and miss them.
 func (n *Node) noteDelay(millis uint64) {
 	if millis >= n.cfg.SlowAfter {
 		n.chores.until, n.chores.stalledEnd = 0, n.now+n.paceWindow()

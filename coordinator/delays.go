@@ -44,10 +44,11 @@ func (d *delays) drop(s mtm.Symptom) {
 	}
 }
 
-// known reports whether there are enough latency samples for other nodes' delays to be compared with them.
+// known reports whether a node's latency has been sampled often enough to serve as a baseline, against which another node can be judged slow.
 func (d *delays) known() bool { return d.count >= usualShare }
 
-// reached returns the highest delay that at least share of the samples reach, with the most frequent symptom among those samples.
+// reached returns the share-th highest latency sample; share is a count. The result's symptom is the most frequent cause of delay, such as a slow
+// journal sync, among the share highest samples. The result is zero if fewer samples show any delay.
 func (d *delays) reached(share int) delay {
 	all := d.all
 	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
@@ -70,8 +71,8 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	// These symptoms are ongoing conditions: catching up, refusing transactions, a frozen backend, failing probes. Each sample is the condition's
-	// age, so report the largest, which is its duration.
+	// Here the node's delay is not the latency of one operation, but a lasting condition: catching up, refusing transactions, a frozen backend,
+	// failing test writes. Each sample says how long the condition had lasted by then, so report the largest sample rather than a percentile.
 	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing {
 		usual.millis = d.reached(1).millis
 	}
@@ -88,8 +89,8 @@ func (d *delays) above(floor uint64) (count int) {
 	return count
 }
 
-// loaded reports whether heavy work may explain why the node looks slow: the work covers enough samples to have caused that, and the node is not
-// also slow in most of the other samples. floor is the threshold for a slow sample.
+// loaded reports whether heavy work, such as long DDL or a large transaction, may explain a node's high latency. That is so if enough latency
+// samples were taken during such work, and most of the other samples are not slow too. floor is the threshold for a slow sample.
 func (d *delays) loaded(floor uint64) bool {
 	quiet, slow := 0, 0
 	for _, s := range d.all[:d.count] {
@@ -102,7 +103,8 @@ func (d *delays) loaded(floor uint64) bool {
 	return d.count-quiet >= loadedShare && (slow < lateShare || 4*slow < 3*quiet)
 }
 
-// busy reports whether the node counts as busy with clients: their statements were running in at least busyShare of the latency samples.
+// busy reports whether clients' statements were running at no fewer than busyShare of the moments at which the node sampled its latency. Such a
+// node may be allowed a higher latency before it is excluded as slow.
 func (d *delays) busy() bool {
 	count := 0
 	for _, s := range d.all[:d.count] {

@@ -9,8 +9,9 @@ import (
 // This file carries out a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. See
 // generations/force.go, and docs/design-generations.md for the safety argument.
 //
-// No transaction crosses into a later epoch (F4). One kept node, the source, ends all transactions before it enters the forced generation. The
-// other kept nodes learn those outcomes by recovery, and Paxos ballots no longer count for them.
+// Each forced quorum begins an epoch, a new range of the numbers of memberships (generations). No transaction stays undecided from one epoch to the
+// next (rule F4): one kept node, the source, commits or aborts them all before it adopts the forced membership. The other kept nodes copy those
+// outcomes when they catch up, and Paxos no longer decides those transactions.
 
 // Seal is the event for the first step of a forced quorum, by which an operator lets a minority continue without the lost nodes. Each
 // remaining node durably votes for Gen, and from then on ignores the lost nodes. Seal has no effect while a lost node is connected;
@@ -27,8 +28,8 @@ type Force struct {
 	Commit []mtm.GID
 }
 
-// LaterEpoch reports another node's generation. If Gen is of a later epoch than this node has voted for, a quorum was forced without this node,
-// which is then dropped for good (superseded).
+// LaterEpoch passes on the cluster membership (Gen) that another node reports. Its number shows whether an operator has forced a minority of the
+// nodes to continue as the cluster. If that was done without this node's vote, this node is dropped for good (superseded).
 type LaterEpoch struct {
 	Gen mtm.Generation
 }
@@ -60,13 +61,14 @@ func (n *Node) stepForce(ev Event) {
 
 func (n *Node) sealed() bool { return n.m != nil && n.m.Sealed() }
 
-// ofEarlierEpoch reports whether transaction gid began before an operator forced a quorum. The forced quorum, not Paxos, then decides its outcome.
+// ofEarlierEpoch reports whether transaction gid began before an operator forced a minority of the nodes to continue without the rest. Its outcome
+// is then not decided by Paxos, but by that operation, from what the remaining nodes knew of it (PlanForce).
 func (n *Node) ofEarlierEpoch(gid mtm.GID) bool {
 	return n.m != nil && mtm.Epoch(gid.Gen) < n.m.Epoch()
 }
 
-// driveForce advances an operator's forced quorum on the node that carries it out: it commits or rolls back all transactions, and then enters the
-// forced generation. It reports whether it has entered.
+// driveForce advances an operator's order that a minority of the nodes continue without the lost ones. It commits or rolls back every transaction
+// that is unfinished here, and then makes the remaining nodes the cluster's new membership. It reports whether that last step is done.
 func (n *Node) driveForce() bool {
 	if n.forcing == nil {
 		return false
@@ -86,8 +88,9 @@ func (n *Node) driveForce() bool {
 	return true
 }
 
-// endEarlierEpochs decides all in-doubt transactions from before a forced quorum. One commits if this node has its changes, and it is listed in
-// commit or a majority has accepted it. Commits that this node has only heard of become aborts, since no recovery will deliver them.
+// endEarlierEpochs decides the transactions that were in doubt when an operator forced a minority to continue without the lost nodes. One commits
+// if this node has its changes, and either the operator's plan (commit) lists it or a majority has accepted it. A commit whose changes this node
+// lacks becomes an abort, since the remaining nodes catch up from this one, and no node is left to supply them.
 func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return n.ofEarlierEpoch(t.gid) }) {
 		if t.local == localMissed {
@@ -100,8 +103,8 @@ func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	}
 }
 
-// held reports whether this node can commit t without getting it from another node: t is journaled and prepared here, or was held open in a
-// session and accepted.
+// held reports whether this node can commit t without getting its changes from another node. Either t is journaled and prepared here; or t cannot
+// be prepared, was kept open in its client's session instead, and this node has accepted its outcome in Paxos.
 func (t *txn) held() bool {
 	return t.journaled && t.local == localPrepared || t.open && !t.accepted.IsZero()
 }
@@ -109,8 +112,9 @@ func (t *txn) held() bool {
 // retiredSeqs is an upper bound on the GID sequence numbers that a lost node can have used without this node's knowledge.
 const retiredSeqs = 1_000_000_000_000
 
-// retireLostOrigins marks all GID sequence numbers that the lost nodes may have used as finished. A node that is later added under a lost node's
-// ID then reuses no GID. Nor is a new copy of this node sent transactions that this node journaled during a recovery and never applied.
+// retireLostOrigins runs when an operator gives up all nodes but those in kept. It marks all GID sequence numbers that those nodes may have used as
+// finished, so a node that is later added under one of their IDs reuses no GID. A node that is later copied from this one then also counts their
+// transactions as done, and is not sent those that this node journaled while catching up but never applied.
 func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	for _, id := range allOrigins {
 		if !kept.Has(id) && (n.gen.Configured.Has(id) || n.seen[id] != nil) {
@@ -119,8 +123,9 @@ func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	}
 }
 
-// receiveAcrossEpochs handles the messages that must bypass the commit protocol because an operator has forced a quorum: those about transactions
-// from before it, and all that reach a node which still waits for the forced generation or was left out of it. It reports whether it has consumed m.
+// receiveAcrossEpochs filters messages after an operator has forced a minority to continue without the lost nodes. That operation, not Paxos,
+// decides the earlier transactions, so messages about them must not reach the commit protocol. Nor may any message while this node waits for the
+// new membership to start, or was left out of it. The result is true if m was consumed here.
 func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	if n.m == nil || n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
 		return false
@@ -131,8 +136,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		// While this node waits to enter a forced generation, keep that generation's transactions: another node may enter it first and begin to
-		// commit, and a large payload that was spilled to a file is not sent again.
+		// An operator has forced a new membership, which this node has not adopted yet. Buffer a transaction of that membership instead of dropping
+		// it: another node may adopt it first and begin to commit, and a large payload that was spilled to a file is not sent again.
 		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
 		if !ahead || !n.keep(b) {
 			n.drop(b.Payload)
@@ -140,8 +145,9 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
-		// For a transaction from before a forced quorum, ignore news of a commit that this node lacks, because recovery delivers commits in the
-		// right order. Accept news of an abort: recovery may be unable to begin without it (see txn.returns).
+		// This transaction dates from before an operator forced a minority to continue. Ignore news of a commit that this node lacks, because
+		// catching up delivers commits in the right order. Accept news of an abort: this node may still be trying to prepare the transaction again
+		// after losing its session (txn.returns), which keeps it from catching up.
 		trusted := !n.m.Detached() && n.m.OnlinePeers().Has(m.From)
 		if trusted && (!b.Commit || n.finished(gid) || n.isForgotten(gid)) {
 			n.onDecided(m.From, b)
@@ -179,8 +185,8 @@ func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 	return mtm.GID{}, false
 }
 
-// answerEarlierEpoch sends node to the outcome of a transaction from before a forced quorum. This node must be online: it then has every such
-// transaction that was committed, so an unknown one was aborted (F4).
+// answerEarlierEpoch tells node to the outcome of a transaction from before an operator forced a minority to continue without the lost nodes. That
+// operation ended all such transactions. This node must have caught up since (be online), so one that it does not know was aborted (rule F4).
 func (n *Node) answerEarlierEpoch(to mtm.NodeID, gid mtm.GID) {
 	if n.isForgotten(gid) || n.inBase(gid) {
 		n.tellForgotten(to, gid)

@@ -11,13 +11,15 @@ import (
 // This file plans a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. From the kept nodes' reports
 // it picks the new generation and the outcomes of in-doubt transactions. It changes nothing.
 
-// Survivor is the state that a kept node reports so that a forced quorum can be planned.
+// Survivor is the state that a surviving node reports when an operator wants a minority of the nodes to continue without the lost ones. PlanForce
+// uses the reports to choose the new membership, and to decide the transactions in doubt.
 type Survivor struct {
 	ID        mtm.NodeID
 	State     mtm.RecGeneration
 	Connected mtm.NodeSet // Connected are the nodes that the node is connected to, including itself.
 	Serves    bool        // Serves is true if the node and all other members are online, and the node has a read lease.
-	// Forcing is true while the node is ending its in-doubt transactions in order to enter a generation that an operator has forced.
+	// Forcing is true while the node commits or rolls back its in-doubt transactions, because an operator has ordered a minority of the nodes to
+	// continue as the cluster without the lost ones.
 	Forcing bool
 	Dropped bool
 	Leaving bool // Leaving is true if an operator has taken the node out of service (mtmctl drain), or the node is shutting down.
@@ -25,7 +27,8 @@ type Survivor struct {
 	Truncated bool
 	Missed    int       // Missed counts the commits that the node has heard of but does not have. It may lack more.
 	Held      []HeldTxn // Held lists the node's in-doubt transactions, in ascending order.
-	// Evidence is what the node knows of the outcomes of its in-doubt transactions, and of the other transactions that it was asked about.
+	// Evidence is what the node knows of the outcomes of its own in-doubt transactions, and of those that the caller of Node.Survivor has listed
+	// because they are in doubt on other surviving nodes.
 	Evidence map[mtm.GID]Evidence
 }
 
@@ -46,11 +49,13 @@ type Evidence struct {
 	AcceptedCommit bool
 }
 
-// Sealed reports whether the node is in the middle of an operator's forced quorum: it has voted for the forced generation, and has not entered it.
+// Sealed reports whether the node has agreed to an operator's order that a minority continue without the lost nodes, but has not switched to that
+// new membership yet. Meanwhile it takes no part in commits or elections.
 func (s Survivor) Sealed() bool { return mtm.Epoch(s.State.Vote.Num) > mtm.Epoch(s.State.Gen.Num) }
 
-// Survivor returns this node's state for planning a forced quorum, with its evidence about the transactions in ask. The result may be relied on
-// only after the node's pending journal records are durable. The node must have Config.Elections, and be started.
+// Survivor returns what an operator's tool needs from this node to let a minority continue without the lost nodes, including what this node knows
+// of the outcomes of the transactions in ask. The result may be relied on only after the node's pending journal records are durable. The node must
+// have Config.Elections, and be started.
 func (n *Node) Survivor(ask []mtm.GID) Survivor {
 	s := Survivor{
 		ID: n.cfg.ID, State: n.m.State(), Connected: n.up(), Forcing: n.forcing != nil, Dropped: n.dropped(), Leaving: n.leaving,
@@ -76,8 +81,8 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
-		// In a one-round-trip commit, a member's yes vote counts as accepting commit at Paxos ballot 0. On the node that ran the transaction, one
-		// that is still undecided counts as accepting abort.
+		// In a one-round-trip commit, a member's yes vote counts as accepting commit at Paxos ballot 0. The node that ran the transaction accepts
+		// commit only when it has all votes. If it has not, it cannot have decided to commit, so it counts as accepting abort.
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) {
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
@@ -90,12 +95,12 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	return e
 }
 
-// boundToCommit reports whether this node has learned that t is committed, but is still preparing t or waiting for its dependencies. Sealing the
-// node for a forced quorum does not stop that commit.
+// boundToCommit reports whether this node has learned that t is committed, but is still preparing t, or waits for earlier transactions whose
+// changes t may have seen. t will commit here even if an operator meanwhile forces this node to continue without the majority.
 func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
-// superseded reports whether g, a group of transactions that commit as one, is obsolete: one of them is now in a later group, is tracked on its own,
-// or has finished. Then g was aborted (R2), and must not commit that transaction.
+// superseded reports whether g, a batch of transactions that commit as one, is obsolete: one of them is now in a later batch, is known under its
+// own GID, or has finished. A transaction leaves its batch only when the batch is aborted (rule R2), so g must not commit.
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
 		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
@@ -116,12 +121,14 @@ func HeldBy(kept []Survivor) (gids []mtm.GID) {
 
 // ForcePlan is the plan for a forced quorum: the new generation, its source node, and the outcomes of the transactions in doubt.
 type ForcePlan struct {
-	Last mtm.Generation // Last is the newest generation that is known to any of the nodes that remain in the forced quorum.
-	// Done is true if an earlier run has already forced a quorum of exactly the remaining nodes. Gen, Source and Verdicts are then not set.
+	Last mtm.Generation // Last is the newest cluster membership that any of the surviving nodes knows of, before the plan is carried out.
+	// Done is true if an earlier run of mtmctl force-quorum has already made exactly the surviving nodes the whole cluster, so that nothing is left
+	// to do. Gen, Source and Verdicts are then not set.
 	Done bool
 	// Gen is the new generation that the operator forces, which consists of only the remaining nodes. The Seal and Force events carry it.
 	Gen mtm.Generation
-	// Source is the node that ends the in-doubt transactions and enters the forced generation first. The other remaining nodes recover from it.
+	// Source is the surviving node that has every commit of the other survivors. It ends the in-doubt transactions, and is the first to adopt the
+	// new membership without the lost nodes. The other survivors catch up from it.
 	Source   mtm.NodeID
 	Verdicts []Verdict
 }
@@ -136,13 +143,13 @@ type Verdict struct {
 // Reason names the evidence on which a Verdict commits or aborts a transaction.
 type Reason string
 
-// These are the reasons why a forced quorum commits or aborts an in-doubt transaction. Only ReasonKnown and ReasonNeverAgreed guarantee that the
-// outcome matches any decision that the lost nodes made.
+// These are the reasons for committing or aborting an in-doubt transaction when an operator lets a minority of the nodes continue, because the
+// majority is lost. Only ReasonKnown and ReasonNeverAgreed guarantee that the outcome matches any decision that the lost nodes made.
 const (
-	// ReasonKnown means that one of the nodes that remain in the forced quorum knows the transaction's outcome.
+	// ReasonKnown means that an in-doubt transaction is committed or aborted, after the loss of a majority, because a surviving node knows its outcome.
 	ReasonKnown Reason = "known"
-	// ReasonNeverAgreed means that the lost nodes cannot have committed the transaction: the node from which the others recover never prepared it,
-	// or the node that ran it remains and never precommitted it.
+	// ReasonNeverAgreed means that an in-doubt transaction is aborted because the failed majority cannot have committed it. Either the most
+	// up-to-date surviving node never prepared it, or the node that ran it survives and never proposed its commit.
 	ReasonNeverAgreed Reason = "never_agreed"
 	// ReasonAccepted means that a forced quorum takes the outcome that a remaining node accepted at the highest Paxos ballot.
 	ReasonAccepted Reason = "accepted"
@@ -162,9 +169,9 @@ func (p ForcePlan) Force() Force {
 	return f
 }
 
-// PlanForce plans how the nodes in kept, which must not be empty, continue without the lost nodes (a forced quorum), or returns why they may not.
-// The planned outcomes of in-doubt transactions are final if all nodes had voted for a forced generation (see Seal) before they reported. In that
-// case the plan's Gen belongs to a further attempt, and the caller must use the generation that the nodes voted for instead.
+// PlanForce plans how the surviving nodes in kept, which must not be empty, continue without the lost majority, or returns why they may not. The
+// planned outcomes of in-doubt transactions are final only if kept was collected after all survivors had voted for the new membership, and so stopped
+// listening to the lost nodes (Seal). The caller must then use the membership that they voted for, not the plan's Gen, whose number is higher.
 func PlanForce(kept []Survivor) (ForcePlan, error) {
 	var p ForcePlan
 	var keep mtm.NodeSet
@@ -216,8 +223,8 @@ func mayKeep(s Survivor, keep mtm.NodeSet, last mtm.Generation) error {
 	return nil
 }
 
-// needsForce returns an error if a quorum must not be forced: the cluster can elect a generation by itself, or a node that would be given up is
-// still connected. begun is true if a node has already voted for a forced generation in an earlier, unfinished attempt.
+// needsForce returns an error if an operator must not force the nodes in keep to continue as the whole cluster: either an ordinary election can still
+// succeed, or a node outside keep is still connected. begun is true if a node has already voted in an earlier, unfinished attempt to force that.
 func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bool) error {
 	electable := !begun && slices.ContainsFunc(kept, func(s Survivor) bool { return mtm.Epoch(s.State.LastOnline) == mtm.Epoch(last.Num) })
 	for _, s := range kept {
@@ -236,9 +243,9 @@ func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bo
 	return nil
 }
 
-// sourceOf picks the kept node that has every commit of the other kept nodes. A node that was online in the last generation qualifies: it has all
-// commits up to that generation, at least prepared, and no node recovers beyond the generation that it knows. If several nodes are kept and all
-// missed that generation, sourceOf fails, because each may have recovered commits that the others lack.
+// sourceOf picks, among the nodes that survive the loss of a majority (kept), the one that has every commit of the others. A node that took part in
+// commits under the newest membership (last) qualifies: it has all commits up to then, at least prepared, and no survivor can have later ones. If
+// there are several survivors and none qualifies, sourceOf fails, because each may have caught up on commits that the others lack.
 func sourceOf(kept []Survivor, last mtm.Generation) (Survivor, error) {
 	best := slices.MaxFunc(kept, func(a, b Survivor) int {
 		return cmp.Or(cmp.Compare(a.State.LastOnline, b.State.LastOnline), cmp.Compare(b.ID, a.ID))

@@ -73,8 +73,8 @@ func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	}
 }
 
-// finishGroup applies the outcome of one of this node's groups. It commits the parts of a committed group in PostgreSQL. The parts of an aborted
-// group stay prepared for now, since they may be proposed again.
+// finishGroup applies the outcome of g, a batch of this node's client transactions that the cluster has decided as one. If g is committed, each of
+// them is committed in PostgreSQL. If g is aborted, they stay prepared for now, since their commit may be retried.
 func (n *Node) finishGroup(g *txn) {
 	if g.outcome == aborted || len(g.coord.parts) == 0 {
 		n.settled(g)
@@ -110,9 +110,9 @@ func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	}
 }
 
-// settleGroup follows up on a group of this node's transactions that has been committed or rolled back here. It splits an aborted group. For a
-// committed one, it answers each client once no read on the members that the client waits for can miss the commit. It forgets the group when all
-// members have finished it.
+// settleGroup follows up on g, a batch of this node's client transactions that has been committed or rolled back here. If g is aborted, each
+// transaction fails or is retried alone. If g is committed, each client is answered once no read on any member can miss the commit, or at once if
+// the client has chosen not to wait for other nodes. g is forgotten when all members have finished it.
 func (n *Node) settleGroup(g *txn) {
 	c := g.coord
 	over := c.done.Contains(n.holdersOf(g))
@@ -145,8 +145,9 @@ func (n *Node) settleGroup(g *txn) {
 	c.parts = nil
 }
 
-// takeApart splits the aborted group g: each part either fails, or is queued to be proposed again (G3). over says that all members have rolled g
-// back. Until then no part is queued, because g's locks would block it on those members.
+// takeApart splits g, an aborted batch of client transactions. A transaction fails if it has an error of its own or may wait no longer; otherwise
+// it is queued to be sent to the members again, alone (rule G3). over says that all members have rolled g back. Until then none is queued, because
+// g's locks would block it on those members.
 func (n *Node) takeApart(g *txn, over bool) {
 	obstacle := n.obstacle()
 	parts := g.coord.parts
@@ -175,16 +176,17 @@ func (n *Node) dropUnshared(p mtm.Payload) {
 	}
 }
 
-// isOwnGroup reports whether t is a group of this node whose parts, rather than t itself, are prepared in PostgreSQL. That is not so for an own
-// group that this node never journaled and got back from a donor during recovery: it is prepared as one transaction.
+// isOwnGroup reports whether t is a batch of this node's client transactions, which PostgreSQL holds prepared one by one, under their own GIDs. It
+// is false for such a batch that this node never journaled, and got back from another node while catching up: that is prepared as one transaction.
 func (n *Node) isOwnGroup(t *txn) bool {
 	return t.gid.Origin == n.cfg.ID && !t.payload.Parts.IsZero() && !t.recovered
 }
 
 var errRestarted = mtm.Conflict("The node was restarted.")
 
-// startGroup reconciles a group of this node with PostgreSQL after a restart. held has the GIDs that are still prepared. If the group is
-// undecided and a part is no longer prepared, that part was committed, and so the whole group commits.
+// startGroup reconciles g, a batch of this node's client transactions that commit as one, with PostgreSQL after a restart. held has the GIDs that
+// are still prepared. An abort is always journaled before the rollback. So if the journal has no outcome for g and one of its transactions is no
+// longer prepared, that one was committed, and the whole batch commits.
 func (n *Node) startGroup(g *txn, held map[mtm.GID]bool) {
 	g.local = localPrepared
 	g.veils = g.gid.Gen < n.gen.Num

@@ -5,7 +5,8 @@ import (
 	"mtm/coordinator/locks"
 )
 
-// This file drives the lock manager (package locks), and passes it what it needs to know of transactions and generations.
+// This file connects the commit protocol to the manager of cluster-wide locks (package locks). It passes on the sessions' lock requests and the
+// peers' messages, and tells the manager when the membership changes and when a lock holder's transactions are finished on all nodes.
 
 // AcquireLock is a session's request for a cluster-wide lock. A LockAnswered action follows, unless WithdrawLock comes first.
 type AcquireLock struct{ locks.Request }
@@ -13,7 +14,8 @@ type AcquireLock struct{ locks.Request }
 // WithdrawLock cancels an AcquireLock, and releases the lock if it was granted meanwhile.
 type WithdrawLock struct{ Ticket mtm.LockTicket }
 
-// ReleaseLock releases a session's cluster-wide lock, once all members have finished the session's transactions up to After.
+// ReleaseLock releases a session's cluster-wide lock. After is the session's last transaction. The release waits until all members have committed
+// that and the earlier ones, so that the lock's next holder sees their changes on any node.
 type ReleaseLock struct {
 	PID   uint32
 	Key   mtm.LockKey
@@ -34,8 +36,8 @@ type LockBatch []Event
 // LockAnswered delivers the answer to an AcquireLock. The driver sends no event in return.
 type LockAnswered struct{ locks.Answer }
 
-// LocksLost lists the sessions whose cluster-wide locks were lost in a generation change, so that other sessions may have held them. The listed
-// sessions must get no commit permit from the next OpenGate on. The driver sends no event in return.
+// LocksLost lists the sessions whose cluster-wide locks were lost in a change of membership, so that other sessions may have held them. When the
+// node admits commits again (OpenGate), it must refuse those of the listed sessions. No event answers LocksLost.
 type LocksLost struct{ PIDs []uint32 }
 
 func (AcquireLock) event()   {}
@@ -94,8 +96,8 @@ func (n *Node) tellLocks(ev Event) {
 	}
 }
 
-// enterLocks moves the manager of cluster-wide locks to the node's current generation. If sessions lose their locks by that, the driver learns of it
-// (LocksLost) before commits are admitted again (OpenGate).
+// enterLocks tells the manager of cluster-wide locks that the membership has changed. If this node was excluded meanwhile, its sessions lose their
+// locks, since other nodes may have taken them. Those sessions are reported (LocksLost) before commits are admitted again.
 func (n *Node) enterLocks() {
 	n.locks.Enter(n.gen, n.m == nil || n.m.IsDonor())
 	n.takeLocks()
@@ -114,8 +116,9 @@ func (n *Node) takeLocks() {
 	}
 }
 
-// hasEarlierWork reports whether a transaction whose cluster-wide locks may have been lost can still become visible: one of an earlier generation
-// on this node, or one of this node's earlier incarnations on any member. While one can, this node must not report to the lock master (K3).
+// hasEarlierWork reports whether a transaction from before the last change of membership can still commit here, or one from before this node's
+// restart on any member. Its session may have lost its cluster-wide locks, and their next holder must see its changes. So until none is left, this
+// node withholds the list of its locks, without which the lock master grants nothing (rule K3 of package locks).
 func (n *Node) hasEarlierWork() bool {
 	for _, t := range n.txns {
 		if t.coord != nil && !t.coord.permitted || t.gid.Gen < n.gen.Num && (t.holdsOrWill() || t.open) && !t.unsent() {
@@ -125,9 +128,9 @@ func (n *Node) hasEarlierWork() bool {
 	return false
 }
 
-// finishedUpTo reports whether a session's locks may be released (K5): every read on every member must see the session's last transaction, and
-// the earlier ones whose clients did not wait for the other members (PayloadWaitLocal). This node does not know the sessions of those earlier
-// transactions, so it checks all of them.
+// finishedUpTo reports whether the cluster-wide locks of a session whose last transaction is last may be released: every read on every member must
+// see all of the session's commits (rule K5 of package locks). An earlier commit may have been acknowledged without waiting for the other members
+// (PayloadWaitLocal). This node does not know which session made which, so it checks every acknowledged commit that is older than last.
 func (n *Node) finishedUpTo(last mtm.GID) bool {
 	if t := n.txnOrPart(last); t != nil && !n.shownByAll(t) {
 		return false

@@ -3,32 +3,35 @@ package coordinator
 // This file handles planned generation changes. They abort no commit, because the members first pause new commits in a "lull"
 // (generations/lull.go).
 
-// StepOut asks this node to leave its generation while its process keeps running, unlike after Leave. The node first waits for a pause in commits
-// (a lull), for at most Patience milliseconds; a later StepOut may shorten that wait. Status.Out shows when the node has left.
+// StepOut asks this node to stop taking part in commits, as for mtmctl drain, while its process keeps running; the event for a shutdown is Leave.
+// So that no commit is aborted, the node first waits for all members to pause their commits, for at most Patience milliseconds. A later StepOut may
+// shorten that wait. Status.Out shows when the node has left.
 type StepOut struct{ Patience uint64 }
 
-// StepIn makes a node that is leaving its generation for planned work (StepOut), or has left it, catch up and ask to be a member again. Life is the
-// node's new incarnation number. It must differ from the Incarnation of every process of this node, past and future, and from every other Life.
-// StepIn has no effect once the node is shutting down (Leave).
+// StepIn makes a node that was taken out of service (StepOut) catch up and ask to take part in commits again. It has no effect once the node is
+// shutting down. The node returns as if restarted, and Life replaces the number that identifies its process run (Config.Incarnation). So Life must
+// be a number that no run of this node and no other StepIn has used, or will use.
 type StepIn struct{ Life uint64 }
 
 func (StepOut) event() {}
 func (StepIn) event()  {}
 
-// outing is the stage that this node has reached in leaving its generation after a StepOut event.
+// outing is how far this node has got in ceasing to take part in commits for planned work, such as mtmctl drain (the StepOut event).
 type outing uint8
 
 const (
 	outingNone    outing = iota
 	outingWaits          // The node waits for the members to pause their commits (a lull).
-	outingLeaves         // The node is leaving its generation for planned work, or has left it, and its process keeps running.
+	outingLeaves         // The node is ceasing to take part in commits, as for mtmctl drain, or has ceased. Its process keeps running.
 	outingStopped        // The node is shutting down (a Leave event), so it can no longer be told to rejoin the cluster (StepIn).
 )
 
 // planned is a node's state for planned generation changes, before which the members pause new commits (a lull).
 type planned struct {
 	outing outing
-	outBy  uint64 // outBy is when a node that is to leave its generation stops waiting for the members to pause their commits, and leaves anyway.
+	// outBy is the deadline of a node that is being taken out of service. It waits for the members to pause their commits, so that its leaving
+	// aborts none, but at this time it leaves anyway.
+	outBy uint64
 	// lull is true while any node asks for a pause in commits before a planned membership change. This node then admits no new commit.
 	lull    bool
 	closing bool // closing is true if this node last stopped admitting commits (CloseGate) only to pause them for a planned membership change.
@@ -71,7 +74,8 @@ func (n *Node) keepLull() {
 	n.m.SetQuiet(n.planned.lull && n.gateClosed && (n.cfg.Plant.QuietEarly || !n.hasAbortable()))
 }
 
-// hasAbortable reports whether a generation switch now would abort a client's commit on this node.
+// hasAbortable reports whether a change of the cluster's membership now would abort a client's commit on this node. A commit needs the votes of all
+// members of one membership, so one that is still collecting votes, or is about to be retried, is at risk.
 func (n *Node) hasAbortable() bool {
 	for _, t := range n.txns {
 		if t.coord != nil && t.coord.permitted && (t.outcome == undecided && t.accepted.IsZero() || t.outcome == aborted && len(t.coord.parts) > 0) {

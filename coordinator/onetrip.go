@@ -6,11 +6,13 @@ import (
 	"mtm"
 )
 
-// This file implements commits in one round trip, in which a member's vote also counts as its Paxos acceptance (Gray and Lamport, Consensus on
-// Transaction Commit, 2006). docs/design.md has the safety argument.
+// This file implements commits in one round trip (Gray and Lamport, Consensus on Transaction Commit, 2006). The origin, the node that ran the
+// transaction, sends its own yes vote first (an Offer). Each member's vote then also counts as its Paxos acceptance of the commit. If the origin is
+// lost, another node (a resolver) decides the transaction by Paxos. docs/design.md has the safety argument.
 //
 //   - T1. A member votes only after the origin's Offer, and only while it has promised no ballot. The vote is durable before it is sent.
-//   - T2. The commit is chosen when the origin has all votes and accepts. The origin's COMMIT PREPARED records that as well as RecAccept does.
+//   - T2. The commit is chosen when the origin has all votes and accepts. The origin's COMMIT PREPARED records that acceptance as well as a journal
+//     record (RecAccept) does.
 //   - T3. A resolver that hears from every node but the origin, and finds that all have voted, must commit.
 //   - T4. The origin therefore cannot abort alone. It withdraws its offer: it proposes abort at ballot 0, and one other acceptor decides that.
 //
@@ -24,16 +26,17 @@ func (n *Node) oneTripPossible() bool {
 	}
 	for _, t := range n.txns {
 		if t.open && (!t.accepted.IsZero() || t.coord != nil && t.coord.asked) {
-			// Use two round trips while transaction t, which cannot be prepared, commits from an open session. If that session is lost, t's row
-			// locks go with it, and this node must be able to abort, on its own, the transactions that then take those rows.
+			// t cannot be prepared, so it is committing while still open in its session. If that session is lost, t's row locks go with it, and
+			// this node must abort the transactions that then take those rows. So all others use two round trips meanwhile: this node then votes
+			// last, and until then can abort them without asking another node.
 			return false
 		}
 	}
 	return true
 }
 
-// offer sends the origin's own vote for t to the members that have not voted yet, which lets them vote. The Offer goes out only after t's payload
-// is durable in this node's journal.
+// offer sends this node's own vote to commit its transaction t to the members that have not voted yet. They wait for it, because in a one-round-trip
+// commit their votes alone may decide t, so t's changes must first be durable in this node's journal. The Offer goes out only after that.
 func (n *Node) offer(t *txn) {
 	for _, id := range t.coord.members.Minus(t.coord.votes).Without(n.cfg.ID).IDs() {
 		n.sendSoon(n.cfg.Plant.OfferEarly, id, mtm.Offer{GID: t.gid, Acceptors: t.acceptors})
@@ -55,8 +58,9 @@ func (n *Node) onOffer(from mtm.NodeID, o mtm.Offer) {
 	}
 }
 
-// voteOneTrip votes on a one-round-trip transaction that is prepared here. It journals and sends a yes only after the origin's Offer has arrived,
-// and votes no if this node has promised a ballot to a resolver or has left the transaction's generation (T1).
+// voteOneTrip votes on another node's transaction t, which is prepared here and commits in one round trip. It journals and sends a yes only after
+// that node's own vote (Offer) has arrived. It votes no if the membership has changed since t was sent, or if this node has promised a Paxos ballot
+// to a node that is deciding t in that node's place (rule T1, above).
 func (n *Node) voteOneTrip(t *txn) {
 	switch {
 	case t.voted:
@@ -72,8 +76,9 @@ func (n *Node) voteOneTrip(t *txn) {
 	n.voteYes(t)
 }
 
-// allButOriginVoted reports whether the resolver's attempt at lacks the origin's promise, and all other acceptors have voted for t. The origin
-// may then have committed t without their knowledge, so the resolver must commit too (T3).
+// allButOriginVoted serves a node that decides t by Paxos in place of the node that ran it (the origin). It reports whether, in the Paxos round at,
+// the origin has not answered and all other nodes have voted for t. Those votes are all that the origin needs, so it may have committed t just
+// before it was lost, and the outcome must be commit (rule T3).
 func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	others := t.acceptors.Without(t.gid.Origin)
 	if n.cfg.Plant.OneTripOfMany {
@@ -82,7 +87,8 @@ func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	return !at.promises.Has(t.gid.Origin) && at.voted.Contains(others) && !n.cfg.Plant.VotesIgnored
 }
 
-// isOffered reports whether this node has sent its own transaction t for a one-round-trip commit, so that members' votes count as acceptances.
+// isOffered reports whether this node has sent its own transaction t for a commit in one round trip. A member's vote then says not only that t is
+// prepared there, but also that the member accepts the outcome "commit" in Paxos.
 func (t *txn) isOffered() bool {
 	return t.coord != nil && t.journaled && t.payload.Has(mtm.PayloadOneTrip)
 }
@@ -100,8 +106,9 @@ func (n *Node) proposeAbort(t *txn) {
 	n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: mtm.Ballot{Node: n.cfg.ID}, Acceptors: t.acceptors})
 }
 
-// needsNoRecord reports whether t may be committed in PostgreSQL, and the commit announced, before the decision is journaled. That is safe when a
-// restart can infer the commit from t no longer being prepared (txn.tellsItself).
+// needsNoRecord reports whether t may be committed in PostgreSQL, and the commit announced, before the decision is journaled. That is safe if this
+// node's vote for t is durable and an abort would be journaled before the rollback (txn.tellsItself). A restart that finds neither an outcome nor
+// the prepared transaction then knows that t was committed.
 func (n *Node) needsNoRecord(t *txn) bool {
 	return t.outcome == committed && t.payload.Has(mtm.PayloadOneTrip) && t.tellsItself(n.cfg.ID) && t.seenN == 0 && n.online()
 }

@@ -7,21 +7,25 @@ import (
 	"mtm"
 )
 
-// This file lets the majority decide whether a refusal is the fault of the transaction or of the member (S11). A member that is unable to apply
-// rows which a majority has prepared is outvoted. The origin then proposes the transaction again (carry.go), and names that member in its
-// heartbeats until the others exclude it.
+// When a member fails to apply a transaction, this file lets the majority decide whether the transaction or the member is at fault. If a majority
+// has prepared the same rows, the member is at fault ("outvoted"). The node that ran the transaction then retries it (carry.go), and names that
+// member in its heartbeats until the others exclude it. So one broken node causes no errors for the other nodes' clients (guarantee S11).
 //
-// A conflict cannot be the cause of such a refusal: no conflicting transaction can have committed while a majority holds this one prepared. No
-// safety rule depends on this file, because the transaction still needs the votes of all members of one generation (S5).
+// A conflict cannot be the cause of such a failure: no conflicting transaction can have committed while a majority holds this one prepared. No
+// safety rule depends on this file, because a commit still needs the vote of every node that is a member at the time (guarantee S5).
 
 // Times are in milliseconds.
 const (
 	outvoteAfter = 1000 // outvoteAfter is how long a transaction is retried before the origin asks to exclude the member that cannot apply it.
-	accusedFor   = 3000 // accusedFor is how long after a member's last refusal the origin keeps asking to exclude it. An election takes less.
+	// accusedFor is how long this node keeps asking to exclude a member after that member last failed to apply one of its transactions. It is
+	// longer than the nodes need to elect a membership without that member.
+	accusedFor = 3000
 	// returnLimit is how many milliseconds commits wait for a rejoined member to catch up before this node asks to exclude it again. It is
 	// chosen so that the wait and the exclusion together fit in 2 s.
-	returnLimit  = 1200
-	silenceLimit = 10_000 // silenceLimit is the least time that a member gets to vote on a transaction that a majority has prepared.
+	returnLimit = 1200
+	// silenceLimit is how many milliseconds, at least, a member gets to vote on a transaction that a majority has prepared, before this node
+	// asks to exclude the member.
+	silenceLimit = 10_000
 	// refusalShown is how many milliseconds the node's status shows the error with which a member last failed to apply one of its transactions.
 	refusalShown = 20_000
 )
@@ -49,8 +53,8 @@ type Refusal struct {
 	Err *mtm.Error
 }
 
-// refuser records one member's failures to apply this node's transactions. It adds until when the status shows the last error, and until when this
-// node asks to exclude the member.
+// refuser records one member's failures to apply this node's transactions. The node's status shows the last error until the time shownEnd, and this
+// node asks to exclude the member until the time accusedEnd.
 type refuser struct {
 	Refusal
 	shownEnd   uint64
@@ -63,7 +67,8 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.sawConflict()
 	t.refusedBy(member, why, n.now)
 	c := t.coord
-	// Count the failure against the member only if t is a single client's transaction. Those of a larger group will each be retried alone.
+	// Record the member's failure to apply t, which the status shows and which may get the member excluded, only if t is a single client's
+	// transaction. If t is a batch of several, each will be retried alone, and judged then.
 	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 {
 		r := &n.refusers[member]
 		r.Node, r.Err, r.shownEnd = member, why, n.now+refusalShown
@@ -93,8 +98,9 @@ func (n *Node) voted(t *txn, member mtm.NodeID) {
 	n.countRefusals(t)
 }
 
-// countRefusals aborts a transaction that some members were unable to apply, as soon as the votes show who is at fault. If a majority has
-// prepared t and can go on without those members, they are outvoted. Otherwise the client gets the first member's error.
+// countRefusals aborts this attempt to commit t, which some members were unable to apply, as soon as the other votes show who is at fault. If a
+// majority has prepared t and can go on without those members, they are to be excluded, and t is retried, since a commit needs every member.
+// Otherwise the client gets the first member's error.
 func (n *Node) countRefusals(t *txn) {
 	c, all := t.coord, n.gen.Configured
 	switch {
@@ -113,9 +119,9 @@ func (n *Node) countRefusals(t *txn) {
 	}
 }
 
-// outvote aborts this attempt to commit t, which a majority has prepared but some members cannot apply, so that its clients' transactions are
-// proposed again. Once they have been refused for outvoteAfter, it asks to exclude those members. If t cannot be proposed again, it asks at once, so
-// that the client's retry succeeds.
+// outvote aborts t, an attempt to commit that a majority has prepared but some members cannot apply. The client's transaction that t wraps stays
+// prepared, and is retried. Once the retries have failed for outvoteAfter, this node asks to exclude those members. If the transaction cannot be
+// retried here, it asks at once, so that the client's own retry succeeds.
 func (n *Node) outvote(t *txn) {
 	c, lasts := t.coord, true
 	for _, p := range c.parts {
@@ -171,7 +177,8 @@ func (n *Node) overdue() (nodes mtm.NodeSet) {
 	return nodes.Intersect(returning)
 }
 
-// clearRefusals stops showing the last refusal of node id, and stops asking to exclude it. It is called when the node becomes a member again.
+// clearRefusals is called when node id rejoins the cluster. This node's status then no longer shows the error with which id last failed to apply a
+// transaction, and this node stops asking to exclude id.
 func (n *Node) clearRefusals(id mtm.NodeID) {
 	n.refusers[id].shownEnd, n.refusers[id].accusedEnd = 0, 0
 }

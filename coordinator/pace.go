@@ -12,15 +12,17 @@ import (
 //
 // Delays are sampled by the clock, not by the commit: a node that stalls completes few commits, but takes most of the time.
 
-// Probe asks the driver for a small durable write in PostgreSQL, to measure this node's latency. The action follows a journal sync. The driver
-// answers with Probing at once, and with Probed when the write has ended.
+// Probe asks the code that does the state machine's I/O for a small durable write in PostgreSQL, to measure this node's latency. The
+// request is delivered after a sync of the journal, so that the journal's disk is measured too. The answers are Probing at once, and Probed
+// when the write has ended.
 type Probe struct{}
 
 // Probing reports that the first step of a latency probe, a journal sync, has ended: the driver has received the Probe action, and begins the second
 // step, a write in PostgreSQL.
 type Probing struct{}
 
-// Probed reports that the write of a latency Probe has ended, successfully or not, and what else the driver observed.
+// Probed reports that the small test write in PostgreSQL, by which this node measures its latency (see Probe), has ended, successfully or not. Its
+// fields are what was observed in PostgreSQL at the time.
 type Probed struct {
 	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate.
 	Blocked bool // Blocked is true if an apply worker, running another node's transaction, waits for a lock.
@@ -43,23 +45,27 @@ type Stall struct {
 // paceSamples. Each "share" is a number of those samples, and so a percentage of the time.
 const (
 	paceSamples = 100
-	// usualShare is the percentage of the time for which a node must have at least some delay for that to count as its usual delay (mtm.Pace.Usual),
-	// by which it is judged slow.
+	// usualShare defines a node's usual latency (mtm.Pace.Usual), by which it is judged slow: the latency of its disk and PostgreSQL that it
+	// reaches or exceeds for this percentage of the time.
 	usualShare = 40
 	// lateShare is the percentage of the time for which a peer's answers must be delayed for the peer to count as late. It is lower
 	// than the percentage for a node's own delay (usualShare), because each wait starts below the threshold, so short waits take
 	// more time than their samples show.
 	lateShare = 25
 	peakShare = 15
-	// loadedShare is the percentage of the time with heavy work (long DDL, a large transaction, much WAL) that excuses a node's slowness. It is
-	// below the percentage that makes a node look late (lateShare), because a node that applies heavy work may learn of it later than the origin.
+	// loadedShare is the percentage of the time with heavy work (long DDL, a large transaction, much WAL) from which a node is allowed a higher
+	// latency before it is excluded as slow. It is below the percentage of delayed answers at which peers call a node slow (lateShare): the node
+	// may notice the work later than the peer that sent it, and the allowance must apply first.
 	loadedShare = 20
 	// lagShare is the percentage of the time for which a peer's heartbeat answers must be overdue for the link to count as lagging. It is low, so
 	// that a bad link is noticed well before the node at either end counts as slow.
-	lagShare   = 5
-	cleanShare = 3 // cleanShare is the percentage of the time with overdue heartbeat answers below which the link to a peer counts as healthy.
-	// busyShare is the percentage of the time with clients' statements running at which a node counts as busy, which raises its threshold for
-	// slowness. It is below the percentage that makes a node look late (lateShare), so that peers know of the load first.
+	lagShare = 5
+	// cleanShare is the percentage of the sampling window (10 s or more) with overdue heartbeat answers below which the link to a peer counts as
+	// healthy. A node blames a peer for a stalling link only while its links to a majority are healthy.
+	cleanShare = 3
+	// busyShare is the percentage of the time with clients' statements running at which a node counts as busy, and is allowed a higher latency
+	// before it is excluded as slow. It is below the percentage of delayed answers at which peers call a node slow (lateShare), so that they learn
+	// of its load before they blame it.
 	busyShare = 20
 	// recentShare is how many of the newest latency samples are checked for a slow one. If none of them is slow, the delay has ended, whatever
 	// the older samples say.
@@ -77,9 +83,12 @@ const (
 	// briefDDL is how many milliseconds one step in the commit of a DDL transaction must take to count as heavy work, which
 	// excuses a node's slowness.
 	briefDDL = 500
-	// loadedAfter is how many milliseconds a node's delays stay excused after heavy work (long DDL, a large transaction, much WAL) was last seen.
-	loadedAfter  = 1000
-	backlogLimit = 15_000 // backlogLimit is how long a newly elected member may apply missed commits before that counts as slowness.
+	// loadedAfter is how many milliseconds heavy work (long DDL, a large transaction, much WAL) still counts as running after it was last seen.
+	// During heavy work, a node is allowed a higher latency before it is excluded as slow.
+	loadedAfter = 1000
+	// backlogLimit is how many milliseconds a node that has just rejoined may spend applying the commits that it missed, while the others wait.
+	// After that it counts as slow, and may be excluded again.
+	backlogLimit = 15_000
 	// refusalsGap applies to a node that fails to apply other nodes' transactions through its own fault. Failures less than this many milliseconds
 	// apart count as one continuous period, whose length is reported as the node's delay.
 	refusalsGap = 2000
@@ -99,10 +108,11 @@ type pace struct {
 	probe      probe
 	loadedEnd  uint64
 	blockedEnd uint64
-	// busyEnd is the time until which this node measures its latency at the short interval, because it recently had commits or was slow.
+	// busyEnd is the time until which this node makes the test writes that measure its disk latency several times a second (probeEvery) rather than
+	// every few seconds (probeIdle), because it recently had commits or was slow.
 	busyEnd uint64
-	// electedAt is when this node began to keep the other members waiting: it is a member and a majority is online, but it is not online itself. The
-	// time since then counts as its delay. While that is not the case, electedAt follows the clock.
+	// electedAt is since when this node has been a member that is still catching up, while a majority is ready to commit. Every commit needs every
+	// member, so the time since then counts as this node's latency when slow nodes are sought. At other times, electedAt follows the clock.
 	electedAt uint64
 	// frozenAt is since when every latency probe has found an apply worker whose PostgreSQL backend has stopped running, or 0 if
 	// the last probe found none.
@@ -121,8 +131,9 @@ type probe struct {
 	running bool
 	step    mtm.Symptom
 	// at is when the current step (journal sync or PostgreSQL write) of the running latency probe began, or when the last probe ended.
-	at   uint64
-	took delay // took is the delay of the slowest completed step (journal sync or PostgreSQL write) of the current probe.
+	at uint64
+	// took is the duration of the slowest completed step of the running latency test, which is a journal sync and then a write in PostgreSQL.
+	took delay
 	// last is the result of the last completed latency probe: the duration of its journal sync or of its PostgreSQL write, whichever was slower.
 	last delay
 }
@@ -178,18 +189,21 @@ func (n *Node) startProbe() {
 	}
 }
 
-// sample returns this node's own current delay, and how long its small commits have been waiting for each peer. It also updates pace.stall.
+// sample measures, in order to detect slow nodes, this node's own current latency, such as that of its disk, and how long its small commits have
+// been waiting for each peer's answer. It also records in pace.stall, for the node's status, the longest wait of such a commit.
 func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	p := &n.pace
 	own, late, p.stall = p.probe.delay(n.now), map[mtm.NodeID]uint64{}, Stall{}
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	// Drop the samples of this node's last slow catch-up, or they would get it excluded again as soon as it rejoins.
+	// This node is excluded from the cluster. Drop the latency samples that count the time it took to catch up when it last rejoined, or they would
+	// get it excluded as slow again as soon as it returns.
 	if !n.gen.Members.Has(n.cfg.ID) {
 		p.own.drop(mtm.SlowElected)
 	}
-	// Applying missed commits is not slowness until backlogLimit: under load, a node might never catch up unless the others wait for it.
+	// A node that has rejoined but is not online yet keeps all commits waiting, so that time counts as its latency, and can get it excluded. Allow
+	// it backlogLimit while it applies missed commits: under load, it might never catch up unless the others wait for it.
 	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 {
 		own.atLeast(elected, mtm.SlowElected)
 	}
@@ -217,7 +231,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			n.noteDelay(waited)
 		}
 		awaited := n.awaitedBy(t)
-		// Skip members that are not online yet: they report that delay themselves, as mtm.SlowElected.
+		// Do not count the wait against a member that has rejoined and is still catching up. Such a member measures and reports that time itself.
 		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() {
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
@@ -229,8 +243,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	return own, late
 }
 
-// stallOf returns how long t has waited for its current protocol step, and for which nodes. If a member has refused t because of the member's own
-// fault, all attempts to commit t count as one wait for that member.
+// stallOf returns how long t has waited for its current protocol step, and for which nodes. If a member keeps refusing t because of trouble on that
+// node, not a conflict, t is retried again and again. All those attempts count as one wait for that member, because the client has waited throughout.
 func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 	if c := t.coord; c != nil {
 		if len(c.parts) > 0 {
@@ -320,7 +334,8 @@ func (p *probe) delay(now uint64) delay {
 	return d
 }
 
-// next records the duration of the probe's current step, and starts timing the write in PostgreSQL.
+// next ends a step of the test by which a node measures its latency: a journal sync, and then a small write in PostgreSQL. It records the step's
+// duration, and starts timing the write.
 func (p *probe) next(now uint64) {
 	p.took.atLeast(now-p.at, p.step)
 	p.step, p.at = mtm.SlowPostgres, now
@@ -347,8 +362,8 @@ func (n *Node) probed(ev Probed) {
 // refusals tracks a continuous period in which this node refuses other nodes' transactions because of its own faults.
 type refusals struct {
 	first, last uint64
-	// of is the client's transaction that this node last failed to apply through its own fault, or zero if there is none. Applying it successfully
-	// ends the period of failures.
+	// of is the other node's transaction that this node last failed to apply because of trouble on this node, or zero if there is none. The time
+	// since such failures began counts as this node's latency, until a retry of that transaction is applied successfully.
 	of mtm.GID
 }
 
@@ -366,7 +381,8 @@ func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	}
 }
 
-// enterPace is called before a switch to generation g. It discards the samples and refusals of rejoining nodes, so that they start afresh.
+// enterPace is called before the cluster's membership changes to g. For each node that rejoins, it discards the latency samples and the recorded
+// failures to apply transactions, so that old evidence does not get the node excluded again.
 func (n *Node) enterPace(g mtm.Generation) {
 	n.pace.switchedAt = n.now
 	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
@@ -377,8 +393,8 @@ func (n *Node) enterPace(g mtm.Generation) {
 	}
 }
 
-// holdElections suspends or resumes elections, for a Hold event. Resuming discards all latency samples: a node that was down meanwhile stayed a
-// member, so its absence was sampled as a delay.
+// holdElections suspends or resumes changes of the cluster's membership, for mtmctl pause and resume. Resuming discards all latency samples: a node
+// that was down meanwhile stayed a member, so its absence was sampled as a delay.
 func (n *Node) holdElections(on bool) {
 	if n.m == nil {
 		return

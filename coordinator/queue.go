@@ -6,8 +6,9 @@ import (
 	"mtm"
 )
 
-// This file decides how the origin sends a decoded transaction to the members: at once, or in a group with others that were decoded while the
-// previous one was in flight; and with or without a one-round-trip offer (PayloadOneTrip). A lone transaction is sent without delay.
+// This file decides how a node sends its client's decoded transaction to the other members. It goes at once, or in a batch (a group) with others
+// that were decoded while the previous one was in flight. It commits in two round trips, or in one, for which this node sends its own vote along
+// (PayloadOneTrip). A lone transaction is sent without delay.
 
 // Joiner merges the payloads of several transactions into the payload of one group. Its methods must have no side effects.
 type Joiner interface {
@@ -17,16 +18,18 @@ type Joiner interface {
 	Join(parts []mtm.Payload) mtm.Payload
 }
 
-// AskNumber asks the commit gate, which numbers all commits of this node, for a GID for a group of transactions that commit as one. Unlike a
-// client's commit permit, the GID needs no Release. The driver answers with Numbered.
+// AskNumber requests a GID for a batch of transactions that commit as one. The request goes to the part of mtmd that numbers and admits all
+// commits of this node, which answers with Numbered. Unlike a client's commit, the batch does not count against the limit on commits in
+// progress, so no Release follows.
 type AskNumber struct {
-	// Gen is the generation for which a GID is requested. The commit gate allocates one even while it admits no new commits, if Gen is the
-	// generation for which it last admitted them.
+	// Gen is the number of the cluster membership (generation) for which a GID is requested. If this node last admitted commits under Gen, a GID is
+	// allocated even while new commits are paused, since those that were already admitted must still be sent.
 	Gen uint64
 }
 
-// Numbered delivers the GID that was requested (AskNumber) for a group of transactions that commit as one. It must be posted in GID order with the
-// Permitted events, which deliver the GIDs of clients' commits. A zero GID means that no sequence number is available for the requested generation.
+// Numbered delivers the GID that was requested (AskNumber) for a batch of transactions that commit as one. Batches and clients' commits (Permitted)
+// share one counter, and the state machine must get both events in its order. The GID is zero if the membership has changed since the request, or
+// the reserved sequence numbers are used up.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -58,17 +61,22 @@ func (a *abilities) note(ev PeerUp) {
 // queue holds this node's transactions from their decoding until they are journaled and sent to the members.
 type queue struct {
 	txns []*txn // txns are the transactions that wait to be sent to the other members, in the order in which they were decoded from the WAL.
-	// under is the transaction, or group of transactions, that was last sent to the members. While it is in flight, later transactions may wait, so
-	// that they can be sent together.
+	// under is the transaction, or batch of transactions, that was last sent to the members. Until they have voted on it, and sometimes until they
+	// have committed it, later transactions wait briefly, so that they can be sent together.
 	under *txn
-	// left is when the last transaction or group was sent to the members. The time for which later transactions wait for it counts from then.
+	// left is when this node last sent a transaction, or a batch of them, to the members. Later transactions wait for a limited time from then, so
+	// that several can be sent as one batch.
 	left uint64
 	// next is the client's transaction that most recently began to commit. The queue may wait for it, so that it can join the next group.
-	next  *txn
-	asked bool // asked is true while the queue waits for the GID that it has requested (AskNumber) for the next group of transactions.
-	// starved is true if no GID can be allocated for a group of transactions until this node admits commits again (the commit gate reopens).
+	next *txn
+	// asked is true while this node waits for the GID under which it will send its next batch of transactions. The part of mtmd that numbers all
+	// commits allocates it (AskNumber).
+	asked bool
+	// starved is true if this node could get no GID for a batch of transactions while new commits are paused, as during a change of membership. It
+	// stays true until commits are admitted again.
 	starved bool
-	// wary is how many more transactions are sent at once, ungrouped and without a one-round-trip offer, because of a recent conflict.
+	// wary is how many more transactions are sent singly and committed in two round trips, after a recent conflict between nodes. Another conflict
+	// is then likely, and a batch or a one-round-trip commit takes longer to abort, with its rows locked.
 	wary int
 }
 
@@ -78,8 +86,9 @@ func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
 
-// enqueue adds t to the send queue if t may be grouped, committed in one round trip or proposed again, and reports whether it did. flags are the
-// payload flags with which t was decoded.
+// enqueue adds a client's decoded transaction t to the send queue, and reports whether it did; if not, the caller sends t at once. t is queued if
+// it may be batched with others, committed in one round trip, or retried after a node failure. Each of those requires that t's PREPARE TRANSACTION
+// has returned, which the queue waits for. flags are the payload flags with which t was decoded.
 func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	q, c := &n.queue, t.coord
 	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
@@ -114,8 +123,8 @@ func (n *Node) driveQueue() {
 		switch {
 		case unit == nil, q.starved && n.carryPossible():
 			return
-		// Request a GID for a group. A transaction that may be proposed again after a node failure is always sent in a group, even alone, so that
-		// each attempt has a GID of its own (R1).
+		// Request a GID for a batch of transactions. If commits can be retried after a node failure, even a lone transaction is sent as a batch.
+		// Each attempt then has a GID of its own, and the other nodes can abort it without aborting the transaction (rule R1 in carry.go).
 		case n.carryPossible() || len(unit) > 1 && !q.starved:
 			q.asked = true
 			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
@@ -150,11 +159,13 @@ func (q *queue) removeSentAndEnded() {
 	q.txns = slices.DeleteFunc(q.txns, func(t *txn) bool { return t.outcome != undecided || t.journaled || t.coord.group != nil })
 }
 
-// maxLingers is the longest that the queue waits for more transactions to join a group, in multiples of Config.Linger.
+// maxLingers is the longest that transactions wait for others, in order to be sent to the members as one batch. Its unit is the usual limit of that
+// wait, Config.Linger, which is 10 ms by default.
 const maxLingers = 3
 
-// waitsForPrevious reports whether the next group should wait for the one that was sent last. It waits for that group's votes and, while another
-// transaction is about to join the queue, also for its commit on the members. Both waits are bounded, because the previous group may be blocked.
+// waitsForPrevious reports whether the queued transactions should wait for the batch that was sent last, so that more can be sent together. They
+// wait for the votes on that batch. They also wait for its commit on the members, but only while another transaction is about to be queued, which
+// makes the longer wait worthwhile. Both waits are bounded, because that batch may be blocked.
 func (n *Node) waitsForPrevious() bool {
 	q := &n.queue
 	t := q.under
@@ -167,15 +178,15 @@ func (n *Node) waitsForPrevious() bool {
 	return q.awaitsAnother() && !t.coord.done.With(n.cfg.ID).Contains(t.coord.members) && n.now < q.left+maxLingers*n.cfg.Linger
 }
 
-// awaitsAnother reports whether the transaction that got a commit permit last has yet to be prepared or decoded. Earlier transactions are
-// ignored, so that a slow one does not delay the queue.
+// awaitsAnother reports whether the client's transaction that began to commit last has yet to be prepared or decoded. The transactions that are
+// ready may then wait, in order to be sent in one batch with it. Earlier transactions are ignored, so that a slow one does not delay the others.
 func (q *queue) awaitsAnother() bool {
 	t := q.next
 	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
-// sendUnit sends t to the members. t is either the transaction first, or a group that begins with first. more is true if other queued
-// transactions follow at once, and must not wait for t.
+// sendUnit sends t to the members. t is either the transaction first, or a batch that begins with first. Later transactions normally wait for the
+// votes on t, so that they can be batched. more is true if they must not, because they are ready and only did not fit into t.
 func (n *Node) sendUnit(t, first *txn, more bool) {
 	if q := &n.queue; more {
 		q.under = nil
@@ -185,13 +196,14 @@ func (n *Node) sendUnit(t, first *txn, more bool) {
 	n.sendOut(t, first.coord.offerable && n.oneTripPossible())
 }
 
-// numbered handles the GID that the gate has allocated for a group: it groups the transactions that are ready, and sends the group. If no group
-// can be sent now, the GID is marked as decided and stays unused.
+// numbered receives the GID that was requested for a batch, and sends the queued, prepared transactions to the members under it. If no batch can be
+// sent now, the unused GID is marked as decided, so that it leaves no gap among this node's decided sequence numbers.
 func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
 	if gid.IsZero() {
 		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
-			// Ask for the GID again, after the action that reopens the commit gate (OpenGate). That action is still waiting for the journal sync.
+			// No GID was allocated for the next batch of transactions, because the order to admit commits again (OpenGate) is still waiting for a
+			// journal sync. Ask again behind that order.
 			n.do(AskNumber{Gen: n.gen.Num})
 		}
 		return
@@ -214,8 +226,8 @@ func (n *Node) mayJoin(a, b *txn) bool {
 	return (a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup) && (a.gid.Gen == b.gid.Gen || n.cfg.Plant.Carry.MixedGens)
 }
 
-// selectParts picks the transactions for one group from those in ready that joins accepts. They must fit into groupBytes, and into a range of
-// mtm.MaxParts sequence numbers.
+// selectParts picks the transactions for one batch, which commits as one, from those in ready for which joins is true. Their changes must fit into
+// groupBytes. Their sequence numbers must lie within mtm.MaxParts of each other, because the batch names them by a bit mask.
 func selectParts(ready []*txn, joins func(*txn) bool) (parts []*txn) {
 	first := ready[0].gid.Seq
 	for _, t := range ready {

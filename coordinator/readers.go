@@ -6,15 +6,19 @@ import (
 	"mtm"
 )
 
-// This file lets a member's readers wait for a commit, so that the writer need not. docs/design.md shows why reads stay fresh (S7).
+// Every read must see all acknowledged commits (S7). So either the committing client waits for each member's COMMIT PREPARED, or that member's
+// readers, the requests of its own clients, wait for it. This file implements the second way. docs/design.md shows why it is safe. The origin is
+// the node that ran the transaction.
 //
-//   - W1. A member without readers may vote with a pledge: it admits no reader until the transaction is finished there, or aborted.
-//   - W2. The origin counts a member that has pledged, and has accepted the commit, like one that has finished the transaction.
+//   - W1. A member without readers may add a pledge to its vote on a transaction: it admits no reader until it has committed the transaction in its
+//     PostgreSQL, or the transaction is aborted.
+//   - W2. The origin counts a member that has pledged, and has durably accepted the outcome "commit" in Paxos, like one that has committed.
 //   - W3. Only the origin releases a member from a pledge, and only before the decision. The origin then ignores that pledge.
 //   - W4. Pledges are not journaled. A restart assumes one for every prepared transaction that could have had one.
 
-// ReaderWaits reports that a client's request is blocked, because this node has promised to admit no reader until it has finished another node's
-// transaction (Node.Pledged). The driver repeats the event while the request waits.
+// ReaderWaits reports that a client's request is blocked until this node has committed another node's transaction. This node promised that
+// node to block such requests, so that the commit could be acknowledged early without stale reads here (Node.Pledged). The event is
+// repeated while the request waits.
 type ReaderWaits struct{}
 
 func (ReaderWaits) event() {}
@@ -25,19 +29,20 @@ type PledgePlant struct {
 	// Forgotten is an injected bug: a restarted node admits readers although it may have promised to block them for a
 	// prepared transaction (breaks W4).
 	Forgotten bool
-	// KeptCount is an injected bug: a transaction's origin relies on a member's promise to block readers after releasing the
-	// member from it (breaks W3).
+	// KeptCount is an injected bug: a node acknowledges a commit before a member has committed it, trusting the member's promise to block reads
+	// until then, although it has released the member from that promise. Reads there can be stale (breaks rule W3).
 	KeptCount bool
-	// Unaccepted is an injected bug: a transaction's origin relies on a member's promise to block readers although that member has not
-	// accepted the commit (breaks W2).
+	// Unaccepted is an injected bug: a node acknowledges a commit because a member has promised to block reads until it has committed too, although
+	// that member has not durably accepted the outcome. The commit can be lost if only that member survives (breaks rule W2).
 	Unaccepted bool
 }
 
 // pledges is the origin's record of which members have promised to block their readers until they have finished one transaction.
 type pledges struct {
 	given mtm.NodeSet
-	// freed are the members that were released from their promise to block readers for the transaction. None is ever removed from the set, because
-	// the vote that carries the promise may arrive after the release.
+	// freed are the members that had promised to block their clients' reads until they commit the transaction, and that this node has released from
+	// that promise. This node must wait for their commit before it answers its client. None is ever removed from the set, because the vote that
+	// carries the promise may arrive after the release.
 	freed mtm.NodeSet
 }
 
@@ -48,14 +53,16 @@ func (n *Node) Pledged() bool {
 	return len(n.pledged) > 0
 }
 
-// pledgeable reports whether this node may promise to block readers for t, so that the origin need not wait for t's commit here. t must be of
-// another node, and only change or lock rows. Blocking readers is not enough for other transactions: DDL also affects logins, for example.
+// pledgeable reports whether this node may promise to block its clients' reads until it has committed t. No read here can then miss t, so the node
+// that ran t can answer its client without waiting for that commit. t must be of another node, and only change or lock rows. Blocking reads is not
+// enough for other transactions: DDL also affects logins, for example.
 func (n *Node) pledgeable(t *txn) bool {
 	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
 
-// pledge promises to block readers until t, which has just been prepared here, is finished (W1). It gives no pledge while a transaction that t
-// may have seen is neither decided nor accepted here: a forced quorum could otherwise keep the acknowledged t, and lose what t saw.
+// pledge promises to block this node's reads until t, which has just been prepared here, has ended here, so that t's client can be answered sooner
+// (rule W1). It promises nothing while this node has neither the outcome nor a Paxos acceptance of a transaction that t may have seen. If the other
+// nodes were lost and an operator let this one continue alone, it could otherwise keep t, and lose what t saw.
 func (n *Node) pledge(t *txn) {
 	for gid := range t.waitsFor {
 		if u := n.txns[gid]; u != nil && u.outcome == undecided && !u.voted && !u.acceptVal {
@@ -67,8 +74,9 @@ func (n *Node) pledge(t *txn) {
 	}
 }
 
-// assumePledges blocks readers after a restart until each prepared transaction of another node that only changes or locks rows is finished. The
-// earlier process may have promised that to the transaction's origin (a pledge), and pledges are not journaled (W4).
+// assumePledges blocks clients' reads after a restart until the other nodes' prepared transactions have ended here. The earlier process may have
+// promised that (a pledge), so that those nodes could acknowledge the commits early, and pledges are not journaled (rule W4). Only transactions
+// that merely change or lock rows count, since no others get a pledge.
 func (n *Node) assumePledges(prepared []mtm.GID) {
 	for _, gid := range prepared {
 		if t := n.txns[gid]; t != nil && n.pledgeable(t) && !n.cfg.Plant.Pledge.Forgotten {
@@ -82,12 +90,14 @@ func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPatience is how long a member that blocks readers for a transaction waits for its origin to lift that duty or announce the outcome, in
-// multiples of Config.ResolveAfter. The member then starts to decide the transaction by Paxos itself.
+// recallPatience applies when a client's read is blocked by an undecided transaction of another node, which may acknowledge the commit before this
+// node has it. It is how long this node waits for that node to lift the block or announce the outcome, in multiples of Config.ResolveAfter. This
+// node then starts to decide the transaction by Paxos itself.
 const recallPatience = 5
 
-// recallPledges asks the origins of undecided transactions to release this node from its promises to block readers for them, so that a blocked
-// reader need not wait for a slow third node. If an origin does not answer in time, this node starts to decide its transaction by Paxos.
+// recallPledges runs while a client's read is blocked, because this node has promised to block reads until it has committed other nodes'
+// transactions. An undecided one may still wait long for a slow third node's vote. So this node asks the node that ran it to waive the promise, and
+// to wait for this node's commit instead. If no answer comes in time, this node starts to decide the transaction by Paxos.
 func (n *Node) recallPledges() {
 	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
@@ -99,15 +109,16 @@ func (n *Node) recallPledges() {
 	}
 }
 
-// mayFollow reports whether t may be the next transaction of the client that committed gid. That client may have been answered before gid is
-// finished here, because this node promised to block readers meanwhile. Such a t should wait for gid before it is applied: it would often miss a row
-// of gid, and gid is about to finish.
+// mayFollow reports whether another node's transaction t may be the next one of the client that committed gid. That client may have been answered
+// before gid is committed here, since this node keeps its own reads fresh by blocking them until then. Such a t should wait for gid before it is
+// applied: it would often miss a row of gid, and gid is about to finish.
 func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
 	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
-// onRecall releases a member from its promise to block readers for an undecided transaction of this node (W3). That needs no journal record, since a
-// restart leaves no client to answer. There is no release for a transaction of an earlier process, because its client may have been answered.
+// onRecall lets a member serve reads again, although it promised to block them until it has committed this node's undecided transaction. This node
+// will instead wait for that member's commit before it answers the client (rule W3). That needs no journal record, since a restart leaves no client
+// to answer. A transaction from before a restart gets no such waiver, because its client may already have been answered.
 func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	t := n.txns[r.GID]
 	if t == nil || t.coord == nil || !t.coord.permitted || t.outcome != undecided {
@@ -125,11 +136,13 @@ func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
 	}
 }
 
-// showing returns the nodes on which no read can miss the outcome of this node's transaction t: those that have finished t, and those that block
-// readers for t and have accepted its commit (W2). The acceptance is required because a forced quorum keeps a commit only on that evidence.
+// showing returns the nodes on which no read can miss the outcome of this node's transaction t. They either have ended t in PostgreSQL, or block
+// reads until then and have durably accepted its commit in Paxos (rule W2). The acceptance is required because, if an operator lets such a node
+// continue alone, it keeps only the commits that it has accepted.
 func (n *Node) showing(t *txn) mtm.NodeSet {
 	c := t.coord
-	// Count only the nodes that have finished t. If this node has proposed to abort t (withdrawn), what a member has accepted may be that abort.
+	// Return only the nodes that have ended t in PostgreSQL, not those that merely block reads until then. Those need a Paxos acceptance of the
+	// commit, and if this node has proposed to abort t (withdrawn), what they have accepted may be that abort.
 	if t.outcome != committed || c.withdrawn {
 		return c.done
 	}

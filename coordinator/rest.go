@@ -1,7 +1,8 @@
 package coordinator
 
-// Rest returns for how many milliseconds the idle node needs no Tick, or 0 if it has work and needs ticks at the usual rate. The driver must call
-// Rest again after each event. A Tick that comes within the returned time is not mistaken for a pause of the process.
+// Rest returns for how many milliseconds the idle node can do without the clock events (Tick) that drive its timers, or 0 if it needs them at
+// the usual rate. Call Rest again after each event. The node normally takes a long gap between ticks for a stall of its process, but not a gap
+// within the returned time.
 func (n *Node) Rest() uint64 {
 	n.restsUntil = 0
 	if n.m != nil && n.online() && !n.leaving && len(n.txns)+len(n.outcomes)+len(n.pending) == 0 && n.now >= n.pace.busyEnd {

@@ -6,20 +6,24 @@ import (
 	"mtm"
 )
 
-// Standing is what the journal says of a transaction that was prepared in this node's PostgreSQL. Node.Start assumes that only mtmd ends such
-// transactions; a caller that knows how PostgreSQL ended one can check that assumption against its Standing.
+// Standing is what mtmd's journal says of how this node has ended a prepared transaction: committed, aborted, not yet, or unknown. Node.Start
+// assumes that only mtmd ends such transactions. A caller that has read from the WAL how one ended can compare the two, to detect a COMMIT or
+// ROLLBACK PREPARED that was run by hand.
 type Standing int
 
 // These values say what the journal, as replayed at startup, knows of how this node has ended a prepared transaction.
 const (
-	// StandingClosed means that the journal allows either end: this node may have committed the prepared transaction, or rolled it back.
+	// StandingClosed means that the journal cannot tell whether this node has committed the prepared transaction or rolled it back, for example
+	// because the transaction is long finished. Neither contradicts the journal, so nothing is left to check.
 	StandingClosed Standing = iota
-	// StandingUnheard means that the transaction is newer than all that the journal has from the node that ran it, so this node has
-	// committed none of its changes.
+	// StandingUnheard means that the transaction's sequence number is higher than any that this node's journal has from the node that ran it. mtmd
+	// has therefore committed none of its changes here.
 	StandingUnheard
-	StandingUndecided // StandingUndecided means that this node has not committed the transaction, and may have rolled it back.
-	// StandingPresumed means that the transaction is undecided, and this node has not rolled it back. Node.Start treats it as
-	// committed unless it is still prepared.
+	// StandingUndecided means that the journal has no outcome, so mtmd has not committed the transaction here. It may have rolled it back, since in
+	// this state an abort need not be durable in the journal first.
+	StandingUndecided
+	// StandingPresumed means that the journal has this node's vote for the transaction, but no outcome. In this state an abort is journaled before
+	// the rollback, while a commit need not be. So Node.Start treats the transaction as committed unless it is still prepared.
 	StandingPresumed
 	StandingCommitted
 	StandingAborted
@@ -50,7 +54,8 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	return StandingUndecided
 }
 
-// onlyInAbortedGroups reports whether gid is an unfinished transaction of this node that was sent in groups, all of which were aborted.
+// onlyInAbortedGroups reports whether gid is an unfinished transaction of this node whose attempts to commit were all aborted. Each attempt sends
+// it to the other nodes in a new batch (group), which has a GID and an outcome of its own.
 func (n *Node) onlyInAbortedGroups(gid mtm.GID) bool {
 	names := func(t *txn) bool { return n.isOwnGroup(t) && t.payload.Parts.Names(t.gid, gid) }
 	return !n.finished(gid) && !n.isForgotten(gid) && n.groupOf(gid) == nil && len(sortedIf(n.txns, names)) > 0
@@ -75,8 +80,9 @@ func (n *Node) highest(origin mtm.NodeID) uint64 {
 	return seq
 }
 
-// Presumed lists the transactions and groups that Start(prepared) will treat as committed although the journal has no decision, because they are
-// no longer prepared. A group of this node counts as prepared only while all its parts are. Call Presumed between Replay and Start.
+// Presumed lists the transactions that Start will treat as committed although the journal has no decision, given those that PostgreSQL still holds
+// prepared. They are no longer prepared, and an abort would have been journaled before the rollback. A batch of this node's transactions counts as
+// prepared only while all of them are. Call Presumed between Replay and Start.
 func (n *Node) Presumed(prepared []mtm.GID) (gids []mtm.GID) {
 	ended := func(gid mtm.GID) bool { return !slices.Contains(prepared, gid) }
 	for _, t := range sorted(n.txns) {

@@ -2,15 +2,16 @@ package generations
 
 import "mtm"
 
-// This file handles two special cases in excluding slow members. A member that cannot apply rows, or is late to catch up, is excluded on a single
-// node's report, without latency samples. A member under heavy load gets a higher threshold for slowness.
+// This file handles two special cases in excluding slow nodes from the set that takes part in commits (the members). A member that cannot apply
+// rows, or has rejoined and is too slow to apply the commits that it missed, is excluded on a single node's report, without latency samples. A
+// member under heavy load gets a higher threshold for slowness.
 
 const (
 	// busyMemory is how many milliseconds the cluster remembers that it excluded a node that was slow under its clients' load. Meanwhile the next
 	// such node must be far slower to be excluded, since the load has probably just moved there.
 	busyMemory = 600_000
-	// accusedMillis is the nominal delay reported for a member that cannot apply rows, or is late to catch up after rejoining. Commits have waited
-	// for it at least that long.
+	// accusedMillis is the latency that the status shows for a member that cannot apply rows, or is late to catch up after rejoining. Such a member
+	// is excluded like a slow one, but has no measured latency. Commits have waited for it at least this long.
 	accusedMillis = 1000
 )
 
@@ -34,9 +35,9 @@ func (m *Machine) addAccusedMembers() {
 	}
 }
 
-// floorOf returns the delay from which a node with measurements p counts as slow. The threshold is higher during heavy work, and for a node that
-// is busy with clients while the others are idle, since excluding it would only move the load to the next node. If a busy node was excluded
-// recently, the next busy node must be far slower than that one was.
+// floorOf returns the latency, in milliseconds, from which the node with measurements p may be excluded as slow. The threshold is higher while that
+// node runs or applies long DDL or large transactions. It is also higher if the node is the only one that runs clients' writes, since excluding it
+// would only move the load to the next node. If such a busy node was excluded recently, the next must be far slower than that one was.
 func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	switch {
 	case p.Busy && m.now < m.busyOut.until:
@@ -47,11 +48,12 @@ func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	return m.cfg.SlowAfter
 }
 
-// busyOut records the last exclusion of a node that was slow while busy with clients: its delay, and until when that is remembered.
+// busyOut remembers the last node that was excluded from commits for being slow while busy with clients: its latency in milliseconds, and until
+// when that is remembered. Its load has probably moved to another node, which must be far slower to be excluded too.
 type busyOut struct{ millis, until uint64 }
 
-// Overloaded returns the measurement by which this node would count as slow if its clients' load did not excuse it. The result's Node is 0 if
-// there is no such measurement.
+// Overloaded returns this node's latency and its cause, if the node escapes exclusion as slow only because a node that is busy with clients is
+// allowed a higher latency. Otherwise the result's Node is 0.
 func (m *Machine) Overloaded() mtm.Slowness {
 	p := m.pace
 	if !p.Busy || p.Loaded || !p.Measured || m.slowNodes().Has(m.cfg.ID) {

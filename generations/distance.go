@@ -2,10 +2,12 @@ package generations
 
 import "mtm"
 
-// This file adapts read leases and deadlines to nodes that are far apart. Each heartbeat asks for a lease that suits the measured round trip, and
-// its acknowledgement grants one.
+// This file adapts read leases and deadlines to nodes that are far apart. A node may serve reads while a majority grants it a lease: a promise not
+// to vote for its exclusion from the cluster for some time. Each heartbeat asks for a lease that suits the measured round trip, and its
+// acknowledgement grants one.
 //
-//   - L2: the holder of a lease counts the length that was granted, not the one it asked for. An answer that names no length grants Lease.
+//   - L2: the holder of a lease counts the length that was granted, not the one it asked for. An acknowledgement that names no length grants the
+//     default length, Lease.
 //   - L3: no grant is longer than State.LongestLease, which is durable first. A node that starts waits that long before it votes (V3).
 //   - L4: a shorter grant does not end the promise of an earlier, longer one.
 
@@ -13,7 +15,9 @@ const (
 	// MaxLease is the longest read lease that a node grants, in milliseconds. It suits round trips of up to 430 ms.
 	MaxLease = 1000
 
-	nearTrip = 30 // nearTrip is the longest round trip, in milliseconds, for which the default Lease and deadlines are enough.
+	// nearTrip is the longest round trip, in milliseconds, that counts as a local network. For peers that are further away, read leases and the
+	// timeouts of commits and elections are lengthened, so that they do not expire while an answer is on its way.
+	nearTrip = 30
 	// leaseStep is the unit, in milliseconds, to which the lengths of read leases are rounded up. The longest granted length is persisted, and
 	// rounding keeps jitter from changing it often.
 	leaseStep = 100
@@ -21,7 +25,8 @@ const (
 	// grant of more than the default length. A restarted node must wait out that lease before it votes.
 	longestKept = 10_000
 
-	// tripSamples is how many round trips to a peer are measured, at least, in each of the periods whose shortest one estimates the network latency.
+	// tripSamples is how many round trips to a peer are measured, at least, before a new measuring period begins. The network latency is estimated
+	// as the shortest round trip of the last two periods.
 	tripSamples = 8
 	tripPeriod  = 500
 )
@@ -98,8 +103,8 @@ func leaseFor(trip uint64) uint64 {
 	return min((Lease+2*trip+leaseStep-1)/leaseStep*leaseStep, MaxLease)
 }
 
-// grant promises peer p a read lease of the length asked, up to MaxLease. It returns the length for HeartbeatAck.Lease, where 0
-// means the default.
+// grant gives peer p a read lease of the length asked, up to MaxLease: this node promises not to vote for p's exclusion meanwhile. With a majority
+// of such promises, p can miss no commit, and may serve reads. grant returns the length for HeartbeatAck.Lease, where 0 means the default.
 func (m *Machine) grant(p *peer, asked uint64) (granted uint64) {
 	if asked > Lease {
 		granted, m.grantedAt = min(asked, MaxLease), m.now
@@ -121,7 +126,9 @@ func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
 		a.Lease = leaseFor(p.distance.trip())
 	}
 	if at, ok := m.sentAt(a.Sent); ok {
-		p.leased = max(p.leased, at+max(min(a.Lease, MaxLease), Lease)) // Count the length that the peer granted, not the requested one (L2).
+		// Extend this node's permission to serve reads (its lease) by the length that the peer granted. That may be less than was requested, and
+		// the peer is bound by no more (rule L2).
+		p.leased = max(p.leased, at+max(min(a.Lease, MaxLease), Lease))
 	}
 }
 
@@ -134,7 +141,8 @@ func (m *Machine) forgetLongest() {
 	}
 }
 
-// voteTime returns how many milliseconds a vote in an election may take: the voter waits for a lease to expire, and a round trip is added.
+// voteTime returns how many milliseconds a vote on a new membership may take, including a round trip. Before it votes to exclude a node, the voter
+// waits out the read lease that it has granted to that node, so that the excluded node serves no stale reads.
 func (m *Machine) voteTime() uint64 {
 	reach := m.Reach()
 	return promiseOf(max(Lease, m.st.LongestLease, leaseFor(reach))) + reach

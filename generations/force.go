@@ -2,12 +2,14 @@ package generations
 
 import "mtm"
 
-// This file implements a forced quorum: an operator lets nodes that are not a majority begin a new epoch, a new range of generation numbers
-// (mtm.Epoch). The state needs no journal record of its own: it follows from the epochs of the last vote and of the generation.
+// This file implements a forced quorum: an operator lets nodes that are not a majority continue as the whole cluster. Their new membership
+// (generation) begins a new range of generation numbers, an epoch (mtm.Epoch). Whether a node is sealed or superseded needs no journal record: it
+// follows from the epochs of the node's last vote and of its generation.
 //
-//   - F1: a node that has voted for a forced generation is sealed. Until it learns a generation of that epoch, it is not online, and takes no
-//     part in commits, recovery or elections.
-//   - F2: a node that learns of an epoch that it has not voted for is superseded: it is dropped for good, even if its ID is configured there.
+//   - F1: a node that has voted for a forced generation is sealed. Until it learns a generation of that epoch, it is not online, and takes no part
+//     in commits, recovery or elections.
+//   - F2: a node that learns of an epoch that it has not voted for is superseded: it is dropped for good, even if the new cluster has a
+//     node with the same ID.
 //   - F3: an election stays within its epoch, and needs a voter that was online in that epoch.
 
 // Sealed reports whether this node is in the middle of a forced quorum, by which an operator lets a minority continue: it has voted for the forced
@@ -17,16 +19,17 @@ func (m *Machine) Sealed() bool { return mtm.Epoch(m.st.Vote.Num) > mtm.Epoch(m.
 // Superseded reports whether an operator has forced other nodes to continue as the cluster without this node, which is then dropped for good (F2).
 func (m *Machine) Superseded() bool { return mtm.Epoch(m.st.Vote.Num) < mtm.Epoch(m.st.Gen.Num) }
 
-// Detached reports whether this node waits for a forced generation (is sealed) or was left out of one (is superseded). A detached node ignores
-// all messages but those that announce a later epoch.
+// Detached reports whether this node is out of action because an operator is forcing a minority of the nodes to continue as the cluster. It either
+// belongs to that minority and waits for the new membership to start, or was left out. It then heeds only news of such a forced membership.
 func (m *Machine) Detached() bool { return m.Sealed() || m.Superseded() }
 
 // Epoch returns the latest epoch that this node has voted for or learned of. An epoch is a range of generation numbers, and a new one begins each
 // time that an operator forces a quorum.
 func (m *Machine) Epoch() uint64 { return mtm.Epoch(max(m.st.Vote.Num, m.st.Gen.Num)) }
 
-// Seal votes for the forced generation g, and reports whether it did. A node votes once per epoch. It refuses if g includes a node that an
-// unfinished earlier attempt left out, because transactions may have been decided without that node's knowledge.
+// Seal votes for g, a minority of the nodes that an operator forces to continue as the cluster, and reports whether it did. A node votes once for
+// each run of mtmctl force-quorum. It refuses if g includes a node that an earlier, interrupted run left out, because transactions may have been
+// decided without that node's knowledge.
 func (m *Machine) Seal(g mtm.Generation) bool {
 	switch {
 	case g.Num != mtm.FirstOfEpoch(mtm.Epoch(g.Num)) || mtm.Epoch(g.Num) <= m.Epoch():
@@ -42,42 +45,44 @@ func (m *Machine) Seal(g mtm.Generation) bool {
 	return true
 }
 
-// MayForce reports whether this node has voted for a forced generation, and all read leases that it granted to lost nodes have expired (V3).
+// MayForce reports whether this node may start the membership in which an operator lets a minority continue without the other nodes. It must have
+// voted for that membership, and all read leases that it granted to the other nodes must have expired, so that they serve no stale reads (rule V3).
 func (m *Machine) MayForce() bool { return m.Sealed() && m.leasesOver(m.st.Vote) }
 
-// Force enters the generation that an operator has forced, with this node as the only one that the others may recover from (the donor). All members
-// of that generation must have voted for it with Seal.
+// Force starts the membership in which an operator lets a minority continue without the other nodes. This node becomes the only one from which the
+// rest of that minority may catch up (the donor). All of them must first have voted for that membership, and so stopped committing (Seal).
 func (m *Machine) Force() {
 	if m.MayForce() {
 		m.learn(m.st.Vote, mtm.Nodes(m.cfg.ID))
 	}
 }
 
-// Supersede drops this node from the cluster for good, by moving it to generation g, if g stems from a quorum that an operator has forced
-// without this node's vote (F2).
+// Supersede drops this node from the cluster for good, if g shows that an operator has forced other nodes to continue as the cluster without this
+// node's vote. The node stores g as its membership; a stored membership that was forced without its vote marks it as dropped (Superseded).
 func (m *Machine) Supersede(g mtm.Generation) {
 	if mtm.Epoch(g.Num) > m.Epoch() {
 		m.learn(g, 0)
 	}
 }
 
-// isHearsay reports whether heartbeat b names a generation that follows this node's forced quorum, but not the nodes to recover from (its donors). A
-// node that the forced quorum left out sends such heartbeats. Adopting the generation from one could leave it without a donor.
+// isHearsay reports whether heartbeat b names a membership from after an operator forced this node's minority to continue, but names no node that
+// has all commits (no donor). A node that was left out sends such heartbeats, since it stores only the membership itself. If this node adopted the
+// membership from b, it might have no node to catch up from.
 func (m *Machine) isHearsay(b mtm.Heartbeat) bool {
 	return b.Donors == 0 && m.Epoch() > 0 && mtm.Epoch(b.Gen.Num) == m.Epoch()
 }
 
-// learnDetached handles news of generation g on a node that waits for a forced generation, or was left out of one. If g stems from a later
-// forced quorum, the node is dropped for good. A waiting node enters g only if the sender belongs to the same forced quorum, and names the nodes
-// to recover from (donors).
+// learnDetached handles news of membership g while this node is out of action, because an operator is forcing a minority of the nodes to continue
+// as the cluster. If g stems from a newer such operation than any that this node knows, the node is dropped for good. A node that belongs to the
+// minority adopts g only if the sender does too, and names the nodes to catch up from (donors).
 func (m *Machine) learnDetached(from mtm.NodeID, g mtm.Generation, donors mtm.NodeSet) {
 	if m.Supersede(g); m.Sealed() && mtm.Epoch(g.Num) == m.Epoch() && m.st.Vote.Members.Has(from) && donors != 0 {
 		m.learn(g, donors)
 	}
 }
 
-// receiveDetached handles a message in place of Receive while this node waits for a generation that an operator has forced, or was left out of one.
-// It only learns of new generations, sends no answers, and reports whether the message was meant for this package.
+// receiveDetached handles a message in place of Receive while an operator is forcing a minority of the nodes to continue as the cluster, and this node
+// waits for that or was left out. It only learns of new memberships, sends no answers, and reports whether the message was meant for this package.
 func (m *Machine) receiveDetached(from mtm.NodeID, p *peer, b mtm.Body) bool {
 	switch b := b.(type) {
 	case mtm.Heartbeat:
@@ -92,8 +97,8 @@ func (m *Machine) receiveDetached(from mtm.NodeID, p *peer, b mtm.Body) bool {
 	return true
 }
 
-// announced returns the nodes that this node's heartbeats report as connected. While it waits for a forced generation, it reports only that
-// generation's members. If a forced quorum has left it out, it reports only itself, so that the other nodes exclude it.
+// announced returns the nodes that this node's heartbeats report as connected. While an operator is forcing a minority, including this node, to
+// continue as the cluster, it reports only that minority. If this node was left out, it reports only itself, so that the other nodes exclude it.
 func (m *Machine) announced() mtm.NodeSet {
 	switch {
 	case m.Superseded():
@@ -104,16 +109,16 @@ func (m *Machine) announced() mtm.NodeSet {
 	return m.Connected()
 }
 
-// mayVote reports whether the rules of forced quorums allow a vote for generation g. g must be in this node's epoch, the range of generation numbers
-// since the last forced quorum (F3). The node from which the others recover (the donor) must become online in the epoch before it votes: after a
-// later vote it could not (V4), and no node would ever be online in the epoch.
+// mayVote restricts votes for a new membership g after an operator has forced a minority to continue. g's number must be in the range (epoch) that
+// this operation began (rule F3). Also, the node that has all commits (the donor) must first have become online, that is, ready to commit. A vote
+// for g would bar it from becoming online in the forced membership (rule V4), and every later election needs a voter that has been.
 func (m *Machine) mayVote(g mtm.Generation) bool {
 	epoch := mtm.Epoch(m.st.Gen.Num)
 	return mtm.Epoch(g.Num) == epoch && (!m.IsDonor() || mtm.Epoch(m.st.LastOnline) == epoch)
 }
 
-// hasDonor reports whether some member that has voted in election c has been online since the last forced quorum (in c's epoch), and so knows how
-// that quorum ended earlier transactions. The election needs such a voter (F3).
+// hasDonor reports whether a proposed member that has voted in election c has taken part in commits since an operator last forced a minority of the
+// nodes to continue as the cluster. Only such a node knows how that operation ended the transactions in doubt, so the election needs one (rule F3).
 func (m *Machine) hasDonor(c *campaign) bool {
 	for id, lastOnline := range c.votes {
 		if c.gen.Members.Has(id) && mtm.Epoch(lastOnline) == mtm.Epoch(c.gen.Num) {
@@ -123,9 +128,10 @@ func (m *Machine) hasDonor(c *campaign) bool {
 	return m.cfg.AnyEpoch
 }
 
-// tellEpoch exchanges news of forced quorums with the referee, which lets one of two nodes run alone. A node that an operator has forced to continue
-// alone reports that, so that the referee grants nothing to the node that was left out. A node that runs alone under a grant asks whether it was
-// left out. Both repeat once a second, because the referee may be down, or may have lost its disk.
+// tellEpoch talks to the referee, a third process that may permit one node of a two-node cluster to run without the other. An operator can also
+// force a node to run alone, even while its peer has that permission. The forced node reports that, so that the referee permits nothing more to
+// the peer. A node that runs alone by permission asks whether its peer was forced. Both repeat once a second, because the referee may be down,
+// or may have lost its disk.
 func (m *Machine) tellEpoch() {
 	if !m.cfg.Referee || !m.Online() || m.now < m.probe.epoch {
 		return
@@ -154,8 +160,9 @@ func (m *Machine) heardEpoch(a mtm.RefereeAnswer) bool {
 	return true
 }
 
-// enterEpoch reports whether r tells the referee that a single node is online after an operator has forced a quorum. If that is news, the referee
-// voids any permission to run alone, and from then on refuses generations from before the forced quorum.
+// enterEpoch runs on the referee, which may permit one node of a two-node cluster to run without the other. It reports whether r says that an
+// operator has forced one node to continue as the whole cluster. If that is news, the referee voids any permission, and from then on refuses
+// requests from the old cluster, so that the other node cannot run too.
 func (a *Arbiter) enterEpoch(r mtm.RefereeRequest) bool {
 	epoch := mtm.Epoch(r.Gen)
 	if r.Kind != mtm.RefereeClear || epoch == 0 || r.Configured != mtm.Nodes(r.Node) {

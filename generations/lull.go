@@ -14,29 +14,32 @@ type lull struct {
 	ask     uint64 // ask is the ID of this node's request that all members pause their commits (a lull), or 0 if it has no such request.
 	until   uint64 // until is when this node withdraws its request that all members pause their commits.
 	granted bool   // granted is true once all members have confirmed that their commits are paused.
-	// nextAt is the earliest time at which this node may again ask the members to pause their commits, after withdrawing such a request.
+	// nextAt is the earliest time at which this node may again ask the members to pause their commits for a planned change of membership. Its last
+	// request timed out, as when a long commit did not end, and the commits that it held up get time to run.
 	nextAt uint64
 	tries  uint // tries counts this node's requests for a pause in commits that timed out and were withdrawn, in the current generation.
 	// spent is the milliseconds taken by this node's timed-out requests for a pause in commits, and by the backoff after each. Beyond a limit, the
 	// node changes the generation without a pause.
 	spent uint64
-	quiet bool // quiet is true if this node has no commit that a generation switch would abort, and begins none.
+	// quiet is true if this node begins no commit, and has none that is still collecting votes, which a change of the cluster's membership would abort.
+	quiet bool
 }
 
 const (
 	// lullDoublings is how many times the allowed length of a pause in commits doubles, from a node's first request until it reaches
 	// the maximum, Config.Lull.
 	lullDoublings = 3
-	// lullRest is how long commits may run after a request to pause them has timed out, before the next request, in
-	// multiples of that pause's length.
+	// lullRest is a backoff. Before a planned change of membership, a node has all members hold back new commits, and gives up if the running ones
+	// do not end in time. Commits then run freely for lullRest times as long as they were held back, before the node tries again.
 	lullRest = 2
 	// lullPatience is how long a node tries to get all members to pause their commits before it starts a planned election anyway, in multiples of
 	// the longest pause (Config.Lull).
 	lullPatience = 15
 )
 
-// Lulled asks the members to pause their commits, unless this node is backing off after a withdrawn request. It reports whether the generation
-// may change now: either all members have paused, or waiting is useless because a member is disconnected or does not support lulls.
+// Lulled prepares a planned change of membership: it asks the members to pause their commits, so that the change aborts none. After such a request
+// has timed out, it does not ask again for a while. It reports whether the change may go ahead: either all members have paused, or waiting is
+// useless because a member is disconnected or does not support such pauses.
 func (m *Machine) Lulled() bool {
 	others := m.st.Gen.Members.Without(m.cfg.ID)
 	if !m.offersLull() || !m.Connected().Contains(others) {
@@ -53,7 +56,8 @@ func (m *Machine) Lulled() bool {
 	}
 	switch {
 	case quiet && !l.granted:
-		l.granted, l.until = true, max(l.until, m.now+patience+4*m.Reach()) // Extend the lull to cover one failed campaign and the next.
+		// All members have paused their commits. Keep them paused long enough to elect the new membership, even if the first try fails.
+		l.granted, l.until = true, max(l.until, m.now+patience+4*m.Reach())
 	case l.ask == 0 && m.now >= l.nextAt:
 		l.ask, l.until = m.stamp(), m.now+m.lullLength()
 		m.beat()
@@ -61,8 +65,8 @@ func (m *Machine) Lulled() bool {
 	return quiet
 }
 
-// mayChange reports whether this node may campaign for a planned generation change: the members have paused their commits (see Lulled), or the
-// node has tried for too long to get such a pause.
+// mayChange reports whether this node may start the election for a planned change of membership, such as its own return. The members must have
+// paused their commits, so that none is aborted (see Lulled), unless the node has tried for too long to get such a pause.
 func (m *Machine) mayChange() bool { return m.lull.spent >= lullPatience*m.cfg.Lull || m.Lulled() }
 
 // LullAskers returns the nodes, possibly including this one, that ask for a pause in commits. While there are any, this node must
@@ -79,8 +83,8 @@ func (m *Machine) LullAskers() (s mtm.NodeSet) {
 	return s
 }
 
-// SetQuiet records whether this node's commits are paused: it has none that a generation switch would abort, and begins none while
-// LullAskers is not empty.
+// SetQuiet records whether this node has paused its commits for a planned change of membership: it has none that the change would abort, and begins
+// none while any node asks for the pause. Its heartbeats confirm that to the nodes that ask.
 func (m *Machine) SetQuiet(yes bool) {
 	was := m.lull.quiet
 	if m.lull.quiet = yes; yes && !was {
@@ -94,8 +98,8 @@ func (m *Machine) asksLull(p *peer) bool {
 	return p.beat.Lull.Ask != 0 && p.up && p.hasBeaten && p.beat.Gen.Num == m.st.Gen.Num && m.now-p.heard < m.cfg.Silence && m.offersLull()
 }
 
-// asks returns the ID of peer p's request for a pause in commits, or 0 if it has none, given its heartbeat b. A heartbeat that was sent before the
-// request, but arrives after it, does not withdraw the request.
+// asks returns the ID of peer p's request to pause commits for a planned change of membership, or 0 if p has none, given its heartbeat b. Every
+// heartbeat repeats the request, so one without it withdraws it, unless that heartbeat was sent before the request and arrives late.
 func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	if ask := p.beat.Lull.Ask; p.hasBeaten && b.Sent <= ask && b.Sent>>lifeShift == ask>>lifeShift {
 		return ask
@@ -103,8 +107,8 @@ func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	return b.Lull.Ask
 }
 
-// lullFor returns what a heartbeat to peer p says about pauses in commits: this node's own request for one and, if its commits are paused, its
-// confirmation of p's request.
+// lullFor returns what a heartbeat to peer p says about pausing commits, so that a planned change of membership aborts none. It has this node's own
+// request for a pause and, if p has requested one and this node's commits have stopped, the confirmation that they have.
 func (m *Machine) lullFor(p *peer) mtm.Lull {
 	l := mtm.Lull{Offered: m.offersLull(), Ask: m.lull.ask}
 	if m.lull.quiet && m.asksLull(p) {
@@ -117,15 +121,16 @@ func (m *Machine) lullLength() uint64 {
 	return min(m.cfg.Lull>>(lullDoublings-min(m.lull.tries, lullDoublings))+3*m.Reach(), m.cfg.Lull)
 }
 
-// releaseLull lets commits resume after this node's election has failed, if its next try is further away than the longest allowed pause
-// in commits (Config.Lull).
+// releaseLull is called when this node has failed to get a planned new membership elected, for which the members have paused their commits. It lets
+// commits resume if the next try is further away than the longest allowed pause (Config.Lull).
 func (m *Machine) releaseLull() {
 	if m.retryAt > m.now+m.cfg.Lull {
 		m.lull.until = m.now
 	}
 }
 
-// expireLull withdraws this node's request for a pause in commits when its time is up, and backs off. It does nothing during a campaign.
+// expireLull withdraws this node's request that the members pause their commits for a planned change of membership, once its time is up, and sets
+// when the node may ask again. It does nothing while this node is collecting votes for the new membership.
 func (m *Machine) expireLull() {
 	l := &m.lull
 	if l.ask == 0 || m.now < l.until || m.campaign != nil {

@@ -17,7 +17,7 @@ const (
 	forgiveEvery = 30_000
 	shakyFor     = 3000 // shakyFor is how many milliseconds a link counts as unstable after it has failed, or nearly failed.
 	// turnRejoins is the time between the returns of two nodes that were excluded as slow, in multiples of the basic wait before rejoining
-	// (Config.Rejoin). It is shorter than the penalty for being excluded as slow again, so that each node gets its turn.
+	// (Config.Rejoin). It is shorter than the wait of a node that returns and is excluded as slow again, so that the other node gets to rejoin next.
 	turnRejoins = 6
 )
 
@@ -29,7 +29,9 @@ type probation struct {
 	// stable is since when the excluded peer has been connected to all members, responsive and not slow. Its wait before rejoining counts from then.
 	stable uint64
 	slow   mtm.Slowness // slow is the measurement for which the peer was excluded, or zero if it is not out for slowness.
-	turnAt uint64       // turnAt is the time before which the peer may not rejoin, because another slow node has just left or returned.
+	// turnAt is the time before which this peer, excluded as slow, may not take part in commits again, because another slow node has just left or
+	// returned. Each such return may stall commits for seconds, so slow nodes return one at a time.
+	turnAt uint64
 	// planned is true if the peer's last heartbeat announced that it is leaving on purpose. Its exclusion then does not lengthen
 	// its wait before rejoining.
 	planned  bool
@@ -92,8 +94,9 @@ func (m *Machine) outAsSlow() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// staggerReturns postpones the return of the nodes that are out for slowness, if another slow node has just left or returned. Only commits reveal
-// some faults, so each return can stall clients for seconds. Two such returns in a row would break the throughput guarantee (S11).
+// staggerReturns postpones the return of the nodes that were excluded from commits as slow, if another slow node has just left or returned. Some
+// faults, such as a lossy link, show only under commits, so each return can stall clients for seconds. Two in a row would break the guarantee that
+// a healthy majority keeps half its commit rate (S11).
 func (m *Machine) staggerReturns(wereOut mtm.NodeSet) {
 	if areOut := m.outAsSlow(); areOut != wereOut {
 		for _, id := range areOut.Intersect(wereOut).IDs() {
@@ -102,8 +105,8 @@ func (m *Machine) staggerReturns(wereOut mtm.NodeSet) {
 	}
 }
 
-// watchAbsent restarts the wait before rejoining for each excluded peer that is not stable: it lacks a link to a member, is still slow, or has
-// not been heard recently.
+// watchAbsent watches the peers that were excluded from commits, and must be stable for some time before they may take part again. It restarts that
+// time for a peer that lacks a link to a member, still reports a latency far above the members', or has not been heard recently.
 func (m *Machine) watchAbsent() {
 	for id, p := range m.peers {
 		if b := &p.probation; b.needs != 0 && (!m.linksAll(id) || m.stillSlow(id) || m.now-p.heard > m.cfg.Silence/2) {
@@ -153,8 +156,8 @@ func (m *Machine) keptOut() (millis uint64) {
 	return millis
 }
 
-// displaces reports whether a generation of the proposed members would let this excluded node in at the expense of a current member to which the
-// other members are still connected.
+// displaces reports whether the membership that this excluded node would propose in order to rejoin omits a current member to which the other
+// members are still connected. That happens if only this node cannot reach that member. It must then not push that member out.
 func (m *Machine) displaces(members mtm.NodeSet) bool {
 	g := m.st.Gen
 	stay := members.Without(m.cfg.ID)

@@ -1,14 +1,15 @@
 package generations
 
-// This file reduces the wakeups of an idle node. Its driver ticks only when a heartbeat is nearly overdue. A peer's heartbeat also advances the
-// node's clock, so all nodes come to send their heartbeats together, and each wakes once for all of them. No safety rule depends on this: a node
-// whose heartbeat is late only loses its read lease sooner.
+// This file reduces the wakeups of an idle node. The event loop sets its timer to fire only when a heartbeat is nearly overdue. A peer's heartbeat
+// wakes the node earlier, and it then sends its own if that is due. So all nodes come to send their heartbeats together, and each wakes once for
+// all of them. No safety rule depends on this: a node whose heartbeat is late only loses its read lease sooner.
 
-// restBeat is the longest interval between two heartbeats of an idle node, in milliseconds. The remainder of Lease is left for the answer.
+// restBeat is the longest interval between two heartbeats of an idle node, in milliseconds. Acknowledged heartbeats renew the node's permission to
+// serve reads, which lasts for Lease, so the interval leaves time for the acknowledgement to arrive before that runs out.
 const restBeat = 115
 
-// RestsUntil returns the time of the next Tick that an idle node needs, if no event comes first. It returns 0, meaning the usual tick rate,
-// unless all connected nodes are on a local network, are online in this generation, and answer promptly.
+// RestsUntil returns until when an idle node may sleep, if no event comes first, before it needs a Tick to send its next heartbeat. It returns 0,
+// meaning the usual tick rate, unless all connected nodes are on a local network, take part in commits, and answer promptly.
 func (m *Machine) RestsUntil() uint64 {
 	members := m.st.Gen.Members
 	if !m.Established() || m.Electing() || m.Reach() != 0 || len(m.slow) > 0 || m.Leavers() != 0 || m.Connected() != members || m.OnlinePeers() != members {

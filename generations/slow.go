@@ -12,7 +12,8 @@ import (
 // SlowPolicy says when a slow member is excluded.
 type SlowPolicy uint8
 
-// These values choose whether the cluster excludes a member that delays commits, and whether it may rely on the referee to do so.
+// These values choose whether the cluster excludes a member that delays commits. In a cluster of two nodes, the remaining one is no majority, and
+// needs the permission of a third process, the referee, to go on alone.
 const (
 	ExcludeByMajority SlowPolicy = iota // ExcludeByMajority excludes a slow member if the remaining members are a majority.
 	ExcludeNever
@@ -21,12 +22,16 @@ const (
 )
 
 const (
-	// slowMultiple is how many times the other members' peak delay a node's delay must be to count as slow. The peak is what they reach 15 % of the
-	// time. Their usual delay (40 % of the time) would not do: when all nodes slow down together, it rises at slightly different times on each.
+	// slowMultiple is how many times the other members' peak latency a node's latency must be to count as slow. The peak is the 85th percentile
+	// over time. The 60th percentile, by which the node itself is measured, would not do: when all nodes slow down together, it rises at
+	// slightly different times on each.
 	slowMultiple = 4
 	loadedFloor  = 10 // loadedFloor is the slowness threshold for a node with heavy work, in multiples of Config.SlowAfter.
-	badLinks     = 2  // badLinks is how many links to one node must stall for the fault to be attributed to that node.
-	// suspectFor is how many milliseconds a suspicion of slowness lasts, so that the campaign that it causes still gets this node's vote.
+	// badLinks is how many members must report overdue heartbeat answers from one node for that node to be blamed. With a single report, either end
+	// of the connection could be at fault.
+	badLinks = 2
+	// suspectFor is how many milliseconds this node keeps suspecting a member of being slow, so that it still votes yes when another node then
+	// proposes to exclude that member.
 	suspectFor = 1000
 )
 
@@ -51,9 +56,10 @@ func (m *Machine) SetPace(own mtm.Pace) {
 	}
 }
 
-// addLateMembers marks members as slow by what the other members report about them. A bad link makes each of its ends look late to the other. So
-// the report of a member whose links to two others stall is ignored against those two, unless the delay amounts to a hang. A member that is found
-// slow is not believed at all, and the members with the fewest reports against them are heard first.
+// addLateMembers marks members as slow because other members report that their answers to commits or heartbeats are late. A bad link makes each of
+// its ends look late to the other. So a member whose links to two others stall is not believed about those two, unless the delay reaches
+// loadedFloor times the threshold. A member that is found slow is not believed at all. Reports are therefore taken first from the members that are
+// accused least, which are the most likely to be healthy.
 func (m *Machine) addLateMembers(members mtm.NodeSet) {
 	var against, stalling, stalled [mtm.MaxNodes + 1]int
 	blame := func(witness mtm.Pace, s mtm.Slowness) {
@@ -63,7 +69,8 @@ func (m *Machine) addLateMembers(members mtm.NodeSet) {
 			m.slow, members = append(m.slow, s), members.Without(s.Node)
 		}
 	}
-	// Count the reports of excluded nodes too: one that was excluded on a faulty node's report must keep that from happening again.
+	// Count who is reported for late answers or stalling links, also by excluded nodes. If a node with bad links has got a healthy one excluded,
+	// the victim's report helps to discredit it, so that it cannot do the same to another.
 	for _, id := range m.st.Gen.Configured.IDs() {
 		p := m.paceOf(id)
 		against[p.Late]++
@@ -107,8 +114,8 @@ func (m *Machine) slowNodes() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// paceOf returns the latency measurements that node id last reported. If its heartbeats have stopped, only the fact that it takes measurements is
-// kept, so that an old report of heavy work no longer excuses its delays.
+// paceOf returns the latency measurements that node id last sent in a heartbeat. If its heartbeats have stopped, all values are cleared but
+// Measured. Otherwise a stale flag for heavy work, such as long DDL, would keep protecting the node from exclusion as slow.
 func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 	switch p := m.peers[id]; {
 	case id == m.cfg.ID:
@@ -126,7 +133,8 @@ func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 // but still answers those of others.
 func (m *Machine) heartbeatsStopped(p *peer) bool { return m.now > p.beatAt+2*m.cfg.Silence }
 
-// Arriving returns the members whose recent heartbeats say that they are not online in this generation yet.
+// Arriving returns the members that are alive, but whose recent heartbeats say that they cannot commit under the current membership yet, for
+// example because they are still applying the commits that they missed.
 func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 	for _, id := range m.st.Gen.Members.Minus(m.OnlinePeers()).IDs() {
 		if p := m.peers[id]; p != nil && !m.heartbeatsStopped(p) {
@@ -136,8 +144,8 @@ func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// beyond reports whether delay makes node id slow: it reaches both the node's threshold and slowMultiple times the other members' peak delay,
-// which is returned as others.
+// beyond reports whether a latency of delay milliseconds makes node id slow enough to be excluded. It must reach the configured threshold, which is
+// raised under heavy load (floorOf), and also slowMultiple times the other members' peak latency, which is returned as others.
 func (m *Machine) beyond(id mtm.NodeID, delay uint64) (others uint64, yes bool) {
 	return m.beyondFloor(id, delay, m.floorOf(m.paceOf(id)))
 }
@@ -155,8 +163,8 @@ func (m *Machine) beyondFloor(id mtm.NodeID, delay, floor uint64) (others uint64
 	return Outlier(delay, peaks, m.st.Gen.Configured.Len()/2+1)
 }
 
-// Outlier reports whether delay is at least slowMultiple times each of the quorum lowest values in peaks, the highest of which it returns as
-// others. It sorts peaks in place.
+// Outlier reports whether one node's latency, delay, is far above that of the other nodes, whose peak latencies are in peaks. It must be at least
+// slowMultiple times the quorum-th lowest of them (the highest, if there are fewer), which is returned as others. Outlier sorts peaks in place.
 func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool) {
 	if len(peaks) == 0 {
 		return 0, false
@@ -166,8 +174,8 @@ func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool)
 	return others, delay/slowMultiple >= others
 }
 
-// MayExclude reports whether nodes may be excluded for slowness: the policy allows it, elections are not on hold, and the remaining members that
-// have all commits and are not slow could go on without them.
+// MayExclude reports whether nodes may be excluded from commits for slowness. The policy must allow it, no operator may have suspended changes of
+// membership (mtmctl pause), and the remaining members that are up to date and not slow must be able to go on without them.
 func (m *Machine) MayExclude(nodes mtm.NodeSet) bool {
 	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Minus(nodes)
 	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
@@ -178,9 +186,9 @@ func (m *Machine) suspects(nodes mtm.NodeSet) bool {
 	return !slices.ContainsFunc(nodes.IDs(), func(id mtm.NodeID) bool { return m.peers[id] == nil || m.now >= m.peers[id].suspected })
 }
 
-// convicted returns the nodes that this node should propose to exclude from members for slowness. That is the slowest node that all healthy
-// members suspect, and the healthy member with the lowest ID proposes it. After a failed campaign it is all nodes that they suspect, since one of
-// those may be too slow to vote.
+// convicted returns the nodes that this node should propose to exclude from members for slowness. Normally the result is the slowest node that all
+// healthy members suspect, and only the healthy member with the lowest ID proposes that. If this node's last election has failed, the result is
+// every node that they all suspect, since one of those may be too slow to vote.
 func (m *Machine) convicted(members mtm.NodeSet) (all mtm.NodeSet) {
 	if m.pace.Suspects == 0 {
 		return 0

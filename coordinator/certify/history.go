@@ -19,8 +19,9 @@ type Transaction struct {
 	Age    uint64
 	Access mtm.Access
 
-	// Pending lists the transactions that users had prepared with their own PREPARE TRANSACTION, and that are unfinished in this transaction's
-	// snapshot. Each is named by the GID of the commit that replicated its PREPARE. Only Register uses the list.
+	// Pending lists the transactions that users had prepared with their own PREPARE TRANSACTION, and that are unfinished in this
+	// transaction's snapshot. mtm announces each such PREPARE to all nodes by a separate small transaction, whose GID is the name used
+	// here. Only Register uses the list.
 	Pending []mtm.GID
 }
 
@@ -54,8 +55,9 @@ type Victim struct {
 type local struct {
 	Transaction
 	own summary
-	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local one was committing. Those
-	// transactions count as concurrent with every snapshot until the local one is visible too.
+	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local transaction was committing.
+	// Until the local transaction is visible too, conflict checks treat those as invisible to every snapshot. Otherwise two nodes could show the
+	// commits in opposite orders, which is not serializable.
 	overtaken summary
 	decided   bool // decided is true once the transaction is decided to commit.
 }
@@ -82,8 +84,9 @@ type History struct {
 // transactions that the snapshot may have missed.
 func (h *History) Mark() Mark { return h.now }
 
-// Register checks a local transaction, whose snapshot was taken after since, for conflicts with remote ones. Call it before the precommit. If it
-// reports a conflict, the transaction must abort. Otherwise the caller must call Decided later.
+// Register checks this node's SERIALIZABLE transaction t for read-write conflicts with concurrent transactions of other nodes. since is the result
+// of Mark from before t's snapshot. Call Register before this node proposes to commit t. If it reports a conflict, t must abort. Otherwise the
+// caller must later pass t's outcome to Decided.
 func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	if c, found := h.pendingConflict(t); found {
 		return c, true
@@ -112,7 +115,8 @@ func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 // vote must be no. Otherwise the caller must abort the victims before the vote, unless they are precommitted, and call Decided later.
 func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	for gid, l := range h.locals {
-		// Skip a local transaction that is decided to commit: the node that ran t has prepared it too, and has already checked t against it.
+		// Skip a local transaction l that is decided to commit. A commit needs every node's vote, so the node that ran the remote transaction t has
+		// prepared l, and has already checked the two for conflicts.
 		if l.decided {
 			continue
 		}
@@ -154,7 +158,8 @@ func (h *History) Decided(gid mtm.GID, commit bool) {
 	}
 }
 
-// Finished records that a transaction has become visible to new snapshots. It does nothing unless Decided has reported a commit.
+// Finished records that transaction gid has committed in this node's PostgreSQL, so that transactions with later snapshots no longer conflict with
+// it. It does nothing unless the caller has earlier called Decided(gid, true).
 func (h *History) Finished(gid mtm.GID) {
 	if l := h.locals[gid]; l != nil && l.decided {
 		delete(h.locals, gid)
@@ -179,7 +184,8 @@ func (h *History) commit(s summary) {
 	}
 }
 
-// Renamed records that DDL may have renamed tables. From then on, the remote transactions recorded so far count as using every table.
+// Renamed records that DDL may have renamed tables. Serialization conflicts are found by comparing table names, so the other nodes' transactions
+// that were recorded under the old names now count as using every table.
 func (h *History) Renamed() {
 	h.committed.forgetNames()
 	for _, l := range h.locals {

@@ -2,17 +2,19 @@ package certify
 
 import "mtm"
 
-// A user's prepared transaction is certified when its PREPARE TRANSACTION is replicated (its announcement), but becomes visible much later. Any
-// transaction whose snapshot shows it as unfinished is concurrent with it. The History does not keep its tables, so it conflicts with all
-// concurrent transactions, unless it is known to be harmless.
+// A transaction that a user prepares with PREPARE TRANSACTION is checked for serialization conflicts at that point, but becomes visible much later.
+// Any transaction whose snapshot shows it as unfinished is concurrent with it. The History does not keep which tables the prepared transaction
+// used, so it conflicts with all concurrent transactions. There are two exceptions: it is not SERIALIZABLE; or it ran on this node, where
+// PostgreSQL checks it, and no SERIALIZABLE transaction of another node has committed since.
 
-// maxAnnouncements bounds the memory for users' prepared transactions: it is the capacity of each of the two maps (recent and older) that record
-// until when such a transaction causes no serialization conflict.
+// maxAnnouncements is the capacity of each of the two maps (recent and older) of users' prepared transactions that are exempt from serialization
+// conflicts across nodes. Such a transaction either is not SERIALIZABLE, or ran on this node, where PostgreSQL checks it.
 const maxAnnouncements = 4096
 
-// announcements records until when each user's prepared transaction causes no serialization conflict. The key is the GID of the commit that
-// replicated its PREPARE TRANSACTION. Once another node's transaction commits after the stored Mark, the prepared transaction conflicts with
-// concurrent ones. Entries that were not added or looked up recently are evicted.
+// announcements holds, for transactions that users prepared with PREPARE TRANSACTION, the logical time up to which each is exempt from
+// serialization conflicts across nodes. One that is not SERIALIZABLE is exempt for ever. One of this node is exempt until another node's
+// SERIALIZABLE transaction commits, since PostgreSQL sees only local conflicts. The key is the GID under which the PREPARE was replicated. Entries
+// that were not used recently are evicted.
 type announcements struct{ recent, older map[mtm.GID]Mark }
 
 func (a *announcements) put(gid mtm.GID, until Mark) {
@@ -32,14 +34,17 @@ func (a *announcements) get(gid mtm.GID) (until Mark, known bool) {
 	return until, known
 }
 
-// MayAnnounce records that transaction gid, which is about to commit here, may be the one that replicates a user's PREPARE TRANSACTION. It notes
-// until when that prepared transaction causes no serialization conflict. Call it before Finished.
+// MayAnnounce is called, before Finished, for a committing transaction gid that may bring a user's PREPARE TRANSACTION to all nodes. It exempts the
+// user's transaction from serialization conflicts: for ever if that is not SERIALIZABLE; and if it ran on this node, where PostgreSQL checks it,
+// until another node's SERIALIZABLE transaction commits.
 func (h *History) MayAnnounce(gid mtm.GID) {
 	switch {
-	// Record nothing for another node's transaction that is serializable, or was prepared before this process started. The conflict check then
-	// treats the user's prepared transaction that it replicates as unknown.
+	// A user's prepared transaction gets no exemption from serialization conflicts if it is SERIALIZABLE and of another node, or was prepared
+	// before this process started. Without an entry in h.announced, one of another node conflicts with every concurrent transaction.
 	case h.remotes[gid] != nil:
-	case h.locals[gid] != nil: // PostgreSQL checks a local serializable transaction itself, which is enough until a remote transaction commits.
+	// The user's prepared transaction is SERIALIZABLE and ran on this node, so PostgreSQL detects its conflicts with local transactions. That
+	// suffices until another node's transaction commits, whose reads PostgreSQL cannot see. From then on it conflicts with every concurrent one.
+	case h.locals[gid] != nil:
 		h.announced.put(gid, h.now)
 	default:
 		h.announced.put(gid, never)

@@ -2,8 +2,8 @@ package certify
 
 import "mtm"
 
-// maxTables bounds the tables whose last read, or last write, is tracked by name. Beyond that number, the entries are merged into one that counts
-// for every table, which can only cause more serialization failures.
+// maxTables bounds how many tables the check for serialization conflicts remembers by name, each with the last transaction that read it, or that
+// wrote it. Beyond that number, the latest transaction is assumed to have used every table, which can only cause more serialization failures.
 const maxTables = 4096
 
 // anyTable, the zero table name, is a wildcard: a read or write of it counts as a read or write of every table.
@@ -34,14 +34,16 @@ func (u *usage) add(table mtm.TableName, s stamp) {
 	u.tables[table], u.last = s, s
 }
 
-// forgetNames replaces the entries of single tables by one that makes the latest access count for every table.
+// forgetNames discards which transaction last used which table. Checks for serialization conflicts then assume that the latest of those
+// transactions used every table, which misses no conflict.
 func (u *usage) forgetNames() {
 	if len(u.tables) > 0 {
 		u.tables = map[mtm.TableName]stamp{anyTable: u.last}
 	}
 }
 
-// after returns a conflict with a transaction that accessed one of tables and became visible after since, if there is one.
+// after looks for a recorded transaction that used one of tables, and became visible after the logical time since. A transaction whose snapshot
+// dates from since did not see that one, so the two have a serialization conflict, which is returned.
 func (u *usage) after(since Mark, tables []mtm.TableName) (Conflict, bool) {
 	for _, table := range tables {
 		if s := u.tables[table]; s.at > since {

@@ -22,8 +22,8 @@ type Plant struct {
 	SurvivesExclusion bool
 	// GrantsEarly is an injected bug: the lock master grants locks before all members have reported the locks that they hold (breaks K1).
 	GrantsEarly bool
-	// ReportsEarly is an injected bug: a node reports its locks to the lock master before it has finished the transactions of earlier generations,
-	// so a new holder may miss a lost holder's commit (breaks K3).
+	// ReportsEarly is an injected bug: a node lets the lock master resume granting before it has finished the transactions from before a change of
+	// membership. A lock's new holder may then miss what the previous holder, on a failed node, has committed (breaks rule K3 in doc.go).
 	ReportsEarly bool
 	// ReleasesEarly is an injected bug: a lock is released before its holder's transaction is finished on all members (breaks K5).
 	ReleasesEarly bool
@@ -46,7 +46,8 @@ type Answer struct {
 	Err     *mtm.Error
 }
 
-// Ready is the output of a Manager. The caller must not deliver Send and Answers until the node's pending journal records are durable.
+// Ready is the output of a Manager. A grant or a release may rest on commits and membership changes that the node has just written to its protocol
+// log (the journal). So the caller must not deliver Send and Answers until those records are durable.
 type Ready struct {
 	Send    []mtm.Message
 	Answers []Answer
@@ -85,8 +86,8 @@ func (m *Manager) Ready() Ready {
 	return r
 }
 
-// Enter moves the manager to generation gen. donor says that this node has every transaction committed before gen. A node that is not both a
-// donor and a member loses its locks (K4).
+// Enter tells the manager the cluster's new membership, gen. donor says that this node has every transaction committed before gen. A node that is
+// not a member, or may have missed commits, loses its locks, because other nodes may have held them in its absence (rule K4 in doc.go).
 func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	m.gen, m.link, m.master = gen, masterLink{}, nil
 	// A node that is no longer a member, or may have missed commits (is no donor), loses its locks: other nodes may have held them meanwhile (K4).
@@ -100,12 +101,13 @@ func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	}
 }
 
-// Settling reports whether this node is a member that may not report its locks to the lock master yet. It must first be online and finish the
-// transactions of earlier generations, which the caller signals with Settle.
+// Settling reports whether this node, after a change of membership, still withholds the list of its locks from the lock master, which grants
+// nothing without it. The node must first catch up and finish the earlier transactions, so that a lock's next holder sees them. The caller
+// signals that with Settle.
 func (m *Manager) Settling() bool { return !m.link.settled && m.gen.Members.Has(m.cfg.ID) }
 
-// Settle lets this node report its locks to the master of the current generation. Call it once the node is online, and the transactions of
-// earlier generations and incarnations are finished (K3).
+// Settle lets this node send the list of its locks to the lock master, which grants nothing until it has every member's list. Call it once the node is
+// online, and the transactions from before the last change of membership or restart are finished, so that a lock's next holder sees them (rule K3).
 func (m *Manager) Settle() { m.link.settled, m.link.due = true, reportFull }
 
 // PeerUp records that a peer is connected. capable says whether the peer has a lock manager; if not, it is sent no messages.
@@ -130,7 +132,8 @@ func (m *Manager) PeerDown(id mtm.NodeID) {
 	m.capable, m.older = m.capable.Without(id), m.older.Without(id)
 }
 
-// Tick advances the clock, and resends the reports and polls that have not been answered in time.
+// Tick advances the clock, and repeats what has not been answered in time: this node's list of its locks, sent to the node that grants them (the
+// lock master), and, on the lock master, its requests to the members for such lists.
 func (m *Manager) Tick(now uint64) {
 	if l := &m.link; now >= l.retryAt {
 		l.retryAt = now + m.cfg.Retransmit

@@ -14,8 +14,8 @@ type master struct {
 	members  [mtm.MaxNodes + 1]reporter
 	reported mtm.NodeSet
 	queues   map[mtm.LockKey]queue
-	// tries are the non-waiting lock requests that conflict with another session. Each is denied only after the nodes that block it have reported
-	// their locks again, since they may just have released the lock (K6).
+	// tries are the try-lock requests that conflict with another session's lock. Each is denied only after the holders' nodes have confirmed their
+	// locks to this lock master, since a release may still be on its way here (rule K6 in doc.go).
 	tries  []*entry
 	probes uint64
 
@@ -71,7 +71,8 @@ func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
 	s.sendReplies()
 }
 
-// open reports whether the master may grant locks, which requires a full report from every member (K1).
+// open reports whether the lock master may grant locks. It must first have from every member the full list of the locks that its sessions hold, or
+// it might grant a lock that is already held (rule K1 in doc.go).
 func (s *master) open() bool {
 	return s.reported.Contains(s.m.gen.Members) || s.m.cfg.Plant.GrantsEarly
 }
@@ -132,8 +133,8 @@ func (s *master) keys() (keys []mtm.LockKey) {
 	return keys
 }
 
-// grant grants the lock requests that nothing blocks any more, on the keys whose queues have changed. For a blocked non-waiting request it asks the
-// blocking nodes to report their locks again, and denies the request once they have.
+// grant grants the lock requests that nothing blocks any more, on the keys whose queues have changed. A blocked try-lock is not denied at once, since
+// the holder's release may still be on its way here: grant asks the holders' nodes to confirm their locks, and denies the request once they have.
 func (s *master) grant() {
 	touched := s.touched
 	if s.touched = nil; !s.open() {
@@ -176,7 +177,7 @@ func (s *master) probe(q queue, e *entry) {
 	s.tries = append(s.tries, e)
 }
 
-// unanswered returns the nodes that block the try-lock e, and have not reported again since the master probed them for it.
+// unanswered returns the nodes that the lock master has asked whether they still hold the locks that block the try-lock e, and that have not answered.
 func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	for _, id := range e.probed.IDs() {
 		if s.members[id].probe < e.probe {
@@ -186,7 +187,8 @@ func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// endTry denies the try-lock e once all nodes that block it have reported again. It returns true if e is granted, withdrawn or denied.
+// endTry denies the blocked try-lock e once the holders' nodes have confirmed their locks to this lock master, which rules out a release that was
+// still on its way. It returns true if e is granted, withdrawn or denied.
 func (s *master) endTry(e *entry) bool {
 	if e.Held || s.members[e.node].entries[e.Ticket] != e {
 		return true
@@ -229,8 +231,8 @@ func (s *master) poll(id mtm.NodeID) {
 	s.sendReplies()
 }
 
-// repeat asks for a full list of locks from each member that the lock master waits for: one that has not reported yet, or has not confirmed that it
-// still blocks a non-waiting request.
+// repeat asks for a full list of locks from each member that the lock master waits for. Such a member either has sent no list yet, or holds a lock
+// that blocks a try-lock, which is denied only when the member confirms that it has not released the lock meanwhile.
 func (s *master) repeat() {
 	late := s.m.gen.Members.Minus(s.reported)
 	for _, e := range s.tries {

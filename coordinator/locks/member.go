@@ -20,8 +20,8 @@ const (
 // masterLink is the state of this node's reports to the lock master, the node that grants cluster-wide locks: what was sent, what was acknowledged,
 // and what is due. It is reset in each generation.
 type masterLink struct {
-	// settled is true once this node may report its locks to the lock master, because its transactions of earlier generations and earlier
-	// processes are finished (K3).
+	// settled is true once this node may list its locks to the lock master, which grants nothing without that list. The transactions from before
+	// the last change of membership or restart of mtmd must be finished first, so that a lock's next holder sees them (rule K3).
 	settled bool
 	// master is the incarnation (process run number) of the node that grants the locks, or 0 if that is not known yet. Replies from earlier
 	// incarnations are ignored.
@@ -70,8 +70,9 @@ func (m *Manager) Acquire(r Request) {
 	m.ask(c)
 }
 
-// ask queues a deferred claim for the next report to the master, unless the session's earlier lock on the key is still being released. The master
-// would treat the session as a holder, and let it skip the queue; the same goes for a new session with the same process ID.
+// ask queues a session's unsent lock request c for the next message to the node that grants locks (the lock master). c stays unsent while the
+// session's earlier lock on the key is still being released, because the master would treat the session as a holder, and let it skip the queue. The
+// same goes for a new session with the same process ID.
 func (m *Manager) ask(c *claim) {
 	if c.state == deferred && !m.own.isReleasing(c.PID, c.Key) {
 		c.state = waiting
@@ -87,7 +88,8 @@ func (m *Manager) Withdraw(ticket mtm.LockTicket) {
 	}
 }
 
-// Release releases a session's lock once all members have finished the session's transactions up to after.
+// Release releases a session's lock. The parameter after names the session's last transaction, if any. The release waits until all members have
+// committed that and the earlier ones, so that the next holder sees their changes.
 func (m *Manager) Release(pid uint32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
 	for _, c := range m.own.on(pid, key) {
 		if c.state == held && c.Mode == mode {
@@ -96,7 +98,8 @@ func (m *Manager) Release(pid uint32, key mtm.LockKey, mode mtm.LockMode, after 
 	}
 }
 
-// ReleaseAll releases all locks of a session once all members have finished its transactions up to after. Its pending requests fail.
+// ReleaseAll releases all locks of a session, and fails its pending requests. The parameter after names the session's last transaction, if any. The
+// release waits until all members have committed that and the earlier ones, so that the next holder sees their changes.
 func (m *Manager) ReleaseAll(pid uint32, after mtm.GID) {
 	for _, c := range m.own.of(pid) {
 		switch c.state {
@@ -146,7 +149,8 @@ func (m *Manager) fail(c *claim, why *mtm.Error) {
 	m.answer(Answer{Ticket: c.Ticket, Err: why})
 }
 
-// refuseWaiting fails all pending requests if this node can get no lock in its current generation.
+// refuseWaiting fails all pending lock requests if none can be granted: this node is excluded from the cluster, or a member runs a release
+// without cluster-wide locks.
 func (m *Manager) refuseWaiting() {
 	why := m.unavailable()
 	if why == nil {
@@ -191,7 +195,8 @@ func (m *Manager) flush() {
 		Full:  l.due == reportFull, Probe: l.probe, Claims: l.added, Dropped: l.dropped,
 	}
 	l.due, l.added, l.dropped = reportNothing, nil, nil
-	// Send the lock master no report until the transactions of earlier generations are finished (K3). Settle then schedules a full report.
+	// Do not list this node's locks to the lock master until the transactions from before the last change of membership are finished. The master
+	// grants nothing meanwhile, so a lock's next holder sees those transactions (rule K3). Settle then has the full list sent.
 	if !l.settled {
 		return
 	}
@@ -210,7 +215,8 @@ func (m *Manager) flush() {
 
 func (m *Manager) onReply(r mtm.LockReply) {
 	l := &m.link
-	if r.Epoch.Master < l.master { // Ignore a reply from an earlier incarnation of the master (K2).
+	// Ignore a reply that the node that grants locks sent before its last restart: its new process does not know those grants (rule K2 in doc.go).
+	if r.Epoch.Master < l.master {
 		return
 	}
 	if r.Epoch.Master > l.master {
@@ -234,7 +240,9 @@ func (m *Manager) onReply(r mtm.LockReply) {
 	}
 	for _, ticket := range r.Denied {
 		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
-			m.fail(c, nil) // Report the denied claim as dropped: the master may have granted a retransmitted copy of the request.
+			// Fail the denied try-lock, and also tell the lock master to drop the request: the master may since have granted a
+			// retransmitted copy of it.
+			m.fail(c, nil)
 		}
 	}
 }

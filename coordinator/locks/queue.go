@@ -14,8 +14,8 @@ type entry struct {
 	// probe is set for a non-waiting lock request that could not be granted at once, and is 0 otherwise. It numbers the lock master's request to the
 	// blocking nodes to report their locks again, in case they have released this one (K6).
 	probe uint64
-	// probed are the nodes that block this non-waiting lock request, and were asked to report their locks again. The request is denied only after
-	// each has sent a report that echoes the number in probe.
+	// probed are the nodes whose locks block this try-lock. The lock master has asked them to confirm those locks, since a release may still be on
+	// its way. The try-lock is denied only after each has answered that very question, which the field probe numbers.
 	probed mtm.NodeSet
 }
 

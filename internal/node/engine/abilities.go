@@ -17,8 +17,8 @@ import (
 
 const abilitiesKey = "peer-features"
 
-// abilities persists the protocol features that each peer had when it was last connected. A commit survives a generation switch only if all
-// configured nodes are known to support that, and one of them may be down when this node starts.
+// abilities persists the protocol features that each peer had when it was last connected. When a node fails, the commits in flight can be retried among
+// the remaining nodes instead of failing, but only if all configured nodes are known to support that. One of them may be down when this node starts.
 type abilities struct {
 	journal *journal.Journal
 	log     *slog.Logger

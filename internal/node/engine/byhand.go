@@ -17,12 +17,13 @@ import (
 
 // The engine detects that somebody has committed or rolled back one of mtm's prepared transactions by hand, on a direct connection.
 //
-// The state machine assumes that a transaction that is no longer prepared has ended as it ordered. The Ledger checks that against the WAL: at
-// startup for the time in which no mtmd ran (start.go), and then continuously (ledger.go). It reports an incident where the two differ. Its only
-// effect on the state machine is to present a transaction as still prepared, so the cluster decides it as if nobody had touched it.
+// The state machine assumes that only mtmd runs COMMIT and ROLLBACK PREPARED for these transactions. The type Ledger compares the commands that the
+// state machine has asked for with those in the WAL: at startup for the time in which no mtmd ran (start.go), and then continuously (ledger.go).
+// Where they differ, it reports to the operator that the nodes' data may differ (an incident). It never changes the cluster's outcome: the state
+// machine is told that a transaction which was ended here by hand is still prepared, so the nodes decide it as if nobody had touched it.
 //
-// The WAL does not say who ran a COMMIT PREPARED, so the other nodes are asked about the transactions that startup presumes committed
-// (confirm.go). Users' prepared transactions have no outcome until a user orders one, so ending one by hand is always reported (user.go).
+// The WAL does not say who ran a COMMIT PREPARED, so the other nodes are asked about the transactions that startup presumes committed (confirm.go).
+// Users' prepared transactions have no outcome until a user orders one, so ending one by hand is always reported (user.go).
 
 // usersWait is the timeout for checking, at startup, whether users' prepared transactions were ended on a direct connection.
 const usersWait = 2 * time.Second
@@ -34,8 +35,9 @@ func (e *Engine) incident(text string) {
 	e.cfg.Incident(text)
 }
 
-// checkEnds finds the prepared transactions that were ended on a direct connection while no mtmd ran. It returns the transactions that the state
-// machine must treat as prepared when it starts.
+// checkEnds finds the prepared transactions that somebody committed or rolled back directly in PostgreSQL while no mtmd ran. It returns those that
+// the state machine must treat as prepared when it starts. They include undecided ones that were ended by hand, so that such a command on one node
+// does not decide the outcome for the whole cluster.
 func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, err error) {
 	ends, err := logrep.PeekEnds(ctx, r.from.Logrep)
 	if err != nil {
@@ -47,8 +49,8 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	if err != nil {
 		return nil, err
 	}
-	// Check users' prepared transactions now, because recovery may replay their COMMIT or ROLLBACK PREPARED, which removes the evidence. If this
-	// check fails, the monitor's first periodic check makes up for it.
+	// Check now whether a user's prepared transaction was ended by hand, directly in PostgreSQL. Catching up may soon replay the cluster's own
+	// COMMIT or ROLLBACK PREPARED for it, after which that can no longer be seen. If this check fails, the first periodic check makes up for it.
 	ctx, cancel := context.WithTimeout(ctx, usersWait)
 	defer cancel()
 	if conn, err := e.cfg.Connect(ctx, pgpool.Start); err == nil {
@@ -64,14 +66,15 @@ func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
 	return (&Users{Incident: e.incident}).Check
 }
 
-// ConfirmPresumed asks the other nodes about the transactions that startup presumed committed, and reports an incident for each that they
-// aborted. It blocks until all are answered (see Ledger.Confirm).
+// ConfirmPresumed asks the other nodes about the transactions that startup took for committed because they were no longer prepared, and had no
+// outcome in the journal. If the cluster aborted one, somebody ended it here by hand, and the operator is told that the nodes' data may differ.
+// ConfirmPresumed blocks until all are answered (see Ledger.Confirm).
 func (r *Restored) ConfirmPresumed(ctx context.Context, ask AskFunc) error {
 	return r.ledger.Confirm(ctx, r.presumed, ask)
 }
 
-// CheckUsers reports an incident for each user's prepared transaction that was ended on a direct connection. Call it every few
-// seconds, from one goroutine.
+// CheckUsers tells the operator of each transaction that a user prepared through mtmd, but that was then committed or rolled back directly in
+// PostgreSQL. That ends it on this node only, so the nodes' data may differ. Call CheckUsers every few seconds, from one goroutine.
 func (r *Restored) CheckUsers(ctx context.Context, conn *pgx.Conn) error {
 	return r.users.Check(ctx, conn)
 }

@@ -45,15 +45,16 @@ func (l *loop) carryOut(ctx context.Context) error {
 	}
 }
 
-// yieldToSenders lets the goroutines woken by Ready.Forward and Ready.Start write to their sockets before a journal sync blocks the thread, so
-// that the peers and PostgreSQL work during the sync. It yields twice, because gRPC's writer yields once before it flushes.
+// yieldToSenders is called before a journal sync blocks the thread. It lets the goroutines that were just handed messages for peers, or work
+// for PostgreSQL, write to their sockets first, so that the peers and PostgreSQL work during the sync. It yields twice, because gRPC's writer
+// yields once before it flushes.
 func yieldToSenders() {
 	runtime.Gosched()
 	runtime.Gosched()
 }
 
-// carry releases the messages, actions and replies of each Ready in batch once its journal records, and all earlier ones, are written. The Readys
-// ahead of the first one that needs a sync do not depend on that sync, and are released before it.
+// carry carries out a batch of the state machine's outputs. It writes their journal records, and only then sends their messages to peers, starts their
+// actions, and answers their clients. The outputs ahead of the first one that needs a sync do not depend on that sync, and are carried out before it.
 func (l *loop) carry(batch []coordinator.Ready) error {
 	if n := slices.IndexFunc(batch, needsSync); n > 0 {
 		if err := l.carry(batch[:n]); err != nil {
@@ -97,8 +98,8 @@ func (l *loop) write(batch []coordinator.Ready) error {
 	return l.shorten(first, recs)
 }
 
-// shorten counts the written records recs towards the next checkpoint. If they contain a checkpoint, it makes the journal's replay start there.
-// first is the journal index of recs[0].
+// shorten keeps the replay of mtmd's journal at startup short. It counts the written records recs, because a checkpoint (a dump of the state machine's
+// state into the journal) is due after a number of them. If recs contain one, later replays start there. first is the journal index of recs[0].
 func (l *loop) shorten(first uint64, recs []mtm.Record) error {
 	l.records.Add(int64(len(recs)))
 	if !l.marking.Load() {

@@ -24,8 +24,8 @@ type certifier struct {
 	history certify.History
 	// ages holds the age of each SERIALIZABLE transaction of another node that is being applied here. In a conflict, the older transaction wins.
 	ages map[mtm.GID]uint64
-	// ddl holds the transactions in flight that have DDL. Their commit may rename tables or replicate a user's PREPARE TRANSACTION, and the checks
-	// of SERIALIZABLE transactions must allow for both.
+	// ddl holds the transactions in flight that are flagged as DDL, which includes those that replicate a user's PREPARE TRANSACTION. When one
+	// commits, the conflict checks stop trusting the table names that they have recorded, and take note of the possible prepared transaction.
 	ddl map[mtm.GID]bool
 }
 
@@ -64,8 +64,9 @@ func (c *certifier) register(t certify.Transaction, since certify.Mark) {
 	}
 }
 
-// arrive implements logrep.Config.Certify: it checks a remote serializable transaction against the local ones, and refuses it or aborts them. The
-// state machine gets those aborts before the result of the apply, and so before it votes.
+// arrive implements logrep.Config.Certify: it checks another node's SERIALIZABLE transaction for conflicts with local ones, and either refuses it
+// or aborts them. The aborts are queued before the result of the apply. So this node has acted on them before it votes to commit the remote
+// transaction, and both sides of a conflict cannot commit.
 func (c *certifier) arrive(gid mtm.GID, access mtm.Access) *mtm.Error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,11 +89,13 @@ func (c *certifier) inherit(prepared []mtm.GID) {
 	}
 }
 
-// ddlWindow bounds how long the certifier remembers that a transaction has DDL: until its node's sequence numbers have advanced by this much.
-// Without the bound, a transaction that is decoded after its rollback would be remembered forever, since no Finish follows.
+// ddlWindow bounds how long a transaction stays marked as DDL, which is done because its commit may rename the tables that conflict checks track.
+// The mark is dropped once the same node has numbered this many further transactions. Its commit or rollback normally drops it, but a transaction
+// that is decoded only after its rollback would stay marked forever.
 const ddlWindow = 1 << 20
 
-// captured remembers transaction gid if its payload has DDL, because its commit may rename tables or announce a user's prepared transaction.
+// captured marks transaction gid if its changes are flagged as DDL, so that the checks of SERIALIZABLE transactions can react to its commit. It may
+// rename the tables that they track, or replicate a user's PREPARE TRANSACTION, which carries the same flag.
 func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	if p.Has(mtm.PayloadDDL) {
 		c.mu.Lock()
@@ -113,7 +116,8 @@ func (c *certifier) observe(action coordinator.Action) {
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
 		}
-	// Record the commit of each transaction in the group: the conflict checks track them one by one if an earlier mtmd process left them prepared.
+	// A batch of this node's transactions commits. None of them is SERIALIZABLE, but any that an earlier mtmd process left prepared is assumed to
+	// conflict with everything until it ends. So record the commit of each.
 	case coordinator.FinishGroup:
 		for _, gid := range x.Parts {
 			c.observe(coordinator.Finish{GID: gid, Commit: true})

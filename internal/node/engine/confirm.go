@@ -10,8 +10,8 @@ import (
 	"mtm/coordinator"
 )
 
-// confirmRounds is how often, at most, the other nodes are asked for the outcomes of the transactions that startup presumed committed
-// (Ledger.Confirm). That many rounds take about a day.
+// confirmRounds is how often, at most, the other nodes are asked for the outcomes of the transactions that startup took for committed, because they
+// were no longer prepared and the journal had no abort for them (Ledger.Confirm). That many rounds take about a day.
 const confirmRounds = 1500
 
 // AskFunc asks the reachable other nodes for a transaction's outcome. It returns "committed", "aborted", "in progress", or "" if that is unknown.

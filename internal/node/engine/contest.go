@@ -9,16 +9,16 @@ import (
 	"mtm/sql/gateway"
 )
 
-// busyAfter is how long an older local transaction's statement must have run for a remote transaction that it blocks to wait, rather than abort
-// it. The wait lets the statement finish, or run long enough to win the conflict.
+// busyAfter is how long an older local transaction's statement must have run for a remote transaction that it blocks to wait, rather than abort it.
+// The statement may then finish, or reach the running time from which an older transaction is protected, and the remote one is refused instead.
 const busyAfter = 5 * time.Millisecond
 
 // arbitrate settles a conflict between a remote transaction that is being applied and a local session that blocks it. Refusing the remote
 // transaction is always safe, because this node has not voted for it.
 func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
-		// The blocking session is committing a transaction that cannot be prepared, and keeps it open meanwhile. Handle the conflict as one
-		// with a prepared transaction.
+		// The blocking session is committing a transaction that cannot be prepared, and keeps it open meanwhile. The zero Verdict passes the
+		// conflict on to sink.Conflict, which treats that transaction as prepared: the state machine then lets the older of the two win.
 		return logrep.Verdict{}
 	}
 	holder := s.gateway.Standing(int32(c.PID))
@@ -57,14 +57,17 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 		winner.Advisory = true
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds an advisory lock")}
 	}
-	// Abort the blocking local session's transaction if it is committing and itself waits for a lock, since it also delays a generation change.
+	// The zero Verdict aborts the blocking local session's transaction. That is the result if the session has no transaction to protect (Began
+	// is 0). It is also the result if the session is committing and itself waits for a lock, since any change of the cluster's membership would
+	// have to wait for that commit.
 	if c.Began == 0 || holder.Committing && c.Waits {
 		return logrep.Verdict{}
 	}
 	if verdict, settled := r.tentative(c, holder); settled {
 		return verdict
 	}
-	if holder.Aborted { // The holder is already being aborted, so refusing the remote transaction would make both lose.
+	// The local transaction that holds the lock is already being aborted, so refusing the remote transaction that waits for it would abort both.
+	if holder.Aborted {
 		return logrep.Verdict{}
 	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
@@ -83,8 +86,9 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
 }
 
-// refuse lets the local holder win, and fails the remote transaction. But the holder loses if its statement has locked a row whose cluster-wide
-// lock belongs to another session, and the remote transaction waits while that is unknown.
+// refuse fails the remote transaction in favor of the local session whose lock blocks it. But that session may have locked a row in PostgreSQL
+// before it got the row's cluster-wide lock. If another session owns that lock, the local session loses instead. While the cluster has not answered
+// who owns it, the remote transaction waits.
 func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Verdict {
 	title := r.title(int32(c.PID), c.GID, c.Asked)
 	if title != gateway.RowsEntitled {
@@ -93,9 +97,10 @@ func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Ve
 	return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
 }
 
-// tentative decides a conflict with a holder whose statement has locked rows for which it has no cluster-wide locks yet. The remote transaction
-// normally waits: the holder soon learns whether another session owns the rows, and then releases them. A holder that waits for a lock itself is
-// aborted, which only reruns its statement. For a slow holder settled is false, since it may win as long-running work.
+// tentative decides a conflict with a local session (holder) whose statement, such as SELECT FOR UPDATE, has locked rows in PostgreSQL but has no
+// cluster-wide locks on them yet. The remote transaction normally waits: the holder soon learns whether another session owns the rows, and then
+// releases them. A holder that waits for a lock itself is aborted, which at this stage only makes the gateway undo and rerun the statement. If the
+// statement has run for long, settled is false: the caller's rule applies, by which an older, long-running transaction wins.
 func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
 	switch {
 	case c.Asked.Before(holder.Retreated):

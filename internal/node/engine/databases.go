@@ -67,8 +67,8 @@ type drivers struct {
 type placement struct {
 	*drivers
 	release func()
-	// permitted is true if a client of this node is committing the transaction. The record of its database then lasts until the state machine
-	// releases the commit (coordinator.Release), and otherwise until the transaction is no longer prepared.
+	// permitted is true if a client of this node is committing the transaction. This placement is then kept until all nodes have ended the
+	// transaction (coordinator.Release). Otherwise it is kept until the transaction is no longer prepared here.
 	permitted bool
 }
 
@@ -127,8 +127,9 @@ func (o *others) place(gid mtm.GID, p placement) {
 	}
 }
 
-// unplace forgets which database transaction gid belongs to, and lets mtmd's connections to it close when idle. It acts only on the commit of a
-// local client if permitted is true, and only on other transactions if it is false.
+// unplace forgets which database transaction gid belongs to, and lets mtmd's connections to it close when idle. A local client's commit needs them
+// until all nodes have ended it, and other transactions only until they end here. permitted is true for the first of these events and false for the
+// second, and unplace does nothing if the event is not the one that gid waits for.
 func (o *others) unplace(gid mtm.GID, permitted bool) {
 	if !o.used.Load() {
 		return
@@ -213,8 +214,9 @@ func (o *others) finished(gid mtm.GID) {
 	}
 }
 
-// elsewhere handles a COMMIT or ROLLBACK PREPARED that failed because gid is prepared in another database, by queueing it to be routed again. It
-// implements logrep.Config.Elsewhere for all databases but the main (home) one, which uses queueStray directly.
+// elsewhere handles a COMMIT or ROLLBACK PREPARED that failed because mtmd ran it in a database other than the one in which gid is prepared. It
+// queues the command, for placeStrays to look up the right database and repeat it there. It implements logrep.Config.Elsewhere for all databases
+// but the cluster's main one, which uses queueStray directly.
 func (o *others) elsewhere(gid mtm.GID, commit bool) {
 	o.finished(gid)
 	o.queueStray(gid, commit)
@@ -227,8 +229,8 @@ func (o *others) queueStray(gid mtm.GID, commit bool) {
 	wake(o.strays)
 }
 
-// placeStrays repeats each COMMIT or ROLLBACK PREPARED that went to the wrong database, after asking PostgreSQL for the right
-// one. It runs until ctx ends.
+// placeStrays repeats each COMMIT or ROLLBACK PREPARED that mtmd ran in the wrong database, after asking PostgreSQL for the right one. That happens
+// because mtmd tries the main database when it has no record of a transaction's database. placeStrays runs until ctx ends.
 func (o *others) placeStrays(ctx context.Context) error {
 	for {
 		select {
@@ -254,7 +256,8 @@ func (o *others) placeStrays(ctx context.Context) error {
 	}
 }
 
-// followerSink receives the decoded transactions of one database other than the home database, and tags them with that database.
+// followerSink receives the decoded transactions of one replicated database, and tags them with that database. The cluster's main database, which
+// holds mtm's own state, needs no tag and has no followerSink.
 type followerSink struct {
 	*sink
 	database mtm.DatabaseID

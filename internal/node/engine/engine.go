@@ -69,7 +69,8 @@ func New(cfg Config) *Engine {
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
-	// Block readers until the journal is replayed: the last process may have promised to admit none until it had finished a commit.
+	// Block clients' requests until the journal is replayed. Other nodes may have acknowledged commits that are only prepared here, trusting the
+	// last mtmd process's promise to serve no read before it had committed them.
 	e.readers.pledged.Store(true)
 	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
 	return e
@@ -87,7 +88,8 @@ func (e *Engine) Status() *coordinator.Status { return e.status.Load() }
 // Refuse makes clients' requests fail with why while the node has no read lease. If why is nil, they wait for the lease instead.
 func (e *Engine) Refuse(why *mtm.Error) { e.gate.lease.refuse(why) }
 
-// Refusal returns the error that clients get while the node has no read lease, or nil if they wait for the lease.
+// Refusal returns the error that clients get while the node lacks the majority's permission to serve reads (its lease). It returns nil if the lease
+// is expected back soon, as during a change of membership, so that clients wait for it instead.
 func (e *Engine) Refusal() *mtm.Error { return e.gate.lease.why() }
 
 // LeaseHeld reports whether the node may answer reads now.

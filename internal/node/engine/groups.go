@@ -7,12 +7,12 @@ import (
 
 // This file holds the commit gate's support for groups, which commit several clients' transactions as one: their GIDs and their metrics.
 
-// aloneAfterConflict is how many transactions after a conflict between nodes are committed singly and in two round trips. This node can abort such a
-// transaction without asking another node, so its rows are unlocked sooner.
+// aloneAfterConflict is how many transactions after a conflict between nodes are committed singly and in two round trips, instead of in batches and
+// in one. This node then casts its own vote last, and until then can abort without asking another node, so the rows are unlocked sooner.
 const aloneAfterConflict = 16
 
-// number allocates a GID for a group of transactions that commit as one (coordinator.AskNumber). Like the GIDs of clients' commits, it is posted
-// under the lock, so that the state machine gets all GIDs in order.
+// number allocates a GID for a batch of transactions that commit as one (coordinator.AskNumber). Like the GIDs of clients' commits, the GID is
+// queued for the state machine while g.mu is held, so that the state machine gets all GIDs in ascending order.
 func (g *gate) number(gen uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -24,8 +24,9 @@ func (g *gate) number(gen uint64) {
 	g.post(ev)
 }
 
-// sending records under which GID the clients' transactions in p are sent, and updates the metrics of groups. It is called once for each
-// recipient of p, but counts each transaction once.
+// sending notes, for each client's commit in message p, the GID under which it goes to the other nodes. That differs from the commit's own GID if
+// it is sent in a batch (a group), which has a GID of its own. sending also updates the metrics of batches. It is called once for each recipient of
+// p, but counts each transaction once.
 func (g *gate) sending(p mtm.Prepare) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -56,7 +57,8 @@ func (g *gate) sending(p mtm.Prepare) {
 	}
 }
 
-// eachCommit calls do for the waiting commit named gid or, if gid names a group, for each commit in the group. The caller holds g.mu.
+// eachCommit calls do for the client's commit named gid, if that still awaits its outcome. If gid names a batch in which several commits were sent
+// to the other nodes, it calls do for each of those. The caller holds g.mu.
 func (g *gate) eachCommit(gid mtm.GID, do func(*commit)) {
 	if c := g.waiting[gid]; c != nil {
 		do(c)

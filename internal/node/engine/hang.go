@@ -20,7 +20,8 @@ type Hang struct {
 	Waited time.Duration
 	For    mtm.NodeSet
 	Step   string // Step describes what the commits wait for, or is empty if that is not known.
-	Large  bool   // Large is true if no small commit is known to wait, so the cause may be DDL or a large transaction.
+	// Large is true if no small transaction is among the commits known to be stuck, so the wait may just be due to DDL or a large transaction.
+	Large bool
 }
 
 // Hang reports whether this node's commits are stuck. s must be the latest status. Hang waits neither for the event loop nor for PostgreSQL.
@@ -32,8 +33,9 @@ type sessionWaits struct {
 	step                   string // step describes what the commit with the longest wait for its outcome is waiting for.
 }
 
-// waits returns the longest current waits of sessions. It ignores a transaction that is not prepared yet, since its statement may
-// still be running.
+// waits returns three durations, by which stuck commits are detected: how long sessions have now been waiting for the node's permission to serve
+// reads (lease), for permission to begin a commit, and for a commit's outcome. The last ignores a transaction that is not prepared yet, since its
+// statement may still be running.
 func (g *gate) waits(now time.Time) (w sessionWaits) {
 	w.lease = g.lease.awaited()
 	g.mu.Lock()
@@ -76,8 +78,8 @@ func duration(millis uint64) time.Duration { return time.Duration(millis) * time
 func hangOf(s coordinator.Status, w sessionWaits) Hang {
 	self, members, travel := mtm.Nodes(s.ID), s.Generation.Members, hangTrips*duration(s.Reach)
 	small, stall := hangSmall+travel, duration(s.Stall.Millis)
-	// If the commit waits for this node itself, count its wait only from its PREPARE TRANSACTION. The state machine counts from when the commit was
-	// admitted, and a long statement may have run since.
+	// To judge whether a commit that waits for this node itself is stuck, count only the time since its PREPARE TRANSACTION. The state machine
+	// counts from when the session got the transaction's GID, and a long statement may have run between the two.
 	if s.Stall.For == self {
 		stall = min(stall, w.outcome)
 	}

@@ -35,7 +35,8 @@ type Ledger struct {
 	state    State
 	incident func(text string)
 	log      *slog.Logger
-	// wake, of capacity 1, signals the Ledger's goroutine (Run) that it has incidents to report, or something to check or persist.
+	// wake, of capacity 1, signals the Ledger's goroutine (Run) that there is news of prepared transactions that may have been ended by hand: one
+	// to report to the operator, to look for in the WAL, or to save for the next startup.
 	wake chan struct{}
 
 	mu sync.Mutex
@@ -50,8 +51,8 @@ type Ledger struct {
 	// missing holds the transactions that PostgreSQL no longer had prepared when mtmd went to commit them, with the end of the WAL at that time.
 	// Once decoding gets there, the WAL shows whether somebody rolled them back by hand.
 	missing map[mtm.GID]mtm.LSN
-	// suspects holds this node's transactions that PostgreSQL committed before this startup, but that the journal does not know. Each is reported as
-	// committed by hand if decoding shows that it has replicated changes.
+	// suspects holds this node's transactions that PostgreSQL committed before this startup, but of which mtmd's own log (the journal) has no record.
+	// If decoding shows that one changed replicated data, the other nodes lack those changes, and the operator is told that it was committed by hand.
 	suspects map[mtm.GID]bool
 	unasked  []mtm.Ended
 	unsaved  bool
@@ -68,8 +69,8 @@ func NewLedger(state State, incident func(text string), log *slog.Logger) *Ledge
 	}
 }
 
-// Ordered records the state machine's order to commit or roll back gid. Call it before the order is carried out. A rollback is not always final:
-// the transaction may be applied again after it.
+// Ordered records the state machine's order to commit or roll back the prepared transaction gid. Call it before the order is carried out. A rollback is
+// not always final: it may only discard this node's attempt to apply gid, which the node may apply again, for example while it catches up.
 func (l *Ledger) Ordered(gid mtm.GID, commit bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,8 +86,8 @@ func (l *Ledger) Ordered(gid mtm.GID, commit bool) {
 	}
 }
 
-// Recovers records that recovery commits transaction gid. It forgets any earlier order to roll back this node's copy, which was not the
-// transaction's outcome.
+// Recovers records that this node, catching up on missed commits, is about to commit transaction gid. It forgets any earlier order to roll gid back
+// here, which only discarded a local attempt to apply it, so that the commit is not mistaken for one made by hand.
 func (l *Ledger) Recovers(gid mtm.GID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -105,8 +106,8 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	switch {
 	case e.Commit && ordered && !commit:
 		l.reportContradiction(e)
-	// The WAL shows the commit that mtmd ordered. Keep the record of that order: decoding that lags behind the WAL may still deliver the PREPARE
-	// again, and the resulting order to roll back must not replace it.
+	// The WAL shows the commit that mtmd ordered. Keep the record of that order. Decoding that lags may still deliver the PREPARE again, and the
+	// state machine orders a rollback of any decoded transaction that it no longer knows. That order must not replace the record.
 	case e.Commit && ordered:
 		l.ends.remove(e.GID)
 	default:
@@ -139,7 +140,8 @@ func (l *Ledger) Captured(gid mtm.GID) {
 	}
 }
 
-// reportContradiction queues an incident, for Run to report, that says that the cluster's outcome is the opposite of e. The caller holds l.mu.
+// reportContradiction takes e, a COMMIT or ROLLBACK PREPARED found in the WAL that is the opposite of what the cluster decided for that
+// transaction. It queues a report to the operator that this node's data differs, which Run delivers. The caller holds l.mu.
 func (l *Ledger) reportContradiction(e mtm.Ended) {
 	text := fmt.Sprintf("prepared transaction %s was rolled back on a direct connection, but the cluster committed it: this node lacks its changes", e.Name())
 	if e.Commit {
@@ -156,9 +158,9 @@ func (l *Ledger) signal() {
 	}
 }
 
-// Run reports the prepared transactions that were found to be ended by hand, and persists what the next startup must check, so that the Ledger's
-// other methods never wait for the disk. It runs until ctx ends. decoded returns the WAL position up to which COMMIT and ROLLBACK PREPARED records
-// have been passed to Ended.
+// Run reports the prepared transactions that somebody has ended directly in PostgreSQL against the cluster's outcome. It also saves the COMMIT and
+// ROLLBACK PREPARED records that mtmd did not order, for the next startup to compare with the outcome. The Ledger's other methods thus never wait
+// for the disk. Run ends with ctx. decoded returns the WAL position up to which such records have been passed to Ended.
 func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	var again <-chan time.Time
 	for {
@@ -175,14 +177,14 @@ func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	}
 }
 
-// settle checks whether the transactions that were no longer prepared when mtmd went to commit them were rolled back by hand, as far as the WAL
-// is decoded. It also reports the queued incidents, and persists the commits and rollbacks that mtmd did not order. It returns true if a check
-// still waits for decoding.
+// settle checks whether the transactions that were no longer prepared when mtmd went to commit them were rolled back by hand, as far as the WAL is
+// decoded. It reports all findings to the operator. It also saves the commits and rollbacks that mtmd did not order, since the cluster's outcome
+// may become known only after a restart. It returns true if a check still waits for decoding.
 func (l *Ledger) settle(decoded mtm.LSN) (waits bool) {
 	l.mu.Lock()
 	for gid, at := range l.missing {
-		// Wait until the WAL is decoded up to where gid was found not to be prepared. A rollback seen so far may be that of an
-		// earlier attempt to apply gid.
+		// mtmd's COMMIT PREPARED found gid missing when the WAL ended at position at. If the last record for gid before that is a rollback, somebody
+		// ran it by hand. Wait until the WAL is decoded that far: a rollback seen earlier may be mtmd's own, of an earlier attempt to apply gid.
 		if at > decoded {
 			continue
 		}

@@ -46,7 +46,8 @@ func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lo
 // Locks returns the cluster-wide lock manager.
 func (e *Engine) Locks() gateway.Locks { return e.locks }
 
-// Acquire implements gateway.Locks. On a node without a lease it fails as a statement does, after permit_timeout at most.
+// Acquire implements gateway.Locks. If the node has lost the majority's permission to serve clients (its lease), the wait for the lock ends with
+// the same error as any statement then gets, after permit_timeout at most.
 func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error) {
 	if !mode.Valid() || key.Advisory.ObjSubID > 2 {
 		return false, &mtm.Error{Code: "XX000", Msg: fmt.Sprintf("invalid request for %v on %v", mode, key)}

@@ -137,8 +137,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	return m, nil
 }
 
-// attach gives the commit gate, which admits the sessions' commits, its callbacks into logical decoding (package logrep). They tell decoding which
-// transactions to expect, and let a session yield to other nodes' transactions.
+// attach gives the commit gate, which admits the sessions' commits, its callbacks into logical decoding (package logrep). They tell
+// decoding which transactions to expect. One also lets a session that has lost a conflict wait until other nodes stop changing the
+// contested rows, which logrep tracks.
 func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
 	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
 	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }

@@ -7,8 +7,9 @@ import (
 	"mtm/sql/gateway"
 )
 
-// This file handles commits on a node that has no replication slot. Such a node permits only "orders": the COMMIT PREPARED or ROLLBACK PREPARED
-// of a user's prepared transaction.
+// This file handles commits on a node whose replication slot is missing, so that it cannot decode its clients' writes. Such a node permits only
+// "orders": a user's COMMIT PREPARED or ROLLBACK PREPARED, which mtmd can replicate without decoding. They must work, because PostgreSQL creates no
+// new slot while a transaction is prepared.
 
 var errNoSlot = mtm.NotOnline(mtm.StatusRecovery, "It has no replication slot, and takes no writes until PostgreSQL has made one. "+
 	"That requires all open and prepared transactions to end; COMMIT PREPARED and ROLLBACK PREPARED work.")
@@ -28,8 +29,8 @@ func (c commitsIn) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mt
 	return c.permit(ctx, age, &o)
 }
 
-// uncaptured returns the user's COMMIT or ROLLBACK PREPARED that transaction gid carries, if gid got its permit while the node had no replication
-// slot to decode it from. Otherwise it returns nil.
+// uncaptured returns the user's COMMIT or ROLLBACK PREPARED that mtmd is replicating by its own small transaction gid, if gid began to commit while
+// the node had no replication slot. gid cannot be decoded then, so its changes must be built from the result. Otherwise uncaptured returns nil.
 func (g *gate) uncaptured(gid mtm.GID) *mtm.Order {
 	g.mu.Lock()
 	defer g.mu.Unlock()

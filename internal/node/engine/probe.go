@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	// probeLimit is the timeout after which a latency probe fails, and its connection is closed. It is short enough that a node is not excluded
-	// as slow when only the probe's backend is frozen.
+	// probeLimit is the timeout of the small test write by which the node measures its latency. After it the connection is replaced. So if only
+	// that connection's backend is frozen, a new one succeeds before the node has looked slow for long enough to be excluded.
 	probeLimit = 2500 * time.Millisecond
 	// heavyWAL is the WAL rate, in bytes a second, above which the node counts as doing heavy work, which raises its threshold
 	// for being excluded as slow.
 	heavyWAL = 4 << 20
 )
 
-// probeSetup sets the probe's timeout, and makes its commit wait for all that a PREPARE TRANSACTION waits for, including a synchronous standby.
+// probeSetup configures the session whose small test writes measure this node's commit latency. It sets a timeout, and makes each write wait for
+// all that a PREPARE TRANSACTION waits for, including a synchronous standby.
 const probeSetup = `SET statement_timeout = %d; SELECT pg_catalog.set_config('synchronous_commit', 'local', false)
 	WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'`
 
@@ -90,8 +91,8 @@ func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error
 		}
 	}
 	before, since := p.wal, p.probed
-	// Use the timeout only while probes have recently succeeded. After that, reconnecting has not helped, and each abandoned session would pile
-	// up in a server that hangs.
+	// A test write that times out loses its connection, and the next one opens a new one. Use the timeout only if a write has succeeded recently.
+	// If none has, new connections do not help, and the abandoned sessions would pile up in a server that hangs.
 	if time.Since(since) < 3*probeLimit {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, probeLimit)

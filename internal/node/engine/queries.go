@@ -81,7 +81,8 @@ func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
 type caughtAsk struct {
 	coordinator.Tick // Tick is embedded only to make caughtAsk an event. Its time is unused.
 	at               notify.Position
-	// caught is closed when this node has finished all the transactions that another node had committed at the position at.
+	// caught is closed when this node has finished all the transactions in the field at, which is the set that another node had
+	// committed at some moment.
 	caught chan struct{}
 	gone   <-chan struct{}
 }
@@ -101,8 +102,8 @@ func (e *Engine) Caught(ctx context.Context, at notify.Position) error {
 // haveWait bounds how long HaveNow waits for commits that are in progress.
 const haveWait = 5 * time.Second
 
-// WhileIdle runs do while no prepared transaction is being committed or rolled back, so that PostgreSQL has exactly the transactions in have.
-// Commits wait meanwhile, for holdWait at most. Call WhileIdle only after Attach.
+// WhileIdle runs do while no prepared transaction is being committed or rolled back. do gets have, the set of the cluster's transactions that this
+// node's PostgreSQL has committed, which stays exact while do runs. Commits wait meanwhile, for holdWait at most. Call WhileIdle only after Attach.
 func (e *Engine) WhileIdle(ctx context.Context, do func(ctx context.Context, s coordinator.Status, have []mtm.OriginHave) error) error {
 	return e.current.Load().finishes.hold(ctx, func(ctx context.Context) error {
 		now, err := e.askHave(ctx)

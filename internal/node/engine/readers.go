@@ -10,22 +10,24 @@ import (
 	"mtm/sql/gateway"
 )
 
-// readers makes clients' requests ("readers") and this node's pledges mutually exclusive. A pledge is a promise to admit no reader until a remote
-// transaction is finished here (coordinator/readers.go). No pledge is given while a reader is active, and no reader begins during a pledge. Each
-// side sets its own flag before it checks the other's, so they cannot miss each other.
+// readers makes clients' requests ("readers") and this node's pledges mutually exclusive. A pledge is a promise to another node to admit no
+// reader until that node's transaction is committed here, so that it can acknowledge the commit without waiting for this one
+// (coordinator/readers.go). No pledge is given while a reader is active, and no reader begins during a pledge. Each side sets its own flag
+// before it checks the other's, so they cannot miss each other.
 type readers struct {
-	// lease is the node's read lease. A reader that is blocked until a commit is finished here uses its clock, and waits, times out and is refused
-	// in the same way as a reader that waits for the lease.
+	// lease is the node's time-limited permission from a majority to serve reads. Its clock and its wait loop are reused here: a request that waits
+	// for another node's transaction to commit here times out, or is refused, like one that waits for the lease.
 	lease  *lease
 	waited func()
-	// enabled is true if the node may promise to block its readers until it has finished a commit, so that the writer need not
-	// wait (Config.ReadersWait).
+	// enabled is true if this node may promise another node to block clients' requests until it has committed that node's transaction. The other
+	// node can then answer its client without waiting for the COMMIT PREPARED here (Config.ReadersWait).
 	enabled bool
 
-	// active counts the clients' requests that are running, or are waiting to begin. While there is one, the node does not promise to block readers.
+	// active counts the clients' requests that are running, or are waiting to begin. While there is one, other nodes must wait for this node's
+	// COMMIT PREPARED before they acknowledge a commit, since the request might otherwise read stale data.
 	active atomic.Int64
-	// recent is the time, by the lease's clock, until which more clients' requests are expected because one has just ended. Until then the node does
-	// not promise to block readers.
+	// recent is the time, in milliseconds by lease.clock, until which more clients' requests are expected because one has just ended. Until then
+	// this node has other nodes wait for its COMMIT PREPARED of their transactions, rather than make its own next request wait for that.
 	recent  atomic.Uint64
 	pledged atomic.Bool
 
@@ -33,8 +35,8 @@ type readers struct {
 	recallAt uint64
 }
 
-// recentFor is how many milliseconds after a client's request the node does not promise other nodes to block readers for their commits. Readers
-// therefore wait for such a commit at most once in that time.
+// recentFor is how many milliseconds after a client's request this node has other nodes wait for its COMMIT PREPARED of their transactions. An idle
+// node lets them acknowledge earlier, and makes its own next request wait instead. So requests wait like that only after an idle period of this length.
 const recentFor = 1000
 
 var errPledged = mtm.NotOnline(mtm.StatusIsolated, "It has not finished a commit that another node may have acknowledged.")
@@ -62,8 +64,9 @@ func (r *readers) present() bool { return r.active.Load() > 0 || r.lease.clock.n
 
 func (r *readers) idle() bool { return r.enabled && !r.present() }
 
-// exclude tries to block new readers, so that the node can promise to admit none until it has finished a commit. It reports whether the node may
-// promise that. If so, no reader begins before the next call of follow.
+// exclude tries to block new requests of clients, so that this node can promise another to serve no read until it has committed that
+// node's transaction. It fails if a request is running or was recent. On success, requests stay blocked until the event loop finds no
+// such promise open (follow).
 func (r *readers) exclude() bool {
 	if !r.idle() {
 		return false
@@ -72,13 +75,13 @@ func (r *readers) exclude() bool {
 	return r.active.Load() == 0
 }
 
-// recallEvery is the interval, in milliseconds, at which a node with a blocked reader asks the other nodes to release it from its promises to block
-// readers for their transactions.
+// recallEvery applies while a client's request is blocked, because this node has promised other nodes to serve no read until it has committed their
+// transactions, so that they can acknowledge those early. It is the interval, in milliseconds, at which this node asks them to waive the promises.
 const recallEvery = 100
 
-// follow runs after each batch of events. It admits readers once the node has no promise to block them (pledge) left. If a reader is
-// blocked, it asks the other nodes to release this node from those promises. Call it before the read lease is published, since a restarted
-// node has pledges from the start.
+// follow runs after each batch of events. Clients' requests are blocked while other nodes may have acknowledged a commit that is only prepared here, on
+// this node's promise to serve no read meanwhile. follow admits them once no such promise is open; if one is waiting, it asks the other nodes to waive
+// the promises. Call it before the node's permission to serve reads (lease) is published, since a restarted node has such promises from the start.
 func (r *readers) follow(node *coordinator.Node, now uint64) {
 	pledged := node.Pledged()
 	if r.pledged.Swap(pledged) && !pledged {
@@ -90,12 +93,13 @@ func (r *readers) follow(node *coordinator.Node, now uint64) {
 	}
 }
 
-// Readers returns the interface through which sessions register their requests, and wait for acknowledged commits that this node
-// has not finished.
+// Readers returns the interface through which sessions report the start and end of each client's request, so that the node knows when
+// nobody is reading. After such an idle time, a request first waits there for any commits that other nodes have acknowledged to their
+// clients, but that are only prepared here.
 func (e *Engine) Readers() gateway.Readers { return e.readers }
 
-// Fresh blocks until this node's PostgreSQL has the commits that other nodes may already have acknowledged, relying on this node's promise to block
-// readers meanwhile. It is for work that a session of another node requests, which does not pass through this node's gateway.
+// Fresh blocks until this node's PostgreSQL has committed every transaction that another node may already have acknowledged to its client. Clients'
+// requests get that wait in the gateway. Fresh is for work that a session of another node requests, which does not pass through this node's gateway.
 func (e *Engine) Fresh(ctx context.Context) error {
 	defer e.readers.active.Add(-1)
 	if e.readers.Enter() {
@@ -110,5 +114,7 @@ func (s *sink) Idle() bool             { return s.readers.idle() }
 func (s *sink) Proxied(pid int32) bool { return s.gateway.Owns(pid) }
 
 func (s *sink) AppliedUnread(gid mtm.GID) {
-	s.mail.post(coordinator.Applied{GID: gid, NoReaders: true}) // The event loop checks again that there are no readers.
+	// gid was prepared while no client's request ran here, so its node may acknowledge the commit without waiting for this one. A request that has
+	// begun since could then read stale data, so the event loop checks again.
+	s.mail.post(coordinator.Applied{GID: gid, NoReaders: true})
 }

@@ -39,7 +39,8 @@ func (j *judge) ask(r mtm.RefereeRequest) {
 	}
 }
 
-// pause stops or resumes asking the referee for a grant. A node that could not serve alone, as when its PostgreSQL is down, must not ask.
+// pause stops or resumes asking the referee, a third process beside a two-node cluster, for permission to go on without the other node. A node that
+// could not serve alone, as when its PostgreSQL is down, must leave that permission to its peer.
 func (j *judge) pause(yes bool) {
 	if j.client != nil {
 		j.client.Pause(yes)
@@ -50,8 +51,11 @@ func (j *judge) pause(yes bool) {
 type RefereeReport struct {
 	Address   string `json:"address"`
 	Reachable bool   `json:"reachable"`
-	Holder    int    `json:"holder"` // Holder is the node that may go on alone by the referee's last answer, or 0 if none may.
-	// Floor is the generation number at or below which the referee lets no node go on alone, according to its last answer.
+	// Holder is the node of a two-node cluster that may serve without the other, or 0 if neither may. That is the last answer of the referee, the
+	// third process that decides it.
+	Holder int `json:"holder"`
+	// Floor comes from the last answer of the referee, the third process that may permit one of two nodes to serve without the other. Memberships
+	// of the cluster are numbered, and the referee permits that for none whose number is Floor or lower.
 	Floor uint64 `json:"-"`
 }
 

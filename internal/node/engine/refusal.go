@@ -62,9 +62,9 @@ func (e *Engine) refuseBy(s coordinator.Status) {
 	}
 }
 
-// refusalOf returns the error for clients of a node with status s and no read lease, or nil if they should wait because the lease
-// is expected soon. With a referee, the clients of two nodes that have lost each other wait: one node may soon get the grant, and
-// the other then learns that it may not serve.
+// refusalOf returns the error for clients of a node with status s that lacks permission to serve reads (its lease), or nil if they should wait
+// because the lease is expected soon. referee says that a third process decides which of two nodes goes on alone when they lose each other. Their
+// clients then wait: one node may soon be chosen, and the other then learns that it may not serve.
 func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 	switch s.Status {
 	case mtm.StatusOnline:
@@ -77,7 +77,9 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 			s.Generation.Configured.Minus(s.Connected)))
 	case mtm.StatusRecovery:
 		if s.Donor == 0 && !s.Dropped && s.Generation.Members.Has(s.ID) && s.Connected.IsMajorityOf(s.Generation.Configured) {
-			return nil // The node is only switching generations, and needs no recovery from another node.
+			// The node is only adopting a new membership, and has no commits to fetch from another node. That is brief, so
+			// clients wait and get no error.
+			return nil
 		}
 	}
 	if s.Dropped {

@@ -34,7 +34,9 @@ type Restored struct {
 	ledger    *Ledger
 	users     *Users
 	abilities *abilities
-	presumed  []mtm.GID // presumed lists the transactions that startup treats as committed although the journal has no decision for them.
+	// presumed lists the transactions that startup treats as committed although the journal has no decision for them: they are no longer prepared,
+	// and an abort would have been journaled before the rollback.
+	presumed []mtm.GID
 
 	from Startup
 	// elsewhere has the database of each transaction that was found prepared at startup in a database other than the main (home) one.

@@ -19,8 +19,10 @@ type Journal interface {
 }
 
 // Start detects prepared transactions that were ended by hand while no mtmd ran. It compares the journal of node self with prepared, the
-// transactions that PostgreSQL holds, and with ends, the COMMIT and ROLLBACK PREPARED records that the slot has not confirmed. The state machine
-// must treat held as prepared. It will treat presumed as committed, although the journal has no decision for them.
+// transactions that PostgreSQL holds, and with ends, the COMMIT and ROLLBACK PREPARED records that the slot has not confirmed.
+//
+// held is prepared plus the undecided transactions that were ended by hand; the state machine must treat them all as prepared. presumed are those
+// that it will take for committed, because they are no longer prepared, and an abort would have been journaled before the rollback.
 func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, ends []mtm.Ended) (held, presumed []mtm.GID, err error) {
 	var stored []mtm.Ended
 	text, err := l.state.Get(unaskedKey)
@@ -38,14 +40,16 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 		switch {
 		case e.User:
 			if e.Commit && (there || standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted) {
-				// A user's prepared transaction was committed by hand. The cluster cannot have ordered that, since the transaction that
-				// replicates the user's PREPARE TRANSACTION was not committed before it.
+				// A user's prepared transaction was committed by hand. The cluster orders such a commit only after mtmd's own transaction e.GID,
+				// which records the user's PREPARE TRANSACTION on all nodes, has committed. But that one is still prepared, unknown or aborted.
 				l.reportContradiction(e)
 			}
-		// The transaction is prepared now, so this COMMIT or ROLLBACK PREPARED in the WAL belongs to an earlier attempt, and is ignored.
+		// The transaction is prepared now. mtmd may roll back another node's transaction and apply it again under the same GID, so this record in
+		// the WAL ended an earlier such try, and is ignored.
 		case there:
 		case e.Commit && standing == coordinator.StandingUnheard && e.GID.Origin == self:
-			// The journal does not know this commit. It is reported as made by hand only if decoding shows that it has replicated changes.
+			// This node's own transaction was committed, and the journal has no record of it. That is normal if it changed nothing replicated, so
+			// it is reported as committed by hand only if decoding shows such changes.
 			l.suspects[e.GID] = true
 		case e.Commit && (standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted),
 			!e.Commit && standing == coordinator.StandingCommitted:
@@ -56,8 +60,9 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 			l.ends.put(e.GID, e)
 			l.unasked = append(l.unasked, e)
 		case e.Commit:
-			// Record the commit as one that mtmd ordered. It may have replicated a user's PREPARE TRANSACTION, which the slot may deliver again. The
-			// resulting order to abort must then have no effect.
+			// Record this COMMIT PREPARED as one that mtmd ordered. Its transaction may have replicated a user's PREPARE TRANSACTION, which
+			// the slot may deliver again. The state machine orders a rollback of any decoded transaction that it no longer knows, and that
+			// must then have no effect.
 			l.ordered.put(e.GID, true)
 		}
 	}

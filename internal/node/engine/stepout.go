@@ -11,21 +11,22 @@ import (
 
 // This file takes a running node out of the set of committing nodes (its generation) for planned work, such as mtmctl drain, and brings it back.
 
-// maxLull is the longest pause in commits before a planned change of generation.
+// maxLull is the longest that new commits are held back before a planned change of the cluster's membership, while the running ones end, so
+// that the change aborts none.
 const maxLull = 2 * time.Second
 
 // lull returns the longest pause in commits before a planned generation change, in milliseconds (coordinator.Config.Lull). It is at most a
 // quarter of the permit timeout, so that the paused commits do not time out.
 func (e *Engine) lull() uint64 { return millis(min(maxLull, e.cfg.PermitTimeout/4)) }
 
-// StepOut makes the node leave its generation as soon as that aborts no commit, or after patience at the latest. It does not block: Status().Out
-// shows when the node has left.
+// StepOut makes the node stop taking part in commits. A change of membership can abort the commits in flight, so the node first waits until the
+// members have paused theirs, for patience at most. StepOut does not block: Status().Out shows when the node has left.
 func (e *Engine) StepOut(patience time.Duration) {
 	e.mail.post(coordinator.StepOut{Patience: millis(max(patience, 0))})
 }
 
-// Disconnect closes the links of a node that has left its generation by StepOut. While connected, the node would keep a Paxos acceptance of every
-// commit of the other nodes.
+// Disconnect closes the links of a node that has stopped taking part in commits (StepOut). While connected, it would still be a Paxos acceptor for
+// the other nodes' commits. Those records would pile up, because only a node that takes part in commits discards them.
 func (e *Engine) Disconnect() {
 	if m := e.current.Load(); m != nil {
 		m.absence.set(m.Queue, &m.absence.drained, errors.New("the node is drained"))
@@ -56,8 +57,8 @@ func (a *absence) set(q *dmq.Queue, reason *error, why error) {
 	}
 }
 
-// setUnable sets or clears one reason, a field of m.absence, for keeping the node's links closed. While PostgreSQL or the disk is a reason, it
-// also keeps the node from asking the referee to go on alone.
+// setUnable sets or clears one reason, a field of m.absence, for keeping the node's links closed. While PostgreSQL or the disk is a reason, this
+// node cannot serve. In a two-node cluster it then does not ask the tie-breaker (the referee) for permission to go on without its peer.
 func (m *Member) setUnable(reason *error, why error) {
 	a := &m.absence
 	a.mu.Lock()

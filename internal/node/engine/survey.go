@@ -15,7 +15,8 @@ const SealedDetail = "mtmctl force-quorum was begun on this node. If it was inte
 // SupersededDetail is the error detail for a node that mtmctl force-quorum has left out of the cluster.
 const SupersededDetail = DroppedDetail + " mtmctl force-quorum left it out, so it may hold commits that the cluster lacks."
 
-// surveyQuestion asks the event loop for the node's state for a forced quorum, which the loop reads from the state machine between two steps.
+// surveyQuestion asks the event loop for the state that mtmctl force-quorum needs from this node in order to let a minority continue without the
+// lost nodes. The loop owns the state machine, and reads the answer from it between two events.
 type surveyQuestion struct {
 	coordinator.Event
 	gids   []mtm.GID
@@ -67,7 +68,9 @@ func (e *Engine) Survey(ctx context.Context, gids []mtm.GID) (coordinator.Surviv
 			s.Evidence[gid] = coordinator.Evidence{Outcome: coordinator.OutcomeAborted, Finished: true}
 		}
 	}
-	shown := e.Status() // The published status, which the rest of the daemon uses, lags a little behind the state machine's.
+	// Report that the node serves clients only if Engine.Status says so too. The rest of the daemon goes by that copy, which lags a little
+	// behind the state machine.
+	shown := e.Status()
 	s.Serves = s.Serves && shown.Status == mtm.StatusOnline && shown.Generation == s.State.Gen
 	return s, nil
 }

@@ -24,7 +24,8 @@ var taskUpgrade = retry.Task{
 	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
 }
 
-// run calls attempt until the schema upgrade succeeds, and then admits clients. Attempts alternate with recovery, which may need the new schema.
+// run calls attempt until the upgrade of the SQL schema mtm succeeds, and then admits clients. Each attempt runs between two of the missed commits
+// that the node is replaying: the replay may need the new schema, but would kill an upgrade whose locks block it.
 func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *logrep.Recoverer, log *slog.Logger) error {
 	defer taskUpgrade.Succeeded(log)
 	for {
@@ -38,7 +39,9 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(localpg.Retry): // A fixed pause gives recovery its turn. The pause of retry.Pause could be close to zero.
+		// An attempt to upgrade the schema suspends the replay of missed commits, so leave the replay a fixed time to run. The jittered pause of
+		// retry.Pause could be close to zero.
+		case <-time.After(localpg.Retry):
 		}
 	}
 }

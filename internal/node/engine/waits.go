@@ -27,12 +27,14 @@ func (g *gate) waitsFor(c *commit) string {
 	return nextStepByPhase[c.reached]
 }
 
-// openCommitLimit is how long the local COMMIT of a held-open (unprepared) transaction may keep this node's other commits waiting. That COMMIT
-// runs the queries of WITH HOLD cursors, and the node precommits none of its other transactions meanwhile.
+// openCommitLimit is how long the COMMIT of a transaction that cannot be prepared, and so stays open in its session while the cluster decides it,
+// may keep this node's other commits waiting. They wait because they may have seen its rows, and must be decided after it. That COMMIT can be slow,
+// since it runs the queries of WITH HOLD cursors.
 const openCommitLimit = 5 * time.Second
 
-// limitOpenCommit watches the local COMMIT of the held-open transaction gid, and has it cancelled once it has kept another commit waiting for
-// openCommitLimit. The transaction's replicated rows are committed all the same.
+// limitOpenCommit watches the COMMIT of gid, a transaction that cannot be prepared and so stayed open in its session while the cluster decided it.
+// It has the COMMIT cancelled once that has kept another commit waiting for openCommitLimit. The replicated rows are committed all the same,
+// because this node then applies them again from its journal.
 func (g *gate) limitOpenCommit(gid mtm.GID) {
 	h := &g.holds
 	time.AfterFunc(time.Second, func() {
@@ -74,7 +76,8 @@ func (h *holds) stuck() error {
 	return nil
 }
 
-// othersWait reports whether a commit other than gid was decoded more than openCommitLimit ago, and this node has not accepted it yet.
+// othersWait reports whether a commit other than gid was decoded more than openCommitLimit ago, and this node has still not proposed to commit it.
+// The slow COMMIT of gid is then taken to be holding it up, and is cancelled.
 func (g *gate) othersWait(gid mtm.GID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

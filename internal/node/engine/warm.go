@@ -15,12 +15,14 @@ import (
 	"mtm/internal/node/localpg"
 )
 
-// When decoding of a further database starts, it must read the WAL from the restart_lsn of the home database's slot, which one open transaction
-// can hold back without bound. PostgreSQL has no way to begin later. So while that position is far behind, the databases with recent commits are
-// decoded continuously.
+// Only the cluster's main database has a permanent replication slot. Any other database is decoded on demand, from a copy of that slot, and so must
+// first read the WAL from its restart_lsn, which one open transaction can hold back without bound. PostgreSQL has no way to begin later. So while
+// that position is far behind, the decoding of recently written databases is kept running, and their next commit is spared that read.
 
 const (
-	warmFor   = time.Hour // warmFor is how long after its last commit through this node a database counts as recently written.
+	// warmFor is how long after a database's last commit through this node its logical decoding may be kept running, so that its next commit need
+	// not wait for old WAL to be read.
+	warmFor   = time.Hour
 	warmEvery = time.Second
 )
 
@@ -48,7 +50,8 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, slotLagSQL).Scan(&far, &inTheWay) }); err != nil {
 			taskWarm.Failed(log, err)
 		}
-		// Go from oldest to newest, so that the most recently written database is the last whose decoding is evicted.
+		// Only a few idle databases may keep their logical decoding running, and the least recently used is stopped first. So touch them from
+		// oldest to newest, which keeps the most recently written one longest.
 		for _, d := range slices.Backward(o.committedLately()) {
 			if inTheWay {
 				d.capturing.StopIfUnused()
@@ -69,8 +72,8 @@ func (o *others) committedLately() []*drivers {
 	return all[:min(len(all), spareDrivers)]
 }
 
-// stopKeepingWarm stops the precautionary decoding of d's database (see keepWarm), by forgetting that it was recently written. The database's next
-// commit turns it on again.
+// stopKeepingWarm forgets that d's database was recently written, so that its logical decoding is no longer kept running just to make its next
+// commit start faster (keepWarm). That next commit turns this on again.
 func (o *others) stopKeepingWarm(d *drivers) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

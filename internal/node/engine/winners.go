@@ -96,7 +96,8 @@ func (e *Engine) CommitsWith(node mtm.NodeID) bool {
 type activity struct {
 	mu    sync.Mutex
 	users int
-	// advisory counts the callers that wait for a session to release its advisory locks. While there are any, each poll reads pg_locks too.
+	// advisory counts the callers that wait for a session to release its advisory locks. While there are any, the periodic query of
+	// pg_stat_activity reads pg_locks too.
 	advisory int
 	conn     *pgx.Conn
 	readAt   time.Time
@@ -106,7 +107,8 @@ type activity struct {
 
 type sessionActivity struct {
 	began int64 // began is the start of the session's transaction in microseconds since 1970, or 0 if it is in none.
-	// advisory is true if the session holds or awaits an advisory lock. It is filled in only while somebody waits for a holder of such locks.
+	// advisory is true if the session holds or awaits an advisory lock. It is filled in only while a transaction that has lost a conflict over an
+	// advisory lock waits for the winner to release it, in order to retry.
 	advisory bool
 }
 
@@ -122,7 +124,9 @@ func (a *activity) use(advisory bool) (done func()) {
 	defer a.mu.Unlock()
 	a.users++
 	a.advisory += locks
-	a.readAt = time.Time{} // Invalidate the cached result, which may have been read without pg_locks.
+	// Discard the cached rows of pg_stat_activity. They may have been read without pg_locks, and would then wrongly tell a new caller that the
+	// advisory lock that it waits for is released.
+	a.readAt = time.Time{}
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
