@@ -119,20 +119,41 @@ func (w *writtenNames) addDDL(message []byte) {
 	}
 }
 
-// addComputed records the types of the values that a DDL statement has computed, from a message with payload.PrefixRows or PrefixMissing.
+// computedColumn is a column whose values a DDL statement has computed on this node.
+type computedColumn struct{ Type uint32 }
+
+// addComputed records what the values that a DDL statement has computed may name, from a message with payload.PrefixRows or PrefixMissing.
 func (w *writtenNames) addComputed(message []byte) {
 	var m struct {
-		Head struct{ Columns, Generated []struct{ Type uint32 } }
+		Head struct{ Columns, Generated []computedColumn }
 		Type uint32
 	}
 	if json.Unmarshal(message, &m) != nil {
 		// No check for renamed types is needed: the other nodes cannot parse this message either, so they never store the column values in it.
 		return
 	}
-	for _, c := range slices.Concat(m.Head.Columns, m.Head.Generated) {
-		w.addType(c.Type)
-	}
 	w.addType(m.Type)
+	columns := slices.Concat(m.Head.Columns, m.Head.Generated)
+	var values struct{ Rows, Generated [][]string }
+	isAlias := func(c computedColumn) bool { return slices.Contains(objectAliases, c.Type) }
+	read := slices.ContainsFunc(columns, isAlias) && json.Unmarshal(message, &values) == nil
+	for _, c := range columns {
+		if !read || !isAlias(c) { // by its type alone, a regclass column would conflict with every concurrent DROP
+			w.addType(c.Type)
+		}
+	}
+	for _, part := range []struct {
+		columns []computedColumn
+		rows    [][]string
+	}{{m.Head.Columns, values.Rows}, {m.Head.Generated, values.Generated}} {
+		for _, row := range part.rows {
+			for i, value := range row[:min(len(row), len(part.columns))] {
+				if isAlias(part.columns[i]) {
+					w.words.add([]byte(value))
+				}
+			}
+		}
+	}
 }
 
 // addReport records the OIDs on which the objects that a DDL statement has created or altered depend, so that a concurrent drop of one is detected.
