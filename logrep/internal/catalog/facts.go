@@ -101,7 +101,7 @@ type IndexEquality struct {
 type CheckKind int
 
 const (
-	checksNone CheckKind = iota
+	_ CheckKind = iota // The zero value means that the table has no CHECK constraint.
 	// ChecksImmutable means that a table's CHECK constraints depend only on the row. A row that passed them on its own node fails here only if the
 	// nodes' definitions differ.
 	ChecksImmutable

@@ -41,9 +41,9 @@ type outcome struct {
 type verdict uint8
 
 const (
-	// ended means that the transaction has been committed or, if the outcome has an error, rolled back. The caller must send the client the
+	// The zero verdict means that the transaction has been committed or, if the outcome has an error, rolled back. The caller must send the client the
 	// CommandComplete or that error.
-	ended verdict = iota
+	_ verdict = iota
 	// forward means that the block is still open and needs no other node, so the caller must forward the client's COMMIT.
 	forward
 	// skipped means that the COMMIT was not carried out, because the client's Parse or Bind of it has failed. The client has that error, and its
