@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -138,8 +139,8 @@ func TestTheCommitChoosesWhereANewMachineBegins(t *testing.T) {
 		}
 		require.Equal(t, first("a"), first("a"))
 		reached := map[string]bool{}
-		for i := range 100 {
-			for _, name := range first(fmt.Sprint("commit ", i)) {
+		for i := range 200 { // real commits are hashes; similar texts would choose similar places
+			for _, name := range first(fmt.Sprintf("%x", sha256.Sum256([]byte{byte(i)}))) {
 				reached[name] = true
 			}
 		}
