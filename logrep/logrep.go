@@ -43,7 +43,7 @@ type FinishSink apply.FinishSink
 // RecoverSink is told how far this node has durably caught up on missed transactions, and which client sessions block that work.
 type RecoverSink recovery.RecoverSink
 
-// Estate is the startup state: what the daemon's previous process left in PostgreSQL.
+// Estate is what the daemon finds in PostgreSQL at startup, such as transactions that are still prepared, and how far the node had caught up.
 type Estate recovery.Estate
 
 // Sink receives the results of normal replication: decoded local transactions, prepared remote ones, and completed commits and rollbacks.
@@ -117,8 +117,8 @@ func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
 	return pgpool.Open(context.Background(), pgpool.Foreign, conf, connect)
 }
 
-// InTurn wraps dial so that its connections call turn, which may block, before they send the Terminate message that ends their PostgreSQL process.
-// The caller can thus control when backends exit. Connections that use TLS do not call turn.
+// InTurn wraps dial so that its connections call turn, which may block, before they send Terminate. A stopping node can thus stagger its backends'
+// exits, which would stall the machine if they came at once. Connections that use TLS do not call turn.
 func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc { return pgpool.InTurn(dial, turn) }
 
 // HideConnInfo removes the connection string, which may contain a password, from an error of pgx.ParseConfig.

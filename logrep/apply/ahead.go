@@ -33,7 +33,7 @@ const (
 	AheadAborted AheadOutcome = "aborted"
 	// AheadBlocked means that a worker stopped applying a still running remote transaction, because it waited too long for a lock.
 	AheadBlocked AheadOutcome = "blocked"
-	// AheadBlocking means that the rows of a still running remote transaction were rolled back, because another session needed one of their locks.
+	// AheadBlocking means that rows applied in advance were rolled back to free a lock for another session. They are applied again at COMMIT.
 	AheadBlocking AheadOutcome = "blocking"
 	// AheadCrowded means that no apply worker was free to apply a remote transaction's rows before its COMMIT.
 	AheadCrowded AheadOutcome = "crowded"
@@ -122,15 +122,15 @@ type earlyStart struct {
 	outcome AheadOutcome // outcome is why the rows applied before the transaction's commit are being rolled back, or empty if they are not.
 }
 
-// Ahead begins to apply the rows of a transaction that still runs on its origin. The caller reports the growth of the spill file to the returned
-// Follower. Ahead returns nil if the node is already applying too many such transactions.
+// Ahead begins to apply a large transaction that still runs on another node, from the file that receives its changes. The caller reports the file's
+// growth to the returned Follower, which applies the new rows. Ahead returns nil if too many such transactions are being applied.
 func (a *Applier) Ahead(g Growing) mtm.Follower {
 	e := &earlyStart{Growing: g, applier: a, tables: a.cfg.Catalog.Current(), wake: make(chan struct{}, 1), released: make(chan struct{})}
 	a.mu.Lock()
 	room := len(a.ahead.open) < min(maxAhead, a.maxWorkers()/4)
 	if room {
 		a.ahead.begun++
-		// The placeholder GID has generation 0, which no real transaction's cluster-wide name has, so the two cannot collide.
+		// The transaction gets its cluster-wide name (GID) only at COMMIT, so make one up. Gen stays 0, which no real GID has.
 		e.early.GID = mtm.GID{Origin: g.Origin, Seq: a.ahead.begun}
 		e.early.Payload = mtm.Payload{Spill: g.Spill, Flags: mtm.PayloadEarly}
 		a.ahead.open = append(a.ahead.open, e)
@@ -216,19 +216,19 @@ func (a *Applier) adopt(job *applyJob) bool {
 	a.blocked--
 	job.started = time.Now()
 	job.probe = job.started.Add(a.cfg.Grace)
-	// The worker now applies a committing transaction (job). From here on, its lock conflicts are decided like those of any such transaction,
-	// whereas until now it lost them all.
+	// While the transaction still ran on its own node, this worker gave way in every lock conflict. Now that the transaction (job) is committing,
+	// register it, so that it can win conflicts too.
 	a.running[e.worker] = job
 	e.alert()
 	await.Signal(a.look)
 	return true
 }
 
-// obstacle returns why a remote transaction that is now to be prepared (job) must be applied again from its first row, or "" if the worker can
-// continue after the rows that it applied while the transaction was still running (e). The caller holds Applier.mu.
+// obstacle returns why the rows that were applied in advance (e), to speed up a large remote transaction's commit, cannot be kept now that it is to
+// be prepared (job), or "" if they can. The caller holds Applier.mu.
 //
-// A transaction is submitted for preparing only after all DDL that it may have seen has finished on this node. So if no DDL has ended since the first
-// of those rows, they were applied to the table definitions that they were written for.
+// All DDL that preceded the transaction on its own node has finished here by now. So if none has ended since the first row was applied, the tables
+// had the same definitions here as there.
 func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	a := e.applier
 	switch {

@@ -48,8 +48,8 @@ func (a *Applier) watchAhead(ctx context.Context) error {
 	}
 }
 
-// round checks once each remote transaction that is applied before its commit, and reports whether there are any. If their
-// lock waits cannot be read, it rolls them back.
+// round rolls back the rows applied in advance for still running remote transactions if they block a session, wait too long for a lock or are
+// outdated, or if lock waits cannot be read. It reports whether any such transaction exists, so that polling must go on.
 func (w *aheadWatcher) round(ctx context.Context) bool {
 	running, some := w.unadopted()
 	if len(running) == 0 {

@@ -145,7 +145,7 @@ func (a *Applier) release(e *earlyStart, outcome AheadOutcome) {
 	a.mu.Lock()
 	a.ahead.open = slices.DeleteFunc(a.ahead.open, func(other *earlyStart) bool { return other == e })
 	a.mu.Unlock()
-	e.early.Cancelled.Store(true) // Nobody reads the origin's savepoint rollbacks any more, so stop RolledBack from collecting them.
+	e.early.Cancelled.Store(true) // No more rows are applied in advance, so stop queuing savepoint rollbacks for the worker.
 	close(e.released)
 	e.Done(outcome)
 }
@@ -157,7 +157,9 @@ type earlySource struct {
 	stop <-chan struct{}
 	rows *payload.PrefixReader
 
-	started bool // started is set once the first message of the remote transaction has been read from the file.
+	// started is set once a message of the remote transaction has been read. From then on, one that cannot be applied in advance makes the worker
+	// wait instead of fail.
+	started bool
 	// caughtUp is set once no more rows of the running remote transaction have arrived for a while, and Next has returned ErrPaused to make its
 	// caller write the rows collected in memory to PostgreSQL. The next row clears it.
 	caughtUp bool

@@ -27,8 +27,8 @@ func (a *Applier) abandon(ctx context.Context, job *applyJob, frozen *executor.F
 	return frozen
 }
 
-// reap rolls back whatever a frozen backend has prepared for gid, or prepares later: a resumed backend completes a PREPARE TRANSACTION that it has
-// begun. gid is not applied again until the backend is gone, so this node cannot have voted for what reap rolls back.
+// reap rolls back whatever a suspended backend (as by SIGSTOP) has prepared for gid, or prepares when it resumes. That is safe: gid is not applied
+// again until the backend is gone, so this node cannot have told other nodes that gid is prepared.
 func (a *Applier) reap(ctx context.Context, database mtm.DatabaseID, gid mtm.GID, frozen *executor.FrozenError) {
 	for n := 1; ; n++ {
 		err := a.rollBackAbandoned(ctx, database, gid, frozen.PID)

@@ -28,7 +28,7 @@ type Contest struct {
 	Busy    time.Duration // Busy is how long the session's current statement has run, or 0 if it runs none.
 
 	Waits     bool // Waits is set if the blocking session is itself waiting for a lock.
-	TableLock bool // TableLock is set if the conflict is over a table, which the session holds or awaits in a mode that DML does not take.
+	TableLock bool // TableLock is set if the session holds or awaits a table lock that DML does not take, which favors it in the conflict.
 	Advisory  bool // Advisory is set if the conflict is over an advisory lock.
 }
 
@@ -61,10 +61,9 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	await.Signal(a.look)
 }
 
-// spares handles a remote transaction (job) that waits for a client session's lock. It returns false if the caller must abort the
-// client's transaction, and true if nothing is left to do: the wait has ended, or the function that decides conflicts (the arbiter) has
-// failed the remote transaction or lets it wait. If an advisory lock blocks a transaction that may be committed elsewhere, spares
-// terminates the session and returns true.
+// spares handles a remote transaction (job) that waits for a client session's lock. It returns false if the caller must abort the client's
+// transaction. Otherwise the wait has ended or may go on, job was made to fail, or spares has terminated the session itself, which it does if an
+// advisory lock blocks a transaction that may be committed elsewhere.
 func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) (bool, error) {
 	if m.arbiter == nil && !job.insists {
 		return false, nil

@@ -80,8 +80,8 @@ func (a *Applier) Vacate(database mtm.DatabaseID) {
 	a.dismiss(func(w *applyWorker) bool { return w.database == database })
 }
 
-// arrange fails if job's database currently accepts no transactions. If job creates, renames or drops a database, arrange first does the part that
-// cannot run inside a transaction. The caller must call done after it has tried to apply the job.
+// arrange fails if job's database is being dropped. If job creates, renames or drops a database, arrange does the work that cannot run in a
+// transaction, such as copying the template. The caller must call done after it has tried to apply the job.
 func (a *Applier) arrange(ctx context.Context, job *applyJob) (done func(), err error) {
 	if a.cfg.Databases == nil {
 		return func() {}, nil

@@ -12,15 +12,15 @@ import (
 
 const namingPoll = 20 * time.Millisecond
 
-// conclude reports whether a remote transaction (job) was prepared. If it has DDL, conclude first waits for local transactions whose rows refer by
-// name, as regclass or enum values do, to an object that the DDL renames or drops, since other nodes must apply those rows first (see
-// catalog.Naming). It reports that wait like a lock wait.
+// conclude tells the commit protocol whether a remote transaction (job) was prepared. If it has DDL, conclude first waits for local transactions
+// whose regclass or enum values name an object that it renames or drops, since other nodes must apply those rows first (see catalog.Naming). The
+// protocol is told of that wait as of any lock conflict between two committing transactions.
 func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, err error) {
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
 		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
-				// The remote DDL transaction was aborted while it waited. It is prepared here already, but needs no cleanup: each abort is
-				// followed by a ROLLBACK PREPARED.
+				// The prepared DDL was aborted while it waited for local transactions whose rows name its objects. It needs no cleanup here, because
+				// each abort is followed by a ROLLBACK PREPARED.
 				return executor.ErrCancelled
 			}
 			a.sink.Blocked(job.GID, writer)

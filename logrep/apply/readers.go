@@ -5,22 +5,22 @@ import (
 	"mtm/logrep/internal/executor"
 )
 
-// ReaderSink is an ApplySink that also wants to know if a transaction was prepared while its database had no readers that bypass the
-// gateway, such as direct connections.
+// ReaderSink is an ApplySink that is also told if nobody was connected directly to PostgreSQL when a remote transaction was prepared. If no client
+// can see stale data here, the commit need not wait for this node's COMMIT PREPARED.
 type ReaderSink interface {
 	// Idle reports whether no client is reading through mtm's proxy (the gateway). A commit need not wait for COMMIT PREPARED on a node without
 	// readers, so if Idle is true, the Applier checks for readers that are connected directly to PostgreSQL too.
 	Idle() bool
 	// Proxied reports whether a PostgreSQL process serves a client of the gateway.
 	Proxied(pid int32) bool
-	// AppliedUnread is called instead of Applied if gid was prepared, and no session could read the database while bypassing mtm's proxy (the
-	// gateway). If the gateway has no readers either, the committing client then need not wait for this node's COMMIT PREPARED.
+	// AppliedUnread replaces Applied if gid was prepared while no client could query the database except through mtm's proxy. The proxy can delay
+	// queries until gid has committed here, so the committing client need not wait for that if the proxy is idle.
 	AppliedUnread(gid mtm.GID)
 }
 
-// readersOf returns the detector of sessions that bypass mtm's gateway to read the database which the remote changes p are for. Without any readers,
-// the client need not wait for this node's COMMIT PREPARED. The result is nil if the check is pointless: p has DDL, the gateway has readers, or the
-// sink does not use the answer. The caller holds a.mu.
+// readersOf returns the detector of direct connections to the database of the remote changes p. If no client can see stale data here, the commit need
+// not wait for this node's COMMIT PREPARED. The result is nil if it waits anyway: p has DDL, clients are reading through mtm's proxy, or a.sink is no
+// ReaderSink. The caller holds a.mu.
 func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 	sink, wants := a.sink.(ReaderSink)
 	if !wants || p.Has(mtm.PayloadDDL) || !sink.Idle() {

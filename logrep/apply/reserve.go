@@ -21,8 +21,8 @@ type Reservation struct {
 	owner   mtm.LockOwner
 	ageOf   func(wall uint64) uint64
 	orders  chan reserveOrder
-	// yield makes a replicated transaction pass the table locks that this node holds in advance for a client of another node, for example before DDL.
-	// The worker that holds them releases those of the client's last statement, and requests them again.
+	// yield is signaled when table locks held for another node's client, as before DDL, block a committing transaction that should go first. The
+	// worker then releases the locks of the client's last statement, and queues for them again behind that transaction.
 	yield chan struct{}
 	// payload is signaled when the changes of the transaction for which the tables are locked have arrived, so that the worker can apply them.
 	payload chan struct{}
@@ -31,12 +31,12 @@ type Reservation struct {
 	close   func()
 
 	// Applier.mu guards worker and the fields after it.
-	worker *applyWorker // worker holds the table locks in its session. It is nil until a worker is free.
+	worker *applyWorker // worker holds the remote transaction's table locks in its session. It is nil until a worker is free.
 	// gid is the cluster-wide name of the transaction for which the tables are locked. It is known only once that transaction begins to commit.
 	gid mtm.GID
 	job *applyJob // job applies the changes of the transaction for which the tables are locked. It is nil until they arrive.
-	// asked is when a client of another node last had this node lock tables for one of its statements. The request gives way to conflicting
-	// transactions that are older than this time, and to younger ones only during yieldToAllPeriod.
+	// asked is when another node's client last had tables locked here. Those locks are released and requested again if they block a committing
+	// transaction that is older than this time, or any during the first yieldToAllPeriod.
 	asked  time.Time
 	passes map[mtm.GID]int
 }
@@ -55,13 +55,14 @@ const (
 	// yieldToAllPeriod is how long a table lock that was just requested for a remote client gives way to every replicated transaction that it blocks.
 	// After that it gives way only to older transactions, so that writers cannot starve it.
 	yieldToAllPeriod = 250 * time.Millisecond
-	// maxPasses bounds how often this node releases and retakes the table locks that it holds for the last statement of another node's client, to
-	// unblock the same replicated transaction. That never helps if the transaction waits for the locks of an earlier statement, which are kept.
+	// maxPasses bounds how often table locks taken for the last statement of another node's client, such as DDL, are released and retaken to unblock
+	// one committing transaction. That transaction then fails, since it may be waiting for an earlier statement's locks, which are kept.
 	maxPasses = 16
 )
 
-// Reserve begins to hold table locks in the main database for the remote client session owner. The caller must Close the reservation. Reserve fails
-// if half of the workers already hold one. ageOf converts a local start time, in microseconds since 1970, to a transaction age.
+// Reserve assigns a worker to hold table locks in the main database for owner, a client of another node, which requests them with Lock. The caller
+// must Close the result. Reserve fails if half of the workers are so assigned. ageOf converts a local time, in microseconds since 1970, to the
+// timestamp that ranks transactions in conflicts.
 func (a *Applier) Reserve(owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
 	return a.ReserveIn(mtm.HomeDatabase, owner, ageOf)
 }
@@ -84,7 +85,7 @@ func (a *Applier) ReserveIn(database mtm.DatabaseID, owner mtm.LockOwner, ageOf 
 	return r, nil
 }
 
-// Reservations maps each PostgreSQL process that holds or awaits reserved table locks to the remote client session on whose behalf it does so.
+// Reservations maps each PostgreSQL process that takes table locks here for a client of another node, as before DDL, to that client's session.
 func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -97,11 +98,11 @@ func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 	return owners
 }
 
-// Lock locks tables on this node for one statement, numbered step, of a transaction on another node. It first releases the locks of that step and all
-// later ones, since the caller reuses the numbers of statements that were undone. It fails with 55P03 if nowait is set and a lock is not available,
-// or with 40P01 on a deadlock. A nil result does not guarantee the locks: ctx or the reservation may have ended, or a table may be missing.
+// Lock locks tables here for statement number step of another node's transaction, after releasing the locks of that and later statements, which were
+// undone. It fails with 55P03 if nowait is set and a lock is not available, or with 40P01 on a deadlock. It returns nil without the locks if ctx or r
+// has ended or a table is missing. That is safe, because the changes take their own locks when they are applied.
 func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
-	if nowait { // The same transaction's rows may be applied here already, and their locks must not make NOWAIT fail.
+	if nowait { // Roll back rows applied ahead of their COMMIT: they may be this transaction's own, and their locks would make NOWAIT fail.
 		r.applier.abortEarlyStarts()
 	}
 	o := reserveOrder{step: step, tables: tables, nowait: nowait, withdrawn: ctx.Done(), done: make(chan *mtm.Error, 1)}
@@ -122,8 +123,8 @@ func (r *Reservation) Bind(gid mtm.GID) {
 	r.gid = gid
 }
 
-// Close releases the table locks that this node holds for a transaction of another node. If that transaction's changes are already being applied
-// under them, they stay until it commits or rolls back. Close does not block.
+// Close releases the table locks that this node took in advance for another node's transaction, as before DDL. If the session that holds them is
+// already applying that transaction, they stay until it commits or rolls back. Close does not block.
 func (r *Reservation) Close() { r.close() }
 
 // handOver passes job to the worker that holds table locks for its transaction, and reports whether there is such a worker. The caller holds a.mu.
@@ -134,7 +135,7 @@ func (a *Applier) handOver(job *applyJob) bool {
 			a.blocked--
 			job.started = time.Now()
 			job.probe = job.started.Add(a.cfg.Grace)
-			a.running[r.worker] = job // From here on, the lock monitor treats the worker's lock waits as conflicts of job.
+			a.running[r.worker] = job // If the worker now waits for a lock, job or the lock's holder may be aborted.
 			await.Signal(r.payload)
 			await.Signal(a.look)
 			return true
@@ -171,9 +172,9 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	return true
 }
 
-// letsPass reports whether the table locks that this node holds for the last statement of another node's client should be released for a moment, to
-// unblock the replicated transaction job, and counts each release. That statement has not run yet, since it waits for the same lock on job's own
-// node. Releasing is safe, because the client's changes take their locks again when they are applied. The caller holds Applier.mu.
+// letsPass reports whether to release for a moment the table locks that block the committing transaction job, and counts that against maxPasses. They
+// are held here for another node's client, whose statement needs them on all nodes, and so is itself waiting for job on job's node. Releasing is
+// safe, because the client's changes lock again when they are applied. The caller holds Applier.mu.
 func (r *Reservation) letsPass(job *applyJob) bool {
 	older := job.age < r.ageOf(uint64(r.asked.UnixMicro()))
 	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > yieldToAllPeriod {

@@ -29,7 +29,7 @@ const (
 	reserveDeadlocks = 20
 )
 
-// errYielded means that a LOCK TABLE on behalf of a remote client was cancelled, to let a replicated transaction that it blocked proceed.
+// errYielded means that a LOCK TABLE for another node's client was cancelled to unblock a replicated transaction, and is to be retried.
 var errYielded = errors.New("gave way to a replicated transaction")
 
 // hold makes worker w take and keep table locks for a transaction that is open on another node, until r ends. It returns the session to use next, and
@@ -94,7 +94,7 @@ func (a *Applier) attemptReserved(ctx context.Context, w *applyWorker, s *execut
 	return s, err
 }
 
-// beginReserved opens a transaction in s, or in a new session if s is lost.
+// beginReserved opens the transaction that will hold table locks for another node's client, in s, or in a new session if s is nil or broken.
 func (a *Applier) beginReserved(ctx context.Context, w *applyWorker, s *executor.Session) (*executor.Session, error) {
 	if s != nil {
 		if postgres.Run(ctx, s.Conn, "BEGIN") == nil {
@@ -141,8 +141,8 @@ func (h *reserver) runOrder(ctx context.Context, o reserveOrder) (*mtm.Error, er
 	return h.take(ctx, o)
 }
 
-// requeueLastStep releases the table locks taken for the remote client's last statement, so that PostgreSQL grants them to the waiting sessions, and
-// then requests them again.
+// requeueLastStep lets a committing transaction overtake the table locks taken here for the last statement of another node's client. It releases
+// them, so that PostgreSQL grants them to the waiters, and requests them again.
 func (h *reserver) requeueLastStep(ctx context.Context) error {
 	if len(h.steps) == 0 {
 		return nil
@@ -156,7 +156,8 @@ func (h *reserver) requeueLastStep(ctx context.Context) error {
 	return err
 }
 
-// dropFrom releases the table locks taken for the remote client's statements numbered step or higher, by rolling back to their first savepoint.
+// dropFrom releases the table locks taken in advance for another node's statements numbered step or higher, as when those were undone. Each
+// statement's locks have a savepoint, so it rolls back to the earliest.
 func (h *reserver) dropFrom(ctx context.Context, step int) error {
 	first := slices.IndexFunc(h.steps, func(o reserveOrder) bool { return o.step >= step })
 	if first < 0 {
@@ -204,8 +205,8 @@ func (h *reserver) inUse(o reserveOrder) string {
 	return fmt.Sprintf("A transaction on node %d holds a conflicting lock on %s.", h.applier.cfg.Node, what)
 }
 
-// wait runs the LOCK TABLE statements that a client of another node has requested (o). It cancels them if the client withdraws the request, its
-// transaction no longer needs any locks here, or they block a replicated transaction that is allowed to pass.
+// wait runs the LOCK TABLE statements that another node's client has requested (o), and cancels them if they are no longer wanted. If they block a
+// committing transaction that has priority, it cancels them with errYielded, and the caller retries.
 func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	done := make(chan error, 1)
 	go func() { done <- postgres.Run(ctx, h.session.Conn, o.sql()) }()
@@ -219,8 +220,8 @@ func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	case <-h.closed:
 	}
 	for {
-		// Repeat the cancel until the LOCK TABLE has returned. The statement may not have begun yet, or the goroutine that sends cancel
-		// signals (lockMonitor) may be busy.
+		// The remote client's LOCK TABLE is unwanted or must give way. Cancel it until it returns, since it may not have begun yet, or the goroutine
+		// that sends cancel signals may be busy.
 		_ = h.applier.CancelSession(h.session.Conn.PID())
 		select {
 		case <-done: //nolint:errcheck // the lock is given up, whatever the statement gave

@@ -12,9 +12,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// landing reports whether a ROLLBACK PREPARED that did not find its transaction should be retried. A local session may still be
-// completing PREPARE TRANSACTION, whose WAL is flushed and decoded just before the GID becomes visible. So rollbacks of this node's
-// own transactions get a few more tries.
+// landing reports whether a ROLLBACK PREPARED that did not find its transaction should be retried. PREPARE TRANSACTION flushes its WAL just before
+// the GID becomes visible, so mtm may decode and abort a local transaction before PostgreSQL can find it.
 func (w *finishWorker) landing(job finishJob) bool {
 	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
 }
@@ -22,8 +21,8 @@ func (w *finishWorker) landing(job finishJob) bool {
 // afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was
 // to be committed but was missing.
 //
-// A client's own two-phase transaction is prepared separately, and job may be the transaction that records it, or the client's decision about it, in
-// the table mtm.prepared. afterEnd then rolls it back if it stays unrecorded, or ends it as the client has decided.
+// job may have written to mtm.prepared, the table of clients' own two-phase transactions. If job was to list a client's transaction there but rolled
+// back, the client's is rolled back too. If job stored a client's COMMIT PREPARED or ROLLBACK PREPARED, that command is run now.
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
 	if job.missing {

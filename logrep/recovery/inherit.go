@@ -13,7 +13,7 @@ import (
 	"mtm/logrep/internal/slots"
 )
 
-// Estate is the startup state: what the daemon's previous process left in PostgreSQL.
+// Estate is what the daemon finds in PostgreSQL at startup and resumes from, such as prepared transactions, and how far the node had caught up.
 type Estate struct {
 	// Recovered is the position of the last missed transaction that this node has committed while catching up, or 0 if there is none.
 	Recovered uint64
@@ -109,8 +109,8 @@ func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *
 	}
 	found, err := postgres.ListPrepared(ctx, conn)
 	for _, gid := range found {
-		// Any transaction that mtm has left prepared may record a client's own two-phase transaction, or the client's decision about one, in the
-		// table mtm.prepared. Have that table checked when it ends, so that the client's transaction is then committed or rolled back if that is due.
+		// gid may have written to mtm.prepared, the table of clients' own two-phase transactions. Have that table checked when gid ends, so that a
+		// client's transaction is then finished if the client has decided it, or rolled back if it is not listed.
 		catalog.Announces(gid)
 	}
 	return err

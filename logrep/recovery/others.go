@@ -21,7 +21,7 @@ import (
 // they commit too. After a failure, settle finishes the prepared parts. Only DDL could make one database's part depend on another's, and a DDL
 // transaction is alone in its batch.
 
-// groupDatabases limits how many databases besides the main one a recovery batch may span, and how many sessions are kept open for them.
+// groupDatabases is the most databases, besides the main one, in one batch of missed transactions. It also bounds the sessions kept open for them.
 const groupDatabases = 16
 
 // part holds those transactions of a recovery batch that belong to one database.
@@ -60,8 +60,8 @@ func (all sessions) keep(parts []part) {
 	}
 }
 
-// groupLimit returns how many missed transactions may be committed as the next batch. The limit is lower if a database has a user's logical slot.
-// Updates of one row are not merged then, and each must step over all row versions that the batch has already left.
+// groupLimit returns how many missed transactions may be committed as one batch. The limit is lower if a user's logical slot must see every change:
+// repeated UPDATEs of a row then cannot be collapsed into the last, and each must step over the batch's earlier row versions.
 func (all sessions) groupLimit() int {
 	for _, s := range all {
 		if s.Feeds() {
@@ -73,13 +73,15 @@ func (all sessions) groupLimit() int {
 
 // attempt records how far one attempt to commit a recovery batch has come.
 type attempt struct {
-	session *executor.RecoverSession // session is the session that was used last, and so the one in which an error occurred.
+	// session is the last one that worked on the batch of missed transactions, and so the one to clean up after an error.
+	session *executor.RecoverSession
 	// gathered is set if the session that was used last buffered and merged the row changes, instead of applying them one by one.
 	gathered bool
 	rows     uint64
 }
 
-// commit applies and commits a recovery batch in all of its databases. On an error, the returned attempt names the session that failed.
+// commit applies a batch of missed transactions atomically: it prepares each other database's share, commits the main database's, which decides the
+// outcome, and then commits the others. On an error, a.session is the session that failed.
 func (r *Recoverer) commit(ctx context.Context, all sessions, group []executor.RecoverJob) (a attempt, err error) {
 	home, at := all[mtm.HomeDatabase], group[len(group)-1].At
 	own, others := split(group)

@@ -16,7 +16,7 @@ import (
 // isObjects reports whether s reads the catalog that lists large objects (rowdigest.ObjectsTable).
 func (s *Snapshot) isObjects() bool { return s.table.Schema+"."+s.table.Name == rowdigest.ObjectsTable }
 
-// takeObjects takes the snapshot, like Take, for the catalog that lists large objects, whose compared columns are fixed.
+// takeObjects takes the snapshot in which this node's list of large objects is compared with another node's, and returns the columns' names.
 func (s *Snapshot) takeObjects(ctx context.Context) (description string, err error) {
 	for i, c := range rowdigest.ObjectColumns {
 		s.table.Columns, s.values = append(s.table.Columns, pgoutput.Column{Name: c.Name, Key: i == 0}), append(s.values, c.Value)

@@ -35,7 +35,8 @@ type Fingerprint struct {
 type Reader interface {
 	// Digests returns a digest of the rows in each non-empty hash bucket.
 	Digests(ctx context.Context) (map[int32]string, error)
-	// Scan starts to list the fingerprints of the rows in buckets, ordered by Key and Row. Next returns them.
+	// Scan starts to list the hashes of each row in the given hash buckets, to find the rows that differ between nodes. Next returns them, ordered by
+	// the hash of the key and then of the whole row.
 	Scan(ctx context.Context, buckets []int32) error
 	// Next returns the next fingerprints of the list that Scan started, or none at its end.
 	Next(ctx context.Context) ([]Fingerprint, error)
@@ -49,7 +50,7 @@ type Snapshot struct {
 	name   string // name is the quoted name of the table.
 	table  pgoutput.Relation
 	values []string     // values has the SQL expression for each column, with the table aliased as t.
-	naming map[int]bool // naming has the indexes of the columns of regclass or a similar type, or of arrays of those.
+	naming map[int]bool // naming marks, by index, the regclass or similar columns and arrays, in which dropped objects' OIDs are not compared.
 	keyed  bool
 }
 
@@ -167,9 +168,9 @@ func (s *Snapshot) rows() rowdigest.Rows {
 	return r
 }
 
-// readAs returns a query that reads values from a user's table. Even planning it may run the functions of the table's indexes, so it runs as the role
-// that could have supplied them, usually the table's owner. from is the rest of the query after the select list, and calls the table t. values and
-// from must qualify all names, because the query may run under the search_path that those functions need.
+// readAs returns a query that reads values from a user's table. Even planning it may run index functions, so it runs as the ordinary role that owns
+// the table or those functions, if any. from is the rest of the query after the select list, and calls the table t. values and from must qualify all
+// names, because the query may run under the search_path that those functions need.
 func readAs(table string, values []string, from string) string {
 	texts := make([]string, len(values))
 	for i, v := range values {

@@ -71,7 +71,7 @@ func (w *writer) locked(ctx context.Context, table string, do func(context.Conte
 	ctx, cancel := context.WithTimeoutCause(ctx, holdLimit, errHeldTooLong)
 	defer cancel()
 	defer postgres.Interruptible(ctx, w.session.Conn)()
-	w.cfg.Catalog.Changed() // Clear the cached table facts, because a trigger or an index may have been added.
+	w.cfg.Catalog.Changed() // Forget cached table definitions, since DDL may have added a trigger or an index before the lock was granted.
 	if err = do(ctx); err == nil {
 		err = w.session.CommitMended()
 	}

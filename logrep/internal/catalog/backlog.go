@@ -17,13 +17,13 @@ type Backlog struct {
 	wanted chan struct{}
 }
 
-// Wanted returns a channel that is signaled whenever a large transaction needs a new measurement of the walsender's lag.
+// Wanted returns a channel that is signaled when a large transaction needs the walsender's lag measured, to decide whether to pause for it.
 func (b *Backlog) Wanted() chan struct{} {
 	b.once.Do(func() { b.wanted = make(chan struct{}, 1) })
 	return b.wanted
 }
 
-// SetBehind records whether the walsender has much WAL left to read.
+// SetBehind records whether the walsender has much WAL left to read. While it has, large transactions are throttled, since commits wait for it.
 func (b *Backlog) SetBehind(behind bool) { b.behind.Store(behind) }
 
 // Behind reports whether the walsender had much WAL left to read at the last measurement.
@@ -32,10 +32,10 @@ func (b *Backlog) Behind() bool { return b.behind.Load() }
 const (
 	paceAfter = 1 << 20  // paceAfter is how many bytes a transaction may write before it is throttled for a lagging walsender.
 	paceEvery = 64 << 10 // paceEvery is the number of bytes between two checks of the walsender's lag.
-	// paceRatio limits a large transaction's pause for the lagging walsender to this multiple of the time that it has worked since its last check.
+	// paceRatio caps a large transaction's pause, which lets a lagging walsender catch up, at this multiple of its work time since the last one.
 	paceRatio = 2
-	// A large transaction pauses while this node's walsender lags, in proportion to the time that it has worked. paceLeast is the pause allowed
-	// however short that time was, because writing rows that only go into a socket's buffer seems to take no time.
+	// A large transaction's pause, which lets a lagging walsender catch up, is capped in proportion to its work time. paceLeast is the lowest cap,
+	// because writing rows that only go into a socket's buffer seems to take no time.
 	paceLeast = 20 * time.Millisecond
 	// paceLimit is the longest that a large transaction pauses, for each paceEvery bytes that it writes, to let the walsender of mtm's logical slot
 	// catch up. Every local commit waits until that walsender has read all earlier WAL.
@@ -46,10 +46,10 @@ const (
 
 // Pacer throttles one large transaction while the walsender lags. The zero value is ready to use.
 type Pacer struct {
-	Hurried func() bool // Hurried, if not nil, is polled while the transaction is paused for the walsender. If it returns true, the pause ends early.
+	Hurried func() bool // Hurried, if not nil, ends a large transaction's pause for a lagging walsender by returning true, as when it is cancelled.
 
 	bytes int
-	since time.Time // since is when the last check of the walsender's lag ended.
+	since time.Time // since is when the transaction last checked the walsender's lag. The time worked since then caps its next pause.
 }
 
 // Step counts n more bytes of rows that a large transaction writes, and periodically sleeps while the walsender of mtm's logical slot lags,

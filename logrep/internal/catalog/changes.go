@@ -42,7 +42,7 @@ func (c *Changes) add(changes []mtm.CatalogChange) {
 	c.end.Add(uint64(len(changes)))
 }
 
-// Mark returns the position just after the newest catalog change, for a later call of Since.
+// Mark returns the current end of the log of catalog changes. Passed to Since later, it yields the changes made meanwhile.
 func (c *Changes) Mark() mtm.CatalogMark { return mtm.CatalogMark(c.end.Load()) }
 
 // Since returns the catalog changes after mark, and the mark for the next call. whole is false if some changes after mark are no longer known.

@@ -1,13 +1,14 @@
 package catalog
 
-// TableFacts describes what an apply worker must know about a local table in order to write and check its rows.
+// TableFacts is what an apply worker reads from this node's catalog about a table, to write replicated rows and enforce their constraints.
 type TableFacts struct {
 	ForeignKeys []*ForeignKey `json:"fks"`
 	Deferrable  bool          `json:"deferrable"` // Deferrable is set if the table has a deferrable unique or exclusion constraint.
 	Rights      Rights        `json:"rights"`
 	Calls       bool          `json:"calls"` // Calls is set if an index or generated column calls a user's function, which may read other rows.
 
-	Fires bool                  `json:"fires"` // Fires is set if the table has ENABLE ALWAYS or REPLICA triggers.
+	// Fires is set if the table has ENABLE ALWAYS or REPLICA triggers, so that its changes are not reordered.
+	Fires bool                  `json:"fires"`
 	Types map[string]ColumnType `json:"types"` // Types has the type of each column, by column name.
 
 	Key        []string `json:"key"`        // Key lists the columns of the replica identity's index, or else of the primary key, in index order.
@@ -20,17 +21,20 @@ type TableFacts struct {
 	Virtual bool `json:"virtual"`
 
 	// Equal tells, for each indexed column by name, which operator and casts let a WHERE clause use the column's index.
-	Equal   map[string]IndexEquality `json:"equal"`
-	Checks  CheckKind                `json:"checks"`
-	Replays bool                     `json:"replays"` // Replays is set if a user's trigger or rule would fire again during apply.
+	Equal  map[string]IndexEquality `json:"equal"`
+	Checks CheckKind                `json:"checks"`
+	// Replays is set if a user's trigger or rule would fire again during apply, and must be turned off.
+	Replays bool `json:"replays"`
 
-	// Derives is set if an index, a generated column or the partition key may depend on session settings.
+	// Derives is set if an index, a generated column or the partition key may depend on settings such as TimeZone. Replicated rows are then applied
+	// under the settings of the client that wrote them.
 	Derives bool           `json:"derives"`
 	Stored  map[string]int `json:"stored"` // Stored maps the name of each stored generated column to its attnum.
 	// Rechecks lists the table's deferrable exclusion constraints, in the syntax of SET CONSTRAINTS. If the table's indexes depend on session
 	// settings, the worker runs these deferred checks before the commit, under the settings with which the rows were written.
 	Rechecks string `json:"rechecks"`
-	// Aliases maps a column's name to the places in its values that hold regclass or another OID alias type.
+	// Aliases maps a column's name to where it has regclass or similar values: itself, array elements or composite fields. Such values need rewriting
+	// if their object is dropped, since OIDs differ between nodes.
 	Aliases map[string][]TypePath `json:"aliases"`
 }
 
@@ -43,8 +47,9 @@ type TypePath []int
 type Rights struct {
 	Role    uint32 `json:"role"` // Role is the role's OID on this node.
 	Name    string `json:"name"`
-	Granted string `json:"granted"` // Granted has the role's privileges on all rows of the table, as ACL letters.
-	Kept    bool   `json:"kept"`    // Kept is set if the node has a permanent runner (SECURITY DEFINER procedure) for the role.
+	Granted string `json:"granted"` // Granted has the role's privileges on the table as ACL letters, or none if row security restricts it.
+	// Kept is set if the SECURITY DEFINER procedure that runs statements as the role exists. Otherwise a worker creates it.
+	Kept bool `json:"kept"`
 	// Plain is set if the table uses no domain, and only functions written in C, so that planning a statement on it runs no user's code. Only then
 	// are prepared statements reused: such code could run DEALLOCATE on the statement being planned, which crashes PostgreSQL.
 	Plain bool `json:"plain"`
@@ -63,13 +68,14 @@ type ForeignKey struct {
 	Parent  string     `json:"parent"` // Parent is the quoted parent table, with ONLY unless it is partitioned, as in PostgreSQL's own check.
 	Columns []FKColumn `json:"columns"`
 
-	Table  string `json:"table"`  // Table is the quoted parent table, without ONLY.
-	Rights Rights `json:"rights"` // Rights names the role that controls the parent table.
-	Casts  bool   `json:"casts"`  // Casts is set if a referencing column has a user-defined type that differs from the parent column's.
+	Table  string `json:"table"`  // Table is the quoted name of the referenced table, without ONLY, so that it can be cast to regclass.
+	Rights Rights `json:"rights"` // Rights names the role as which the referenced table is read, usually its owner.
+	// Casts is set if a referencing column has a user-defined type other than the referenced column's, so that comparing them may run user code.
+	Casts bool `json:"casts"`
 
 	One, Many string `json:"-"` // One and Many are statements that lock the parents of one row and of many rows, and detect any missing parent.
-	Lock      string `json:"-"` // Lock is a statement that locks one row's parent, if that parent exists.
-	// LockMany is a statement that locks the rows to which many child rows refer by this foreign key. It ignores referenced rows that are missing.
+	Lock      string `json:"-"` // Lock is a statement that locks the row to which one replicated row refers, if it exists, against deletion.
+	// LockMany is a statement that locks the rows to which a batch of replicated rows refers, against deletion. It ignores missing ones.
 	LockMany string `json:"-"`
 }
 
@@ -102,11 +108,11 @@ type CheckKind int
 
 const (
 	_ CheckKind = iota // The zero value means that the table has no CHECK constraint.
-	// ChecksImmutable means that a table's CHECK constraints depend only on the row. A row that passed them on its own node fails here only if the
-	// nodes' definitions differ.
+	// ChecksImmutable means that a table's CHECK constraints depend only on the row. They stay enabled for replicated rows, which fail them only if
+	// the nodes' definitions differ.
 	ChecksImmutable
-	// ChecksUnstable means that a CHECK constraint is NOT VALID, or uses more than built-in immutable functions. It may thus reject a replicated row
-	// that its own node accepted.
+	// ChecksUnstable means that a CHECK constraint is NOT VALID, or uses more than built-in immutable functions. If it rejects a replicated row,
+	// which its own node accepted, the transaction is applied again without the table's checks.
 	ChecksUnstable
 	// ChecksVolatile means that a CHECK constraint calls a function that may write, so it must not run again for a replicated row.
 	ChecksVolatile

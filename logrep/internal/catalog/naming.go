@@ -11,8 +11,8 @@ import (
 // Naming keeps DDL that renames or drops an object from committing before a local transaction whose rows refer to that object, as regclass or enum
 // values do. Such values are replicated as names, so another node would otherwise resolve the name with its new meaning.
 //
-// Such a transaction calls Enter before it is checked against prepared DDL, and DDL calls Await after it is prepared. So at
-// least one of them sees the other.
+// Such a transaction registers (Enter) before it looks for prepared DDL, and DDL looks for such transactions (Await) after it is prepared. So either
+// the transaction fails with a conflict, or the DDL waits for it.
 type Naming struct {
 	mu       sync.Mutex
 	inFlight map[mtm.GID]Named
@@ -20,17 +20,16 @@ type Naming struct {
 	looks    uint64
 }
 
-// Named is a transaction in flight whose rows contain the names of objects, such as regclass or enum values.
+// Named is a committing transaction whose regclass or enum values name objects. DDL that renames or drops those objects must wait for it.
 type Named interface {
 	// Outdated reports whether a currently prepared DDL transaction may rename or drop an object to which this transaction's rows refer, as regclass
 	// or enum values do. Those values are replicated as names, which the DDL would make wrong.
 	Outdated(ctx context.Context) bool
 }
 
-// Enter registers transaction gid, whose rows contain object names such as regclass values, so that DDL which renames or drops those
-// objects waits for it, until Leave. With a nil t, all DDL waits. looks counts the DDL transactions that have checked for such writers so
-// far. If it has grown since the caller's last call, one of them may have missed gid, so the caller must read the WAL to its end, to find
-// that DDL and check gid against it.
+// Enter makes DDL wait, until Leave, if it renames or drops an object that transaction gid names in regclass or similar values. t recognizes such
+// DDL; if it is nil, all DDL waits. looks counts the DDL transactions so far. If it has grown, one may have missed gid, so the caller must read the
+// WAL to its end, and fail gid if that DDL affects its names.
 func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -41,9 +40,8 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	return n.looks
 }
 
-// Leave ends the registration of transaction gid, once gid has finished on this node or was refused. Until then, DDL waited if it
-// renamed or dropped an object that gid's rows refer to by name. If gid's changes may yet be applied here again (Pin was called), DDL
-// of any kind waits from now until Unpin.
+// Leave stops DDL from waiting for transaction gid, whose rows name objects as regclass values do, once gid has ended on this node. But if gid may
+// have to be redone here after the loss of its session (see Pin), all DDL waits from now until Unpin.
 func (n *Naming) Leave(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -54,9 +52,9 @@ func (n *Naming) Leave(gid mtm.GID) {
 	}
 }
 
-// Pin is for a transaction gid whose rows refer to objects by name, as regclass values do, and that may be committed while its session holds it open,
-// because PostgreSQL cannot prepare it. If that session is lost, the changes are applied on this node too, and their names must still be valid. mtm
-// then no longer knows which DDL would affect them, so Pin makes all DDL wait from the end of the local transaction (Leave) until Unpin.
+// Pin is for a transaction gid whose rows name objects, as regclass values do, and that PostgreSQL cannot prepare. If its session is lost after the
+// cluster has decided to commit, this node must redo its changes, so the names must stay valid. They are tracked only until the local transaction
+// ends (Leave), so Pin makes all DDL wait from then until Unpin.
 func (n *Naming) Pin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -65,8 +63,8 @@ func (n *Naming) Pin(gid mtm.GID) {
 	}
 }
 
-// Unpin lets all DDL proceed that waits for transaction gid, whose rows refer to objects by name, as regclass values do. It is called once gid has
-// finished on all nodes, so that a rename or drop can no longer invalidate those names. Unlike Leave, it also ends the longer wait that Pin requests.
+// Unpin unconditionally releases the DDL that waits for transaction gid, whose rows name objects as regclass values do. It is called once gid has
+// finished on all nodes, so that a rename or drop can no longer invalidate those names.
 func (n *Naming) Unpin(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -27,7 +27,7 @@ func (s Text) nameAt(i int) string {
 	return sqltoken.Fold(name)
 }
 
-// databaseList returns the index of the token at which the statement's list of database names begins, or 0 if there is no such list.
+// databaseList returns the index of the first name after ON DATABASE (as in GRANT) or IN DATABASE (in ALTER ROLE), or 0 if there is none.
 func (s Text) databaseList() int {
 	if s.word(0) == "alter" && (s.word(1) == "role" || s.word(1) == "user") && s.word(3) == "in" && s.word(4) == "database" {
 		return 5

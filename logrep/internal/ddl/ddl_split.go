@@ -120,7 +120,8 @@ func (s Text) FiresEventTriggers() bool {
 	return false
 }
 
-// namesUncounted reports whether token i begins an object type, such as ROLE or DATABASE, that fires no event triggers or is not replicated.
+// namesUncounted reports whether token i begins an object type, such as ROLE, whose DDL fires no event triggers or is not replicated. Such DDL is not
+// counted when mtm works out which statement of a function is running.
 func (s Text) namesUncounted(i int) bool {
 	switch s.word(i) {
 	case "role", "group", "database", "tablespace", "parameter", "system", "subscription":

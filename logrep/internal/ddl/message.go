@@ -31,7 +31,8 @@ type Message struct {
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
 	// LocalDatabases lists the origin's databases that are not replicated. It is set only if Text may name one.
 	LocalDatabases []string `json:"local_databases,omitempty"`
-	// StartPath is the search_path with which the origin's session began. It is set only if the statement may run an extension's script.
+	// StartPath is the search_path with which the client connected. It is set only if the statement may run an extension's script, which can read
+	// that value. Other nodes then replay the statement in a session that connects with the same path.
 	StartPath *string `json:"start_path,omitempty"`
 	// For DDL in a function, Text may at first hold a whole function body or EXECUTE string, until RunningStatement cuts it down to the statement
 	// that ran. Nth is that statement's number, from 1, modulo the number of statements, since the text may run repeatedly. Only statements that fire
@@ -89,9 +90,9 @@ func (s Text) aboutRoles() bool {
 	return false
 }
 
-// AddSettings adds to d.NamedSettings two kinds of settings that replaying the DDL statement s on this node needs. One tells mtm's event triggers
-// that s is an ALTER TABLE with REPLICA IDENTITY FULL, which the catalog does not show if mtm had already given the table that identity. The others
-// are the values that a function's SET FROM CURRENT stored on the origin, taken from r, which may be nil.
+// AddSettings adds to d.NamedSettings what replaying the DDL statement s needs. For REPLICA IDENTITY FULL, that is a flag that makes mtm's event
+// triggers treat the identity as the user's choice, and no longer as one that mtm set and may revert. For a function's SET FROM CURRENT, it is the
+// values that were stored on the node that ran s, taken from r, which may be nil.
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)

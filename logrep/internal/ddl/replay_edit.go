@@ -153,9 +153,9 @@ func (r *Report) hasMoments(day time.Time) bool {
 	})
 }
 
-// keeps reports whether the object definitions that a DDL statement produced on its origin still contain the words of its string constant value, such
-// as 'now'. If so, the constant is plain text, since PostgreSQL stores a date or time constant as the resolved time. The words may be quoted, spaced
-// and ordered differently, as in arrays and JSON.
+// keeps reports whether a DDL statement's string constant, such as 'now', survives in the definitions that it produced on its own node. If so, it is
+// plain text, and the replay must not replace it with a timestamp. Only its words are compared, since arrays and JSON may quote, space and order them
+// differently.
 func (r *Report) keeps(value string) bool {
 	want := wordsOf(value)
 	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
@@ -165,7 +165,7 @@ func (r *Report) keeps(value string) bool {
 				return true
 			}
 		}
-		// A string such as 'now' also stays plain text as the value of an option or a setting, which the definition shows as name=value.
+		// 'now' as the value of an option or a setting (name=value) is text too, and must not be replaced with a timestamp.
 		return strings.Contains(p.Shape, "="+value)
 	})
 }

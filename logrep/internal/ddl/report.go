@@ -15,19 +15,22 @@ type Report struct {
 	// they replay the DDL, and then receive the rows that it produced, so that they need not compute the values again.
 	Emptied []TableName `json:"emptied"`
 	// RunsCode is set if replaying the DDL statement on another node may call functions that write to tables.
-	RunsCode  bool              `json:"runs_code"`
-	Validated []json.RawMessage `json:"validated"` // Validated lists the CHECK constraints that other nodes need not validate again.
+	RunsCode bool `json:"runs_code"`
+	// Validated lists the CHECK constraints that the DDL validated, if they might give another result elsewhere. Other nodes just mark them valid.
+	Validated []json.RawMessage `json:"validated"`
 	// Index describes a concurrent CREATE or DROP INDEX to the SQL function mtm.switch_index, which runs instead of the statement. Each node
 	// has built a new index in advance, so the function only renames it and makes it valid. An index to be dropped is renamed and made
 	// invalid, so that no query uses it.
 	Index json.RawMessage `json:"index"`
 
-	Configured []string `json:"configured"` // Configured has the SET clauses of a function or procedure, as name=value.
+	// Configured has a routine's SET clauses as name=value, so that SET FROM CURRENT stores the same values on all nodes.
+	Configured []string `json:"configured"`
 
 	Raw string `json:"-"`
 }
 
-// DefinitionPart is one part of an object's definition, such as a column or a constraint, as text that the origin printed from its catalog.
+// DefinitionPart describes a column, constraint or similar part that DDL produced, so that other nodes can verify their replay. Shape is the text
+// that all PostgreSQL versions print alike, and Printed the text that depends on the version.
 type DefinitionPart struct {
 	Shape   string `json:"shape"`
 	Printed string `json:"printed"`
@@ -39,8 +42,8 @@ type TableName struct {
 	Name   string `json:"name"`
 }
 
-// RowsFollow reports whether other nodes must apply the rows that a DDL statement inserted on its origin, rather than skip them as usual. That is so
-// for a CREATE TABLE AS or SELECT INTO in whose place they run statements that create an empty table (r.Instead). r may be nil.
+// RowsFollow reports whether other nodes must apply the rows that a DDL statement inserted. Usually replaying it inserts them, but not if a CREATE
+// TABLE AS or SELECT INTO is replaced by statements that create an empty table (r.Instead). r may be nil.
 func (r *Report) RowsFollow() bool {
 	return r != nil && r.Instead != nil && (r.Tag == "CREATE TABLE AS" || r.Tag == "SELECT INTO")
 }

@@ -9,9 +9,8 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// Source supplies the rows of a transaction that is still running on another node, so that they can be applied in advance. Next never returns
-// io.EOF, so running out of rows never leads to a PREPARE. The rows are prepared only when that node asks for it at COMMIT, under the transaction
-// name that Rest then returns in a Job.
+// Source supplies the rows of a transaction that is still running on another node, so that they can be applied in advance. When rows run out, it
+// waits and never returns io.EOF, so that nothing is prepared before that node asks for it at COMMIT.
 type Source interface {
 	// Next returns the next message of the still running remote transaction, and may block. Two errors are signals, not failures: ErrPaused means
 	// that no rows are arriving for now, and ErrAdopted that the transaction is complete and is to be prepared.
@@ -37,9 +36,9 @@ type frameReader interface {
 
 // open returns a reader of the messages (frames) that make up the remote transaction's changes.
 //
-// If the rows are applied before their commit (job.Source is set), their own node may have rolled back and released its locks long ago, so DDL can
-// commit here at any time. A table's definition decides which role writes it, and a function that such DDL adds must not run as the role chosen
-// before. So each table is locked first, and its definition is read afterwards.
+// If the transaction is still running on its own node (job.Source is set), its locks there may be gone at any time, so DDL can commit here. The role
+// that writes a table is chosen by who owns its functions, and a newly added function must not run as a role chosen earlier. So each table is locked
+// before its definition is read.
 func (t *applyTxn) open() (frameReader, error) {
 	if t.job.Source == nil {
 		return payload.Open(t.job.Payload, t.cfg.Spills)
@@ -53,7 +52,7 @@ type aheadFrames struct {
 	txn    *applyTxn
 	source Source
 	locked map[string]bool // locked has the quoted names of the tables already locked against DDL for this transaction.
-	// rest reads the remote transaction's remaining messages once it is to be prepared. It is nil while the transaction still runs on its own node.
+	// rest reads the messages that were not applied in advance. It is nil until the transaction reaches COMMIT on its own node.
 	rest *payload.Reader
 }
 

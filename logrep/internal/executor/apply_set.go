@@ -34,8 +34,8 @@ type setKind uint8
 const (
 	notSet   setKind = iota
 	keyedSet         // A keyedSet is a multi-row statement that finds rows by key, and so finds the same rows as one statement per row would.
-	// A scanSet is a multi-row statement on a table without a key. It picks among identical rows before it locks them, so it misses one that another
-	// transaction changes meanwhile. A single-row statement would take another of the identical rows.
+	// A scanSet is a multi-row statement on a table without a key. It picks among identical rows before it locks them, so it fails if another
+	// transaction changes one meanwhile. A retry row by row can succeed, by taking another of those rows.
 	scanSet
 )
 
@@ -97,7 +97,7 @@ func (t *applyTxn) fitsSet(c *rowChange) bool {
 	switch {
 	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0:
 		return false
-	case f.scans && len(c.set) == 0: // Without a key, a single-row DELETE may scan the table too, so a multi-row one is no worse.
+	case f.scans && len(c.set) == 0: // Always batch DELETEs on a table without a key, since each one alone might scan the table.
 		return true
 	case !t.makesSets(rel), len(c.set) > 0 && (c.values == 0 || c.setsIdentity()):
 		return false
@@ -122,17 +122,16 @@ func (t *applyTxn) fitsSet(c *rowChange) bool {
 	return true
 }
 
-// typed reports whether column i has the same type on this node as on the origin, as far as OIDs can show. Any two user-defined types
-// count as the same.
+// typed reports whether column i has the same type here as on the sending node, which passing its values in an array requires. User-defined types
+// have other OIDs on each node, so they are assumed to match.
 func (rel *applyRel) typed(i int) bool {
 	sent, here := rel.Columns[i].Type, rel.facts.Types[rel.Columns[i].Name].OID
 	return sent == here || sent >= firstUserOID && here >= firstUserOID
 }
 
-// inArray reports whether a multi-row statement can take the values of column i as an array parameter. A type without a usable array type is
-// sent as text and cast, but only if it is built in, because the owner of another type could define that cast. Nor is a cast used if the
-// table's indexes or generated columns need the remote client's settings: it would parse the text while the rows are written, under the
-// client's lc_monetary and the like.
+// inArray reports whether column i can be passed as an array, without which rows are written one by one. A type without a usable array type is sent
+// as text and cast, but only if it is built in, because another type's owner could define that cast. The cast is also ruled out if the table is
+// written under the remote client's settings, such as lc_monetary, which would change how it parses the text.
 func (rel *applyRel) inArray(i int) bool {
 	typ := rel.facts.Types[rel.Columns[i].Name]
 	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree && !rel.derives)
@@ -230,8 +229,7 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 	note := sentStmt{rel: rel, set: keyedSet}
 	if rel.finder.scans {
 		if note.set = scanSet; len(first.set) == 0 {
-			// If this multi-row DELETE on a table without a key fails, a DELETE for each row could scan the table each time. notSet
-			// prevents that retry (see setFailed).
+			// If this DELETE on a table without a key fails, do not retry it row by row (see setFailed), since each row could cost a table scan.
 			note.set = notSet
 		}
 	}

@@ -53,24 +53,23 @@ const (
 	codeLapsed         = "MTM01"
 	CodeCheckViolation = "23514"
 	codeNotNull        = "23502"
-	// Triggers must not fire again for replicated rows, so a session caches a table's definition without them (mtm.suspend). Reloading that cache, as
-	// after ANALYZE, turns them on again, and the transaction is applied anew. After MaxLapses such retries, it disables them in the catalog instead.
+	// MaxLapses is how often a transaction is retried because a relation cache reload, as after ANALYZE, turned on triggers that were off only in
+	// that cache (mtm.suspend). They are then disabled in the catalog. The replica role alone does not stop ENABLE ALWAYS triggers.
 	MaxLapses    = 2
 	firstUserOID = 16384 // firstUserOID is the lowest OID of an object that is not built in (PostgreSQL's FirstNormalObjectId).
 )
 
-// suspensions records the tables whose triggers and constraints a session has turned off, and the workarounds that failed attempts of the current
-// transaction have shown to be needed. The maps are keyed by quoted table name.
+// suspensions records the tables whose triggers and constraints a session has turned off, and how the current transaction's retry must avoid earlier
+// errors, as by skipping a constraint or not batching rows. The maps are keyed by quoted table name.
 type suspensions struct {
-	// cached has the tables that this session has loaded into its relation cache with triggers or checks turned off, by a catalog change that it then
-	// rolled back. Those tables must be reloaded before DDL, which must see their real definitions.
+	// cached has the tables whose triggers or checks were turned off for replicated rows by a deliberately stale entry in this session's relation
+	// cache (mtm.suspend). They must be reloaded before DDL, which must see their real definitions.
 	cached map[string]bool
 
-	// The fields from relied on apply only to the current transaction, and are reset by nextTransaction.
+	// nextTransaction resets all of the following fields.
 	//
-	// relied has the tables whose triggers and rules are off while the current attempt applies the transaction, because the session cached
-	// them during a catalog change that it rolled back. A cache reload would undo that, so it is verified at the end. The value is true if
-	// CHECK constraints are off too.
+	// relied has the tables whose triggers and rules are off, for the current attempt, only in the session's relation cache. The attempt fails at its
+	// end if a cache reload has turned them on again. The value is true if CHECK constraints are off too.
 	relied map[string]bool
 	lapses int
 	// domains has the tables in which a domain's CHECK may have rejected a replicated row. The transaction is applied again with those checks
@@ -80,8 +79,8 @@ type suspensions struct {
 	bounds map[string]bool
 	nulls  map[string]bool // nulls has the tables whose NOT VALID NOT NULL constraints must be disabled, since older rows may contain a NULL.
 
-	// renumbered has the tables in which a replicated UPDATE found no row, perhaps because it changes an identity column. When the transaction is
-	// applied again, it no longer assumes those columns to be unchanged (see mayBeRenumbered).
+	// renumbered has the tables in which a replicated UPDATE found no row, perhaps because it changes an identity column. The first attempt assumes
+	// that it does not, and puts the column's new value in the WHERE clause. The retry leaves it out (see mayBeRenumbered).
 	renumbered map[string]bool
 	// referring has the tables in which a replicated UPDATE may have failed because the row that its foreign key refers to does not exist yet. When
 	// the transaction is applied again, it checks their foreign keys at its end, not in each UPDATE (see mayLackParent).
@@ -139,9 +138,9 @@ func (t *applyTxn) suspend(rel *applyRel) error {
 	return t.send(t.statement("SELECT mtm.allow_changes(ARRAY[$1::pg_catalog.regclass::pg_catalog.oid])"), postgres.Texts([]string{rel.name}), sentStmt{})
 }
 
-// disableWaived disables, in the catalog, the domain checks, partition bounds and NOT NULL constraints of rel that rejected a row in an earlier
-// attempt to apply this transaction. The row's own node has accepted it, so it must be stored here too. Unlike triggers, these constraints cannot be
-// turned off in the session's relation cache alone.
+// disableWaived disables the domain checks, partition bounds and NOT NULL constraints of rel that rejected a row in an earlier attempt to apply this
+// transaction, since the row's own node has accepted it. They can be turned off only in the catalog, which is restored before the transaction ends or
+// runs DDL.
 func (t *applyTxn) disableWaived(rel *applyRel) error {
 	if t.waived.domains[rel.name] {
 		if err := t.disable("SELECT mtm.disable_domain_checks($1)", rel.name); err != nil {
@@ -160,8 +159,8 @@ func (t *applyTxn) disableWaived(rel *applyRel) error {
 }
 
 // suspendCode keeps rel's triggers and rules, and its CHECK constraints if checks is set, from running again for replicated rows. It disables them in
-// a subtransaction, loads the table into the session's relation cache, and rolls back, so that no lock remains. After cache reloads have undone that
-// MaxLapses times, it leaves them disabled in the catalog for the transaction instead.
+// a subtransaction and rolls back, which leaves no lock, but leaves them off in the session's stale relation cache. If cache reloads have spoiled
+// MaxLapses attempts, it disables them in the catalog for the transaction instead.
 func (t *applyTxn) suspendCode(rel *applyRel, checks bool) error {
 	if t.waived.lapses >= MaxLapses {
 		return t.disable("SELECT mtm.disable_table_code($1, $2)", rel.name, strconv.FormatBool(checks))
@@ -181,8 +180,8 @@ func (t *applyTxn) disable(sql string, params ...string) error {
 	return err
 }
 
-// resume ends the period in which the worker keeps triggers and checks from running for replicated rows. It queues statements that enable those
-// disabled in the catalog again, and that fail if a reload of the session's relation cache has reactivated those turned off only there. All
+// resume queues statements that enable the triggers and checks that were disabled in the catalog to apply replicated rows. For those that were off
+// only in the session's stale relation cache, it queues a check that fails the attempt if the cache was reloaded, since they may have run. All
 // buffered rows must have been sent.
 func (t *applyTxn) resume() {
 	for _, name := range t.quiet {

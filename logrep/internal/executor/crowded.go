@@ -10,7 +10,7 @@ const (
 	sharedStmts = 32_000
 )
 
-// allStmts counts the prepared statements of all sessions of this process. Each session updates its part when it begins a transaction.
+// allStmts counts the prepared statements of all sessions, to bound their memory in PostgreSQL. A session updates it as it begins a transaction.
 var allStmts atomic.Int64
 
 // crowded reports whether the session must deallocate its prepared statements to save PostgreSQL's memory. It must if it has more than ownStmts, and

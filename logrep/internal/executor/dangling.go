@@ -77,8 +77,8 @@ type danglingOID struct {
 	from, to int
 }
 
-// dangling finds the values at path within p that are bare OIDs of user objects, or names of temporary objects. A name that consists of digits is
-// quoted, and so is not mistaken for an OID.
+// dangling finds the regclass or similar values, at path within the column text p, that mean nothing on this node: OIDs of dropped objects, and names
+// of temporary ones. A name that consists of digits is quoted, and so is not mistaken for an OID.
 func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	if len(path) == 0 {
 		oid, err := strconv.ParseUint(string(p.text), 10, 32)
@@ -98,9 +98,8 @@ func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	return found
 }
 
-// replaceDangling rewrites the text of a column value that holds regclass or similar values, which paths locates among its array elements and
-// composite fields. Each one whose object is dropped or temporary is replaced with number(oid), and the text between them is passed through rest. The
-// result is nil if there is no such value.
+// replaceDangling rewrites the regclass or similar values, at paths within a column's text, whose objects are dropped or temporary, because those
+// differ between nodes. Each becomes number(oid), and the text between them goes through rest. The result is nil if there is none.
 func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) string, rest func(string) string) []byte {
 	if len(paths) == 0 {
 		return nil
@@ -120,8 +119,8 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 	var out []byte
 	done := 0
 	for _, d := range found {
-		// A temporary object's name is replaced by a number here. Inside an array or composite value the name may be quoted, but a number is not, so
-		// replace the surrounding quotes too.
+		// A regclass value that names another node's temporary object becomes a random OID. Within an array or composite the name may be quoted, but
+		// an OID is not, so replace the quotes too.
 		for d.from > done && isQuote(text[d.from-1]) {
 			d.from--
 		}
@@ -135,8 +134,8 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 
 func isQuote(c byte) bool { return c == '"' || c == '\\' }
 
-// danglingPattern returns a regular expression that matches this node's text for an old value of column i, in which OIDs of dropped objects may
-// differ from the origin's. It returns nil if the value has no such OID.
+// danglingPattern returns a regular expression by which an UPDATE or DELETE finds the old value of column i, if that has a regclass or similar value
+// of a dropped object. Such a value prints as an OID, which differs between nodes. Otherwise the result is nil.
 func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
 	pattern := replaceDangling(text, rel.aliases[rel.Columns[i].Name], func(uint64) string { return anyDangling }, regexp.QuoteMeta)
 	if pattern == nil {
@@ -171,9 +170,9 @@ func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte)
 	return nil
 }
 
-// stored returns the text that this node stores for a new value of column i. A regclass or similar value whose object was dropped arrives as the
-// origin's OID, so the bit danglingOffset is set in it, lest it name an unrelated object here. Without REPLICA IDENTITY FULL a key column stays as it
-// is, because later changes find the row by the origin's number.
+// stored returns the text to store for a new value of column i. A regclass or similar value of a dropped object arrives as another node's OID, and
+// gets its top bit set, lest it name an unrelated object here. Without REPLICA IDENTITY FULL a key column keeps the OID despite that risk, because
+// later changes find the row by it.
 func (rel *applyRel) stored(i int, text []byte) []byte {
 	if rel.aliases == nil || rel.Identity != 'f' && rel.Columns[i].Key {
 		return text
@@ -184,8 +183,8 @@ func (rel *applyRel) stored(i int, text []byte) []byte {
 	return text
 }
 
-// moveDangling sets the bit danglingOffset in each OID of a dropped object in text, so that it names no unrelated object on this node. It returns
-// nil if text has no such OID.
+// moveDangling sets the top bit of each dropped object's OID in a replicated column value with regclass or similar parts, because another node's OID
+// could name an unrelated object here. It returns nil if text has no such OID.
 func moveDangling(text []byte, paths []catalog.TypePath) []byte {
 	move := func(oid uint64) string { return strconv.FormatUint(oid|danglingOffset, 10) }
 	return replaceDangling(text, paths, move, func(s string) string { return s })

@@ -24,8 +24,8 @@ import (
 // parsed, so the same trigger sets those here after the statement has parsed its values. Where a statement compares a value's text, mtm.text_of
 // prints it in the fixed format.
 
-// lateSettings are the settings that affect how values are parsed, so the origin's values for them apply only after a row is parsed. They are in the
-// order that mtm.tell_settings expects. fixedLate restores the worker's own values.
+// lateSettings are the remote client's settings that index functions may need, but that would make replicated values parse wrongly. So they take
+// effect only after a row is parsed. mtm.tell_settings expects this order. fixedLate restores the worker's own values.
 var lateSettings = []string{"array_nulls", "xmloption", "lc_monetary"}
 
 const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SET LOCAL lc_monetary = 'C'"
@@ -39,43 +39,42 @@ const searchConfig = "default_text_search_config"
 const setConfigSQL = `SELECT set_config('` + searchConfig + `', $1, true) FROM pg_ts_config JOIN pg_namespace n ON n.oid = cfgnamespace
   WHERE (SELECT parse_ident($1)::name[]) IN (ARRAY[nspname, cfgname], ARRAY[cfgname]) LIMIT 1`
 
-// maxPaths limits a table's cache of checked search_paths, which is cleared when full. Each entry records, for one client's search_path and login,
-// the schemas through which nobody could plant code in the table's index functions.
+// maxPaths limits how many remote clients' search_paths a table caches as vetted for its index functions. A full cache is cleared.
 const maxPaths = 64
 
 // writer describes the client session that wrote rows on their origin: its settings, login and role.
 type writer struct {
-	message  string             // message is the JSON in which the remote session's settings arrived. It is kept to detect a repetition.
-	settings map[string]*string // settings is keyed by lower-case name. A nil value means that the session lacked the setting.
+	message string // message is the JSON in which the remote session's settings arrived. It is kept to detect a repetition.
+	// settings has the remote client's settings that index functions may read, by lower-case name. A nil value means undefined.
+	settings map[string]*string
 	login    string
 	role     string
-	// starts has prefixes of custom settings, such as "app.", that the function of an index or generated column may complete with a
-	// word from the row, as in current_setting('app.' || col). They show which settings left over from other transactions could affect
-	// a row (see checkDynamicSettings).
+	// starts has prefixes, such as "app.", from which index or generation functions build setting names, as in current_setting('app.' || col). If an
+	// earlier transaction defined such a setting in the worker's session, a new session may be needed (see checkDynamicSettings).
 	starts []string
-	// building is set if this client wrote its rows during a concurrent index build. The new index may call functions whose result depends on
-	// settings such as TimeZone, although the cached table definition does not show that yet, so the client's settings are applied anyway.
+	// building is set if the rows were written during a concurrent index build. They are then applied under their client's settings, such as
+	// TimeZone, not the worker's, because the new index may depend on those although the cached table definition does not show it yet.
 	building bool
 }
 
 // derivation caches what is needed to compute one table's index expressions and generated columns under the settings of the client that wrote the
 // rows. It is valid as long as the table's cached definition is.
 type derivation struct {
-	// state is the cache of table definitions from which the other fields were computed. DDL replaces that cache, which invalidates them.
+	// state is the node's cache of table definitions when this struct was filled. DDL replaces that cache, so another pointer means stale data.
 	state *catalog.State
 	// writer is the remote client whose rows were last applied to this table. The role and settings with which the worker writes the table were
 	// chosen for that client, and must be chosen again for another one.
 	writer *writer
-	// usual has the settings with which a session of the table's owner begins, or is nil until they are read. They stand in if the settings of the
-	// client that wrote the rows are unknown.
+	// usual has the default settings of the table's owner, or is nil until they are read. Index entries and generated columns are computed under them
+	// if the settings of the client that wrote the rows are unknown.
 	usual *writer
-	// paths caches, by a remote client's search_path and login, the search_path and role with which to run the functions of this table's indexes and
-	// generated columns. It omits schemas in which somebody could plant code to gain that role's rights.
+	// paths caches the search_path and role with which this table's index and generation functions run, by the remote client's search_path and login.
+	// The functions must resolve unqualified names as they did for that client.
 	paths map[[2]string]pathRule
 }
 
-// pathRule is the search_path and role with which the functions of a table's indexes and generated columns run for a remote client's rows. The path
-// is the client's, without the schemas in which somebody could plant code to gain that role's rights.
+// pathRule is the search_path and role with which a table's index and generation functions run for a remote client's rows. The path is the client's,
+// without schemas in which other roles could create a function that would run with the rights of the table's owner.
 type pathRule struct {
 	// Path is the client's search_path, without the schemas in which another role could plant a function that would then run with the rights of the
 	// role that writes the table, usually its owner. It may be empty.
@@ -91,7 +90,7 @@ const derivesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid = pg_ca
       OR EXISTS (SELECT FROM pg_catalog.pg_rewrite JOIN pg_catalog.pg_index ON indrelid = ev_class
         WHERE ev_class = r.oid AND ev_type = '1' AND (indexprs IS NOT NULL OR indpred IS NOT NULL))))`
 
-// rechecksSQL selects the names of table r's deferrable exclusion constraints, as catalog.TableFacts.Rechecks.
+// rechecksSQL selects table r's deferrable exclusion constraints, which must be checked under the settings of the client that wrote the rows.
 const rechecksSQL = `(SELECT pg_catalog.string_agg(pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname), ', ')
     FROM pg_catalog.pg_constraint WHERE conrelid = r.oid AND contype = 'x' AND condeferrable)`
 
@@ -108,9 +107,9 @@ const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS
     FROM unnest(mtm.derived_with(c.oid)) n), '{}')
   FROM pg_class c WHERE c.oid = $1::regclass`
 
-// pathRuleSQL selects the search_path and role with which to run the index functions of table $1, which mtm writes as role $2, for rows that login $4
-// wrote under search_path $3. A schema stays in the path only if it cannot give anybody the rights of role $2: either the login has those rights, or
-// every role that can put code in the schema has them. If a schema is left out and $5 is true, the default search_path of role $6 is appended.
+// pathRuleSQL selects the search_path and role for the index functions of table $1, given rows that login $4 wrote under search_path $3. $2 is the
+// role that controls the table, usually its owner. A schema stays in the path only if the login, or everybody who can create code in it, has $2's
+// rights anyway. If one is left out and $5 is true, the default path of $6, the role that writes the rows here, is appended.
 const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, path), 'path', path)
   FROM pg_class c, COALESCE(NULLIF($2::oid, 0), c.relowner) r (role), LATERAL (
     SELECT concat_ws(', ', string_agg(quote_ident(name), ', ' ORDER BY place),
@@ -182,9 +181,9 @@ func (w *writer) schemas() (names []string) {
 	return names
 }
 
-// enter returns a statement that applies the remote client's settings for the transaction, and path as search_path unless it is empty. Settings such
-// as lc_monetary would change how the replicated values are parsed, so mtm's hidden row trigger on the table sets those afterwards. late is true if
-// one of them differs from the worker's own, which must then be restored after each statement.
+// enter returns a statement that applies the remote client's settings, so that index functions give the same results here, with path as search_path
+// unless it is empty. Settings that affect parsing, such as lc_monetary, are left to a row trigger, which runs once the values are parsed. late is
+// true if one of those differs from the worker's own, which must then be restored after each statement.
 func (w *writer) enter(path string) (sql string, late bool) {
 	deferred := strings.Join([]string{
 		cmp.Or(w.get(lateSettings[0]), "on"), cmp.Or(w.get(lateSettings[1]), "content"), cmp.Or(w.get(lateSettings[2]), "C"),
@@ -204,9 +203,9 @@ func (w *writer) enter(path string) (sql string, late bool) {
 	return "SELECT " + strings.Join(calls, ", "), deferred != "on|content|C"
 }
 
-// followWriter handles a message that mtm's hidden row trigger emitted on the origin, so that all nodes get the same generated columns and index
-// entries. The message has either the generated values of the preceding row, which are stored as they are, or the settings of the client's session,
-// under which that row and the following ones are then applied.
+// followWriter handles a message from the trigger that mtm puts on tables whose indexes or generated columns may depend on session settings. The
+// message has either the preceding row's stored generated values, which are copied, or the client's settings, under which that row and the following
+// ones are applied.
 func (t *applyTxn) followWriter(f payload.Frame) error {
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	told, is := m.(*pgoutput.Logical)
@@ -242,9 +241,9 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 	return nil
 }
 
-// checkDynamicSettings fails with UnsetError, so that the transaction is retried in a new session, if the function of an index or generated column
-// could read a custom setting that an earlier transaction left here and the remote client lacked. It covers names built at run time, as in
-// current_setting('app.' || col), from a prefix that the client's node sent and a word in row.
+// checkDynamicSettings has the transaction retried in a new session if an index or generation function could read a custom setting that the remote
+// client lacked, but an earlier transaction defined here, since PostgreSQL cannot undefine one. For a call such as current_setting('app.' || col), it
+// assumes that app.x is read if the row's bytes contain x.
 func (t *applyTxn) checkDynamicSettings(row []byte) error {
 	if t.writer == nil || t.job.GID == t.firstJob {
 		return nil
@@ -259,15 +258,16 @@ func (t *applyTxn) checkDynamicSettings(row []byte) error {
 	return nil
 }
 
-// leave records that the session is about to define the custom setting name, which PostgreSQL keeps defined until the session ends.
+// leave records that the session is about to define the custom setting name. PostgreSQL cannot undefine it, so a later transaction whose client
+// lacked it may need a new session.
 func (s *Session) leave(name string) {
 	if strings.Contains(name, ".") && !slices.Contains(s.leftovers, name) {
 		s.leftovers = append(s.leftovers, name)
 	}
 }
 
-// checkLeftovers fails with UnsetError if earlier transactions have left custom settings in the session that are not among settings, under which DDL
-// is about to be replayed. Otherwise it records that the session now has those settings too.
+// checkLeftovers has the transaction retried in a new session (UnsetError) if this one has a custom setting that is not among a DDL statement's
+// settings: the DDL could read it, and PostgreSQL cannot undefine it. Otherwise it records those settings as defined.
 func (t *applyTxn) checkLeftovers(settings map[string]string) error {
 	for _, name := range t.leftovers {
 		if _, has := settings[name]; !has && t.job.GID != t.firstJob {
@@ -280,7 +280,7 @@ func (t *applyTxn) checkLeftovers(settings map[string]string) error {
 	return nil
 }
 
-// usualWriter returns the settings with which a new session of rel's owner begins, and caches them.
+// usualWriter returns the cached default settings of rel's owner, under which index entries are computed if the client's are unknown.
 func (t *applyTxn) usualWriter(rel *applyRel) (*writer, error) {
 	if rel.derived.usual != nil {
 		return rel.derived.usual, nil
@@ -313,12 +313,12 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	switch {
 	case err != nil:
 		return err
-	// The client's settings are unknown, so the owner's defaults are used. No search_path needs to be set for them: the SQL function mtm.run_all sets
-	// the default one of the role as which it writes the table.
+	// The rows came without their client's settings, as in a repair, so index functions run under the owner's defaults. Those need no search_path,
+	// because mtm.run_all already sets the default one.
 	case usual && rel.as.path:
 		path = ""
-	// Under the client's search_path, the table's functions could reach code of another role, and must then run as that role, which may lack
-	// privileges. Such a path is used only if the functions are known to fail with an empty search_path.
+	// Run the index functions under the client's search_path if that needs no other role. If it reaches another role's code, they must run as that
+	// role, which may lack privileges, so use it only if they have already failed with an empty path.
 	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path):
 		rel.as.Rights = rule.Rights
 	default:
@@ -365,8 +365,8 @@ func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	return rule, nil
 }
 
-// learnDDLSettings chooses the session settings under which rel's index entries are computed when this node stores the rows that the last DDL
-// statement produced on its origin. The settings are the defaults of rel's owner, overridden by those of the DDL's session and then by more.
+// learnDDLSettings chooses the settings for rel's index functions while this node stores rows that DDL computed on another node, which are copied
+// since they might differ here. The owner's defaults are overridden by the DDL session's settings, and then by those sent with the rows (more).
 func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) error {
 	if !rel.facts.Derives {
 		return nil

@@ -24,7 +24,7 @@ const storedSQL = `(SELECT json_object_agg(attname, attnum) FROM pg_attribute WH
 // or the session settings under which its generated columns and index entries must be computed.
 type waitingRow struct {
 	payload.Frame
-	rel *applyRel // rel is the row's table, or nil if no row is waiting.
+	rel *applyRel // rel is the row's table, or nil if no row is held back for its generated column values.
 	// gone and made are the generated column values of the old and the new row, or nil if the row's own node did not send them. It sends the old ones
 	// only for a table without a key, where they help to tell otherwise identical rows apart.
 	gone, made generated
@@ -56,9 +56,9 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 	return t.endWaiting()
 }
 
-// takeValues attaches the generated column values that the origin computed to the row change that precedes them, and that is not applied yet. message
-// is a JSON array from mtm.row_message: the table's OID, whether the values are of the new row, and then alternating column names and values. The row
-// is applied as soon as the messages of mtm's own row triggers are in, so a client cannot replace the values by forging a further message.
+// takeValues attaches the generated column values that another node computed to the preceding row change, which is not applied yet. message is a JSON
+// array from mtm.row_message: the table's OID, whether the values are of the new row, and then alternating names and values. The row is applied as
+// soon as its values are complete, so a client cannot override them by emitting a further logical message.
 func (t *applyTxn) takeValues(message []byte) error {
 	var fields []json.RawMessage
 	if err := json.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
@@ -98,7 +98,7 @@ func jsonText(value json.RawMessage) []byte {
 	return []byte(*text)
 }
 
-// endWaiting applies the row change in t.waiting, if any, with the generated values that have arrived for it.
+// endWaiting applies the row change, if any, that was held back because its generated column values may follow in the next messages.
 func (t *applyTxn) endWaiting() error {
 	if t.waiting.rel == nil {
 		return nil
@@ -149,14 +149,13 @@ func (t *applyTxn) sendGiven(given string, st *applyStmt, params [][]byte, note 
 	return t.sendAs(as, st, params, note)
 }
 
-// givenBySet is recorded as the current value of the setting mtm.given, which passes a row's generated column values to PostgreSQL, during a
-// multi-row statement. That statement overwrites the setting for each row, so its real value is unknown afterwards. No row has this placeholder as
-// its value, so the worker never takes the setting for up to date, and sets it for the next statement.
+// givenBySet is what the worker remembers as the value of the setting mtm.given, from which generated columns read their replicated values, once a
+// multi-row statement has overwritten it for each row. It equals no row's values, so the next statement always sets the setting again.
 const givenBySet = "{}"
 
-// withGenerated returns the expression for a new column value in a multi-row statement. If the table's generated columns must store the values
-// computed on another node, the first column's expression also copies each row's values from an extra array to the setting mtm.given, where the
-// generation expressions read them. This works because PostgreSQL writes each row before it computes the next.
+// withGenerated returns the expression for a new column value in a multi-row statement. If generated columns must store another node's values, this
+// session has replaced their expressions with ones that read the setting mtm.given. The first column's expression then also sets that from an extra
+// array, which works because PostgreSQL writes each row before it computes the next.
 func (b *setBuilder) withGenerated(value string) string {
 	if !b.rel.takesValues() || len(b.source) > 1 {
 		return value
@@ -179,9 +178,9 @@ func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows 
 	return t.sendGiven(givenBySet, st, setParams(slices.Insert(arrays, 1, array), rows), note)
 }
 
-// preferTwin makes the UPDATE or DELETE c choose, among otherwise identical rows of a table without a key, one whose generated columns have the
-// values that the old row had on its own node (gone). Another row is still accepted, because an older release may have stored different
-// generated values on this node.
+// preferTwin makes the UPDATE or DELETE c on a table without a key prefer a row whose generated columns equal gone, the old row's values. Rows that
+// are otherwise identical can differ there if they were written under different settings. Another row is still accepted, because an older release may
+// have stored other values on this node.
 func (c *rowChange) preferTwin(gone generated) {
 	if gone == nil || !c.byContent || c.sole {
 		return

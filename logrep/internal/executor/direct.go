@@ -16,21 +16,21 @@ import (
 // Listing the sessions takes time in proportion to their number, so it is done rarely. A list stays valid while PostgreSQL's count of logins is
 // unchanged, since a session increments that count before its first statement.
 type DirectReaders struct {
-	Proxied func(pid int32) bool // Proxied reports whether a PostgreSQL process serves a client of the gateway.
+	Proxied func(pid int32) bool // Proxied reports whether a backend serves a client of mtm's proxy, and so is no direct connection.
 
 	mu     sync.Mutex
 	listed time.Time
 	// logins is PostgreSQL's count of logins to the database when its sessions were last listed. While the count is
 	// unchanged, no session has been added.
 	logins int64
-	// own is how many sessions mtm itself had opened when the database's sessions were last listed, to tell its own logins from those of clients.
+	// own is how many sessions mtm itself had opened at the last search for direct connections. If PostgreSQL's count of logins has grown by more
+	// than this count, a client has connected.
 	own  int64
 	none bool
 }
 
-// listEvery is how often the database's sessions are listed, to find those that bypass mtm's gateway. While one could read, commits
-// must wait for this node's COMMIT PREPARED. A client that has logged in is assumed to be present for this long too, because a script
-// may log in anew for each statement.
+// listEvery is how often the database's sessions are listed, to find direct connections. mtm cannot delay their reads, so while one exists, other
+// nodes' commits must wait for this node's COMMIT PREPARED. A login counts as one for this long too, since a script may reconnect for each query.
 const listEvery = 250 * time.Millisecond
 
 // These fragments form the query that finds sessions which could read the database without going through mtm's gateway. The login count is read
@@ -43,9 +43,9 @@ const (
 	ofDatabaseSQL = ` FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
 )
 
-// question returns the query that checks for sessions which bypass mtm's gateway. It lists the database's sessions once per listEvery. In between, it
-// reads only PostgreSQL's count of logins, which stays the same unless a session is added. It returns "" if the last list did not rule such sessions
-// out, so that they are assumed until the next one.
+// question returns the query that checks for direct connections, which make other nodes' commits wait for this node's COMMIT PREPARED. It lists the
+// sessions once per listEvery, and in between only checks that PostgreSQL's count of logins is unchanged. It returns "" if the last list did not rule
+// direct connections out, so that they are assumed until the next one.
 func (d *DirectReaders) question(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

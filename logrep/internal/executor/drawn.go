@@ -13,18 +13,19 @@ import (
 
 // position is the state of a sequence on the origin, after a transaction has taken values from it.
 type position struct {
-	Last   int64 `json:"last"`
-	Shared bool  `json:"shared"` // Shared is set if the sequence may generate the same values on other nodes too.
-	// Meant is how many of the values that the transaction wrote to columns fed by this sequence already occurred in older rows on its own node, or
-	// nil if no count was sent. This node tolerates that many repeated values. More mean that another transaction used the same numbers, which is a
-	// conflict (see mtm.check_new_values).
+	Last int64 `json:"last"`
+	// Shared is set if other nodes may generate the same values, as after setval. Concurrent use of the sequence here is then a conflict.
+	Shared bool `json:"shared"`
+	// Meant is how many values that the transaction wrote to this sequence's columns already occurred in older rows on its own node, as after setval,
+	// or nil if no count was sent. Finding more duplicates here means that another transaction used the same numbers, which is a conflict (see
+	// mtm.check_new_values).
 	Meant *int64 `json:"meant"`
 }
 
 // followDrawn advances this node's sequences to the positions that they had on the origin. content is JSON with a position for each quoted name.
 //
-// If the transaction is applied before those that it may have seen have committed here (mtm.PayloadEarly), one of them may still create the sequence.
-// A missing sequence is then an error, because skipping it would leave it behind.
+// If the transaction is applied before its predecessors on its own node have committed here (mtm.PayloadEarly), one of them may still create the
+// sequence. A missing sequence then fails the attempt, which is repeated after they have committed.
 func (t *applyTxn) followDrawn(content []byte) error {
 	var positions map[string]position
 	if err := json.Unmarshal(content, &positions); err != nil {
@@ -39,8 +40,8 @@ func (t *applyTxn) followDrawn(content []byte) error {
 		if t.job.Refusable {
 			params[2] = strconv.AppendBool(nil, positions[name].Shared)
 		}
-		// The fourth argument of mtm.follow_drawn, the number of repeated values to tolerate, is omitted where possible, because the function lacks
-		// it until schema mtm is upgraded.
+		// Pass the fourth argument, how many of the sequence's values may duplicate those of older rows, only if it was sent, because
+		// mtm.follow_drawn lacks it until schema mtm is upgraded.
 		end := ")"
 		if meant := positions[name].Meant; meant != nil {
 			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, *meant, 10))

@@ -74,8 +74,8 @@ func (d *duplex) pending() uint64 {
 // idle records that the backend has read everything written so far. A small write then cannot block, and skips the timer, which would wake a thread.
 func (d *duplex) idle() { d.room = idleRoom }
 
-// flush writes what fe has buffered, and reads from the socket while that write is blocked. pgconn's own writes must not use flush: pgconn waits for
-// its own background reader to start, which cannot happen while readAhead is in a read.
+// flush writes what fe has buffered, while a goroutine drains the socket if that write blocks. pgconn's own writes must not use flush: pgconn would
+// wait for its own background reader, which cannot start while that goroutine is reading.
 func (d *duplex) flush(fe *pgproto3.Frontend) error { return d.sending(fe.Flush) }
 
 // sending calls write, which may be any codec call that writes, and reads from the socket while the write is blocked.

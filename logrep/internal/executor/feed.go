@@ -39,12 +39,11 @@ const (
 
 // feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
 type feedWatch struct {
-	// A user's logical replication slot must see changes in their original order. exists is the SQL condition that such a slot exists, and
-	// the query ask returns it as 1 or 0. The query assume is for a transaction that reorders changes without waiting for the answer: it
-	// fails that transaction if a slot exists.
+	// exists is the SQL condition that a user has a logical slot, which forbids reordering changes. The query ask returns it as 1 or 0. The query
+	// assume saves that round trip: it raises an error if there is such a slot, and the transaction is then retried in order.
 	exists, ask, assume string
 
-	seen    bool // seen is set if the last check found a user's logical slot.
+	seen    bool // seen is set if the last check found a user's logical slot, so that the session asks before it reorders changes.
 	stamped time.Time
 }
 
@@ -81,9 +80,9 @@ func (t *applyTxn) feeds() (bool, error) {
 	return g.feed == feedPresent, nil
 }
 
-// updateGenerated applies an UPDATE of a table whose columns are all generated. The UPDATE changes nothing, so it runs only for a user's logical slot
-// to see, and any matching row will do. It is skipped if the role that writes the table lacks privileges, because the view that it then uses cannot
-// assign generated columns. It is also skipped if rows differ by values copied from the origin, and the whole old row was not sent to identify one.
+// updateGenerated applies an UPDATE of a table whose columns are all generated. It changes nothing, and runs only for a user's logical slot to see.
+// It is skipped if the role that writes the table lacks privileges, and so writes through a view, which cannot assign such columns. It is also
+// skipped if generated values depend on settings, so that rows may differ, and the whole old row was not sent.
 func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	if !c.rel.as.may(toChange) || c.rel.takesValues() && !wholeRow {
 		return nil
@@ -95,9 +94,8 @@ func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 	return t.holdChange(c, nil, nil)
 }
 
-// feedAppeared reports whether the error st means that a user's logical slot has been created, which must see changes in their original
-// order, while the failed attempt assumed that it could reorder them. If so, the next attempt waits for PostgreSQL to confirm whether a slot
-// exists before it reorders any.
+// feedAppeared reports whether st is the error that the worker provokes if a user's logical slot exists although it has reordered changes into
+// batches. Such a slot must see the original order, so the retry asks PostgreSQL about slots before it reorders.
 func (s *Session) feedAppeared(st *stmtError) bool {
 	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, feedFoundMessage) {
 		return false
@@ -106,7 +104,7 @@ func (s *Session) feedAppeared(st *stmtError) bool {
 	return true
 }
 
-// Feeds reports whether the session's database had a user's logical slot at the last check.
+// Feeds reports whether the database had a user's logical slot at the last check, in which case changes are not merged or reordered.
 func (s *Session) Feeds() bool { return s.feed.seen }
 
 // StampCommits sets the commit time that logical decoding reports for the session's next commits to now. Under a replication origin, PostgreSQL would

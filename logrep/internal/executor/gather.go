@@ -42,7 +42,7 @@ type gatherMode uint8
 const (
 	// gatherSets sorts row changes by table and kind, and sends them in multi-row statements.
 	gatherSets gatherMode = iota
-	// gatherRuns keeps the payload's order, and batches rows only for COPY and for DELETEs that scan the table.
+	// gatherRuns keeps row changes in order, batching only for COPY and for DELETEs that scan the table. Repairs and recovery's retries use it.
 	gatherRuns
 	// gatherMerged sends row changes in multi-row statements, and also lets an UPDATE replace a buffered UPDATE of the same row. That can violate a
 	// unique index temporarily, in which case recovery retries the transaction in its original order (gatherRuns).
@@ -87,17 +87,17 @@ func newGather(mode gatherMode) *Gather {
 	return &Gather{mode: mode, tables: map[string]*gathered{}}
 }
 
-// movable reports whether rel's row changes may be held back, and applied after later changes of other tables. They may not if user code runs for
-// them, because it could read other rows. Nor may they if they need triggers turned off, or a view that makes up for missing privileges: both are
-// undone at the end of each replicated transaction, whereas recovery holds changes back across several.
+// movable reports whether rel's row changes may be delayed for batching, past later changes of other tables. They may not if user code runs for them,
+// because it could read other rows. Nor may they if they need triggers turned off, or a helper view for a role without privileges: both end with each
+// replicated transaction, whereas a node that is catching up batches across several.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
 	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
 		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 
-// heldOf returns the buffer that collects rel's changes for multi-row statements, to add a change of kind 'I', 'U' or 'D'. Buffering reorders changes
-// by table and kind, so it first sends all buffered ones if their order matters: if user code could notice, or a user's logical slot decodes them.
+// heldOf returns the buffer that batches rel's changes, to add one of kind 'I', 'U' or 'D'. Buffering reorders changes, so it first sends all
+// buffered ones if their order matters: a trigger or an index function could read other rows, or a user's logical slot decodes them.
 func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 	g, movable := t.gather, t.movable(rel)
 	if g.fixed != nil && g.fixed.rel == rel && g.fixedKind == kind {

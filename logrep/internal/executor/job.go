@@ -15,14 +15,14 @@ type Job struct {
 	Refusable bool   // Refusable is set if no node can have committed the transaction yet, so this node may still reject it.
 	Cancelled atomic.Bool
 	Preparing bool // Preparing is set once PREPARE TRANSACTION has been sent. Only the worker's goroutine uses it.
-	// User is set once this job may have prepared a client's own two-phase transaction, which must then be rolled back too if the job fails. Only the
-	// worker's goroutine uses it.
+	// User is set once a client's replicated PREPARE TRANSACTION may have run here. That leaves a second prepared transaction, which outlives GID,
+	// and must be rolled back if applying GID fails. Only the worker's goroutine uses the field.
 	User bool
 
-	// Readers detects sessions that could read the database without going through mtm's gateway. If it is nil, no check is made.
+	// Readers, if not nil, checks for direct connections to PostgreSQL. If there are any, the commit must wait for this node's COMMIT PREPARED.
 	Readers *DirectReaders
-	// Unread is set if, when the transaction was prepared, nobody could read the database without going through mtm's gateway. The committing client
-	// may then be spared the wait for this node's COMMIT PREPARED. Only the goroutine that applies the transaction uses the field.
+	// Unread is set if, at PREPARE, clients could read the database only through mtm's proxy. The proxy can delay reads until the commit, so the
+	// committing client may not have to wait for this node's COMMIT PREPARED. Only the worker's goroutine uses the field.
 	Unread bool
 }
 
@@ -30,7 +30,8 @@ func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }
 
 var ErrCancelled = errors.New("cancelled")
 
-// RecoverJob is one committed transaction that a donor sent to a node that is catching up. At is its position in the recovery.
+// RecoverJob is one committed transaction that this node missed, as another node sent it. At is its position in the stream of missed transactions,
+// and is stored with the commit to record how far this node has caught up.
 type RecoverJob struct {
 	GID     mtm.GID
 	At      uint64

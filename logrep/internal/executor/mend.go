@@ -10,7 +10,8 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// MarkOwnWrite is a statement that marks the open transaction as mtm's own work, so that capture does not report it as an unreplicated write.
+// MarkOwnWrite is a statement that marks the open transaction as mtm's own. Otherwise mtm would find an unreplicated write in the WAL, and alert the
+// operator that the nodes may differ.
 const MarkOwnWrite = sayRecovered
 
 // Mend repairs a table in the open transaction: it deletes the rows at ctids, and then inserts rows, which are bodies of Insert messages. No trigger
@@ -29,8 +30,8 @@ func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) e
 }
 
 func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
-	// A regclass value whose object was dropped is another node's OID, and is rewritten so that it names no unrelated object here (see stored). Key
-	// columns are exempt unless the table has REPLICA IDENTITY FULL, so treat it as such: a repair must rewrite them too.
+	// A dropped object's OID in a copied regclass value gets its top bit set, so that it names nothing here. stored spares key columns, by which
+	// replicated changes find rows, unless the identity is FULL. Claim that it is, because a repair must rewrite them too.
 	table.Identity = 'f'
 	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
 	if err != nil {
@@ -53,8 +54,8 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 		}
 	}
 	rel.leaveOut(nil)
-	// Do not rewrite the OIDs of dropped objects in regclass or similar fields of composite values. The repair compares composite values with the
-	// other node's by their exact text, so rewritten ones would still differ.
+	// Dropped objects' OIDs in regclass values normally get their top bit set. Leave those within composite values alone: tables are compared between
+	// nodes by the exact text of such values, so the repaired rows would still differ.
 	rel.aliases = maps.Clone(rel.aliases)
 	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
 		return slices.ContainsFunc(paths[0], func(step int) bool { return step > 0 })

@@ -20,7 +20,7 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.order(m.Content, t.fk != nil)
 	case m.Prefix == payload.PrefixLocal && t.skip == 0:
 		return t.makeLocal(string(m.Content))
-	// Inside a DDL statement (t.skip > 0), the replay of that statement emits the client's message again.
+	// Repeat a client's pg_logical_emit_message, unless DDL called it (t.skip > 0), whose replay calls it again.
 	case m.Prefix == payload.PrefixClient && t.skip == 0:
 		return t.emit(m.Content)
 	case m.Prefix == mtm.FootprintPrefix:

@@ -11,7 +11,8 @@ import (
 // thousand tables the workers would plan all the time. A statement that finds one row by its key has the same best plan for all values. A
 // transaction therefore forces generic plans as long as it runs only such statements.
 
-// planning is the plan_cache_mode that a transaction has chosen: none yet, generic plans, or PostgreSQL's default. planningUsual is final.
+// planning is the plan_cache_mode under which a transaction applies rows: not chosen yet, generic plans to save planning time, or PostgreSQL's
+// default. Once a statement has needed the default, the transaction keeps it.
 type planning uint8
 
 const (
@@ -20,7 +21,7 @@ const (
 	planningUsual
 )
 
-// planFor chooses the plan_cache_mode for the following changes of rel: generic plans if they are safe, and otherwise PostgreSQL's default.
+// planFor saves planning time by forcing generic plans for rel's changes, if the transaction is small and the best plans do not depend on values.
 func (t *applyTxn) planFor(rel *applyRel) {
 	switch {
 	case !t.checked || !rel.hasOnePlan():

@@ -22,8 +22,8 @@ type ddlReplay struct {
 	// ahead has the origin's results, read in advance, for the transaction's DDL statements that are not replayed yet. It is
 	// nil before the first one.
 	ahead []*ddlEnding
-	// ending has what the outermost DDL statement being replayed produced on its origin: the resulting object definitions, and the names of the
-	// tables whose rows were sent. It is kept until the definitions on this node have been compared with it.
+	// ending is the result that the outermost DDL statement being replayed had on its own node. It is kept until the definitions here have been
+	// compared with it, since a difference fails the transaction.
 	ending *ddlEnding
 	last   ddl.Message // last is the most recently replayed DDL statement that was not nested in another.
 	bounds [][]byte    // bounds has the partition bounds that the DDL statement being replayed produced on its origin, as encoded boundsMessages.
@@ -73,7 +73,7 @@ func (t *applyTxn) beginDDL(content []byte) error {
 			Hint: "Upgrade mtmd on this node."}
 	}
 	if ending.local {
-		// The statement concerns only temporary objects, or none. Rows that its functions wrote to replicated tables follow as ordinary changes.
+		// Skip DDL that changed no permanent object. Rows that its functions wrote to replicated tables follow as ordinary changes.
 		return nil
 	}
 	t.replay.last, t.replay.ending = d, ending
@@ -86,8 +86,8 @@ func (t *applyTxn) beginDDL(content []byte) error {
 	return t.checkWrites()
 }
 
-// replayText runs the DDL statement d on this node, so that it has the same effect as on its origin. report describes that effect, and may be nil. It
-// may supply other statements to run instead, or call for edits, such as replacing 'now' with the origin's time.
+// replayText runs the DDL statement d here with the same effect as on its own node. That node's report, which may be nil, can supply other statements
+// if d reads something that only it has, such as a temporary table, or call for edits, such as replacing 'now' with its time.
 func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	text, bare := ddl.WithoutRows(d.Text, d.Escapes())
 	if !bare && !report.RowsFollow() {
@@ -105,7 +105,7 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	s := ddl.ScanText(text, d.Escapes())
 	if name, named := s.OwnedDatabase(); named && d.Database != "" {
 		if name != d.Database {
-			return nil // The statement is about another database of the origin's server.
+			return nil // The ALTER DATABASE is about a database other than the replicated one in which it ran, so skip it.
 		}
 		here, err := t.rows("SELECT pg_catalog.current_database()")
 		if err != nil {
@@ -143,8 +143,8 @@ func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
 	return t.runDDL(d)
 }
 
-// runPrinted runs statements that the origin generated from its catalog, with the rights of the DDL statement that is being replayed. Their text is
-// written for the worker's own settings, so the client's are not applied.
+// runPrinted runs SQL that was generated to reproduce a DDL statement's result, where its text could give another result here. The SQL runs with that
+// statement's rights, but does not need the client's settings.
 func (t *applyTxn) runPrinted(statements []string) error {
 	if len(statements) == 0 {
 		return nil

@@ -22,7 +22,7 @@ import (
 type ddlEnding struct {
 	// report describes the object definitions that the DDL statement produced on its origin, and how to replay it. It is nil if none was sent.
 	report *ddl.Report
-	filled []ddl.TableName // filled lists the tables whose complete contents after the DDL statement were sent by its origin.
+	filled []ddl.TableName // filled lists the tables whose rows the DDL computed. Results could differ here, so the sent rows replace the local ones.
 	local  bool            // local is set if the DDL statement affected only temporary objects, or no object, and so is not replayed.
 	ended  bool
 }
@@ -110,8 +110,9 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 	return nil
 }
 
-// beginReplay prepares to replay a DDL statement: it empties the tables whose rows follow, and turns off users' event triggers. It does nothing if
-// the origin runs mtm's first release, or if the statement fires no event triggers, since such a statement may change an event trigger itself.
+// beginReplay prepares to replay a DDL statement: it empties the tables whose rewritten rows will be copied from the statement's own node, and turns
+// off users' event triggers. It does nothing if that node runs mtm's first release, or if the statement fires no event triggers: it could be ALTER
+// EVENT TRIGGER, which turning them back on would undo.
 func (t *applyTxn) beginReplay() error {
 	d, e := t.replay.last, t.replay.ending
 	if e.report == nil && (d.Now == "" || !ddl.ScanText(d.Text, d.Escapes()).FiresEventTriggers()) {
@@ -123,12 +124,12 @@ func (t *applyTxn) beginReplay() error {
 				return err
 			}
 		}
-		// Emptying the tables above turned their triggers off. Restore them, because the DDL statement must see the tables' real definitions.
+		// Triggers were turned off to delete the rows that the DDL would rewrite. Restore them, because the DDL must see the real definitions.
 		if err := t.beforeMessage(); err != nil {
 			return err
 		}
 	}
-	// Mark the CHECK constraints that the origin has validated as valid first, so that a replayed VALIDATE CONSTRAINT has nothing to do.
+	// Mark as valid the CHECK constraints that the DDL validated on its own node, since validating them here might give another result.
 	if err := t.takeForValid(e.report); err != nil {
 		return err
 	}

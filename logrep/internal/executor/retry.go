@@ -34,8 +34,8 @@ func (s *Session) Curable(err error) (again, news bool) {
 		return true, false
 	}
 	if st.err.Routine == "CheckCmdReplicaIdentity" && st.rel != nil && st.rel.facts != nil && st.rel.facts.Virtual {
-		// PostgreSQL refuses to update a published table with a virtual generated column and REPLICA IDENTITY FULL. The session had evaded that check
-		// in its relation cache (mtm.allow_changes), but the cache entry was reloaded from the catalog. The retry evades it again.
+		// PostgreSQL refuses to update a published table with a virtual generated column and REPLICA IDENTITY FULL. It caches that check's result, so
+		// mtm.allow_changes had it made while mtm's publication was hidden. The cached result was lost, and the retry renews it.
 		return true, false
 	}
 	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {

@@ -19,18 +19,18 @@ import (
 // actor is the role, and the settings, with which the statements on a table run.
 type actor struct {
 	catalog.Rights
-	// path is set if a function of the table has failed to find an unqualified name under the worker's empty search_path. Statements on the table
-	// then use the default search_path of the role as which they run.
+	// path is set if an index, trigger or similar function of the table has failed to resolve a name, because rows are applied with an empty
+	// search_path. Statements on the table then use the default search_path of the role as which they run.
 	path bool
 
 	// enter is SQL that applies the settings of the client that wrote the rows, for index expressions and generated columns. It is empty if the table
 	// does not depend on settings (see derive.go).
 	enter  string
-	config string // config is the default_text_search_config of the client session that wrote the rows on their own node.
+	config string // config is the remote client's default_text_search_config, on which index functions may depend.
 	given  string // given has the generated column values, as JSON, that the row being applied had on its own node (see derive_values.go).
-	// late is set if the client that wrote the rows had other values than the worker for settings that affect parsing, such as array_nulls
-	// (lateSettings). mtm's hidden row trigger switches to them once a row is parsed, for the table's index functions, so the worker must restore its
-	// own before the next statement.
+	// late is set if the remote client differed from the worker in settings that affect parsing, such as array_nulls. Index functions need the
+	// client's values, but replicated text needs the worker's. So a row trigger switches to the client's once a row is parsed, and the worker must
+	// switch back before the next statement.
 	late bool
 }
 
@@ -78,25 +78,24 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 	return actor{Rights: rights, path: path}, nil
 }
 
-// learnActor chooses the role and settings for statements on rel, given the remote client whose rows are being applied. Index functions run under
-// that client's settings, and its search_path decides whose code they can reach, and thus the role. rel.facts must be loaded.
+// learnActor chooses the role and settings with which the current remote client's rows are written to rel. If index functions can reach an ordinary
+// role's code through the client's search_path, they run as that role, never as a superuser. rel.facts must be loaded.
 func (t *applyTxn) learnActor(rel *applyRel) error { return t.learnActorFor(rel, t.writer) }
 
-// learnActorFor chooses the role and settings (rel.as) for statements on rel that apply rows written by the origin session w.
+// learnActorFor sets rel.as to the role that controls rel, usually its owner, and the settings of the remote client w that its indexes need.
 func (t *applyTxn) learnActorFor(rel *applyRel, w *writer) (err error) {
 	if rel.derived.state != t.state {
 		rel.derived = derivation{state: t.state}
 	}
 	rel.as, err = t.actorFor(rel.name, rel.facts.Rights, rel.quirk&quirkPath != 0)
-	// A pg_node_tree column accepts only NULL, and only as a constant, so neither COPY (byCopy) nor EXECUTE of a prepared statement can write its
-	// table. Clearing Plain makes each statement be sent as full text, with its values as literals.
+	// A pg_node_tree column accepts only a constant NULL, so neither COPY (byCopy) nor a prepared statement can write its table. Plain permits
+	// prepared statements, so clear it to have each one sent as full text with literals.
 	rel.as.Plain = rel.as.Plain && rel.byCopy()
 	if err == nil {
 		err = t.learnSettings(rel, w)
 	}
 	if rel.derived.writer = w; err != nil {
-		// The role and settings for writing this table are only partly chosen. Mark its definition as not loaded, so that
-		// its next use chooses them again.
+		// The error left the role and settings for writing this table incomplete. Mark its definition as not loaded, to force a new lookup.
 		rel.state = nil
 	}
 	return err
@@ -120,8 +119,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	// Rebuild the cached description of the view through which an unprivileged role writes rel, if its columns have changed. Rows that DDL computed,
-	// or that are copied from another node to repair the table, include the generated columns, while other rows do not.
+	// Describe anew the view through which a role without privileges writes rel, if its columns have changed. Rows copied from another node, for a
+	// repair or as the result of DDL, include the generated columns, while ordinary changes do not.
 	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) {
 		v = newApplyRel(rel.Relation, rel.quirk)
 		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
@@ -134,8 +133,8 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 // table on which it lacks privileges. The view is dropped before the transaction ends.
 type lentView struct{ query, role string }
 
-// view returns the name of a view of query that a may read and write, and creates the view if needed. The view accesses its table with the rights of
-// its owner, a superuser, but functions still run with the rights of the calling role. Errors are attributed to rel.
+// view returns the name of a view of query, created if needed, through which the role a can access a table on which it lacks privileges. The view
+// uses its superuser owner's rights for the table, but functions still run as a. Errors are attributed to rel.
 func (t *applyTxn) view(query string, a actor, rel *applyRel) string {
 	key := lentView{query, a.Name}
 	if name, made := t.views[key]; made {
@@ -162,8 +161,8 @@ func (t *applyTxn) dropViews() {
 	t.views, t.viewRels = nil, nil
 }
 
-// sendRow queues a statement on the table note.rel, to run with the role (usually the table's owner) and the settings chosen for that table. If the
-// role lacks privileges on the table, the statement must name a view that grants them (see through).
+// sendRow queues a statement on the table note.rel, to run with the role (usually its owner) and settings chosen for that table. If the role lacks
+// privileges, the statement must instead name a view of the table that a superuser owns and has granted to it (see through).
 func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error {
 	return t.sendAs(note.rel.as, st, params, note)
 }
@@ -176,9 +175,9 @@ func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, 
 		a = child.as
 		a.Granted = ""
 	}
-	// The foreign key check may reuse a prepared plan (Plain) only if it runs no user's code, which could deallocate the statement and crash
-	// PostgreSQL. If the transaction is applied before its predecessors have committed here (PayloadEarly), the check also looks for child rows
-	// without a parent, so the child table must be free of such code as well.
+	// The foreign key check may be a prepared statement (Plain) only if it runs no user's code, which could deallocate it and crash PostgreSQL. If
+	// earlier transactions, which may insert the parent, have not committed here yet (PayloadEarly), the check must detect orphans. It then reads the
+	// child table, which must be free of such code too.
 	a.Plain = a.Plain && !fk.Casts && (child.as.Plain || !t.job.Payload.Has(mtm.PayloadEarly))
 	return a, err
 }
@@ -189,8 +188,8 @@ func reachesParent(child actor, fk *catalog.ForeignKey) bool {
 	return child.Role == fk.Rights.Role && child.may(toChange) && actor{Rights: fk.Rights}.may(toLock)
 }
 
-// parentCheck returns the role that locks the parent rows of the foreign key fk, and fk with statements that this role can
-// run, through a helper view if it lacks privileges.
+// parentCheck returns the role that locks the rows to which fk refers, usually their table's owner, and fk with statements for that role. If the role
+// lacks privileges, they read a view that a superuser owns and has granted to it.
 func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalog.ForeignKey, actor, error) {
 	a, err := t.parentActor(child, fk)
 	if err != nil || a.Role == fk.Rights.Role && a.may(toLock) {

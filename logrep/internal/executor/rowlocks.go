@@ -16,8 +16,8 @@ var rowLockModes = []mtm.RowLockMode{mtm.ForKeyShare, mtm.ForShare, mtm.ForNoKey
 
 // lockRows locks the rows that the transaction had locked on its origin. It finds them by key, as an UPDATE does.
 //
-// If the transaction is applied before those that it may have seen have committed here (mtm.PayloadEarly), one of them may still insert a row, so a
-// missing row is an error. Otherwise a row that this node lacks is skipped, because no transaction can hold a conflicting lock on it here.
+// If the transaction is applied before its predecessors on its own node have committed here (mtm.PayloadEarly), one of them may still insert a
+// missing row, which would stay unlocked. So the attempt fails, and is repeated after them. Otherwise a missing row is skipped.
 func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 	if !slices.Contains(rowLockModes, l.Mode) || len(l.Columns) == 0 {
 		return fmt.Errorf("%w: row locks on %s", payload.ErrPayload, postgres.QuoteIdent(l.Schema, l.Name))

@@ -19,14 +19,14 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// This file runs statements with an ordinary role's rights, in "runners": the SECURITY DEFINER procedures of sql/schema/runners.sql.
-// Each node keeps one runner per role.
+// This file applies replicated changes with an ordinary role's rights, so that its functions never run as a superuser. Each node keeps one SECURITY
+// DEFINER procedure per role for that, called a runner (sql/schema/runners.sql).
 //
 // Calling a runner and restoring the session afterwards costs more than a statement, so consecutive statements of one role share a call.
 //
 // To reuse plans, the worker prepares a statement as usual, which evaluates nothing, and the runner runs EXECUTE with the values as literals. So
-// values are parsed and plans are made with the role's rights. But PostgreSQL crashes if a function deallocates the statement during those two
-// steps. So unless the table is catalog.Rights.Plain, the runner gets the whole statement text, and plans it each time.
+// values are parsed and plans are made with the role's rights. But PostgreSQL crashes if a function deallocates the statement meanwhile. So if those
+// steps may run user code (catalog.Rights.Plain is false), the runner gets the whole text, and plans it each time.
 
 const (
 	runAllSQL  = "SELECT mtm.run_all($1, $2)"
@@ -59,10 +59,11 @@ type runnerState struct {
 	made map[uint32]bool // made has the OIDs of the roles for which this session has created a SECURITY DEFINER procedure.
 	// pause is the time until which the session does not try to create a role's SECURITY DEFINER procedure, because the last try failed.
 	pause time.Time
-	// called is set if the current transaction has run statements with an ordinary role's rights or settings (mtm.run_all). After a failure, the
-	// session's own settings may then not have been restored.
+	// called is set if the current transaction has run statements with an ordinary role's rights or settings. Deferred constraints must then be
+	// checked as that role, and after a failure the session's own settings must be restored.
 	called bool
-	used   bool // used is set once the session has run any statement with an ordinary role's rights or settings.
+	// used is set once the session has run a statement as an ordinary role. A permission error may then mean that cached privileges are stale.
+	used bool
 }
 
 // runnerCall collects consecutive statements of one ordinary role, so that one call of the SQL function mtm.run_all runs them all with that role's
@@ -146,8 +147,8 @@ func (s *Session) textFor(a actor, st *applyStmt, params [][]byte) func([]byte) 
 		return func(b []byte) []byte { return appendWhole(b, st, params) }
 	}
 	if !st.parsed {
-		// Queue the statements collected so far before this one is parsed, so that a Parse error is attributed to this
-		// statement, the first of the next batch.
+		// Earlier statements are still being batched for one call as the role. Queue them first, or this statement's Parse would precede them, and
+		// its error would be attributed to the first of them.
 		s.endCall()
 	}
 	name := s.named(st)
@@ -245,8 +246,8 @@ func (s *Session) endCall() {
 	s.queue(st, params, sentStmt{call: c.notes})
 }
 
-// callMark begins each statement in a call of mtm.run_all, and a comment with the statement's index ends it. PostgreSQL quotes the statement in an
-// error: in the context, or as the internal query if the error has a position.
+// callMark begins each statement of a batch that the SQL function mtm.run_all runs. PostgreSQL quotes a failed statement in the error's context,
+// where the mark shows at which point mtm's own frames begin, so that they can be cut off.
 const callMark = "/*mtm*/"
 
 var (
@@ -297,10 +298,10 @@ func (s *Session) revoked(st *stmtError) bool {
 	return true
 }
 
-// ddlRole is the role with whose rights a DDL statement is replayed.
+// ddlRole is the non-superuser role with whose rights another node's DDL statement is replayed.
 type ddlRole struct {
 	Role uint32 `json:"role"` // Role is the role's OID on this node.
-	Made bool   `json:"made"` // Made is set if this node has a runner (a SECURITY DEFINER procedure) for the role.
+	Made bool   `json:"made"` // Made is set if the role has a permanent SECURITY DEFINER procedure to run the DDL in. If not, a slower way is used.
 }
 
 // ddlRunner looks up, or creates, the SECURITY DEFINER procedure (runner) that replays a DDL statement which login ran as role. trusted is true if

@@ -13,17 +13,17 @@ import (
 // ownPath sets the empty search_path under which mtm's own statements run.
 const ownPath = "SET search_path = ''"
 
-// StartPathError means that a payload's DDL must be replayed in a new session that connects with search_path set to Path. The error is
-// wrapped in a BrokenError.
+// StartPathError means that DDL must be replayed in a new session that connects with search_path set to Path, because an extension's script may RESET
+// to that value, which SET cannot change. It is wrapped in BrokenError, which makes the worker reconnect and retry.
 type StartPathError struct{ Path string }
 
 func (e *StartPathError) Error() string {
 	return fmt.Sprintf("reconnecting to replay DDL of a session that began with search_path %q", e.Path)
 }
 
-// checkStartPath fails with StartPathError if the DDL statement d may run an extension's script, which can read its session's initial search_path,
-// and that path differs here from the origin's. Only the first such statement of a transaction is checked: a configuration reload on the origin may
-// give later ones another path, and no session could match both.
+// checkStartPath has the transaction retried in a new session (StartPathError) if the DDL d may run an extension's script, and this session connected
+// with another search_path than the client's did, which the script could read. Only a transaction's first such statement is checked: a configuration
+// reload may give later ones another path, and no session could match both.
 func (t *applyTxn) checkStartPath(d ddl.Message) error {
 	if d.StartPath == nil || t.pathChecked {
 		return nil

@@ -27,7 +27,7 @@ func isUnable(err error) bool {
 	return !strings.HasPrefix(code, "40") && code != "55P03" // Conflicts (class 40) and unavailable locks (55P03) also occur on healthy nodes.
 }
 
-// excusedError wraps an apply failure in a table that can differ between healthy nodes, so that the failure is not blamed on this node.
+// excusedError wraps an apply failure that healthy nodes can have too, as with regclass columns, so that it does not get this node excluded.
 type excusedError struct{ error }
 
 func (e *excusedError) Unwrap() error { return e.error }
@@ -45,8 +45,8 @@ func (s *Session) Excuse(ctx context.Context, err error) error {
 	rel, missing := missingRow(err)
 	if !missing {
 		st, is := errors.AsType[*stmtError](err)
-		// Only errors that a row's values can cause may be excused. Those from PostgreSQL's storage manager (md.c) always count as damage to this
-		// node, although wrong file permissions give 42501, the same SQLSTATE as a missing SQL privilege.
+		// Any error that a row's values cannot cause suggests that this node is damaged, and may get it excluded from the cluster. That includes all
+		// from PostgreSQL's storage manager (md.c), although wrong file permissions give 42501, like a missing SQL privilege.
 		if !is || st.rel == nil || !slices.Contains(valueErrorClasses, st.err.Code[:2]) || st.err.File == "md.c" {
 			return err
 		}

@@ -10,8 +10,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// announce replicates a client's PREPARE TRANSACTION. It prepares the changes applied so far as the user's transaction, and then begins a second
-// transaction that records the first in mtm.prepared.
+// announce replicates a client's PREPARE TRANSACTION. It prepares the changes applied so far, which then await the client's decision. It begins a
+// second transaction, which commits on all nodes, to list the first under the client's name for it in the table mtm.prepared.
 func (t *applyTxn) announce(content []byte) error {
 	var m payload.UserPrepareMessage
 	if err := payload.ParseUser(content, &m, &m.V); err != nil {
@@ -56,8 +56,8 @@ func (t *applyTxn) announce(content []byte) error {
 	return err
 }
 
-// order replicates a client's COMMIT PREPARED or ROLLBACK PREPARED by recording the decision in mtm.prepared. If check is set, it fails unless the
-// user's transaction is prepared on this node.
+// order stores a remote client's COMMIT PREPARED or ROLLBACK PREPARED in the table mtm.prepared. The command is run once that update has committed.
+// If check is set, as it is unless the node is catching up, order fails if the client's transaction is not prepared here.
 func (t *applyTxn) order(content []byte, check bool) error {
 	var m payload.UserFinishMessage
 	if err := payload.ParseUser(content, &m, &m.V); err != nil {
@@ -82,7 +82,8 @@ func (t *applyTxn) order(content []byte, check bool) error {
 	return err
 }
 
-// redo rolls back the user's prepared transaction that an earlier attempt to recover job may have left, so that job can be applied from the start.
+// redo rolls back a client's PREPARE TRANSACTION that an interrupted attempt to apply the missed transaction job has already run, so that job can
+// start over. Every job with such a command is flagged as DDL.
 func (s *RecoverSession) redo(ctx context.Context, job RecoverJob) error {
 	if !job.Payload.Has(mtm.PayloadDDL) {
 		return nil

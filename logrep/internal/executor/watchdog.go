@@ -60,7 +60,8 @@ type WatchedBackend struct {
 type backendWait struct {
 	call          uint64
 	since, logged time.Time
-	// These count the consecutive checks that found the backend stopped, waiting for its client, or blocked by a stopped process.
+	// These count the consecutive checks that found the backend suspended (as by SIGSTOP), waiting for mtm while mtm waits for it, or blocked by a
+	// suspended process. At a limit, the first two get it terminated, and the third is reported to its session.
 	stopped, deaf, blocked int
 }
 

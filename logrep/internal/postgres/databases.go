@@ -21,14 +21,14 @@ type Databases interface {
 	Locate(ctx context.Context, id mtm.DatabaseID, conf *pgconn.Config) error
 	// Since returns the WAL position at which the replication of database id began.
 	Since(ctx context.Context, id mtm.DatabaseID) (mtm.LSN, error)
-	// Refusal returns the reason why no transaction may be applied to database id now, or nil if one may. It is cheap.
+	// Refusal returns a conflict error while database id is being dropped, so that no transaction is applied to it, and otherwise nil. It is cheap.
 	Refusal(id mtm.DatabaseID) *mtm.Error
 	// Arrange does the work of a replicated CREATE, RENAME or DROP of a database that cannot run in a transaction, such as copying the template.
 	// order is the command's description, as JSON. Arrange may be repeated. The caller must call done after it has tried to apply the replicated
 	// transaction gid, which does the rest.
 	Arrange(ctx context.Context, gid mtm.GID, order string) (done func(), err error)
-	// Undisturbed fails if the template of a replicated CREATE DATABASE was used while Arrange copied it, so that the copy may be outdated. order is
-	// the command's description, as JSON. Undisturbed is called once the command's replicated transaction holds its locks.
+	// Undisturbed fails if the template of a replicated CREATE DATABASE was used since its copy began, so that the copy may be outdated. Copying
+	// cannot run in a transaction, so Undisturbed is called later, once the command's transaction holds its locks. order is the command as JSON.
 	Undisturbed(order string) error
 }
 
@@ -54,7 +54,7 @@ func (c Config) locate(ctx context.Context, conf *pgconn.Config) error {
 	return c.Databases.Locate(ctx, c.Database, conf)
 }
 
-// recoveredPrefix begins the names of the transactions that recovery prepares (see RecoveredName).
+// recoveredPrefix begins the names under which a node that is catching up prepares changes, to commit them atomically across databases.
 const recoveredPrefix = "mtm-recovered-"
 
 // RecoveredName returns the name for PREPARE TRANSACTION that a node uses in database id while it catches up on a batch of missed transactions. at is
@@ -63,7 +63,8 @@ func RecoveredName(at uint64, id mtm.DatabaseID) string {
 	return fmt.Sprintf("%s%d-%d", recoveredPrefix, at, id)
 }
 
-// ParseRecoveredName extracts the batch position and the database from a name that RecoveredName returned. ok is false for any other name.
+// ParseRecoveredName parses the name of a transaction that this node prepared in database id while catching up. at is its batch's position in the
+// stream of missed transactions. ok is false for any other name.
 func ParseRecoveredName(name string) (at uint64, id mtm.DatabaseID, ok bool) {
 	first, second, _ := strings.Cut(strings.TrimPrefix(name, recoveredPrefix), "-")
 	at, _ = strconv.ParseUint(first, 10, 64)
