@@ -21,17 +21,16 @@ import (
 const (
 	firstPause = 10 // firstPause is the backoff before a transaction's third attempt, in milliseconds. The second attempt has none.
 	maxPause   = 500
-	// freeTries applies to a commit that is retried because another node fails to apply it. Up to this many attempts, only the time between
-	// attempts counts against the time limit for retries (Config.CarryFor), since a large transaction may take long to apply. Later failed attempts
-	// count in full, so that the retries end.
+	// freeTries is how many attempts to commit a transaction may fail on another node without their duration counting against the time limit for
+	// retries (Config.CarryFor), since a large one may take long to apply. Later failed attempts count, so that the commit fails in the end.
 	freeTries = 2
 )
 
 // CarryPlant switches on deliberate bugs, to check that the simulator finds them. They break the rules by which a node keeps a client's transaction
 // prepared when another node fails during the commit, and later sends it to the other nodes again.
 type CarryPlant struct {
-	// SentAsPart is an injected bug: a transaction is first sent to the other nodes under its own GID, and after an abort is retried under another
-	// GID. The other nodes then hold a final abort for a transaction that may still commit (breaks rule R1).
+	// SentAsPart is an injected bug: a commit's first attempt is sent to the other nodes under the transaction's own GID, although each attempt needs
+	// a GID of its own. If it is aborted and retried, they hold a final abort for a transaction that may still commit (breaks rule R1).
 	SentAsPart bool
 	// Undecided is an injected bug: a batch of transactions is sent to the other nodes a second time before the abort of the first attempt is
 	// decided, so both attempts may commit (breaks rule R2).
@@ -53,8 +52,8 @@ type CarryPlant struct {
 	// AsConflict switches on a deliberate bug for the simulator. When another node refuses a transaction because of trouble with that node or its
 	// link, the client's commit fails as after a conflict, instead of being retried.
 	AsConflict bool
-	// WithOld is an injected bug: a node retries commits that another node's failure has interrupted, although some node runs an older release,
-	// which may report such a transaction as aborted after the first attempt.
+	// WithOld is an injected bug: a node retries a commit after another node's failure even if some node runs an older release, instead of failing it.
+	// That release knows no retries, and may tell a client that the transaction is aborted while it can still commit.
 	WithOld bool
 }
 
@@ -67,19 +66,20 @@ type attempts struct {
 	// refusers are the members that voted against an attempt to commit the transaction because of a fault of their own, not a conflict.
 	refusers mtm.NodeSet
 	began    uint64 // began is when the transaction was first sent to the other members for their votes.
-	// left is the start of the time that is added to waited if a member fails to apply the current attempt to commit. It is when the attempt was
-	// sent or, so that no time counts twice, when another member last failed to apply it.
+	// left is when the current attempt to commit was sent or, so that no time counts twice, when a member last failed to apply it. If a member fails
+	// to apply it, the time since then may count against the time limit for retries.
 	left uint64
 	// outvotedAt is when a majority first prepared the transaction while some member could not apply it. If that lasts, this node
 	// asks to exclude the member.
 	outvotedAt uint64
 	notBefore  uint64
-	// fewest is the smallest number of members that the cluster has had while this commit was being retried after node failures. Each new low
-	// restarts the time limit for those retries, since the node that was just excluded may have hidden a second faulty one.
+	// fewest is the smallest number of members that the cluster has had while this commit was being retried after node failures. Each new low restarts
+	// the time limit for those retries, since a second faulty node may show only once the first is excluded.
 	fewest int
-	// waited is how much of its time limit for retries (Config.CarryFor) the transaction has used up, not counting the current wait.
+	// waited is how much time the commit has lost to other nodes' failures, not counting the current wait. At Config.CarryFor, the commit fails.
 	waited uint64
-	since  uint64 // since is when the transaction began its current wait to be sent to the members, or 0 if it is not waiting.
+	// since is when the transaction began to wait for a retry, or for an obstacle such as an unreachable member to clear; 0 if it is not waiting.
+	since uint64
 }
 
 // carryPossible reports whether this node may retry a commit that another node's failure has interrupted, by sending the still prepared transaction
@@ -130,7 +130,7 @@ func (n *Node) movedOn() *mtm.Error {
 // waiting. It also starts the clock of that wait. obstacle is why this node cannot send now, such as an unreachable member, or nil.
 func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 	a := &t.coord.attempts
-	// Restart the time limit when a member is excluded: one faulty node may have hidden another.
+	// Restart the time limit for retrying this commit when a member is excluded: a second faulty node may show only once the first is gone.
 	if members := n.gen.Members.Len(); a.fewest == 0 || members < a.fewest {
 		a.fewest, a.waited, a.since, a.outvotedAt = members, 0, 0, 0
 	}
@@ -148,8 +148,8 @@ func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 	return nil
 }
 
-// leaves records that the transaction is now sent to the other nodes, in a new attempt to commit it. The time for which it has been waiting to be
-// sent is added to its total wait, which is limited.
+// leaves records that a new attempt to commit the transaction is sent to the other nodes now. Any time for which it was held up, as by an unreachable
+// member, counts against the time limit after which the commit fails.
 func (a *attempts) leaves(now uint64) {
 	if a.since != 0 {
 		a.waited, a.since = a.waited+now-a.since, 0
@@ -171,9 +171,8 @@ func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	}
 }
 
-// again queues transaction p for another attempt to commit, with backoff, after the batch in which it was sent to the other nodes has been
-// aborted (rule R2). p is then sent alone, and this node collects all votes before it proposes the commit. Until that proposal, it can abort p
-// without asking another node.
+// again queues the still prepared transaction p for another attempt to commit, with backoff, after the last attempt was aborted (rule R2). The retry
+// is not batched with other transactions, and takes two round trips instead of one, so that this node can abort it on its own until all votes are in.
 func (n *Node) again(p *txn) {
 	c := p.coord
 	c.joinable, c.offerable = false, false
@@ -190,9 +189,9 @@ func (n *Node) MayCheckpoint() bool {
 	return !slices.ContainsFunc(n.queue.txns, func(t *txn) bool { return t.coord.attempts.count > 0 })
 }
 
-// mayReturn reports whether the node that ran transaction gid may still retry its commit, so that this node must not report gid as aborted (rule
-// R4). Call it only if no attempt to commit gid is known here. Retries are over once that node is excluded and all remaining members are online: it
-// may then have missed conflicting commits.
+// mayReturn reports whether the node that ran transaction gid may still hold it prepared and propose it again, so that this node must not report it as
+// aborted (rule R4). Call it only if no attempt to commit gid is known here. Once the cluster is online without that node, it may have missed
+// conflicting commits, and so may not retry.
 func (n *Node) mayReturn(gid mtm.GID) bool {
 	if gid.Origin == n.cfg.ID || n.cfg.CarryFor == 0 || n.ofEarlierEpoch(gid) || n.cfg.Plant.Carry.TellsAborted {
 		return false

@@ -2,10 +2,10 @@ package coordinator
 
 import "mtm"
 
-// Two kinds of background work ("chores") each cost an fsync of mtmd's own log, the journal: the test writes by which a node measures its latency
-// (probes), and the Forget messages that let nodes discard finished transactions. That fsync would delay a commit's. So while one-round-trip
-// commits keep arriving, the work shares the fsync that makes this node's vote on a commit durable. A probe's write in PostgreSQL then happens
-// while that commit waits for other nodes anyway.
+// Two kinds of background work ("chores") each cost an fsync of mtmd's own log, the journal: timing that fsync to detect a slow disk (a probe), and
+// recording which finished transactions may be discarded (Forget). An extra fsync would delay a commit's. So while one-round-trip commits keep
+// arriving, the work waits until this node journals its vote on one, and one fsync serves both. The probe's second step, a write in PostgreSQL, then
+// runs while that commit waits for other nodes anyway.
 
 // choresWait is how many milliseconds after a commit's journal sync background work, such as a latency probe, is deferred. The work can then share
 // the sync of the next commit, instead of delaying that commit with a sync of its own.
@@ -17,12 +17,12 @@ type chores struct {
 	// syncs is true if handling the current event has journaled a vote on a commit, so that background work can share that journal sync.
 	syncs bool
 	until uint64 // until is the time up to which background work, such as a latency probe, waits to share the journal sync of a commit.
-	// forgets are received Forget messages, which let this node drop the outcomes of transactions that all members have finished. Handling one
-	// writes a journal record, so they wait here to share the fsync of a commit. To the protocol they merely arrive late.
+	// forgets are the messages by which other nodes let this one drop the outcomes of transactions that all members have finished. Handling one writes
+	// a journal record, so they wait here briefly (choresWait) to share the fsync of a commit. The delay is harmless.
 	forgets []mtm.Message
 
 	// stalledEnd is the time up to which latency probes and other background work do not wait to share a commit's journal sync. It is set after this
-	// node has stalled, so that the probes measure further stalls.
+	// node has stalled: probes that wait for commits would run only between the stalls, and miss them.
 	stalledEnd uint64
 }
 

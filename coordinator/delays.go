@@ -13,8 +13,8 @@ import (
 type delay struct {
 	millis  uint64
 	symptom mtm.Symptom
-	loaded  bool // loaded is true if the sample was taken during long DDL, a large transaction or heavy WAL writing.
-	busy    bool // busy is true if the sample was taken while a client's statement was running.
+	loaded  bool // loaded is true if the latency was sampled during long DDL, a large transaction or heavy WAL writing, which may excuse it.
+	busy    bool // busy is true if a client's statement was running when the latency was sampled. A busy node may be slower before it is excluded.
 }
 
 func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
@@ -47,8 +47,8 @@ func (d *delays) drop(s mtm.Symptom) {
 // known reports whether a node's latency has been sampled often enough to serve as a baseline, against which another node can be judged slow.
 func (d *delays) known() bool { return d.count >= usualShare }
 
-// reached returns the share-th highest latency sample; share is a count. The result's symptom is the most frequent cause of delay, such as a slow
-// journal sync, among the share highest samples. The result is zero if fewer samples show any delay.
+// reached returns a percentile of the latency samples: the latency that share of them reach or exceed, or zero if fewer show any delay. The result's
+// symptom is the most frequent cause of delay among those samples, such as a slow journal sync.
 func (d *delays) reached(share int) delay {
 	all := d.all
 	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
@@ -71,8 +71,8 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	// Here the node's delay is not the latency of one operation, but a lasting condition: catching up, refusing transactions, a frozen backend,
-	// failing test writes. Each sample says how long the condition had lasted by then, so report the largest sample rather than a percentile.
+	// Catching up, refusing transactions, a frozen backend and failing test writes are lasting conditions, whose duration so far is sampled as the
+	// node's latency. Such samples keep growing, so judge the node's slowness by the largest rather than by a percentile.
 	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing {
 		usual.millis = d.reached(1).millis
 	}

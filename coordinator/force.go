@@ -20,16 +20,16 @@ type Seal struct {
 	Gen mtm.Generation
 }
 
-// Force is the event for the second step of a forced quorum, by which an operator lets a minority continue. It goes to the node from which the
-// others will recover, once all members of Gen have voted for Gen (see Seal). That node commits the transactions in Commit, aborts all others in
-// doubt, and enters Gen. The event is not persisted: after a restart, plan again.
+// Force is the event that lets a minority continue as the cluster, on an operator's order. It goes to the node from which the others will recover,
+// once all have voted for the new membership Gen (Seal). That node commits the transactions in Commit, aborts all others in doubt, and enters Gen. The
+// event is not persisted: after a restart, mtmctl force-quorum must be run again.
 type Force struct {
 	Gen    mtm.Generation
 	Commit []mtm.GID
 }
 
-// LaterEpoch passes on the cluster membership (Gen) that another node reports. Its number shows whether an operator has forced a minority of the
-// nodes to continue as the cluster. If that was done without this node's vote, this node is dropped for good (superseded).
+// LaterEpoch tells the state machine of a membership (Gen) that another node reports. A number in a later range (epoch) means that an operator has
+// forced a minority to continue as the cluster. If that was done without this node's vote, this node is dropped for good.
 type LaterEpoch struct {
 	Gen mtm.Generation
 }
@@ -103,18 +103,19 @@ func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	}
 }
 
-// held reports whether this node can commit t without getting its changes from another node. Either t is journaled and prepared here; or t cannot
-// be prepared, was kept open in its client's session instead, and this node has accepted its outcome in Paxos.
+// held reports whether this node has t's changes, and so could commit t if all other nodes were lost. Either t is journaled and prepared here; or t
+// cannot be prepared, ran in a client's session here, and this node has accepted its outcome in Paxos.
 func (t *txn) held() bool {
 	return t.journaled && t.local == localPrepared || t.open && !t.accepted.IsZero()
 }
 
-// retiredSeqs is an upper bound on the GID sequence numbers that a lost node can have used without this node's knowledge.
+// retiredSeqs is how far a lost node's GID counter is advanced, so that a new node with the same ID reuses no GID. It exceeds any count of
+// transactions that the lost node can have run without this node's knowledge.
 const retiredSeqs = 1_000_000_000_000
 
-// retireLostOrigins runs when an operator gives up all nodes but those in kept. It marks all GID sequence numbers that those nodes may have used as
-// finished, so a node that is later added under one of their IDs reuses no GID. A node that is later copied from this one then also counts their
-// transactions as done, and is not sent those that this node journaled while catching up but never applied.
+// retireLostOrigins runs when an operator gives up all nodes but those in kept. It marks all GID sequence numbers that the lost nodes may have used as
+// finished, so a new node with one of their IDs reuses no GID. A later copy of this node then also counts their transactions as done, and is not sent
+// any that this node has journaled but never applied, which would make the two differ.
 func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	for _, id := range allOrigins {
 		if !kept.Has(id) && (n.gen.Configured.Has(id) || n.seen[id] != nil) {
@@ -136,8 +137,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		// An operator has forced a new membership, which this node has not adopted yet. Buffer a transaction of that membership instead of dropping
-		// it: another node may adopt it first and begin to commit, and a large payload that was spilled to a file is not sent again.
+		// An operator has ordered a minority to continue as the cluster, and this node has not switched to that membership yet. Another node may
+		// switch first and begin to commit, so buffer its transaction instead of dropping it: large transactions are not retransmitted.
 		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
 		if !ahead || !n.keep(b) {
 			n.drop(b.Payload)
@@ -145,9 +146,9 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
-		// This transaction dates from before an operator forced a minority to continue. Ignore news of a commit that this node lacks, because
-		// catching up delivers commits in the right order. Accept news of an abort: this node may still be trying to prepare the transaction again
-		// after losing its session (txn.returns), which keeps it from catching up.
+		// This transaction dates from before an operator forced a minority to continue. Ignore its commit if this node lacks it, because catching up
+		// delivers commits in the right order. Accept its abort: if its client's session here was lost, this node may still be trying to apply it
+		// again (txn.returns), and cannot catch up meanwhile.
 		trusted := !n.m.Detached() && n.m.OnlinePeers().Has(m.From)
 		if trusted && (!b.Commit || n.finished(gid) || n.isForgotten(gid)) {
 			n.onDecided(m.From, b)
@@ -185,8 +186,8 @@ func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 	return mtm.GID{}, false
 }
 
-// answerEarlierEpoch tells node to the outcome of a transaction from before an operator forced a minority to continue without the lost nodes. That
-// operation ended all such transactions. This node must have caught up since (be online), so one that it does not know was aborted (rule F4).
+// answerEarlierEpoch sends a peer the outcome of a transaction from before an operator forced a minority to continue, which ended all such
+// transactions (rule F4). This node must be online, and so have all commits: a transaction that it does not know was therefore aborted.
 func (n *Node) answerEarlierEpoch(to mtm.NodeID, gid mtm.GID) {
 	if n.isForgotten(gid) || n.inBase(gid) {
 		n.tellForgotten(to, gid)

@@ -17,7 +17,8 @@ type Survivor struct {
 	ID        mtm.NodeID
 	State     mtm.RecGeneration
 	Connected mtm.NodeSet // Connected are the nodes that the node is connected to, including itself.
-	Serves    bool        // Serves is true if the node and all other members are online, and the node has a read lease.
+	// Serves is true if the node may answer reads, and all members are online. mtmctl force-quorum waits for that before it returns.
+	Serves bool
 	// Forcing is true while the node commits or rolls back its in-doubt transactions, because an operator has ordered a minority of the nodes to
 	// continue as the cluster without the lost ones.
 	Forcing bool
@@ -26,7 +27,7 @@ type Survivor struct {
 	// Truncated is true if the node needs a fresh copy, because the other nodes' journals no longer have what it lacks.
 	Truncated bool
 	Missed    int       // Missed counts the commits that the node has heard of but does not have. It may lack more.
-	Held      []HeldTxn // Held lists the node's in-doubt transactions, in ascending order.
+	Held      []HeldTxn // Held lists, by GID, the transactions that the node holds prepared without an outcome, which the survivors must decide.
 	// Evidence is what the node knows of the outcomes of its own in-doubt transactions, and of those that the caller of Node.Survivor has listed
 	// because they are in doubt on other surviving nodes.
 	Evidence map[mtm.GID]Evidence
@@ -34,8 +35,9 @@ type Survivor struct {
 
 // HeldTxn is a transaction that a node holds prepared, without an outcome.
 type HeldTxn struct {
-	GID    mtm.GID
-	ReadBy mtm.GID   // ReadBy is a committed transaction that may have seen the changes of this in-doubt one, or zero if none is known.
+	GID mtm.GID
+	// ReadBy is a committed transaction that may have seen this one's changes, or zero. The operator is told of it if this one is aborted.
+	ReadBy mtm.GID
 	Parts  mtm.Parts // Parts names the clients' transactions that this one commits together, if it is a group of several.
 }
 
@@ -43,8 +45,9 @@ type HeldTxn struct {
 type Evidence struct {
 	// Outcome is "committed", "aborted", "in progress", or "" if the node does not know (Node.Outcome). The caller fills in outcomes that only the
 	// journal still has (Node.InJournal).
-	Outcome        string
-	Finished       bool       // Finished is true if the transaction has ended on the node, even if Outcome does not say how.
+	Outcome string
+	// Finished is true if the transaction has ended on the node. Outcome may still be empty, since old outcomes are discarded.
+	Finished       bool
 	Accepted       mtm.Ballot // Accepted is the Paxos ballot at which the node last accepted an outcome, or zero if it accepted none.
 	AcceptedCommit bool
 }
@@ -81,8 +84,9 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
-		// In a one-round-trip commit, a member's yes vote counts as accepting commit at Paxos ballot 0. The node that ran the transaction accepts
-		// commit only when it has all votes. If it has not, it cannot have decided to commit, so it counts as accepting abort.
+		// Report the acceptances that a one-round-trip commit leaves implicit, since the survivors decide t by them. A member's yes vote accepts
+		// commit at Paxos ballot 0. If the node that ran t has accepted nothing yet, it cannot have decided to commit, which counts as accepting
+		// abort.
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) {
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
@@ -99,8 +103,8 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 // changes t may have seen. t will commit here even if an operator meanwhile forces this node to continue without the majority.
 func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
-// superseded reports whether g, a batch of transactions that commit as one, is obsolete: one of them is now in a later batch, is known under its
-// own GID, or has finished. A transaction leaves its batch only when the batch is aborted (rule R2), so g must not commit.
+// superseded reports whether g, a batch of transactions that commit as one, must have been aborted. That is so if one of them has since moved to a
+// later batch, is tracked on its own, or has finished, because a transaction leaves its batch only after an abort (rule R2).
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
 		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
@@ -151,14 +155,14 @@ const (
 	// ReasonNeverAgreed means that an in-doubt transaction is aborted because the failed majority cannot have committed it. Either the most
 	// up-to-date surviving node never prepared it, or the node that ran it survives and never proposed its commit.
 	ReasonNeverAgreed Reason = "never_agreed"
-	// ReasonAccepted means that a forced quorum takes the outcome that a remaining node accepted at the highest Paxos ballot.
+	// ReasonAccepted means that an in-doubt transaction gets the outcome that a surviving node accepted at the highest Paxos ballot.
 	ReasonAccepted Reason = "accepted"
 	// ReasonNotAccepted means that a forced quorum aborts the transaction, because no remaining node has accepted an outcome for it in Paxos.
 	ReasonNotAccepted Reason = "not_accepted"
 )
 
-// Force returns the event that carries out the planned forced quorum on node p.Source: the generation to enter, and the
-// in-doubt transactions to commit.
+// Force returns the event that carries out the plan on p.Source, the most up-to-date surviving node. It names the new membership (generation) without
+// the lost nodes, and the in-doubt transactions to commit.
 func (p ForcePlan) Force() Force {
 	f := Force{Gen: p.Gen}
 	for _, v := range p.Verdicts {

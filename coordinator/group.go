@@ -51,8 +51,8 @@ func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 // txnOrPart returns the transaction named gid, whether it commits on its own or as a part of a group, or nil if this node does not track it.
 func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
 
-// groupOf returns the group, of any origin, whose outcome decides transaction gid, or nil. If several groups contain gid, it returns the newest,
-// since this node may not know yet that the earlier ones were aborted.
+// groupOf returns the batch (group) with which transaction gid commits or aborts, or nil. Each retry puts a transaction into a new batch, so groupOf
+// returns the newest: this node may not know yet that the earlier ones were aborted.
 func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	for _, t := range n.txns {
 		if t.payload.Parts.Names(t.gid, gid) && t.outcome != aborted && (g == nil || t.gid.Seq > g.gid.Seq) {
@@ -99,8 +99,8 @@ func (n *Node) finishedPart(p *txn) {
 	}
 }
 
-// haveParts adds the clients' transactions inside a group (its parts) to the set of transactions that this node's PostgreSQL has committed. The
-// group may come from any node.
+// haveParts records each client's transaction in a batch (group) of any node as committed in this node's PostgreSQL, so that catching up does not
+// apply it a second time.
 func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	for _, gid := range parts.Of(group) {
 		if gid.Seq > n.forgotten[gid.Origin] {
@@ -169,24 +169,25 @@ func (n *Node) takeApart(g *txn, over bool) {
 	}
 }
 
-// dropUnshared releases the spill file of payload p, unless a group or one of its parts still uses the file.
+// dropUnshared releases the file that holds the changes of a large transaction (p.Spill), unless it is still in use: a client's transaction shares the
+// file with the batch in which it is sent.
 func (n *Node) dropUnshared(p mtm.Payload) {
 	if p.Spill != "" && !n.Spills()[p.Spill] {
 		n.drop(p)
 	}
 }
 
-// isOwnGroup reports whether t is a batch of this node's client transactions, which PostgreSQL holds prepared one by one, under their own GIDs. It
-// is false for such a batch that this node never journaled, and got back from another node while catching up: that is prepared as one transaction.
+// isOwnGroup reports whether t is a batch of this node's client transactions that PostgreSQL holds prepared one by one, so that each needs its own
+// COMMIT PREPARED. It is false if this node lost the batch in a crash before journaling it, and got it back from a peer as one transaction.
 func (n *Node) isOwnGroup(t *txn) bool {
 	return t.gid.Origin == n.cfg.ID && !t.payload.Parts.IsZero() && !t.recovered
 }
 
 var errRestarted = mtm.Conflict("The node was restarted.")
 
-// startGroup reconciles g, a batch of this node's client transactions that commit as one, with PostgreSQL after a restart. held has the GIDs that
-// are still prepared. An abort is always journaled before the rollback. So if the journal has no outcome for g and one of its transactions is no
-// longer prepared, that one was committed, and the whole batch commits.
+// startGroup reconciles g, a batch of this node's client transactions that commit as one, with PostgreSQL after a restart. held has the GIDs that are
+// still prepared. If one of g's is missing and the journal has no outcome, it cannot have been rolled back, since an abort is journaled first. So it
+// was committed, and the rest must commit too.
 func (n *Node) startGroup(g *txn, held map[mtm.GID]bool) {
 	g.local = localPrepared
 	g.veils = g.gid.Gen < n.gen.Num

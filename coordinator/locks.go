@@ -33,7 +33,7 @@ type ReleaseLocks struct {
 // LockBatch is a sequence of AcquireLock, WithdrawLock, ReleaseLock and ReleaseLocks events that share one report to the lock master.
 type LockBatch []Event
 
-// LockAnswered delivers the answer to an AcquireLock. The driver sends no event in return.
+// LockAnswered is the action by which the state machine answers a session's request for a cluster-wide lock (AcquireLock). No event follows.
 type LockAnswered struct{ locks.Answer }
 
 // LocksLost lists the sessions whose cluster-wide locks were lost in a change of membership, so that other sessions may have held them. When the
@@ -128,9 +128,9 @@ func (n *Node) hasEarlierWork() bool {
 	return false
 }
 
-// finishedUpTo reports whether the cluster-wide locks of a session whose last transaction is last may be released: every read on every member must
-// see all of the session's commits (rule K5 of package locks). An earlier commit may have been acknowledged without waiting for the other members
-// (PayloadWaitLocal). This node does not know which session made which, so it checks every acknowledged commit that is older than last.
+// finishedUpTo reports whether a session's cluster-wide locks may be released: its transactions up to last must be visible on all members, so that the
+// next holder sees them (rule K5 of package locks). Commits are not tracked by session, so it checks last and every older acknowledged commit of this
+// node, since a client may have chosen not to wait for the other members.
 func (n *Node) finishedUpTo(last mtm.GID) bool {
 	if t := n.txnOrPart(last); t != nil && !n.shownByAll(t) {
 		return false

@@ -16,25 +16,27 @@ type StepIn struct{ Life uint64 }
 func (StepOut) event() {}
 func (StepIn) event()  {}
 
-// outing is how far this node has got in ceasing to take part in commits for planned work, such as mtmctl drain (the StepOut event).
+// outing is the stage of a node's planned departure, as for mtmctl drain: waiting for the members to pause their commits, leaving, or shutting down.
 type outing uint8
 
 const (
 	outingNone    outing = iota
-	outingWaits          // The node waits for the members to pause their commits (a lull).
+	outingWaits          // The node is about to leave, and waits for the members to pause their commits, so that its leaving aborts none.
 	outingLeaves         // The node is ceasing to take part in commits, as for mtmctl drain, or has ceased. Its process keeps running.
-	outingStopped        // The node is shutting down (a Leave event), so it can no longer be told to rejoin the cluster (StepIn).
+	outingStopped        // The node's process is shutting down, so an operator can no longer undo its departure (StepIn).
 )
 
-// planned is a node's state for planned generation changes, before which the members pause new commits (a lull).
+// planned is a node's state for planned changes of membership, as when a node is drained or returns. The members first pause new commits (a lull), so
+// that the change aborts none.
 type planned struct {
 	outing outing
 	// outBy is the deadline of a node that is being taken out of service. It waits for the members to pause their commits, so that its leaving
 	// aborts none, but at this time it leaves anyway.
 	outBy uint64
 	// lull is true while any node asks for a pause in commits before a planned membership change. This node then admits no new commit.
-	lull    bool
-	closing bool // closing is true if this node last stopped admitting commits (CloseGate) only to pause them for a planned membership change.
+	lull bool
+	// closing is true if new commits were last stopped (CloseGate) only for the pause before a planned membership change, and for no other reason.
+	closing bool
 }
 
 func (n *Node) stepOut(ev StepOut) {

@@ -26,17 +26,17 @@ func (n *Node) oneTripPossible() bool {
 	}
 	for _, t := range n.txns {
 		if t.open && (!t.accepted.IsZero() || t.coord != nil && t.coord.asked) {
-			// t cannot be prepared, so it is committing while still open in its session. If that session is lost, t's row locks go with it, and
-			// this node must abort the transactions that then take those rows. So all others use two round trips meanwhile: this node then votes
-			// last, and until then can abort them without asking another node.
+			// t cannot be prepared, so it stays open in its session while the cluster decides it. If that session is lost, t's row locks go with it,
+			// yet t may still commit, so this node must abort whoever takes those rows. It can do that on its own only in a two-round-trip commit, so
+			// all other transactions use that meanwhile.
 			return false
 		}
 	}
 	return true
 }
 
-// offer sends this node's own vote to commit its transaction t to the members that have not voted yet. They wait for it, because in a one-round-trip
-// commit their votes alone may decide t, so t's changes must first be durable in this node's journal. The Offer goes out only after that.
+// offer sends this node's vote to commit its transaction t to the members that have not voted yet, once t is durable in the journal. In a
+// one-round-trip commit they wait for it, because their votes may then commit t without this node, which must still have t after a crash.
 func (n *Node) offer(t *txn) {
 	for _, id := range t.coord.members.Minus(t.coord.votes).Without(n.cfg.ID).IDs() {
 		n.sendSoon(n.cfg.Plant.OfferEarly, id, mtm.Offer{GID: t.gid, Acceptors: t.acceptors})
@@ -93,8 +93,9 @@ func (t *txn) isOffered() bool {
 	return t.coord != nil && t.journaled && t.payload.Has(mtm.PayloadOneTrip)
 }
 
-// withdraw starts to abort a transaction that this node has offered for a one-round-trip commit, by proposing abort to the acceptors (T4). No
-// journal record is needed: after a restart, the origin never accepts a commit that it had not accepted before.
+// withdraw starts to abort t after this node has sent its own vote for a one-round-trip commit. The members' votes could now commit t without this
+// node, so the abort must go through Paxos (T4). It needs no journal record: after a restart, this node never accepts a commit that it had not
+// accepted before.
 func (n *Node) withdraw(t *txn, why *mtm.Error) {
 	if !t.coord.withdrawn {
 		t.coord.withdrawn, t.failure = true, why
@@ -106,9 +107,9 @@ func (n *Node) proposeAbort(t *txn) {
 	n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: mtm.Ballot{Node: n.cfg.ID}, Acceptors: t.acceptors})
 }
 
-// needsNoRecord reports whether t may be committed in PostgreSQL, and the commit announced, before the decision is journaled. That is safe if this
-// node's vote for t is durable and an abort would be journaled before the rollback (txn.tellsItself). A restart that finds neither an outcome nor
-// the prepared transaction then knows that t was committed.
+// needsNoRecord reports whether t may be committed in PostgreSQL, and its client and the peers told, before the decision is journaled. That is safe if
+// this node's vote for t is durable and an abort would be journaled before the rollback. A restart that finds neither an outcome nor the prepared
+// transaction then knows that t was committed.
 func (n *Node) needsNoRecord(t *txn) bool {
 	return t.outcome == committed && t.payload.Has(mtm.PayloadOneTrip) && t.tellsItself(n.cfg.ID) && t.seenN == 0 && n.online()
 }

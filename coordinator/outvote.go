@@ -68,7 +68,7 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	t.refusedBy(member, why, n.now)
 	c := t.coord
 	// Record the member's failure to apply t, which the status shows and which may get the member excluded, only if t is a single client's
-	// transaction. If t is a batch of several, each will be retried alone, and judged then.
+	// transaction. A batch of several is split and retried, and only a failure of those retries counts.
 	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 {
 		r := &n.refusers[member]
 		r.Node, r.Err, r.shownEnd = member, why, n.now+refusalShown
@@ -119,9 +119,9 @@ func (n *Node) countRefusals(t *txn) {
 	}
 }
 
-// outvote aborts t, an attempt to commit that a majority has prepared but some members cannot apply. The client's transaction that t wraps stays
-// prepared, and is retried. Once the retries have failed for outvoteAfter, this node asks to exclude those members. If the transaction cannot be
-// retried here, it asks at once, so that the client's own retry succeeds.
+// outvote aborts t, an attempt to commit that a majority has prepared but some members cannot apply. The client's transaction stays prepared, and is
+// retried. Once the retries have failed for outvoteAfter, this node asks to exclude those members. If t was sent under the client's own GID, its abort
+// is final, so this node asks at once, for the client's own retry to succeed.
 func (n *Node) outvote(t *txn) {
 	c, lasts := t.coord, true
 	for _, p := range c.parts {
@@ -151,8 +151,8 @@ func (n *Node) outvoted() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// unresponsiveMembers returns the members whose vote on this node's transaction t is taking far longer than the majority's did. Members that
-// report lock waits are left out.
+// unresponsiveMembers returns the members that this node asks to exclude, because their vote on its transaction t is taking far longer than the
+// majority's did. Members that report lock waits are left out.
 func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	c := t.coord
 	if c == nil || c.majorityAt == 0 || t.outcome != undecided || c.withdrawn || !t.accepted.IsZero() || !t.hasOnlyRows() {
@@ -164,8 +164,8 @@ func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	return c.members.Minus(c.votes).Without(n.cfg.ID).Minus(n.m.Blocked())
 }
 
-// overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they catch up.
-// Heartbeats carry the result as mtm.Pace.Overdue.
+// overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they catch up. This
+// node's heartbeats ask to exclude them again (mtm.Pace.Overdue).
 func (n *Node) overdue() (nodes mtm.NodeSet) {
 	returning := n.m.Arriving().Minus(n.m.State().Donors)
 	if returning == 0 || n.now < n.pace.switchedAt+returnLimit+4*n.reach() || n.cfg.Plant.Outvote.Unready {

@@ -17,25 +17,25 @@ import (
 // when the write has ended.
 type Probe struct{}
 
-// Probing reports that the first step of a latency probe, a journal sync, has ended: the driver has received the Probe action, and begins the second
-// step, a write in PostgreSQL.
+// Probing reports that the first step of this node's latency test, a journal sync, has ended, and that the second, a write in PostgreSQL, begins.
 type Probing struct{}
 
 // Probed reports that the small test write in PostgreSQL, by which this node measures its latency (see Probe), has ended, successfully or not. Its
 // fields are what was observed in PostgreSQL at the time.
 type Probed struct {
-	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate.
-	Blocked bool // Blocked is true if an apply worker, running another node's transaction, waits for a lock.
+	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate. The node may then be slower before it is excluded.
+	Blocked bool // Blocked is true if another node's transaction waits for a lock here. Late votes then do not get this node excluded as slow.
 	Frozen  bool // Frozen is true if the backend of an apply worker has stopped running, and keeps its locks.
 	Failed  bool // Failed is true if the small write in PostgreSQL by which the node measures its latency has failed.
-	Busy    bool // Busy is true if a client's statement is running.
+	Busy    bool // Busy is true if a client's statement is running. A busy node may be slower before it is excluded.
 }
 
 func (Probe) action()  {}
 func (Probing) event() {}
 func (Probed) event()  {}
 
-// Stall describes the small commit of this node that has waited longest for its current protocol step.
+// Stall describes the commit of this node that has waited longest for its current step, such as the votes, so that the status can show stuck commits.
+// DDL and large transactions are left out.
 type Stall struct {
 	Millis uint64
 	For    mtm.NodeSet // For are the nodes whose answers the commit lacks, or this node if the commit has not been sent yet.
@@ -48,9 +48,8 @@ const (
 	// usualShare defines a node's usual latency (mtm.Pace.Usual), by which it is judged slow: the latency of its disk and PostgreSQL that it
 	// reaches or exceeds for this percentage of the time.
 	usualShare = 40
-	// lateShare is the percentage of the time for which a peer's answers must be delayed for the peer to count as late. It is lower
-	// than the percentage for a node's own delay (usualShare), because each wait starts below the threshold, so short waits take
-	// more time than their samples show.
+	// lateShare is the percentage of the time for which commits must have waited Config.SlowAfter or longer for a peer, for that peer to count as
+	// late. It is lower than the percentage for a node's own latency (usualShare), because the first SlowAfter of each wait is not counted.
 	lateShare = 25
 	peakShare = 15
 	// loadedShare is the percentage of the time with heavy work (long DDL, a large transaction, much WAL) from which a node is allowed a higher
@@ -63,12 +62,12 @@ const (
 	// cleanShare is the percentage of the sampling window (10 s or more) with overdue heartbeat answers below which the link to a peer counts as
 	// healthy. A node blames a peer for a stalling link only while its links to a majority are healthy.
 	cleanShare = 3
-	// busyShare is the percentage of the time with clients' statements running at which a node counts as busy, and is allowed a higher latency
-	// before it is excluded as slow. It is below the percentage of delayed answers at which peers call a node slow (lateShare), so that they learn
-	// of its load before they blame it.
+	// busyShare is the percentage of the time with clients' statements running at which a node counts as busy, and is allowed a higher latency before
+	// it is excluded as slow. It is below lateShare, so that under a new load the node counts as busy before its peers have enough samples to call it
+	// late.
 	busyShare = 20
-	// recentShare is how many of the newest latency samples are checked for a slow one. If none of them is slow, the delay has ended, whatever
-	// the older samples say.
+	// recentShare is the number of newest latency samples of which at least one must be slow for a node to count as slow. A node that has recovered is
+	// thus not excluded for its older samples.
 	recentShare = 25
 
 	paceWindow = 10_000 // paceWindow is the minimum time, in milliseconds, over which latency samples are kept to judge whether a node is slow.
@@ -80,8 +79,8 @@ const (
 	// probeIdle is the interval, in milliseconds, between the test writes that measure this node's latency while nothing
 	// commits and nothing is slow.
 	probeIdle = 5000
-	// briefDDL is how many milliseconds one step in the commit of a DDL transaction must take to count as heavy work, which
-	// excuses a node's slowness.
+	// briefDDL is how many milliseconds a step in the commit of DDL, such as applying it, must take to count as heavy work. During heavy work, a node
+	// is allowed a higher latency before it is excluded as slow.
 	briefDDL = 500
 	// loadedAfter is how many milliseconds heavy work (long DDL, a large transaction, much WAL) still counts as running after it was last seen.
 	// During heavy work, a node is allowed a higher latency before it is excluded as slow.
@@ -89,8 +88,8 @@ const (
 	// backlogLimit is how many milliseconds a node that has just rejoined may spend applying the commits that it missed, while the others wait.
 	// After that it counts as slow, and may be excluded again.
 	backlogLimit = 15_000
-	// refusalsGap applies to a node that fails to apply other nodes' transactions through its own fault. Failures less than this many milliseconds
-	// apart count as one continuous period, whose length is reported as the node's delay.
+	// refusalsGap applies to a node that fails to apply other nodes' transactions through its own fault, such as a full disk. Failures less than this
+	// many milliseconds apart form one period, whose length counts as latency, and can get the node excluded as slow.
 	refusalsGap = 2000
 	firstWindow = 14 << 10 // firstWindow is how many bytes TCP sends in its first round trip. Each further round trip doubles that.
 )
@@ -116,10 +115,11 @@ type pace struct {
 	electedAt uint64
 	// frozenAt is since when every latency probe has found an apply worker whose PostgreSQL backend has stopped running, or 0 if
 	// the last probe found none.
-	frozenAt   uint64
-	failedAt   uint64 // failedAt is since when every test write in PostgreSQL (latency probe) has failed, or 0 if the last one succeeded.
-	busy       bool   // busy is true if the last probe found a client's statement running.
-	othersAt   uint64 // othersAt is when another node last sent this node a transaction, or 0 if none has.
+	frozenAt uint64
+	failedAt uint64 // failedAt is since when every test write in PostgreSQL (latency probe) has failed, or 0 if the last one succeeded.
+	busy     bool   // busy is true if the last probe found a client's statement running.
+	// othersAt is when another node last sent a transaction here, or 0. Clients' load excuses slowness only on a node that is the sole writer.
+	othersAt   uint64
 	switchedAt uint64 // switchedAt is when this node entered its current generation.
 	refusals   refusals
 }
@@ -132,7 +132,7 @@ type probe struct {
 	step    mtm.Symptom
 	// at is when the current step (journal sync or PostgreSQL write) of the running latency probe began, or when the last probe ended.
 	at uint64
-	// took is the duration of the slowest completed step of the running latency test, which is a journal sync and then a write in PostgreSQL.
+	// took is the slowest step so far of the test in progress, by which this node times a journal sync and a PostgreSQL write to see if it is slow.
 	took delay
 	// last is the result of the last completed latency probe: the duration of its journal sync or of its PostgreSQL write, whichever was slower.
 	last delay
@@ -197,13 +197,13 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	// This node is excluded from the cluster. Drop the latency samples that count the time it took to catch up when it last rejoined, or they would
-	// get it excluded as slow again as soon as it returns.
+	// This node is excluded. While it was catching up after its last return, commits waited for it, and that wait was sampled as its latency
+	// (SlowElected). Drop those samples, or they would get it excluded as slow again as soon as it returns.
 	if !n.gen.Members.Has(n.cfg.ID) {
 		p.own.drop(mtm.SlowElected)
 	}
-	// A node that has rejoined but is not online yet keeps all commits waiting, so that time counts as its latency, and can get it excluded. Allow
-	// it backlogLimit while it applies missed commits: under load, it might never catch up unless the others wait for it.
+	// Every commit needs every member, so a rejoined node keeps all commits waiting until it is online. That wait counts as its latency, and can get
+	// it excluded. While it applies missed commits, it gets backlogLimit first: under load, it might never catch up unless the others wait.
 	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 {
 		own.atLeast(elected, mtm.SlowElected)
 	}
@@ -231,7 +231,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			n.noteDelay(waited)
 		}
 		awaited := n.awaitedBy(t)
-		// Do not count the wait against a member that has rejoined and is still catching up. Such a member measures and reports that time itself.
+		// Count t's wait, less the network's travel time, as lateness of the members that have not answered. Skip one that has rejoined and is still
+		// catching up, since it reports that delay itself.
 		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() {
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
@@ -243,8 +244,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	return own, late
 }
 
-// stallOf returns how long t has waited for its current protocol step, and for which nodes. If a member keeps refusing t because of trouble on that
-// node, not a conflict, t is retried again and again. All those attempts count as one wait for that member, because the client has waited throughout.
+// stallOf returns how long t's commit has waited for its current step, such as the votes, and for which nodes, so that the status can show stuck
+// commits. If a member keeps refusing t through a fault of its own, all retries count as one wait, because the client has waited throughout.
 func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 	if c := t.coord; c != nil {
 		if len(c.parts) > 0 {
@@ -324,7 +325,8 @@ func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
 // pause returns the milliseconds until the next probe. The value is jittered, so that probes do not fall in step with a periodic stall.
 func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
 
-// delay returns this node's measured latency: the longest journal sync or PostgreSQL write of the last probe, and of the running one so far.
+// delay returns the latency by which this node is judged slow: the longest journal sync or PostgreSQL write of its last periodic test (probe), and of
+// the one in progress.
 func (p *probe) delay(now uint64) delay {
 	d := p.last
 	if p.running {
@@ -359,16 +361,17 @@ func (n *Node) probed(ev Probed) {
 	}
 }
 
-// refusals tracks a continuous period in which this node refuses other nodes' transactions because of its own faults.
+// refusals tracks for how long this node has kept failing to apply other nodes' transactions through its own fault, such as a full disk. That time
+// counts as latency, so that the node is excluded like a slow one.
 type refusals struct {
 	first, last uint64
-	// of is the other node's transaction that this node last failed to apply because of trouble on this node, or zero if there is none. The time
-	// since such failures began counts as this node's latency, until a retry of that transaction is applied successfully.
+	// of is the other node's transaction that this node last failed to apply through its own fault, or zero. Such failures hold up commits as slowness
+	// does, so they can get this node excluded, until a retry of that transaction succeeds.
 	of mtm.GID
 }
 
-// note records err, the result of applying another node's transaction t. An error that is this node's own fault starts or extends a period of
-// failures, which counts as slowness. The period ends when the transaction that failed last is applied successfully.
+// note records err, the result of applying another node's transaction t. A fault of this node, such as a full disk, starts or extends a period of
+// failures, which can get the node excluded as slow. The period ends when the transaction that failed last is applied successfully.
 func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	switch {
 	case err == nil && t.payload.Parts.Names(t.gid, r.of):

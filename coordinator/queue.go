@@ -18,18 +18,17 @@ type Joiner interface {
 	Join(parts []mtm.Payload) mtm.Payload
 }
 
-// AskNumber requests a GID for a batch of transactions that commit as one. The request goes to the part of mtmd that numbers and admits all
-// commits of this node, which answers with Numbered. Unlike a client's commit, the batch does not count against the limit on commits in
-// progress, so no Release follows.
+// AskNumber is the state machine's request for a GID for a batch of transactions that commit as one. The part of mtmd that allocates all GIDs answers
+// with the event Numbered. Unlike a client's commit, the batch does not count against the limit on commits in progress.
 type AskNumber struct {
-	// Gen is the number of the cluster membership (generation) for which a GID is requested. If this node last admitted commits under Gen, a GID is
-	// allocated even while new commits are paused, since those that were already admitted must still be sent.
+	// Gen is the number of the cluster membership (generation) for which the batch needs a GID. If this node last admitted commits under Gen, it gets
+	// one even while new commits are paused, since those already admitted must still be sent in batches.
 	Gen uint64
 }
 
-// Numbered delivers the GID that was requested (AskNumber) for a batch of transactions that commit as one. Batches and clients' commits (Permitted)
-// share one counter, and the state machine must get both events in its order. The GID is zero if the membership has changed since the request, or
-// the reserved sequence numbers are used up.
+// Numbered delivers the GID that was requested (AskNumber) for a batch of transactions that commit as one. The state machine must get all GIDs, of
+// batches and of clients' commits (Permitted), in ascending order. The GID is zero if the membership has changed since the request, or the reserved
+// sequence numbers are used up.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -72,8 +71,8 @@ type queue struct {
 	// asked is true while this node waits for the GID under which it will send its next batch of transactions. The part of mtmd that numbers all
 	// commits allocates it (AskNumber).
 	asked bool
-	// starved is true if this node could get no GID for a batch of transactions while new commits are paused, as during a change of membership. It
-	// stays true until commits are admitted again.
+	// starved is true if this node was refused a GID for a batch of transactions while new commits are paused, as during a change of membership. It
+	// then sends no batch, and does not ask again, until commits are admitted again.
 	starved bool
 	// wary is how many more transactions are sent singly and committed in two round trips, after a recent conflict between nodes. Another conflict
 	// is then likely, and a batch or a one-round-trip commit takes longer to abort, with its rows locked.
@@ -86,9 +85,9 @@ func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
 
-// enqueue adds a client's decoded transaction t to the send queue, and reports whether it did; if not, the caller sends t at once. t is queued if
-// it may be batched with others, committed in one round trip, or retried after a node failure. Each of those requires that t's PREPARE TRANSACTION
-// has returned, which the queue waits for. flags are the payload flags with which t was decoded.
+// enqueue adds a client's decoded transaction t to the send queue, and reports whether it did; if not, the caller sends t at once. t is queued if it
+// may be batched, committed in one round trip, or retried after a node failure. A restart must then find t prepared in PostgreSQL, so the queue waits
+// for t's PREPARE TRANSACTION to return, which decoding can outrun. flags are t's payload flags.
 func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	q, c := &n.queue, t.coord
 	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
@@ -123,8 +122,8 @@ func (n *Node) driveQueue() {
 		switch {
 		case unit == nil, q.starved && n.carryPossible():
 			return
-		// Request a GID for a batch of transactions. If commits can be retried after a node failure, even a lone transaction is sent as a batch.
-		// Each attempt then has a GID of its own, and the other nodes can abort it without aborting the transaction (rule R1 in carry.go).
+		// Request a GID for a batch of transactions. If commits can be retried after a node failure, even a lone transaction is sent as a batch: the
+		// other nodes then abort only the batch's GID, while the transaction stays prepared here for the next attempt (rule R1 in carry.go).
 		case n.carryPossible() || len(unit) > 1 && !q.starved:
 			q.asked = true
 			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
@@ -159,8 +158,8 @@ func (q *queue) removeSentAndEnded() {
 	q.txns = slices.DeleteFunc(q.txns, func(t *txn) bool { return t.outcome != undecided || t.journaled || t.coord.group != nil })
 }
 
-// maxLingers is the longest that transactions wait for others, in order to be sent to the members as one batch. Its unit is the usual limit of that
-// wait, Config.Linger, which is 10 ms by default.
+// maxLingers bounds how long ready transactions wait to be sent in one batch with another that is already being prepared or decoded. Its unit is
+// Config.Linger, the limit when no other is expected, which is 10 ms by default.
 const maxLingers = 3
 
 // waitsForPrevious reports whether the queued transactions should wait for the batch that was sent last, so that more can be sent together. They
@@ -185,8 +184,8 @@ func (q *queue) awaitsAnother() bool {
 	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
-// sendUnit sends t to the members. t is either the transaction first, or a batch that begins with first. Later transactions normally wait for the
-// votes on t, so that they can be batched. more is true if they must not, because they are ready and only did not fit into t.
+// sendUnit sends t, which is the transaction first or a batch that begins with it, to the members. Later transactions normally pile up until the votes
+// on t arrive, and form the next batch. If more is true, they follow at once, because they only did not fit into t.
 func (n *Node) sendUnit(t, first *txn, more bool) {
 	if q := &n.queue; more {
 		q.under = nil
@@ -196,14 +195,14 @@ func (n *Node) sendUnit(t, first *txn, more bool) {
 	n.sendOut(t, first.coord.offerable && n.oneTripPossible())
 }
 
-// numbered receives the GID that was requested for a batch, and sends the queued, prepared transactions to the members under it. If no batch can be
-// sent now, the unused GID is marked as decided, so that it leaves no gap among this node's decided sequence numbers.
+// numbered handles the answer to AskNumber: it sends the queued, prepared transactions to the members as one batch named gid. If none can be sent now,
+// it marks gid as decided, or this node would track the unused number as an undecided transaction.
 func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
 	if gid.IsZero() {
 		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
-			// No GID was allocated for the next batch of transactions, because the order to admit commits again (OpenGate) is still waiting for a
-			// journal sync. Ask again behind that order.
+			// The request for a batch's GID was refused because it overtook this node's own action to resume commits (OpenGate), which waits for a
+			// journal sync. Ask again, queued behind that action.
 			n.do(AskNumber{Gen: n.gen.Num})
 		}
 		return

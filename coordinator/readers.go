@@ -23,21 +23,22 @@ type ReaderWaits struct{}
 
 func (ReaderWaits) event() {}
 
-// PledgePlant holds bugs that the simulator can inject, to check that it finds them. They break the rules for pledges: a member's promises to block
-// its readers until it has finished a transaction.
+// PledgePlant holds bugs that the simulator can inject, to check that it finds them. They break the rules for a pledge: a member's promise to block
+// reads until it has committed another node's transaction, so that the commit can be acknowledged sooner.
 type PledgePlant struct {
 	// Forgotten is an injected bug: a restarted node admits readers although it may have promised to block them for a
 	// prepared transaction (breaks W4).
 	Forgotten bool
-	// KeptCount is an injected bug: a node acknowledges a commit before a member has committed it, trusting the member's promise to block reads
-	// until then, although it has released the member from that promise. Reads there can be stale (breaks rule W3).
+	// KeptCount is an injected bug: a node lets a member resume reads before that member has committed a transaction, but still counts on those reads
+	// being blocked, and acknowledges the commit early. Reads there can be stale (breaks rule W3).
 	KeptCount bool
 	// Unaccepted is an injected bug: a node acknowledges a commit because a member has promised to block reads until it has committed too, although
 	// that member has not durably accepted the outcome. The commit can be lost if only that member survives (breaks rule W2).
 	Unaccepted bool
 }
 
-// pledges is the origin's record of which members have promised to block their readers until they have finished one transaction.
+// pledges records which members have promised to block reads until they have committed one transaction of this node. Its client can be answered
+// without waiting for their COMMIT PREPARED.
 type pledges struct {
 	given mtm.NodeSet
 	// freed are the members that had promised to block their clients' reads until they commit the transaction, and that this node has released from
@@ -53,16 +54,16 @@ func (n *Node) Pledged() bool {
 	return len(n.pledged) > 0
 }
 
-// pledgeable reports whether this node may promise to block its clients' reads until it has committed t. No read here can then miss t, so the node
-// that ran t can answer its client without waiting for that commit. t must be of another node, and only change or lock rows. Blocking reads is not
-// enough for other transactions: DDL also affects logins, for example.
+// pledgeable reports whether this node may promise to block its clients' reads until it has committed t, so that the node that ran t can answer its
+// client without waiting for that commit. t must be of another node, and only change or lock rows. DDL, for example, also affects logins, which
+// blocking reads would not keep up to date.
 func (n *Node) pledgeable(t *txn) bool {
 	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
 
 // pledge promises to block this node's reads until t, which has just been prepared here, has ended here, so that t's client can be answered sooner
-// (rule W1). It promises nothing while this node has neither the outcome nor a Paxos acceptance of a transaction that t may have seen. If the other
-// nodes were lost and an operator let this one continue alone, it could otherwise keep t, and lose what t saw.
+// (rule W1). It promises nothing if t may have seen a transaction that this node has neither decided nor accepted in Paxos. If an operator let this
+// node continue alone, it would abort that one, and yet commit the acknowledged t.
 func (n *Node) pledge(t *txn) {
 	for gid := range t.waitsFor {
 		if u := n.txns[gid]; u != nil && u.outcome == undecided && !u.voted && !u.acceptVal {
@@ -74,9 +75,9 @@ func (n *Node) pledge(t *txn) {
 	}
 }
 
-// assumePledges blocks clients' reads after a restart until the other nodes' prepared transactions have ended here. The earlier process may have
-// promised that (a pledge), so that those nodes could acknowledge the commits early, and pledges are not journaled (rule W4). Only transactions
-// that merely change or lock rows count, since no others get a pledge.
+// assumePledges blocks clients' reads after a restart until the other nodes' prepared transactions have ended here. Their commits may already be
+// acknowledged, on the earlier process's promise to block reads (a pledge), which is not journaled (rule W4). Only transactions that merely change or
+// lock rows count, since no others get a pledge.
 func (n *Node) assumePledges(prepared []mtm.GID) {
 	for _, gid := range prepared {
 		if t := n.txns[gid]; t != nil && n.pledgeable(t) && !n.cfg.Plant.Pledge.Forgotten {
@@ -90,14 +91,14 @@ func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPatience applies when a client's read is blocked by an undecided transaction of another node, which may acknowledge the commit before this
-// node has it. It is how long this node waits for that node to lift the block or announce the outcome, in multiples of Config.ResolveAfter. This
-// node then starts to decide the transaction by Paxos itself.
+// recallPatience applies when this node blocks a read, as it promised, until another node's undecided transaction has ended here. It is how long this
+// node waits for that node to waive the promise or send the outcome, in multiples of Config.ResolveAfter. This node then starts to decide the
+// transaction by Paxos itself.
 const recallPatience = 5
 
-// recallPledges runs while a client's read is blocked, because this node has promised to block reads until it has committed other nodes'
-// transactions. An undecided one may still wait long for a slow third node's vote. So this node asks the node that ran it to waive the promise, and
-// to wait for this node's commit instead. If no answer comes in time, this node starts to decide the transaction by Paxos.
+// recallPledges runs while a read is blocked by this node's promises to commit other nodes' transactions first, which let those nodes acknowledge them
+// early. An undecided one may take long, so this node asks the node that ran it to give up the early acknowledgement; the read may then run. If no
+// answer comes in time, this node starts to decide the transaction by Paxos.
 func (n *Node) recallPledges() {
 	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
@@ -109,16 +110,15 @@ func (n *Node) recallPledges() {
 	}
 }
 
-// mayFollow reports whether another node's transaction t may be the next one of the client that committed gid. That client may have been answered
-// before gid is committed here, since this node keeps its own reads fresh by blocking them until then. Such a t should wait for gid before it is
-// applied: it would often miss a row of gid, and gid is about to finish.
+// mayFollow guesses whether another node's transaction t comes from the client that has just committed gid: gid may be acknowledged though it is only
+// prepared here, and t is no batch of several. t should then be applied after gid's commit, or it would often not find a row that gid wrote.
 func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
 	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
-// onRecall lets a member serve reads again, although it promised to block them until it has committed this node's undecided transaction. This node
-// will instead wait for that member's commit before it answers the client (rule W3). That needs no journal record, since a restart leaves no client
-// to answer. A transaction from before a restart gets no such waiver, because its client may already have been answered.
+// onRecall handles a member's request to resume reads, which it has blocked so that this node could acknowledge its undecided transaction early. This
+// node agrees, and will wait for that member's commit before it answers the client (rule W3). That needs no journal record, since a restart leaves no
+// client to answer. It refuses for a transaction from before a restart, whose client may already have been answered.
 func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	t := n.txns[r.GID]
 	if t == nil || t.coord == nil || !t.coord.permitted || t.outcome != undecided {
@@ -136,13 +136,13 @@ func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
 	}
 }
 
-// showing returns the nodes on which no read can miss the outcome of this node's transaction t. They either have ended t in PostgreSQL, or block
-// reads until then and have durably accepted its commit in Paxos (rule W2). The acceptance is required because, if an operator lets such a node
-// continue alone, it keeps only the commits that it has accepted.
+// showing returns the nodes that t's client need not wait for, because no read there can miss the outcome of t. They either have ended t in
+// PostgreSQL, or block reads until then and have durably accepted its commit in Paxos (rule W2). Without that acceptance, such a node would abort t if
+// an operator let it continue alone.
 func (n *Node) showing(t *txn) mtm.NodeSet {
 	c := t.coord
-	// Return only the nodes that have ended t in PostgreSQL, not those that merely block reads until then. Those need a Paxos acceptance of the
-	// commit, and if this node has proposed to abort t (withdrawn), what they have accepted may be that abort.
+	// Count only the nodes that have ended t in PostgreSQL. A node that merely blocks reads must also have accepted t's commit in Paxos, and if this
+	// node has proposed to abort t (withdrawn), its acceptance may be of that abort.
 	if t.outcome != committed || c.withdrawn {
 		return c.done
 	}

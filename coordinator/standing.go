@@ -14,22 +14,23 @@ type Standing int
 // These values say what the journal, as replayed at startup, knows of how this node has ended a prepared transaction.
 const (
 	// StandingClosed means that the journal cannot tell whether this node has committed the prepared transaction or rolled it back, for example
-	// because the transaction is long finished. Neither contradicts the journal, so nothing is left to check.
+	// because the transaction is long finished. Startup then cannot check whether somebody ended it by hand.
 	StandingClosed Standing = iota
-	// StandingUnheard means that the transaction's sequence number is higher than any that this node's journal has from the node that ran it. mtmd
-	// has therefore committed none of its changes here.
+	// StandingUnheard means that the transaction is newer than any that this node's journal has from the node that ran it. mtmd has therefore
+	// committed none of its changes here, so a commit of them in the WAL was made by hand.
 	StandingUnheard
-	// StandingUndecided means that the journal has no outcome, so mtmd has not committed the transaction here. It may have rolled it back, since in
-	// this state an abort need not be durable in the journal first.
+	// StandingUndecided means that the journal has no outcome for the prepared transaction, so a commit in the WAL was made by hand. A rollback may be
+	// mtmd's own, which need not be journaled first unless this node's vote is.
 	StandingUndecided
-	// StandingPresumed means that the journal has this node's vote for the transaction, but no outcome. In this state an abort is journaled before
-	// the rollback, while a commit need not be. So Node.Start treats the transaction as committed unless it is still prepared.
+	// StandingPresumed means that the journal has this node's vote for the prepared transaction, but no outcome. After such a vote, mtmd journals an
+	// abort before the rollback. So if the transaction is no longer prepared at startup, it is presumed committed.
 	StandingPresumed
 	StandingCommitted
 	StandingAborted
 )
 
-// Standing returns what the replayed journal says of transaction gid. It may be called only between Replay and Start, and changes nothing.
+// Standing returns whether, by the replayed journal, this node has committed transaction gid, aborted it, or not decided it, so that startup can
+// detect one that was ended by hand. It may be called only between Replay and Start, and changes nothing.
 func (n *Node) Standing(gid mtm.GID) Standing {
 	t := n.txns[gid]
 	if g := n.groupOf(gid); t == nil && g != nil && n.isOwnGroup(g) {
@@ -54,8 +55,8 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	return StandingUndecided
 }
 
-// onlyInAbortedGroups reports whether gid is an unfinished transaction of this node whose attempts to commit were all aborted. Each attempt sends
-// it to the other nodes in a new batch (group), which has a GID and an outcome of its own.
+// onlyInAbortedGroups reports whether gid, an unfinished transaction of this node, counts as aborted at startup because all attempts to commit it
+// were. Each attempt is a batch (group) with a GID and an outcome of its own.
 func (n *Node) onlyInAbortedGroups(gid mtm.GID) bool {
 	names := func(t *txn) bool { return n.isOwnGroup(t) && t.payload.Parts.Names(t.gid, gid) }
 	return !n.finished(gid) && !n.isForgotten(gid) && n.groupOf(gid) == nil && len(sortedIf(n.txns, names)) > 0

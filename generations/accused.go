@@ -2,21 +2,21 @@ package generations
 
 import "mtm"
 
-// This file handles two special cases in excluding slow nodes from the set that takes part in commits (the members). A member that cannot apply
-// rows, or has rejoined and is too slow to apply the commits that it missed, is excluded on a single node's report, without latency samples. A
-// member under heavy load gets a higher threshold for slowness.
+// A node is normally excluded from commits as slow by its latency samples. This file handles two special cases. A member that cannot apply rows, or is
+// too slow to catch up after rejoining, is excluded as soon as one member whose commits it holds up reports it. A member under heavy load gets a
+// higher threshold for slowness.
 
 const (
 	// busyMemory is how many milliseconds the cluster remembers that it excluded a node that was slow under its clients' load. Meanwhile the next
-	// such node must be far slower to be excluded, since the load has probably just moved there.
+	// such node takes part in commits until it is far slower than that one was, since the load has probably just moved there.
 	busyMemory = 600_000
-	// accusedMillis is the latency that the status shows for a member that cannot apply rows, or is late to catch up after rejoining. Such a member
-	// is excluded like a slow one, but has no measured latency. Commits have waited for it at least this long.
+	// accusedMillis is the nominal latency of a member that another reports as unable to apply rows, or as late to catch up after rejoining. Such a
+	// member is excluded like a slow one, but has no measured latency to show or rank it by. Commits have waited for it at least this long.
 	accusedMillis = 1000
 )
 
-// addAccusedMembers marks as slow each member that some member reports as outvoted (it cannot apply rows) or overdue (it is late to catch up). It
-// skips a member whose exclusion would leave no majority. All nodes go by ascending node ID, so they agree on which members stay.
+// addAccusedMembers marks for exclusion each member that another reports as unable to apply rows (outvoted), or as late to apply the commits that it
+// missed (overdue). It skips one whose exclusion would leave no majority. All nodes go by ascending node ID, so they agree on who stays.
 func (m *Machine) addAccusedMembers() {
 	var outvoted, overdue mtm.NodeSet
 	for _, id := range m.st.Gen.Members.IDs() {
@@ -52,8 +52,8 @@ func (m *Machine) floorOf(p mtm.Pace) uint64 {
 // when that is remembered. Its load has probably moved to another node, which must be far slower to be excluded too.
 type busyOut struct{ millis, until uint64 }
 
-// Overloaded returns this node's latency and its cause, if the node escapes exclusion as slow only because a node that is busy with clients is
-// allowed a higher latency. Otherwise the result's Node is 0.
+// Overloaded returns this node's latency and its cause, for a warning to the operator, if the node would be excluded as slow were it not busy with
+// clients. Otherwise the result's Node is 0.
 func (m *Machine) Overloaded() mtm.Slowness {
 	p := m.pace
 	if !p.Busy || p.Loaded || !p.Measured || m.slowNodes().Has(m.cfg.ID) {
@@ -66,7 +66,7 @@ func (m *Machine) Overloaded() mtm.Slowness {
 	return mtm.Slowness{Node: m.cfg.ID, Symptom: p.Symptom, Millis: p.Usual, Others: others}
 }
 
-// Blocked returns the members on which other nodes' transactions have recently waited for locks.
+// Blocked returns the members on which other nodes' transactions have recently waited for locks. They are not excluded for voting late.
 func (m *Machine) Blocked() mtm.NodeSet {
 	return m.membersWith(func(p mtm.Pace) bool { return p.Blocked })
 }

@@ -132,8 +132,8 @@ func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
 	}
 }
 
-// forgetLongest resets the persisted LongestLease once no peer has needed an extended lease for a while, so that a restarted node
-// can vote sooner.
+// forgetLongest resets the persisted length of the longest read lease that this node has granted, once no distant peer has needed a long one for a
+// while. A restarted node must wait that long before it votes to exclude anyone, since the holder may still be serving reads.
 func (m *Machine) forgetLongest() {
 	if m.st.LongestLease != 0 && m.now > m.grantedAt+longestKept {
 		m.st.LongestLease = 0

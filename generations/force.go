@@ -65,16 +65,15 @@ func (m *Machine) Supersede(g mtm.Generation) {
 	}
 }
 
-// isHearsay reports whether heartbeat b names a membership from after an operator forced this node's minority to continue, but names no node that
-// has all commits (no donor). A node that was left out sends such heartbeats, since it stores only the membership itself. If this node adopted the
-// membership from b, it might have no node to catch up from.
+// isHearsay reports whether the membership in heartbeat b must be ignored, because it names no node to catch up from (no donor). After an operator has
+// forced a minority to continue, a node that was left out sends such heartbeats: it knows the new membership, but not its donors.
 func (m *Machine) isHearsay(b mtm.Heartbeat) bool {
 	return b.Donors == 0 && m.Epoch() > 0 && mtm.Epoch(b.Gen.Num) == m.Epoch()
 }
 
-// learnDetached handles news of membership g while this node is out of action, because an operator is forcing a minority of the nodes to continue
-// as the cluster. If g stems from a newer such operation than any that this node knows, the node is dropped for good. A node that belongs to the
-// minority adopts g only if the sender does too, and names the nodes to catch up from (donors).
+// learnDetached handles news of membership g while an operator is forcing a minority to continue as the cluster, and this node waits for that or was
+// left out. If g stems from a newer such operation, this node is dropped for good. A waiting node adopts g only from another node of the minority, and
+// only if the news names nodes to catch up from (donors).
 func (m *Machine) learnDetached(from mtm.NodeID, g mtm.Generation, donors mtm.NodeSet) {
 	if m.Supersede(g); m.Sealed() && mtm.Epoch(g.Num) == m.Epoch() && m.st.Vote.Members.Has(from) && donors != 0 {
 		m.learn(g, donors)
@@ -110,8 +109,8 @@ func (m *Machine) announced() mtm.NodeSet {
 }
 
 // mayVote restricts votes for a new membership g after an operator has forced a minority to continue. g's number must be in the range (epoch) that
-// this operation began (rule F3). Also, the node that has all commits (the donor) must first have become online, that is, ready to commit. A vote
-// for g would bar it from becoming online in the forced membership (rule V4), and every later election needs a voter that has been.
+// this operation began (rule F3). Also, the node that has all commits (the donor) votes only once it has been online in that epoch. Every election
+// needs such a voter, and after voting for g it could no longer come online in the forced membership (rule V4).
 func (m *Machine) mayVote(g mtm.Generation) bool {
 	epoch := mtm.Epoch(m.st.Gen.Num)
 	return mtm.Epoch(g.Num) == epoch && (!m.IsDonor() || mtm.Epoch(m.st.LastOnline) == epoch)
@@ -145,9 +144,9 @@ func (m *Machine) tellEpoch() {
 	}
 }
 
-// heardEpoch reports whether the referee's answer shows that an operator has forced a quorum that this node does not know of (a later epoch). Only a
-// node that runs alone under this referee's grant concludes that it was left out, and is dropped for good. Any other node may belong to a new
-// cluster that reuses an old referee; it merely gets no grant.
+// heardEpoch reports whether the answer of the referee, the tie-breaker of a two-node cluster, shows that an operator has forced a node to continue
+// alone, unknown to this node. If this node runs alone by the referee's permission, it was left out, and drops itself for good. Any other node may
+// belong to a new cluster that reuses an old referee; it merely gets no permission.
 func (m *Machine) heardEpoch(a mtm.RefereeAnswer) bool {
 	epoch := mtm.Epoch(a.Floor)
 	if epoch <= mtm.Epoch(m.st.Gen.Num) {
@@ -160,9 +159,9 @@ func (m *Machine) heardEpoch(a mtm.RefereeAnswer) bool {
 	return true
 }
 
-// enterEpoch runs on the referee, which may permit one node of a two-node cluster to run without the other. It reports whether r says that an
-// operator has forced one node to continue as the whole cluster. If that is news, the referee voids any permission, and from then on refuses
-// requests from the old cluster, so that the other node cannot run too.
+// enterEpoch runs on the referee, which may permit one node of a two-node cluster to run without the other. It reports whether r says that an operator
+// has forced one node to continue alone, which starts a new range of generation numbers (an epoch). If that is news, the referee voids any permission
+// and refuses requests with older numbers, so that the other node cannot run too.
 func (a *Arbiter) enterEpoch(r mtm.RefereeRequest) bool {
 	epoch := mtm.Epoch(r.Gen)
 	if r.Kind != mtm.RefereeClear || epoch == 0 || r.Configured != mtm.Nodes(r.Node) {

@@ -21,13 +21,13 @@ type lull struct {
 	// spent is the milliseconds taken by this node's timed-out requests for a pause in commits, and by the backoff after each. Beyond a limit, the
 	// node changes the generation without a pause.
 	spent uint64
-	// quiet is true if this node begins no commit, and has none that is still collecting votes, which a change of the cluster's membership would abort.
+	// quiet is true if this node has paused new commits and has none still collecting votes, so that a peer's planned membership change aborts none.
 	quiet bool
 }
 
 const (
 	// lullDoublings is how many times the allowed length of a pause in commits doubles, from a node's first request until it reaches
-	// the maximum, Config.Lull.
+	// the maximum, Config.Lull. A node asks for a pause before a planned membership change, and doubles it whenever running commits outlast it.
 	lullDoublings = 3
 	// lullRest is a backoff. Before a planned change of membership, a node has all members hold back new commits, and gives up if the running ones
 	// do not end in time. Commits then run freely for lullRest times as long as they were held back, before the node tries again.
@@ -65,8 +65,8 @@ func (m *Machine) Lulled() bool {
 	return quiet
 }
 
-// mayChange reports whether this node may start the election for a planned change of membership, such as its own return. The members must have
-// paused their commits, so that none is aborted (see Lulled), unless the node has tried for too long to get such a pause.
+// mayChange reports whether this node may call the vote on a planned change of membership, such as its rejoining. It first asks the members to pause
+// their commits, so that none is aborted, and waits until they have (Lulled), unless it has tried for too long.
 func (m *Machine) mayChange() bool { return m.lull.spent >= lullPatience*m.cfg.Lull || m.Lulled() }
 
 // LullAskers returns the nodes, possibly including this one, that ask for a pause in commits. While there are any, this node must
@@ -83,8 +83,8 @@ func (m *Machine) LullAskers() (s mtm.NodeSet) {
 	return s
 }
 
-// SetQuiet records whether this node has paused its commits for a planned change of membership: it has none that the change would abort, and begins
-// none while any node asks for the pause. Its heartbeats confirm that to the nodes that ask.
+// SetQuiet records whether this node has paused new commits, and has none still collecting votes, which a change of membership would abort. The node
+// that plans such a change waits until every member's heartbeats confirm that.
 func (m *Machine) SetQuiet(yes bool) {
 	was := m.lull.quiet
 	if m.lull.quiet = yes; yes && !was {

@@ -15,16 +15,16 @@ const (
 	// forgiveEvery is how many milliseconds a node must stay a member for one of its past failures to be forgiven, which shortens its
 	// next wait before rejoining.
 	forgiveEvery = 30_000
-	shakyFor     = 3000 // shakyFor is how many milliseconds a link counts as unstable after it has failed, or nearly failed.
-	// turnRejoins is the time between the returns of two nodes that were excluded as slow, in multiples of the basic wait before rejoining
-	// (Config.Rejoin). It is shorter than the wait of a node that returns and is excluded as slow again, so that the other node gets to rejoin next.
+	shakyFor     = 3000 // shakyFor is for how many milliseconds after a peer's link has failed, or nearly failed, elections prefer other nodes.
+	// turnRejoins is how long a node that was excluded as slow must stay out after another slow node has left or rejoined, in multiples of
+	// Config.Rejoin. It is shorter than the wait of a node that is excluded as slow again, so that two slow nodes take turns.
 	turnRejoins = 6
 )
 
 // probation is a member's record of how often it has lost a peer, and of when that peer may rejoin.
 type probation struct {
 	losses uint64
-	joined uint64 // joined is when the peer last became a member.
+	joined uint64 // joined is when the peer last became a member. The longer it stays one, the more of its past failures are forgiven.
 	needs  uint64 // needs is how many milliseconds the peer must be stable before it may rejoin.
 	// stable is since when the excluded peer has been connected to all members, responsive and not slow. Its wait before rejoining counts from then.
 	stable uint64
@@ -94,9 +94,9 @@ func (m *Machine) outAsSlow() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// staggerReturns postpones the return of the nodes that were excluded from commits as slow, if another slow node has just left or returned. Some
-// faults, such as a lossy link, show only under commits, so each return can stall clients for seconds. Two in a row would break the guarantee that
-// a healthy majority keeps half its commit rate (S11).
+// staggerReturns keeps the nodes that were excluded as slow out for a while longer (turnRejoins), if another slow node has just left or returned. Some
+// faults, such as a lossy link, show only under commits, so each return can stall clients for seconds. Two returns in a row would break the guarantee
+// that a healthy majority keeps half its commit rate (S11).
 func (m *Machine) staggerReturns(wereOut mtm.NodeSet) {
 	if areOut := m.outAsSlow(); areOut != wereOut {
 		for _, id := range areOut.Intersect(wereOut).IDs() {
@@ -185,8 +185,8 @@ func (m *Machine) Absent() (list []mtm.Absence) {
 	return list
 }
 
-// steadiest picks a largest set of mutually connected nodes from links, like Clique, but with two preferences. It drops no member in favor of a
-// non-member, and no stable node in favor of one whose link has just failed. It modifies links.
+// steadiest picks the nodes to propose as the cluster's members: a largest set that links shows as mutually connected. It drops no member in favor of
+// a non-member, and no stable node in favor of one whose link has just failed. It modifies links.
 func (m *Machine) steadiest(links map[mtm.NodeID]mtm.NodeSet) mtm.NodeSet {
 	if members := m.st.Gen.Members; members.Has(m.cfg.ID) && m.linksAll(m.cfg.ID) {
 		for id := range links {

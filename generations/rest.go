@@ -8,8 +8,8 @@ package generations
 // serve reads, which lasts for Lease, so the interval leaves time for the acknowledgement to arrive before that runs out.
 const restBeat = 115
 
-// RestsUntil returns until when an idle node may sleep, if no event comes first, before it needs a Tick to send its next heartbeat. It returns 0,
-// meaning the usual tick rate, unless all connected nodes are on a local network, take part in commits, and answer promptly.
+// RestsUntil returns until when an idle node may suspend its periodic timer, which is when its next heartbeat is due. It returns 0, meaning that the
+// timer keeps running, unless all connected nodes are on a local network, take part in commits, and answer promptly.
 func (m *Machine) RestsUntil() uint64 {
 	members := m.st.Gen.Members
 	if !m.Established() || m.Electing() || m.Reach() != 0 || len(m.slow) > 0 || m.Leavers() != 0 || m.Connected() != members || m.OnlinePeers() != members {

@@ -6,8 +6,8 @@ import (
 	"mtm"
 )
 
-// This file detects members that answer, but slowly. All nodes evaluate the same heartbeats, and announce which members they suspect. When all
-// healthy members suspect one, they elect a generation without it. No safety rule depends on this, and Connected does not change.
+// This file detects members that answer, but slowly. Each node's heartbeats carry its latency, and the members that it suspects of being slow. When
+// all healthy members suspect one, they elect a membership (generation) without it, though it stays connected. No safety rule depends on this.
 
 // SlowPolicy says when a slow member is excluded.
 type SlowPolicy uint8
@@ -23,10 +23,10 @@ const (
 
 const (
 	// slowMultiple is how many times the other members' peak latency a node's latency must be to count as slow. The peak is the 85th percentile
-	// over time. The 60th percentile, by which the node itself is measured, would not do: when all nodes slow down together, it rises at
-	// slightly different times on each.
+	// over time, while the node itself is measured by its 60th. Comparing equal percentiles would not do: when all nodes slow down together, the first
+	// one to show it would be excluded.
 	slowMultiple = 4
-	loadedFloor  = 10 // loadedFloor is the slowness threshold for a node with heavy work, in multiples of Config.SlowAfter.
+	loadedFloor  = 10 // loadedFloor multiplies the latency at which a node is excluded (Config.SlowAfter) under heavy work, such as long DDL.
 	// badLinks is how many members must report overdue heartbeat answers from one node for that node to be blamed. With a single report, either end
 	// of the connection could be at fault.
 	badLinks = 2
@@ -56,10 +56,9 @@ func (m *Machine) SetPace(own mtm.Pace) {
 	}
 }
 
-// addLateMembers marks members as slow because other members report that their answers to commits or heartbeats are late. A bad link makes each of
-// its ends look late to the other. So a member whose links to two others stall is not believed about those two, unless the delay reaches
-// loadedFloor times the threshold. A member that is found slow is not believed at all. Reports are therefore taken first from the members that are
-// accused least, which are the most likely to be healthy.
+// addLateMembers marks members as slow because other members report that their answers to commits or heartbeats are late. A bad link makes each of its
+// ends look late to the other. So if two nodes get late heartbeat answers from one member, its complaints about them are ignored, unless the delay is
+// extreme (loadedFloor). A member that is found slow is not believed at all, so reports are taken first from the least accused members.
 func (m *Machine) addLateMembers(members mtm.NodeSet) {
 	var against, stalling, stalled [mtm.MaxNodes + 1]int
 	blame := func(witness mtm.Pace, s mtm.Slowness) {
@@ -69,8 +68,8 @@ func (m *Machine) addLateMembers(members mtm.NodeSet) {
 			m.slow, members = append(m.slow, s), members.Without(s.Node)
 		}
 	}
-	// Count who is reported for late answers or stalling links, also by excluded nodes. If a node with bad links has got a healthy one excluded,
-	// the victim's report helps to discredit it, so that it cannot do the same to another.
+	// Count the heartbeats that report each node as late; the reports of the most accused nodes are trusted least. Include those from excluded nodes,
+	// so that a node with bad links that has got a healthy one excluded cannot do the same to another.
 	for _, id := range m.st.Gen.Configured.IDs() {
 		p := m.paceOf(id)
 		against[p.Late]++
@@ -186,9 +185,9 @@ func (m *Machine) suspects(nodes mtm.NodeSet) bool {
 	return !slices.ContainsFunc(nodes.IDs(), func(id mtm.NodeID) bool { return m.peers[id] == nil || m.now >= m.peers[id].suspected })
 }
 
-// convicted returns the nodes that this node should propose to exclude from members for slowness. Normally the result is the slowest node that all
-// healthy members suspect, and only the healthy member with the lowest ID proposes that. If this node's last election has failed, the result is
-// every node that they all suspect, since one of those may be too slow to vote.
+// convicted returns the nodes that this node should propose to exclude, among those that all healthy members' heartbeats report as slow. Normally that
+// is only the slowest, and only the healthy member with the lowest ID proposes it. If this node's last proposal of a membership has failed, it is all
+// of them, since one may be too slow to vote.
 func (m *Machine) convicted(members mtm.NodeSet) (all mtm.NodeSet) {
 	if m.pace.Suspects == 0 {
 		return 0

@@ -6,8 +6,8 @@ import (
 	"mtm"
 )
 
-// Mark is a logical timestamp that tells which committed transactions a snapshot sees. A snapshot taken after a call of History.Mark sees all
-// transactions that the History counted as visible at that call.
+// Mark is a logical clock that advances when a SERIALIZABLE transaction's commit becomes visible on this node. A session reads it before taking a
+// snapshot. Commits with a later Mark count as concurrent with the session's transaction, and are checked for conflicts with it.
 type Mark uint64
 
 // never is a Mark later than all others. It is the visibility time of a transaction in flight, which no snapshot sees.
@@ -19,9 +19,8 @@ type Transaction struct {
 	Age    uint64
 	Access mtm.Access
 
-	// Pending lists the transactions that users had prepared with their own PREPARE TRANSACTION, and that are unfinished in this
-	// transaction's snapshot. mtm announces each such PREPARE to all nodes by a separate small transaction, whose GID is the name used
-	// here. Only Register uses the list.
+	// Pending lists the users' two-phase transactions (PREPARE TRANSACTION) that are unfinished in this transaction's snapshot, and so may conflict
+	// with it. Each is named by the GID under which its PREPARE was replicated. Only the check of a local transaction (Register) uses the list.
 	Pending []mtm.GID
 }
 
@@ -38,10 +37,10 @@ func (t Transaction) olderThan(u Transaction) bool {
 
 // Conflict says why a transaction must abort.
 type Conflict struct {
-	With  mtm.GID       // With is the transaction that wins the conflict, or zero if this node got the winner by recovery.
+	With  mtm.GID       // With is the transaction that wins the conflict, or zero if it is among the missed commits that this node applied to catch up.
 	Table mtm.TableName // Table is the table that one transaction reads and the other writes, or zero if that is not known.
-	// Pending is true if the winner of the conflict is a transaction that a user has prepared with PREPARE TRANSACTION, and that was
-	// unfinished in the loser's snapshot.
+	// Pending is true if the winner is a user's two-phase transaction (PREPARE TRANSACTION) that was unfinished in the loser's snapshot. The loser's
+	// error message then says so.
 	Pending bool
 }
 
@@ -55,17 +54,17 @@ type Victim struct {
 type local struct {
 	Transaction
 	own summary
-	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local transaction was committing.
-	// Until the local transaction is visible too, conflict checks treat those as invisible to every snapshot. Otherwise two nodes could show the
-	// commits in opposite orders, which is not serializable.
+	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local one was committing. Until it is
+	// visible too, those still count as concurrent with every new transaction, which aborts if it conflicts with them. Otherwise transactions on two
+	// nodes could see the commits in opposite orders.
 	overtaken summary
-	decided   bool // decided is true once the transaction is decided to commit.
+	decided   bool // decided is true once the cluster has decided to commit the transaction. Remote ones are then no longer checked against it.
 }
 
 // remote is a SERIALIZABLE transaction of another node that has passed this node's conflict check (Arrive), and has not ended here yet.
 type remote struct {
 	own     summary
-	decided bool // decided is true once the transaction is decided to commit.
+	decided bool // decided is true once the cluster has decided to commit the transaction. This entry then stays until the commit is visible here.
 }
 
 // History records which tables SERIALIZABLE transactions have read and written, so that one node can detect conflicts between its own and
@@ -73,7 +72,8 @@ type remote struct {
 // not safe for concurrent use.
 type History struct {
 	now Mark
-	// committed holds the tables that other nodes' committed transactions have read and written, and when each became visible here.
+	// committed holds, for each table, the last committed transactions of other nodes that read and wrote it, and when they became visible here. A
+	// local transaction with an older snapshot is checked against them.
 	committed summary
 	locals    map[mtm.GID]*local
 	remotes   map[mtm.GID]*remote
@@ -111,8 +111,9 @@ func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	return Conflict{}, false
 }
 
-// Arrive checks a remote transaction for conflicts with local ones before this node votes on it, and may be repeated. If refusal is not nil, the
-// vote must be no. Otherwise the caller must abort the victims before the vote, unless they are precommitted, and call Decided later.
+// Arrive checks a remote transaction for read-write conflicts with local ones before this node votes on it; the older wins. If refusal is not nil, the
+// vote must be no. Otherwise the caller must abort the local losers (victims) before the vote, except those whose commit it has already proposed, and
+// call Decided later. Arrive may be called again for the same transaction.
 func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	for gid, l := range h.locals {
 		// Skip a local transaction l that is decided to commit. A commit needs every node's vote, so the node that ran the remote transaction t has

@@ -3,18 +3,17 @@ package certify
 import "mtm"
 
 // A transaction that a user prepares with PREPARE TRANSACTION is checked for serialization conflicts at that point, but becomes visible much later.
-// Any transaction whose snapshot shows it as unfinished is concurrent with it. The History does not keep which tables the prepared transaction
-// used, so it conflicts with all concurrent transactions. There are two exceptions: it is not SERIALIZABLE; or it ran on this node, where
-// PostgreSQL checks it, and no SERIALIZABLE transaction of another node has committed since.
+// Its tables are not remembered that long, so every SERIALIZABLE transaction whose snapshot shows it as unfinished is aborted. There are two
+// exceptions: the prepared one is not SERIALIZABLE; or it ran on this node, where PostgreSQL checks it, and no SERIALIZABLE transaction of another
+// node has committed since.
 
-// maxAnnouncements is the capacity of each of the two maps (recent and older) of users' prepared transactions that are exempt from serialization
-// conflicts across nodes. Such a transaction either is not SERIALIZABLE, or ran on this node, where PostgreSQL checks it.
+// maxAnnouncements bounds the cache of users' prepared transactions (PREPARE TRANSACTION) that are known to cause no serialization conflict across
+// nodes. When the cache's newer map has this many entries, its older map is discarded.
 const maxAnnouncements = 4096
 
-// announcements holds, for transactions that users prepared with PREPARE TRANSACTION, the logical time up to which each is exempt from
-// serialization conflicts across nodes. One that is not SERIALIZABLE is exempt for ever. One of this node is exempt until another node's
-// SERIALIZABLE transaction commits, since PostgreSQL sees only local conflicts. The key is the GID under which the PREPARE was replicated. Entries
-// that were not used recently are evicted.
+// announcements caches which of the users' prepared transactions (PREPARE TRANSACTION) need not abort concurrent SERIALIZABLE ones. The key is the GID
+// under which the PREPARE was replicated. The exemption ends when another node's SERIALIZABLE transaction commits after the stored time, which is
+// never for one that is not SERIALIZABLE. Entries that were not used recently are evicted.
 type announcements struct{ recent, older map[mtm.GID]Mark }
 
 func (a *announcements) put(gid mtm.GID, until Mark) {
@@ -34,16 +33,16 @@ func (a *announcements) get(gid mtm.GID) (until Mark, known bool) {
 	return until, known
 }
 
-// MayAnnounce is called, before Finished, for a committing transaction gid that may bring a user's PREPARE TRANSACTION to all nodes. It exempts the
-// user's transaction from serialization conflicts: for ever if that is not SERIALIZABLE; and if it ran on this node, where PostgreSQL checks it,
-// until another node's SERIALIZABLE transaction commits.
+// MayAnnounce is called, before Finished, when gid commits and may be the transaction that replicates a user's PREPARE TRANSACTION. While the user's
+// transaction stays prepared, it normally aborts all concurrent SERIALIZABLE ones. MayAnnounce exempts it from that if it is not SERIALIZABLE, or for
+// a time if it ran on this node, where PostgreSQL checks it.
 func (h *History) MayAnnounce(gid mtm.GID) {
 	switch {
-	// A user's prepared transaction gets no exemption from serialization conflicts if it is SERIALIZABLE and of another node, or was prepared
-	// before this process started. Without an entry in h.announced, one of another node conflicts with every concurrent transaction.
+	// The user's prepared transaction is SERIALIZABLE and of another node, or was prepared before this process started. Record nothing: by default,
+	// another node's prepared transaction aborts every concurrent SERIALIZABLE one.
 	case h.remotes[gid] != nil:
-	// The user's prepared transaction is SERIALIZABLE and ran on this node, so PostgreSQL detects its conflicts with local transactions. That
-	// suffices until another node's transaction commits, whose reads PostgreSQL cannot see. From then on it conflicts with every concurrent one.
+	// The user's prepared transaction is SERIALIZABLE and ran on this node, so PostgreSQL detects its conflicts with local ones. Record the time: once
+	// another node's transaction commits after it, with reads that PostgreSQL cannot see, all concurrent ones must abort.
 	case h.locals[gid] != nil:
 		h.announced.put(gid, h.now)
 	default:

@@ -12,7 +12,8 @@ var anyTable mtm.TableName
 // everything reads and writes every table. It is assumed for a transaction whose tables are unknown.
 var everything = mtm.Access{Reads: []mtm.TableName{anyTable}, Writes: []mtm.TableName{anyTable}}
 
-// stamp says which transaction used a table last, and when it became visible.
+// stamp names the last transaction that read or wrote a table, and the logical time at which its commit became visible here. A transaction with an
+// older snapshot has missed that commit, and may conflict with it.
 type stamp struct {
 	gid mtm.GID
 	at  Mark

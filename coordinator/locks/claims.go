@@ -24,7 +24,7 @@ const (
 	// A waiting lock request has been reported to the lock master, the node that grants locks, which has not answered yet.
 	waiting
 	held // A held lock has been granted to the session by the lock master, the node that grants cluster-wide locks.
-	// The session has released the lock, but the node keeps it until all members have finished the session's transaction (K5).
+	// The session has released the lock, but the node keeps it until the session's commits are visible on all members, for the next holder (K5).
 	releasing
 )
 
@@ -32,7 +32,7 @@ const (
 type claim struct {
 	Request
 	state claimState
-	after mtm.GID // after is set when the session releases the lock: the node keeps the lock until all members have finished the transaction after.
+	after mtm.GID // after is the session's last transaction before it released the lock. The lock is kept until that has ended on all members.
 }
 
 func (c *claim) granted() bool { return c.state == held || c.state == releasing }

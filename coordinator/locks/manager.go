@@ -90,7 +90,8 @@ func (m *Manager) Ready() Ready {
 // not a member, or may have missed commits, loses its locks, because other nodes may have held them in its absence (rule K4 in doc.go).
 func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	m.gen, m.link, m.master = gen, masterLink{}, nil
-	// A node that is no longer a member, or may have missed commits (is no donor), loses its locks: other nodes may have held them meanwhile (K4).
+	// A node that is excluded, or may have missed commits, loses its locks, since other nodes may have held them meanwhile (K4). The sessions that
+	// held them can commit nothing more.
 	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion {
 		m.loseAll()
 	}
@@ -127,7 +128,7 @@ func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
 	}
 }
 
-// PeerDown records that the link to a peer is lost. The peer's locks stay until it is excluded, or reports again.
+// PeerDown records that the link to a peer is lost, so that it is sent no messages. Its locks stay until it is excluded, or sends a new list of them.
 func (m *Manager) PeerDown(id mtm.NodeID) {
 	m.capable, m.older = m.capable.Without(id), m.older.Without(id)
 }
@@ -155,7 +156,7 @@ func (m *Manager) Receive(from mtm.NodeID, body mtm.Body) bool {
 			m.master.onReport(from, b)
 		}
 	case mtm.LockReply:
-		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // Take grants only from the master of this node's generation (K2).
+		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // Only the node that grants locks under the current membership is heeded (K2).
 			m.onReply(b)
 		}
 	default:

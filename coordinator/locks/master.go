@@ -22,7 +22,7 @@ type master struct {
 	// touched lists the lock keys for which the member's report that is being processed has added or removed a request. Their queues are then
 	// checked for requests that can be granted.
 	touched []mtm.LockKey
-	// replies collects, by node, the grants and denials of locks that are sent once the current report of a member has been processed.
+	// replies collects, by node, the grants and denials that result from one member's message of lock requests and releases. They are sent together.
 	replies [mtm.MaxNodes + 1]*mtm.LockReply
 }
 
@@ -177,7 +177,8 @@ func (s *master) probe(q queue, e *entry) {
 	s.tries = append(s.tries, e)
 }
 
-// unanswered returns the nodes that the lock master has asked whether they still hold the locks that block the try-lock e, and that have not answered.
+// unanswered returns the nodes that have yet to confirm that they still hold the locks that block the try-lock e. The denial of e waits for them,
+// since a release may be on its way.
 func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	for _, id := range e.probed.IDs() {
 		if s.members[id].probe < e.probe {
@@ -187,8 +188,8 @@ func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// endTry denies the blocked try-lock e once the holders' nodes have confirmed their locks to this lock master, which rules out a release that was
-// still on its way. It returns true if e is granted, withdrawn or denied.
+// endTry denies the blocked try-lock e once the blocking nodes have confirmed that they still hold their locks, so that no release is on its way. It
+// returns false while e still waits for such a confirmation.
 func (s *master) endTry(e *entry) bool {
 	if e.Held || s.members[e.node].entries[e.Ticket] != e {
 		return true
@@ -231,8 +232,8 @@ func (s *master) poll(id mtm.NodeID) {
 	s.sendReplies()
 }
 
-// repeat asks for a full list of locks from each member that the lock master waits for. Such a member either has sent no list yet, or holds a lock
-// that blocks a try-lock, which is denied only when the member confirms that it has not released the lock meanwhile.
+// repeat asks again for the list of locks of each member whose answer is missing. Either it has sent no list yet, so that nothing can be granted; or
+// its lock blocks a try-lock, which is not denied while a release may be on its way.
 func (s *master) repeat() {
 	late := s.m.gen.Members.Minus(s.reported)
 	for _, e := range s.tries {

@@ -31,7 +31,7 @@ type masterLink struct {
 	probe  uint64
 
 	due     reportKind
-	added   []mtm.LockClaim // added lists the lock requests that sessions have made since this node's last report to the lock master.
+	added   []mtm.LockClaim // added lists the sessions' new lock requests, which have yet to be sent to the node that grants locks (the lock master).
 	dropped []mtm.LockTicket
 
 	retryAt uint64
@@ -117,7 +117,8 @@ func (m *Manager) release(c *claim, after mtm.GID) {
 	m.own.releasing = append(m.own.releasing, c)
 }
 
-// finishReleases drops the released locks whose holders' transactions are now finished on all members (K5).
+// finishReleases frees the locks that sessions have released, once those sessions' transactions have ended on all members. The node keeps them until
+// then, so that the next holder sees the changes (K5).
 func (m *Manager) finishReleases() {
 	var last mtm.GID // last caches one result of Config.Finished: a session that ends releases many locks after the same transaction.
 	finished := true
@@ -215,7 +216,8 @@ func (m *Manager) flush() {
 
 func (m *Manager) onReply(r mtm.LockReply) {
 	l := &m.link
-	// Ignore a reply that the node that grants locks sent before its last restart: its new process does not know those grants (rule K2 in doc.go).
+	// Ignore a reply that the node that grants locks sent before its last restart: its new process does not know those grants (rule K2 in doc.go). The
+	// requests stay pending, and the new process answers them.
 	if r.Epoch.Master < l.master {
 		return
 	}

@@ -14,8 +14,8 @@ type entry struct {
 	// probe is set for a non-waiting lock request that could not be granted at once, and is 0 otherwise. It numbers the lock master's request to the
 	// blocking nodes to report their locks again, in case they have released this one (K6).
 	probe uint64
-	// probed are the nodes whose locks block this try-lock. The lock master has asked them to confirm those locks, since a release may still be on
-	// its way. The try-lock is denied only after each has answered that very question, which the field probe numbers.
+	// probed are the nodes whose locks block this try-lock. The lock master has asked them whether they still hold those locks, since a release may be
+	// on its way, and denies the try-lock only after all have answered.
 	probed mtm.NodeSet
 }
 

@@ -98,8 +98,8 @@ func (l *loop) write(batch []coordinator.Ready) error {
 	return l.shorten(first, recs)
 }
 
-// shorten keeps the replay of mtmd's journal at startup short. It counts the written records recs, because a checkpoint (a dump of the state machine's
-// state into the journal) is due after a number of them. If recs contain one, later replays start there. first is the journal index of recs[0].
+// shorten keeps the replay of mtmd's journal at startup short. It counts the written records recs, so that a checkpoint (a dump of the state machine)
+// is written after enough of them. If recs contain a checkpoint, later replays start there. first is the journal index of recs[0].
 func (l *loop) shorten(first uint64, recs []mtm.Record) error {
 	l.records.Add(int64(len(recs)))
 	if !l.marking.Load() {

@@ -24,8 +24,8 @@ type certifier struct {
 	history certify.History
 	// ages holds the age of each SERIALIZABLE transaction of another node that is being applied here. In a conflict, the older transaction wins.
 	ages map[mtm.GID]uint64
-	// ddl holds the transactions in flight that are flagged as DDL, which includes those that replicate a user's PREPARE TRANSACTION. When one
-	// commits, the conflict checks stop trusting the table names that they have recorded, and take note of the possible prepared transaction.
+	// ddl holds the transactions in flight that are flagged as DDL, and so may rename tables or replicate a user's PREPARE TRANSACTION. When one
+	// commits, the conflict checks for SERIALIZABLE, which compare table names, assume that earlier remote transactions used every table.
 	ddl map[mtm.GID]bool
 }
 
@@ -89,13 +89,13 @@ func (c *certifier) inherit(prepared []mtm.GID) {
 	}
 }
 
-// ddlWindow bounds how long a transaction stays marked as DDL, which is done because its commit may rename the tables that conflict checks track.
-// The mark is dropped once the same node has numbered this many further transactions. Its commit or rollback normally drops it, but a transaction
-// that is decoded only after its rollback would stay marked forever.
+// ddlWindow bounds how long a transaction is remembered as DDL, whose commit invalidates the table names in the conflict checks for SERIALIZABLE. It
+// is forgotten once the same node has numbered this many further transactions. Its commit or rollback normally does that, but one that is decoded only
+// after its rollback would stay forever.
 const ddlWindow = 1 << 20
 
-// captured marks transaction gid if its changes are flagged as DDL, so that the checks of SERIALIZABLE transactions can react to its commit. It may
-// rename the tables that they track, or replicate a user's PREPARE TRANSACTION, which carries the same flag.
+// captured remembers transaction gid if it is flagged as DDL. It may rename tables, so at its commit the conflict checks for SERIALIZABLE discard the
+// table names that they have recorded. A user's replicated PREPARE TRANSACTION carries the same flag.
 func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	if p.Has(mtm.PayloadDDL) {
 		c.mu.Lock()
@@ -105,8 +105,8 @@ func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	}
 }
 
-// observe tells the conflict checks for SERIALIZABLE transactions that the state machine is about to apply, commit or roll back a transaction. It
-// must be called before the action is carried out.
+// observe keeps the conflict checks for SERIALIZABLE up to date: it records the age of a transaction that is about to be applied, and the outcome of
+// one that is about to end. Call it before the action is carried out, since the checks need those facts by then.
 func (c *certifier) observe(action coordinator.Action) {
 	switch x := action.(type) {
 	case coordinator.Apply:
@@ -116,8 +116,8 @@ func (c *certifier) observe(action coordinator.Action) {
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
 		}
-	// A batch of this node's transactions commits. None of them is SERIALIZABLE, but any that an earlier mtmd process left prepared is assumed to
-	// conflict with everything until it ends. So record the commit of each.
+	// A batch of this node's transactions commits. None is SERIALIZABLE, but one that an earlier mtmd process left prepared has unknown tables, and so
+	// aborts all SERIALIZABLE transactions until the conflict checks learn of its end. So report each commit to them.
 	case coordinator.FinishGroup:
 		for _, gid := range x.Parts {
 			c.observe(coordinator.Finish{GID: gid, Commit: true})

@@ -10,15 +10,15 @@ import (
 	"mtm/coordinator"
 )
 
-// confirmRounds is how often, at most, the other nodes are asked for the outcomes of the transactions that startup took for committed, because they
-// were no longer prepared and the journal had no abort for them (Ledger.Confirm). That many rounds take about a day.
+// confirmRounds is how often, at most, the other nodes are asked to confirm a commit that startup has only inferred, from the transaction being no
+// longer prepared and having no abort in the journal. After that many rounds, about a day, the commit stays unchecked.
 const confirmRounds = 1500
 
 // AskFunc asks the reachable other nodes for a transaction's outcome. It returns "committed", "aborted", "in progress", or "" if that is unknown.
 type AskFunc func(context.Context, mtm.GID) string
 
-// Confirm asks the other nodes about each transaction that startup presumed committed, until one of them knows its outcome. It reports an
-// incident for each that the cluster aborted. It returns nil when all outcomes are known, or after confirmRounds.
+// Confirm asks the other nodes for the outcome of each transaction that startup presumed committed, because it was no longer prepared. If the cluster
+// aborted one, it warns the operator that the nodes' data may differ. It returns nil when all outcomes are known, or after confirmRounds.
 func (l *Ledger) Confirm(ctx context.Context, presumed []mtm.GID, ask AskFunc) error {
 	for round := 1; len(presumed) > 0 && round <= confirmRounds; round++ {
 		select {

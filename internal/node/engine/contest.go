@@ -9,16 +9,16 @@ import (
 	"mtm/sql/gateway"
 )
 
-// busyAfter is how long an older local transaction's statement must have run for a remote transaction that it blocks to wait, rather than abort it.
-// The statement may then finish, or reach the running time from which an older transaction is protected, and the remote one is refused instead.
+// busyAfter applies when a local transaction blocks a younger one of another node. If the local statement has run this long, the remote transaction
+// waits rather than abort it. The statement may then finish, or run long enough to win the conflict.
 const busyAfter = 5 * time.Millisecond
 
 // arbitrate settles a conflict between a remote transaction that is being applied and a local session that blocks it. Refusing the remote
 // transaction is always safe, because this node has not voted for it.
 func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
-		// The blocking session is committing a transaction that cannot be prepared, and keeps it open meanwhile. The zero Verdict passes the
-		// conflict on to sink.Conflict, which treats that transaction as prepared: the state machine then lets the older of the two win.
+		// The blocking session is committing a transaction that cannot be prepared, and keeps it open meanwhile. The cluster may already have decided
+		// it, so give no ruling here: the conflict goes to the state machine (sink.Conflict), which lets the older of the two win.
 		return logrep.Verdict{}
 	}
 	holder := s.gateway.Standing(int32(c.PID))
@@ -48,8 +48,8 @@ type rules struct {
 	title     func(pid int32, blocked mtm.GID, after time.Time) gateway.RowTitle
 }
 
-// judge decides a conflict between a remote transaction of age remote and the local session (holder) that blocks it. The holder wins if it holds
-// a table lock or has worked for long, and would also win by age once both are prepared. The zero Verdict aborts the holder's transaction.
+// judge decides a conflict between a remote transaction, whose timestamp is remote, and the local session (holder) that blocks it. The holder wins if
+// it is older and has worked for long, or if it holds a table lock and is older after a head start. The zero Verdict aborts its transaction.
 func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) logrep.Verdict {
 	winner := mtm.Winner{LockOwner: mtm.LockOwner{Node: r.node, PID: c.PID}, Began: c.Began}
 	// Aborting the holder's transaction would not release its advisory lock, so the remote transaction must lose.
@@ -57,9 +57,8 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 		winner.Advisory = true
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds an advisory lock")}
 	}
-	// The zero Verdict aborts the blocking local session's transaction. That is the result if the session has no transaction to protect (Began
-	// is 0). It is also the result if the session is committing and itself waits for a lock, since any change of the cluster's membership would
-	// have to wait for that commit.
+	// Rule against the blocking local session (the zero Verdict) if it is in no transaction (Began is 0), and so has no work to lose. Do so too if it
+	// is committing and itself waits for a lock, since any change of the cluster's membership would have to wait for that commit.
 	if c.Began == 0 || holder.Committing && c.Waits {
 		return logrep.Verdict{}
 	}
@@ -86,9 +85,9 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
 }
 
-// refuse fails the remote transaction in favor of the local session whose lock blocks it. But that session may have locked a row in PostgreSQL
-// before it got the row's cluster-wide lock. If another session owns that lock, the local session loses instead. While the cluster has not answered
-// who owns it, the remote transaction waits.
+// refuse fails the remote transaction in favor of the local session that blocks it, provided that session is entitled to the rows: it may have locked
+// them in PostgreSQL before getting their cluster-wide locks. If another session has those, the local one loses instead. While that is not known yet,
+// the remote transaction waits.
 func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Verdict {
 	title := r.title(int32(c.PID), c.GID, c.Asked)
 	if title != gateway.RowsEntitled {
@@ -97,10 +96,10 @@ func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Ve
 	return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
 }
 
-// tentative decides a conflict with a local session (holder) whose statement, such as SELECT FOR UPDATE, has locked rows in PostgreSQL but has no
-// cluster-wide locks on them yet. The remote transaction normally waits: the holder soon learns whether another session owns the rows, and then
-// releases them. A holder that waits for a lock itself is aborted, which at this stage only makes the gateway undo and rerun the statement. If the
-// statement has run for long, settled is false: the caller's rule applies, by which an older, long-running transaction wins.
+// tentative decides a conflict with a local session (holder) whose statement, such as SELECT FOR UPDATE, has locked rows in PostgreSQL and has yet to
+// get their cluster-wide locks. The remote transaction normally waits, since the holder releases the rows if it is denied those locks. A holder that
+// waits for a lock itself loses, but its client has seen no result yet, so the statement is just undone and rerun. If the statement has run for long,
+// settled is false, and the caller decides by age.
 func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
 	switch {
 	case c.Asked.Before(holder.Retreated):

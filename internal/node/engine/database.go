@@ -85,8 +85,8 @@ func (c commitsIn) Warm(ctx context.Context) {
 
 var errNoSession = mtm.Conflict("mtmd could not log in to this database. The transaction may have locked it, as the creation of a login trigger does.")
 
-// connectDrivers waits until mtmd has its connections to the database for logical decoding (Capture) and for COMMIT PREPARED (Finisher). No
-// transaction may be prepared before that: it may hold a lock that blocks new sessions, and only a session in its own database can end it.
+// connectDrivers waits until mtmd has its connections to the database for logical decoding and for COMMIT PREPARED. No transaction may be prepared
+// before that: it may block new logins, as by creating a login trigger, and only a session in its own database can end it.
 func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, error) {
 	m, capture, captured, err := c.database.useCapture(ctx)
 	if err != nil {
@@ -128,7 +128,8 @@ func (l locksIn) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mt
 // Certifier returns the interface through which the database's sessions check SERIALIZABLE transactions against those of other nodes.
 func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate, d.id} }
 
-// Reserve starts a reservation, which holds table locks on this node on behalf of owner, a session of another node.
+// Reserve starts a reservation, which holds table locks on this node for owner, a session of another node, while its transaction is still open. The
+// transaction, such as DDL, is later applied here under those locks.
 func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 	if m := d.current.Load(); m != nil {
 		return m.applier.ReserveIn(d.id, owner, d.gate.ages.of)

@@ -22,8 +22,8 @@ var taskPlace = retry.Task{Failure: "could not find the database of a prepared t
 const (
 	driverLinger       = 5 * time.Second
 	spareDrivers       = 4
-	maxFollowers       = 16 // maxFollowers is how many databases other than the home database may be decoded at once.
-	reservedWALSenders = 4  // reservedWALSenders is how many of max_wal_senders are left for the home database and for backups.
+	maxFollowers       = 16 // maxFollowers is how many databases besides the cluster's main one may be decoded at once; others wait their turn.
+	reservedWALSenders = 4  // reservedWALSenders is how many of max_wal_senders are kept for backups and the main database; the rest decode others.
 )
 
 // others starts and stops logical decoding and the connections for COMMIT and ROLLBACK PREPARED (the "drivers") of all replicated databases but the
@@ -47,7 +47,8 @@ type others struct {
 	// ending holds a function for each COMMIT or ROLLBACK PREPARED in progress. It is called when the command has ended, and lets the connection to
 	// that database close when idle.
 	ending map[mtm.GID][]func()
-	stray  []coordinator.Finish // stray lists the COMMIT and ROLLBACK PREPARED commands that went to the wrong database, and must be routed again.
+	// stray lists the COMMIT and ROLLBACK PREPARED commands that mtmd ran in a wrongly guessed database, and must repeat in the right one.
+	stray []coordinator.Finish
 }
 
 // drivers holds one database's logical decoding (Capture) and its runner of COMMIT and ROLLBACK PREPARED (Finisher), with the handles that
@@ -62,13 +63,13 @@ type drivers struct {
 	committed time.Time
 }
 
-// placement records which database a transaction in flight belongs to. Until release is called, it keeps running what the transaction needs there:
-// the connection for COMMIT PREPARED and, for a local client's commit, logical decoding.
+// placement records which database a transaction in flight belongs to. mtmd closes its idle connections to a database, so until release is called the
+// placement keeps open those that the transaction needs: for COMMIT PREPARED and, for a local client's commit, for logical decoding.
 type placement struct {
 	*drivers
 	release func()
-	// permitted is true if a client of this node is committing the transaction. This placement is then kept until all nodes have ended the
-	// transaction (coordinator.Release). Otherwise it is kept until the transaction is no longer prepared here.
+	// permitted is true if a client of this node is committing the transaction. mtmd's connections to its database then stay open until all nodes have
+	// ended it (coordinator.Release), rather than only until it has ended here.
 	permitted bool
 }
 
@@ -103,8 +104,8 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 	return d
 }
 
-// placeRemote records the database of a transaction that comes from another node or was found prepared at startup. It keeps the connection open that
-// will run COMMIT or ROLLBACK PREPARED there.
+// placeRemote records in which database to run COMMIT or ROLLBACK PREPARED for a transaction of another node, or one found prepared at startup, and
+// keeps that connection open. The cluster's main (home) database is the default, and is always connected.
 func (o *others) placeRemote(gid mtm.GID, id mtm.DatabaseID) {
 	if id != mtm.HomeDatabase {
 		d := o.of(id)
@@ -127,9 +128,8 @@ func (o *others) place(gid mtm.GID, p placement) {
 	}
 }
 
-// unplace forgets which database transaction gid belongs to, and lets mtmd's connections to it close when idle. A local client's commit needs them
-// until all nodes have ended it, and other transactions only until they end here. permitted is true for the first of these events and false for the
-// second, and unplace does nothing if the event is not the one that gid waits for.
+// unplace forgets which database transaction gid belongs to, and lets mtmd's connections to it close when idle. It is called with permitted true when
+// all nodes have ended gid, which affects only a local client's commit, and with false when gid has ended here, which affects only the others.
 func (o *others) unplace(gid mtm.GID, permitted bool) {
 	if !o.used.Load() {
 		return

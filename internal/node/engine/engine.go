@@ -76,7 +76,7 @@ func New(cfg Config) *Engine {
 	return e
 }
 
-// Commits returns the interface through which the sessions of the home database commit.
+// Commits returns the interface through which sessions commit in the cluster's main (home) database, the one that holds mtm's own state.
 func (e *Engine) Commits() gateway.Commits { return e.gate }
 
 // Post queues an event for the state machine. It never blocks.

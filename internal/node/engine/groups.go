@@ -7,8 +7,8 @@ import (
 
 // This file holds the commit gate's support for groups, which commit several clients' transactions as one: their GIDs and their metrics.
 
-// aloneAfterConflict is how many transactions after a conflict between nodes are committed singly and in two round trips, instead of in batches and
-// in one. This node then casts its own vote last, and until then can abort without asking another node, so the rows are unlocked sooner.
+// aloneAfterConflict is how many transactions after a conflict between nodes are committed without batching, and in two round trips instead of one.
+// Another conflict is likely then, and this node can abort such a commit without asking another node, so the rows are unlocked sooner.
 const aloneAfterConflict = 16
 
 // number allocates a GID for a batch of transactions that commit as one (coordinator.AskNumber). Like the GIDs of clients' commits, the GID is

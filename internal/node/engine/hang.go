@@ -10,7 +10,7 @@ import (
 
 const (
 	hangSmall = time.Second
-	hangLarge = 5 * time.Second // hangLarge is the wait after which any commit counts as hanging, even of DDL or a large transaction.
+	hangLarge = 5 * time.Second // hangLarge is the wait after which the status reports even DDL or a large transaction as a stuck commit.
 	// hangTrips is how many round trips to the furthest peer are added to the wait after which a commit is reported as stuck.
 	hangTrips = 4
 )
@@ -20,7 +20,7 @@ type Hang struct {
 	Waited time.Duration
 	For    mtm.NodeSet
 	Step   string // Step describes what the commits wait for, or is empty if that is not known.
-	// Large is true if no small transaction is among the commits known to be stuck, so the wait may just be due to DDL or a large transaction.
+	// Large is true if no small transaction is known to be stuck. The operator's warning then adds that DDL or a large one may need that long.
 	Large bool
 }
 
@@ -30,7 +30,7 @@ func (e *Engine) Hang(s coordinator.Status) Hang { return hangOf(s, e.gate.waits
 // sessionWaits holds the longest current waits of sessions for the read lease, for a commit permit, and for a commit's outcome.
 type sessionWaits struct {
 	lease, permit, outcome time.Duration
-	step                   string // step describes what the commit with the longest wait for its outcome is waiting for.
+	step                   string // step names, for the operator, what the longest-waiting commit lacks, such as "the votes of the other nodes".
 }
 
 // waits returns three durations, by which stuck commits are detected: how long sessions have now been waiting for the node's permission to serve

@@ -69,8 +69,8 @@ func NewLedger(state State, incident func(text string), log *slog.Logger) *Ledge
 	}
 }
 
-// Ordered records the state machine's order to commit or roll back the prepared transaction gid. Call it before the order is carried out. A rollback is
-// not always final: it may only discard this node's attempt to apply gid, which the node may apply again, for example while it catches up.
+// Ordered records that mtmd is about to commit or roll back the prepared transaction gid. Call it first, or the WAL record may be mistaken for a
+// command run by hand. A rollback is not always final: this node may apply gid again, for example while it catches up.
 func (l *Ledger) Ordered(gid mtm.GID, commit bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,15 +106,15 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	switch {
 	case e.Commit && ordered && !commit:
 		l.reportContradiction(e)
-	// The WAL shows the commit that mtmd ordered. Keep the record of that order. Decoding that lags may still deliver the PREPARE again, and the
-	// state machine orders a rollback of any decoded transaction that it no longer knows. That order must not replace the record.
+	// The WAL shows a commit that mtmd ordered, so nothing was done by hand. Keep gid's entry in l.ordered: lagging decoding may deliver the PREPARE
+	// again, and the state machine then orders a needless rollback, which must not be taken for the transaction's outcome.
 	case e.Commit && ordered:
 		l.ends.remove(e.GID)
 	default:
 		l.ends.put(e.GID, e)
 	}
-	// Persist a COMMIT or ROLLBACK PREPARED that mtmd did not order: the replication slot will not repeat it to the next mtmd process, which may be
-	// the one to learn the cluster's outcome.
+	// Persist a COMMIT or ROLLBACK PREPARED that mtmd did not order, to check it against the cluster's outcome even if that becomes known only after a
+	// restart. The replication slot will not deliver it again.
 	if !ordered && !e.User {
 		l.unasked, l.unsaved = append(l.unasked[max(len(l.unasked)+1-maxUnasked, 0):], e), true
 		l.signal()
@@ -129,8 +129,8 @@ func (l *Ledger) Missing(gid mtm.GID, at mtm.LSN) {
 	l.signal()
 }
 
-// Captured is called for each transaction of this node that the slot delivers with replicated changes. It reports an incident if the transaction
-// was committed before this startup without being in the journal.
+// Captured is called when decoding shows that this node's transaction gid changed replicated data. If gid was committed before this startup without a
+// journal record, the other nodes lack those changes, and Captured reports that to the operator.
 func (l *Ledger) Captured(gid mtm.GID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,9 +158,9 @@ func (l *Ledger) signal() {
 	}
 }
 
-// Run reports the prepared transactions that somebody has ended directly in PostgreSQL against the cluster's outcome. It also saves the COMMIT and
-// ROLLBACK PREPARED records that mtmd did not order, for the next startup to compare with the outcome. The Ledger's other methods thus never wait
-// for the disk. Run ends with ctx. decoded returns the WAL position up to which such records have been passed to Ended.
+// Run warns the operator of prepared transactions that somebody committed by hand although the cluster aborted them, or the reverse. It also saves the
+// COMMIT and ROLLBACK PREPARED records that mtmd did not order, for the next startup to check, so that no other method waits for the disk. Run ends
+// with ctx. decoded returns how far the WAL has been read for such records.
 func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	var again <-chan time.Time
 	for {

@@ -25,7 +25,8 @@ type Links struct {
 	// Changed is called when the node's status has changed, unless the only change is how far the node has caught up on missed commits.
 	Changed func()
 
-	Recovers func(mtm.DatabaseID) // Recovers is called with the database of each transaction that recovery is about to apply.
+	// Recovers is called before a missed commit is applied in a database, so that the daemon can start its background upkeep there.
+	Recovers func(mtm.DatabaseID)
 	// Describe returns a database's name, for the report of a write that bypassed replication (an incident). It may block.
 	Describe func(mtm.DatabaseID) string
 }

@@ -29,8 +29,8 @@ func (c commitsIn) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mt
 	return c.permit(ctx, age, &o)
 }
 
-// uncaptured returns the user's COMMIT or ROLLBACK PREPARED that mtmd is replicating by its own small transaction gid, if gid began to commit while
-// the node had no replication slot. gid cannot be decoded then, so its changes must be built from the result. Otherwise uncaptured returns nil.
+// uncaptured returns the user's COMMIT or ROLLBACK PREPARED that mtmd's own transaction gid carries to the other nodes, if gid began to commit while
+// this node had no replication slot, and nil otherwise. Without a slot gid cannot be decoded, so the caller builds its changes from that command.
 func (g *gate) uncaptured(gid mtm.GID) *mtm.Order {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -37,7 +37,7 @@ const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_m
 
 var taskProbe = retry.Task{Failure: "could not write in PostgreSQL", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
-// busy reports whether a client's statement is running, for coordinator.Probed.Busy. A session that only waits for its commit does not count.
+// busy reports whether a client's statement is running, other than a wait for its commit. A busy node may be slower before it is excluded.
 func (e *Engine) busy() bool { return e.readers.active.Load() > int64(e.gate.committing()) }
 
 // prober measures this node's latency for coordinator.Probe, by a small durable write in PostgreSQL.

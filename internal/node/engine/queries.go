@@ -77,12 +77,12 @@ func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
 	return notify.Position{Gen: a.status.Generation.Num, Have: a.have}, err
 }
 
-// caughtAsk asks the event loop to signal when this node has finished all transactions in at, a position reported by another node.
+// caughtAsk asks the event loop to signal when this node has committed all that another node had committed at some moment (at).
 type caughtAsk struct {
-	coordinator.Tick // Tick is embedded only to make caughtAsk an event. Its time is unused.
+	coordinator.Tick // Tick is embedded only so that this request can be posted to the event loop as an Event. Its time is unused.
 	at               notify.Position
-	// caught is closed when this node has finished all the transactions in the field at, which is the set that another node had
-	// committed at some moment.
+	// caught is closed when this node has committed all that another node had (at). The relay of that node's NOTIFY messages waits for this, for
+	// example, so that listeners see the data.
 	caught chan struct{}
 	gone   <-chan struct{}
 }
@@ -99,7 +99,7 @@ func (e *Engine) Caught(ctx context.Context, at notify.Position) error {
 	}
 }
 
-// haveWait bounds how long HaveNow waits for commits that are in progress.
+// haveWait is how long a request for the set of transactions committed on this node (HaveNow) waits for commits in progress before it fails.
 const haveWait = 5 * time.Second
 
 // WhileIdle runs do while no prepared transaction is being committed or rolled back. do gets have, the set of the cluster's transactions that this

@@ -15,28 +15,29 @@ import (
 // (coordinator/readers.go). No pledge is given while a reader is active, and no reader begins during a pledge. Each side sets its own flag
 // before it checks the other's, so they cannot miss each other.
 type readers struct {
-	// lease is the node's time-limited permission from a majority to serve reads. Its clock and its wait loop are reused here: a request that waits
-	// for another node's transaction to commit here times out, or is refused, like one that waits for the lease.
+	// lease is the node's time-limited permission from a majority to serve reads. A client's request that must wait for another node's transaction to
+	// commit on this node uses the lease's clock and wait loop, and so times out or is refused in the same way.
 	lease  *lease
 	waited func()
-	// enabled is true if this node may promise another node to block clients' requests until it has committed that node's transaction. The other
-	// node can then answer its client without waiting for the COMMIT PREPARED here (Config.ReadersWait).
+	// enabled is true if this node may promise to block its own clients' requests until a peer's transaction is committed here. The peer can then
+	// acknowledge the commit without waiting for this node's COMMIT PREPARED (Config.ReadersWait).
 	enabled bool
 
 	// active counts the clients' requests that are running, or are waiting to begin. While there is one, other nodes must wait for this node's
 	// COMMIT PREPARED before they acknowledge a commit, since the request might otherwise read stale data.
 	active atomic.Int64
-	// recent is the time, in milliseconds by lease.clock, until which more clients' requests are expected because one has just ended. Until then
-	// this node has other nodes wait for its COMMIT PREPARED of their transactions, rather than make its own next request wait for that.
+	// recent is the time, in milliseconds by lease.clock, until which more clients' requests are expected because one has just ended. Until then this
+	// node makes no promise to block reads, so other nodes must wait for its COMMIT PREPARED before they acknowledge a commit.
 	recent  atomic.Uint64
 	pledged atomic.Bool
 
-	// recallAt is when this node may next ask other nodes to release it from its promises to block readers. Only the event loop uses it.
+	// recallAt is when this node may next ask its peers to let a blocked request run, by waiving its promises to commit their transactions before it
+	// serves any read. Only the event loop uses it.
 	recallAt uint64
 }
 
-// recentFor is how many milliseconds after a client's request this node has other nodes wait for its COMMIT PREPARED of their transactions. An idle
-// node lets them acknowledge earlier, and makes its own next request wait instead. So requests wait like that only after an idle period of this length.
+// recentFor is how many milliseconds without a client's request make this node idle. Other nodes may then acknowledge a commit without waiting for the
+// COMMIT PREPARED here; to avoid a stale read, this node's next request waits for that instead.
 const recentFor = 1000
 
 var errPledged = mtm.NotOnline(mtm.StatusIsolated, "It has not finished a commit that another node may have acknowledged.")
@@ -59,14 +60,15 @@ func (r *readers) Leave() {
 	r.active.Add(-1)
 }
 
-// present reports whether a client's request is running or waiting on this node, or one has ended so recently that more are expected.
+// present reports whether a client's request is running or waiting on this node, or one has just ended. If so, other nodes must wait for this node's
+// COMMIT PREPARED before they acknowledge a commit.
 func (r *readers) present() bool { return r.active.Load() > 0 || r.lease.clock.now() < r.recent.Load() }
 
 func (r *readers) idle() bool { return r.enabled && !r.present() }
 
-// exclude tries to block new requests of clients, so that this node can promise another to serve no read until it has committed that
-// node's transaction. It fails if a request is running or was recent. On success, requests stay blocked until the event loop finds no
-// such promise open (follow).
+// exclude tries to block new requests of clients, so that another node can acknowledge a commit that is only prepared here without causing stale
+// reads. It fails if a request is running, or was recent, since more would probably be delayed. On success, requests stay blocked until no such commit
+// is left (follow).
 func (r *readers) exclude() bool {
 	if !r.idle() {
 		return false
@@ -75,13 +77,13 @@ func (r *readers) exclude() bool {
 	return r.active.Load() == 0
 }
 
-// recallEvery applies while a client's request is blocked, because this node has promised other nodes to serve no read until it has committed their
-// transactions, so that they can acknowledge those early. It is the interval, in milliseconds, at which this node asks them to waive the promises.
+// recallEvery applies while a client's request is blocked until other nodes' transactions commit here, because those nodes may acknowledge them early.
+// It is the interval, in milliseconds, at which this node asks them to wait for its commit instead, which lets the request run.
 const recallEvery = 100
 
-// follow runs after each batch of events. Clients' requests are blocked while other nodes may have acknowledged a commit that is only prepared here, on
-// this node's promise to serve no read meanwhile. follow admits them once no such promise is open; if one is waiting, it asks the other nodes to waive
-// the promises. Call it before the node's permission to serve reads (lease) is published, since a restarted node has such promises from the start.
+// follow runs after each batch of events. It blocks clients' requests while another node may have acknowledged a commit that is only prepared here,
+// and admits them afterwards. If a request is waiting, it asks those nodes not to acknowledge early. Call it before the read lease is published, since
+// a restarted node may hold such prepared transactions from the start.
 func (r *readers) follow(node *coordinator.Node, now uint64) {
 	pledged := node.Pledged()
 	if r.pledged.Swap(pledged) && !pledged {
@@ -114,7 +116,7 @@ func (s *sink) Idle() bool             { return s.readers.idle() }
 func (s *sink) Proxied(pid int32) bool { return s.gateway.Owns(pid) }
 
 func (s *sink) AppliedUnread(gid mtm.GID) {
-	// gid was prepared while no client's request ran here, so its node may acknowledge the commit without waiting for this one. A request that has
-	// begun since could then read stale data, so the event loop checks again.
+	// gid was prepared while no client's request ran here, so its node may acknowledge the commit without waiting for this one. The event loop clears
+	// NoReaders if a request has begun since, which could otherwise read stale data.
 	s.mail.post(coordinator.Applied{GID: gid, NoReaders: true})
 }

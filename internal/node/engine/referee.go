@@ -54,8 +54,8 @@ type RefereeReport struct {
 	// Holder is the node of a two-node cluster that may serve without the other, or 0 if neither may. That is the last answer of the referee, the
 	// third process that decides it.
 	Holder int `json:"holder"`
-	// Floor comes from the last answer of the referee, the third process that may permit one of two nodes to serve without the other. Memberships
-	// of the cluster are numbered, and the referee permits that for none whose number is Floor or lower.
+	// Floor is the number of the last membership in which the referee, the tie-breaker of a two-node cluster, knows that both nodes were online, or
+	// that an operator forced. It lets no node run alone under a number up to Floor, since that node may be out of date.
 	Floor uint64 `json:"-"`
 }
 

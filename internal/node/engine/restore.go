@@ -87,7 +87,8 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Set the clock before Start: the wait for leases that an earlier process granted counts from now.
+	// Set the clock before Start: a restarted node votes on no membership until the read leases that it may have granted to peers have expired, and
+	// that wait counts from now.
 	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()})
 	node.Start(held, committed...)
 	paused, err := e.holds()

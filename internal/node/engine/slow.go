@@ -78,7 +78,8 @@ func SlownessOf(s mtm.Slowness) overview.Slowness {
 	}
 }
 
-// AbsenceOf converts the record of a node that may not rejoin yet to the form that operators see. self is the node that reports it.
+// AbsenceOf converts a, which says for how long a slow or repeatedly failing node may not rejoin, to the form that operators see. self is the node
+// that reports it.
 func AbsenceOf(a mtm.Absence, self mtm.NodeID) overview.Absence {
 	told := overview.Absence{Node: int(a.Node), Seconds: float64((a.Millis + 999) / 1000)}
 	if a.Slow.Node != 0 {

@@ -11,8 +11,8 @@ import (
 	"mtm/coordinator"
 )
 
-// Journal answers what the replayed journal says of prepared transactions, so that Ledger.Start can detect those that were ended by hand. The state
-// machine implements it, and must not have started yet.
+// Journal tells how mtmd's own log says that each prepared transaction ended, and which are presumed committed without a record. Ledger.Start compares
+// that with the WAL, to detect a COMMIT or ROLLBACK PREPARED run by hand. The state machine implements it, and must not have started yet.
 type Journal interface {
 	Standing(mtm.GID) coordinator.Standing
 	Presumed(prepared []mtm.GID) []mtm.GID
@@ -21,8 +21,8 @@ type Journal interface {
 // Start detects prepared transactions that were ended by hand while no mtmd ran. It compares the journal of node self with prepared, the
 // transactions that PostgreSQL holds, and with ends, the COMMIT and ROLLBACK PREPARED records that the slot has not confirmed.
 //
-// held is prepared plus the undecided transactions that were ended by hand; the state machine must treat them all as prepared. presumed are those
-// that it will take for committed, because they are no longer prepared, and an abort would have been journaled before the rollback.
+// held is prepared plus the undecided transactions that were ended by hand, which the cluster must still decide as if they were prepared. presumed are
+// those that count as committed, because they are no longer prepared, and an abort would have been journaled before the rollback.
 func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, ends []mtm.Ended) (held, presumed []mtm.GID, err error) {
 	var stored []mtm.Ended
 	text, err := l.state.Get(unaskedKey)
@@ -40,12 +40,12 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 		switch {
 		case e.User:
 			if e.Commit && (there || standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted) {
-				// A user's prepared transaction was committed by hand. The cluster orders such a commit only after mtmd's own transaction e.GID,
-				// which records the user's PREPARE TRANSACTION on all nodes, has committed. But that one is still prepared, unknown or aborted.
+				// A user's prepared transaction was committed, although its PREPARE TRANSACTION has not been replicated (by mtmd's transaction e.GID).
+				// The cluster cannot have ordered that commit, so tell the operator that it was made by hand, on this node only.
 				l.reportContradiction(e)
 			}
-		// The transaction is prepared now. mtmd may roll back another node's transaction and apply it again under the same GID, so this record in
-		// the WAL ended an earlier such try, and is ignored.
+		// The transaction is prepared now, so the WAL record e is about an earlier try, and is ignored. mtmd may roll back another node's transaction
+		// and apply it again under the same GID, for example while it catches up.
 		case there:
 		case e.Commit && standing == coordinator.StandingUnheard && e.GID.Origin == self:
 			// This node's own transaction was committed, and the journal has no record of it. That is normal if it changed nothing replicated, so
@@ -60,9 +60,8 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 			l.ends.put(e.GID, e)
 			l.unasked = append(l.unasked, e)
 		case e.Commit:
-			// Record this COMMIT PREPARED as one that mtmd ordered. Its transaction may have replicated a user's PREPARE TRANSACTION, which
-			// the slot may deliver again. The state machine orders a rollback of any decoded transaction that it no longer knows, and that
-			// must then have no effect.
+			// Nothing contradicts this COMMIT PREPARED, so record it as ordered by mtmd. If it replicated a user's PREPARE TRANSACTION, the slot may
+			// deliver it again, and the state machine then orders a needless rollback. The record keeps that from counting as the outcome.
 			l.ordered.put(e.GID, true)
 		}
 	}

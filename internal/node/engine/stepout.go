@@ -57,8 +57,8 @@ func (a *absence) set(q *dmq.Queue, reason *error, why error) {
 	}
 }
 
-// setUnable sets or clears one reason, a field of m.absence, for keeping the node's links closed. While PostgreSQL or the disk is a reason, this
-// node cannot serve. In a two-node cluster it then does not ask the tie-breaker (the referee) for permission to go on without its peer.
+// setUnable sets or clears a reason why this node cannot serve: its PostgreSQL is down, or its disk has a problem. While there is one, the node closes
+// its connections to its peers. In a two-node cluster it also does not ask the tie-breaker (the referee) for permission to go on alone.
 func (m *Member) setUnable(reason *error, why error) {
 	a := &m.absence
 	a.mu.Lock()

@@ -68,12 +68,12 @@ func (e *Engine) Survey(ctx context.Context, gids []mtm.GID) (coordinator.Surviv
 			s.Evidence[gid] = coordinator.Evidence{Outcome: coordinator.OutcomeAborted, Finished: true}
 		}
 	}
-	// Report that the node serves clients only if Engine.Status says so too. The rest of the daemon goes by that copy, which lags a little
-	// behind the state machine.
+	// Report that the node serves clients only if its published status, which lags a little behind the state machine, says so too. Otherwise mtmctl
+	// force-quorum could return while the rest of the daemon still treats the node as offline.
 	shown := e.Status()
 	s.Serves = s.Serves && shown.Status == mtm.StatusOnline && shown.Generation == s.State.Gen
 	return s, nil
 }
 
-// Status returns the status of the restored state machine, before it has heard from any other node. Call it only before Attach.
+// Status returns the state machine's status as rebuilt from the journal at startup. Call it only before Attach hands the machine to the event loop.
 func (r *Restored) Status() coordinator.Status { return r.node.Status() }

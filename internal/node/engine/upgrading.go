@@ -24,8 +24,8 @@ var taskUpgrade = retry.Task{
 	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
 }
 
-// run calls attempt until the upgrade of the SQL schema mtm succeeds, and then admits clients. Each attempt runs between two of the missed commits
-// that the node is replaying: the replay may need the new schema, but would kill an upgrade whose locks block it.
+// run calls attempt until the upgrade of the SQL schema mtm succeeds, and then admits clients. Each attempt suspends the replay of commits that this
+// node missed while it was down: the replay may need the new schema, but terminates any session whose locks block it.
 func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *logrep.Recoverer, log *slog.Logger) error {
 	defer taskUpgrade.Succeeded(log)
 	for {

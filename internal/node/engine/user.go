@@ -18,7 +18,8 @@ type Users struct {
 	reported []string
 }
 
-// Check reports an incident, once, for each user's prepared transaction that was committed or rolled back on a direct connection.
+// Check warns the operator, once, of each user's prepared transaction that was committed or rolled back directly in PostgreSQL, bypassing mtmd, so
+// that the other nodes still hold it.
 func (u *Users) Check(ctx context.Context, conn *pgx.Conn) error {
 	first, err := missing(ctx, conn)
 	if err != nil || len(first) == 0 {

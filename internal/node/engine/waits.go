@@ -63,8 +63,8 @@ func (h *holds) noteOverdue(gid mtm.GID) {
 	}
 }
 
-// stuck returns an error if the COMMIT of a held-open transaction has not ended within openCommitLimit of being cancelled. Its backend is then
-// frozen, and this node cannot commit.
+// stuck returns an error if a COMMIT that was cancelled for holding up this node's other commits has not ended within openCommitLimit. Its backend is
+// then frozen, and this node cannot commit.
 func (h *holds) stuck() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -76,8 +76,8 @@ func (h *holds) stuck() error {
 	return nil
 }
 
-// othersWait reports whether a commit other than gid was decoded more than openCommitLimit ago, and this node has still not proposed to commit it.
-// The slow COMMIT of gid is then taken to be holding it up, and is cancelled.
+// othersWait reports whether another commit has been stalled since its decoding for more than openCommitLimit. It may have seen the rows of gid, which
+// could not be prepared, and so have to wait for gid's slow COMMIT. The caller then cancels that, and gid's rows are applied from the journal.
 func (g *gate) othersWait(gid mtm.GID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -93,7 +93,8 @@ func (g *gate) othersWait(gid mtm.GID) bool {
 // cancel a COMMIT.
 const questionLimit = 10 * time.Second
 
-// cancelOverdue cancels in PostgreSQL each COMMIT that limitOpenCommit finds to be blocking other commits. It runs until ctx ends.
+// cancelOverdue cancels each slow COMMIT of a transaction that could not be prepared, once it holds up other commits (limitOpenCommit). The
+// transaction's replicated rows are then applied from the journal instead. cancelOverdue runs until ctx ends.
 func (e *Engine) cancelOverdue(ctx context.Context) error {
 	for {
 		select {

@@ -26,8 +26,8 @@ const (
 	warmEvery = time.Second
 )
 
-// slotLagSQL returns whether the slot's restart_lsn is so far behind that starting to decode a database would take more than about 0.1 s. If so,
-// it also returns whether a command waits for all sessions of a decoded database to end, as ALTER DATABASE … SET TABLESPACE does.
+// slotLagSQL returns whether idle databases should keep being decoded, because starting anew from the slot's restart_lsn would take over about 0.1 s.
+// It also returns whether that must stop, because a command such as ALTER DATABASE … SET TABLESPACE waits for their sessions to end.
 const slotLagSQL = `WITH slot AS (SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT ` + mtm.UsersSlot + `)
 	SELECT far, far AND EXISTS (SELECT FROM pg_locks WHERE locktype = 'object' AND classid = 'pg_database'::regclass
 		AND mode IN ('ShareLock', 'AccessExclusiveLock') AND objid IN (SELECT datoid FROM slot WHERE temporary))
@@ -35,8 +35,8 @@ const slotLagSQL = `WITH slot AS (SELECT * FROM pg_replication_slots WHERE slot_
 
 var taskWarm = retry.Task{Failure: "could not read the position of the replication slot", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
-// keepWarm keeps decoding recently written databases while the slot's restart_lsn is far behind, so that their next commit need not read old WAL.
-// It runs until ctx ends.
+// keepWarm keeps decoding recently written databases, which would stop when idle, while the slot's restart_lsn is far behind. Their next commit would
+// otherwise wait for decoding to reread the WAL from there. keepWarm runs until ctx ends.
 func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log *slog.Logger) error {
 	pg := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Warm) }, "SET search_path = pg_catalog, pg_temp", driverLinger)
 	defer pg.Close()
@@ -50,8 +50,8 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, slotLagSQL).Scan(&far, &inTheWay) }); err != nil {
 			taskWarm.Failed(log, err)
 		}
-		// Only a few idle databases may keep their logical decoding running, and the least recently used is stopped first. So touch them from
-		// oldest to newest, which keeps the most recently written one longest.
+		// Mark each database's decoding as just used (Warm), so that it keeps running, unless it blocks a command. The least recently used is stopped
+		// first when too many are idle, so go from oldest to newest.
 		for _, d := range slices.Backward(o.committedLately()) {
 			if inTheWay {
 				d.capturing.StopIfUnused()
@@ -62,8 +62,8 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 	})
 }
 
-// committedLately returns the databases in which a client of this node has committed within warmFor, the most recent first. It returns at most
-// spareDrivers, the number of databases whose decoding may run while unused.
+// committedLately returns the databases whose logical decoding is worth keeping running while idle: those in which a client of this node has committed
+// within warmFor. It returns at most spareDrivers, the most recent first.
 func (o *others) committedLately() []*drivers {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -21,8 +21,8 @@ const (
 	// winnerPoll is how often pg_stat_activity is read to see whether a transaction that won a conflict has ended. All
 	// waiting losers share each read.
 	winnerPoll = 10 * time.Millisecond
-	// advisoryLimit bounds how long the loser of a conflict waits for a winning session that holds advisory locks, since that session may already
-	// have released the conflicting one.
+	// advisoryLimit bounds how long the loser of a conflict over an advisory lock delays its retry until the winning session holds no such lock. That
+	// session may have released the conflicting lock, and keep others.
 	advisoryLimit = time.Second
 )
 
@@ -124,8 +124,8 @@ func (a *activity) use(advisory bool) (done func()) {
 	defer a.mu.Unlock()
 	a.users++
 	a.advisory += locks
-	// Discard the cached rows of pg_stat_activity. They may have been read without pg_locks, and would then wrongly tell a new caller that the
-	// advisory lock that it waits for is released.
+	// Discard the cached state of the sessions. If it was read without pg_locks, it shows no session with an advisory lock, so a conflict's loser that
+	// waits for such a lock to be released would retry too early.
 	a.readAt = time.Time{}
 	return func() {
 		a.mu.Lock()
