@@ -32,7 +32,8 @@ type (
 	Reservation tablelock.Reservation
 	// Rows finds the rows that a statement has locked in PostgreSQL, and takes cluster-wide locks on them.
 	Rows rowlock.Rows
-	// SoleLocker knows whether only this node runs statements with a locking clause, such as FOR UPDATE. See Server.ClaimRows.
+	// SoleLocker knows whether only this node runs statements such as SELECT FOR UPDATE, which then put off taking cluster-wide row locks. See
+	// Server.ClaimRows.
 	SoleLocker rowlock.SoleLocker
 	// Precedence describes another node's locking statement that has priority on a table, because it kept losing its rows to other sessions.
 	Precedence = rowlock.Precedence
@@ -45,7 +46,8 @@ type (
 	Certifier serial.Certifier
 	// Channels subscribes this node to the other nodes' notifications on the channels that its clients LISTEN to.
 	Channels listen.Channels
-	// HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently.
+	// HiddenIndex describes an index that the nodes are building or dropping concurrently. Meanwhile it has an internal name and is marked invalid,
+	// so that no query uses it.
 	HiddenIndex index.HiddenIndex
 	// Reindex is a REINDEX CONCURRENTLY, which each node runs by itself.
 	Reindex index.Reindex
@@ -74,7 +76,7 @@ type CatalogLog catalog.Log
 // commit on all nodes instead. An error refuses the commit.
 type Audit func(ctx context.Context, xid uint32) (sends bool, err error)
 
-// LargeObjects finds out what transactions have done to large objects.
+// LargeObjects finds a transaction's changes to large objects, which logical decoding omits, so that they can be replicated too.
 type LargeObjects interface {
 	// LargeObjects collects the large-object changes of an open transaction that has made its last change; an error fails its commit. Logical
 	// decoding omits such changes, so the session emits them as logical messages for the other nodes, by calls of mtm.send_large_objects. next

@@ -13,10 +13,9 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// mayCall reports whether a goroutine in role r may itself make c, a blocking call that the session's state machine has requested, instead of
-// starting a worker goroutine. The goroutine that reads the client makes calls that usually return at once. The goroutine that reads PostgreSQL may
-// wait for the outcome of a commit while PostgreSQL owes no answer. It misses nothing by not reading: even if the connection broke, the session would
-// have to wait for the outcome.
+// mayCall reports whether the current goroutine, whose job is r, may itself make the blocking call c. That saves starting a worker goroutine, but
+// leaves its socket unread meanwhile. So the client's reader makes only calls that usually return at once. PostgreSQL's reader may wait for the
+// outcome of a commit while no answer is due: even if the connection broke, the session would have to wait for that outcome.
 func (d *driver) mayCall(r role, c session.Call) bool {
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:

@@ -12,7 +12,7 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// open is a session that this gateway serves.
+// open is the Server's record of a logged-in session, by which cancel requests and lock conflicts find the session from its process ID.
 type open struct {
 	login *login.Login
 	// driver is nil for a replication connection, and for a session of a database that is not replicated.

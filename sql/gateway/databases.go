@@ -46,11 +46,11 @@ type served struct {
 	// learn the answer to its cluster-wide lock request, or blocks on one while its session waits in the gateway.
 	signals *own.Conn
 	busy    *rowlock.Busy
-	// audit checks whether a transaction that is about to commit on this node alone has written catalogs, and so must commit on all nodes or be
-	// refused. It is nil if catalog writes are not checked.
+	// audit checks a transaction that is about to commit on this node alone. It refuses writes to system catalogs that would make the nodes differ,
+	// and reports whether there are changes to replicate after all. It is nil if catalog writes are not checked.
 	audit Audit
-	// founder creates a cluster when a client calls mtm.init_cluster() before that function exists. It is nil if the gateway does not
-	// emulate the call.
+	// founder creates a cluster when a client calls mtm.init_cluster(). The function is not installed yet then, so the gateway recognizes the call in
+	// the query text. If founder is nil, such a query goes to PostgreSQL unchanged.
 	founder Founder
 	large   LargeObjects // nil if large objects are not replicated
 }
@@ -133,8 +133,8 @@ func (f *features) databaseFeature() database.Feature {
 	return feature
 }
 
-// stoppedRestore returns the error that ends a session whose restore of a dump would add rows to the old ones, and otherwise nil. The main database
-// holds the cluster's state, so a dump's DROP DATABASE only empties it; the error is for the case that this has failed.
+// stoppedRestore returns the error that ends the session if a dump's DROP DATABASE of the main database has failed, and otherwise nil. The rest of
+// the restore would add its rows to the old ones. (The main database holds the cluster's state, so that DROP only empties it.)
 func (f *features) stoppedRestore() *mtm.Error {
 	if f.stopped.Load() {
 		return database.ErrStopped

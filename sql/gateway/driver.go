@@ -276,7 +276,8 @@ func (d *driver) run() error {
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
 		login.Linger(d.login.Conn)
 	}
-	if told && cause == wire.ErrLeft { // the gateway ended the session, as in a drain or a shutdown
+	if told && cause == wire.ErrLeft {
+		// In a drain or a shutdown the gateway ends many sessions at once. Ending may pause, so that their processes do not all exit together.
 		d.features.ending.Do(d.srv.conf.Ending)
 	}
 	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)

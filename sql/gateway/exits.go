@@ -13,8 +13,8 @@ import (
 // with 500 connections stops, all those processes together would keep mtmd from running, and the other nodes would exclude this one.
 type exits struct {
 	turns *semaphore.Weighted
-	// patience is how long an ending session queues for a turn, that is, for one of the few slots in which PostgreSQL processes may exit. After that
-	// it ends its process without a turn.
+	// patience is how long an ending session queues before its PostgreSQL process exits regardless. Only a few may exit at a time, because hundreds
+	// of exits at once would starve mtmd of CPU.
 	patience time.Duration
 	// longest is how long an exiting PostgreSQL process may keep its turn (its slot among the few concurrent exits), before the next process gets it.
 	longest time.Duration

@@ -31,8 +31,8 @@ import (
 )
 
 // features holds a session's plug-ins, which add the gateway's own SQL around the client's statements, for example for cluster-wide locks and LISTEN.
-// It gives the session's state machine the clock and the node's state (session.Env). It is also the last plug-in itself, which checks an operator's
-// role.
+// It gives the session's state machine the clock and the node's state (session.Env). It is also the last plug-in itself, which checks that a client
+// who asks for operator access is a member of mtm_admin.
 type features struct {
 	plan.Passive
 	d *driver
@@ -138,16 +138,16 @@ func (f *features) close() {
 	f.listen.Close()
 }
 
-// inspectMessage shows the features a message of PostgreSQL before the session gets it, and may block. If the message is an error, a non-nil
-// instead replaces it. taken means that the message is a notice from schema mtm to the gateway, which the session must not see. more means that
-// further messages are already buffered.
+// inspectMessage lets the session's plug-ins, such as those for cluster-wide locks, see a message of PostgreSQL first, and may block. If the message
+// is an error, a non-nil instead replaces it. taken means that one of mtm's SQL functions raised it as a notice for the gateway, and the session must
+// not see it. more means that further messages are already buffered.
 func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, taken bool) {
 	conf, body := &f.d.db.conf, msg[5:]
 	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask":
-		// This notice (schema.AskNotice, AskMessage) means that an SQL function such as mtm.outcome() has put a question to mtmd, in the session's
-		// application_name. Asked makes mtmd look for such questions at once. A client that forges the notice only makes it look in vain.
+		// This notice (schema.AskNotice, AskMessage) means that an SQL function such as mtm.outcome() has written a request for mtmd into its
+		// application_name, and polls for the reply. Asked makes mtmd look for such requests at once. A forged notice only makes it look in vain.
 		if conf.Asked != nil {
 			conf.Asked()
 		}
@@ -158,7 +158,8 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 		}
 	case msg[0] == 'N':
 		return nil, f.advisory.Notice(body)
-	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "2200H": // nextval() is past the last value
+	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "2200H":
+		// nextval() has hit the sequence's limit. If that is only the end of the range allocated to this node, Short has more values allocated.
 		if conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding) {
 			return session.ErrShort, false
 		}
@@ -182,8 +183,8 @@ func (f *features) Observe(e plan.Event) {
 var isAdmin = plan.Once("SELECT pg_catalog.pg_has_role(session_user, oid, 'MEMBER') FROM pg_catalog.pg_roles " +
 	"WHERE rolname OPERATOR(pg_catalog.=) '" + login.AdminName + "'")
 
-// Chore implements plan.Feature. Before the session's first statement, it checks that a client that claims to be an operator is a member of
-// mtm_admin.
+// Chore implements plan.Feature. A client asks for operator access, which works even while the node is not online, by its application_name. Before
+// the first statement, Chore grants that access if the client's role is a member of mtm_admin.
 func (f *features) Chore(*plan.State, plan.Moment) plan.Job {
 	if f.verified {
 		return nil

@@ -21,7 +21,7 @@ func (s *Server) SetPacers(pacers func(hurried func() bool) Pacer) { s.pacers = 
 const (
 	bytesPerRow    = 128
 	bytesPerCopied = 2
-	pacedBytes     = 64 << 10 // the least WAL that is reported to a Pacer in one call
+	pacedBytes     = 64 << 10 // how much WAL a transaction writes between two checks of whether to slow it for logical decoding
 )
 
 // pacing is a session's state for throttling its large transactions.
@@ -29,10 +29,11 @@ type pacing struct {
 	transaction atomic.Int64 // counts the session's transactions that have ended
 	copying     atomic.Bool
 	data        meter // measures COPY data; used by the goroutine that reads the client
-	rows        meter // measures changed rows; used by the goroutine that reads PostgreSQL
+	rows        meter // estimates the WAL of INSERT, UPDATE, DELETE and MERGE, to throttle them; used by the goroutine that reads PostgreSQL
 }
 
-// meter adds up the estimated WAL of one kind of work in a transaction, until it is reported to the Pacer.
+// meter adds up the WAL that a transaction is estimated to write, either by COPY or by changed rows. It passes the sum to pacer, which may pause the
+// transaction so that logical decoding keeps up.
 type meter struct {
 	transaction     int64
 	unreportedBytes int
@@ -46,8 +47,9 @@ func (d *driver) paceInput(n int) {
 	}
 }
 
-// paceAnswer throttles a transaction by the row counts in its command tags. It is called before each message of PostgreSQL is handled. It delays
-// the answer instead of the next statement, because a cancel request would miss a statement that is held back.
+// paceAnswer slows a large transaction so that logical decoding keeps up with its WAL, which is estimated from the row counts in command tags. It is
+// called before each message of PostgreSQL is handled. It delays the answer instead of the next statement, because a cancel request would miss a
+// statement that is held back.
 func (d *driver) paceAnswer(typ byte, body []byte) {
 	switch p := &d.pacing; typ {
 	case 'G', 'E':

@@ -17,13 +17,13 @@ type Readers interface {
 	// visible on this node. Until Leave is called, new commits wait for this node's COMMIT PREPARED before they are reported. Neither method blocks.
 	Enter() (lags bool)
 	Leave()
-	// CatchUp waits until this node has finished the commits that other nodes have acknowledged, so that a reader sees them. It is called between
-	// Enter and Leave.
+	// CatchUp waits until this node has run COMMIT PREPARED for all commits that other nodes have reported to their clients, so that a reader sees
+	// them. The caller must be registered as a reader (Enter).
 	CatchUp(ctx context.Context) error
 }
 
-// SetReaders sets the registry that sessions notify before they read, so that the node first finishes the acknowledged commits of other nodes. It
-// must be called before Run.
+// SetReaders sets the registry that a session consults before it reads. The session then waits until the commits that other nodes have reported to
+// their clients are visible here. SetReaders must be called before Run.
 func (s *Server) SetReaders(r Readers) { s.readers = r }
 
 // read notifies s.readers that a session is about to read, and waits until all commits that other nodes have reported to their clients are visible on
@@ -38,8 +38,8 @@ func (s *Server) read(ctx context.Context) (done func(), err error) {
 	return s.readers.Leave, err
 }
 
-// authenticate authenticates the client. A login trigger may read tables, so an ordinary login to a replicated database first waits for a
-// lagging node.
+// authenticate authenticates the client. A login trigger may read tables, so a login to a replicated database, unless it is an operator's, first
+// waits until the commits that other nodes have reported to their clients are visible here.
 func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 	if l.Mode == login.Replicated && !l.ClaimsAdmin && !s.refuses() {
 		done, err := s.read(ctx)
@@ -62,8 +62,8 @@ type reading struct {
 	lags bool
 }
 
-// startReading registers the session as a reader, unless it is one already. Other nodes then wait until a commit is visible on this node before they
-// report it to their client. It is called before each input of the client.
+// startReading tells the node, before each input of the client, that the session may read, unless it has done so already. Other nodes wait until a
+// commit is visible here before they report it to their client only while this node has such a reader.
 func (d *driver) startReading() {
 	if r := &d.reading; d.srv.readers != nil && !r.entered {
 		r.entered, r.lags = true, d.srv.readers.Enter()

@@ -36,7 +36,8 @@ func exportClient(c login.Client) Client {
 
 // Router finds the leader, the node that is elected to run all sessions with mtm.route = leader, and relays such sessions to that node's gateway.
 type Router interface {
-	// Route waits, for a bounded time, until there is a leader that accepts a session, and returns the route to it.
+	// Route waits, for a bounded time, until a node is elected to run the sessions with mtm.route = leader and accepts one more. It returns the means
+	// to relay the client there.
 	Route(ctx context.Context) (Route, *mtm.Error)
 	// Cancel passes a cancel request on to the other nodes, and returns when they have handled it.
 	Cancel(packet []byte)
@@ -61,8 +62,8 @@ type Route struct {
 type Forwarded struct {
 	*net.UnixConn
 	Client Client
-	// Route has the context Term, which ends when this node ceases to be the elected leader and must end the session. Route.Relay is nil, because the
-	// session runs here and is not passed on to another node.
+	// Route.Term ends when this node ceases to be the elected leader. The relayed client's session must then end, because it has to run on the
+	// leader. Route.Relay is nil, because the session is not passed on again.
 	Route Route
 }
 

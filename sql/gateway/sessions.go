@@ -83,15 +83,21 @@ func (s *Server) LastGID(pid int32) mtm.GID { return s.standing(pid).Last }
 
 // Standing holds the facts about a local session that decide whether it wins a conflict with a remote transaction.
 type Standing struct {
-	Direct    bool // the process is not a session of the gateway; no other field is set
-	TableLock bool // the transaction has run DDL, TRUNCATE or LOCK TABLE
+	// Direct is set if the process belongs to a connection that bypasses the gateway, which then knows nothing of it. No other field is set.
+	Direct bool
+	// TableLock is set if the transaction has run DDL, TRUNCATE or LOCK TABLE. It is hard to retry, and so is favored in lock conflicts.
+	TableLock bool
 	// SessionLock is set if the session holds a cluster-wide session-level advisory lock. Migration tools take such locks, and cannot retry an
 	// aborted transaction, so the session is favored in conflicts.
-	SessionLock        bool
-	KeepsAdvisoryLocks bool    // the session may hold an advisory lock that is cluster-wide, or that an abort would not release
-	Committing         bool    // the node has admitted the transaction to commit, and the session is not yet waiting for the outcome
-	FirstTry           uint64  // if the client is retrying after a conflict, the timestamp of its first attempt (older wins); otherwise 0
-	Commit             mtm.GID // the global ID of the transaction that the session is committing, or zero
+	SessionLock bool
+	// KeepsAdvisoryLocks is set if the session may hold an advisory lock that is cluster-wide, or that an abort would not release. A remote
+	// transaction that waits for one of its advisory locks then loses.
+	KeepsAdvisoryLocks bool
+	// Committing is set from the permission to commit until the session waits for the outcome. If it waits for a lock meanwhile, it loses conflicts,
+	// because it would hold up any change of membership.
+	Committing bool
+	FirstTry   uint64  // if the client is retrying after a conflict, the timestamp of its first attempt (older wins); otherwise 0
+	Commit     mtm.GID // the global ID of the transaction that the session is committing, or zero
 
 	// Tentative is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks. Aborting the
 	// session (Doom) then only undoes the statement and runs it again.
@@ -127,7 +133,7 @@ const (
 	// undone. The caller should call Server.RowTitle again later.
 	RowsUndecided = RowTitle(rowlock.Undecided)
 	RowsEntitled  = RowTitle(rowlock.Entitled)
-	RowsIntruding = RowTitle(rowlock.Intruding) // the statement has locked a row whose cluster-wide lock another session holds
+	RowsIntruding = RowTitle(rowlock.Intruding) // the statement has locked a row that another session holds cluster-wide, and must be undone
 )
 
 // RowTitle reports whether the running statement of PostgreSQL process pid may win a lock conflict against the remote transaction blocked. It may not
@@ -163,12 +169,12 @@ func (s *Server) ClaimRows(ctx context.Context) {
 	}
 }
 
-// MaxPrecedence is the longest time for which one statement's priority on a table can make the locking statements of other nodes wait.
+// MaxPrecedence is the longest time for which other nodes' statements must wait for a SELECT FOR UPDATE whose rows they kept locking first.
 const MaxPrecedence = rowlock.MaxPrecedence
 
 // Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the gateway's
-// own statements meanwhile. behind is nil, unless the session is letting another node's statement lock rows of a table first, because other sessions
-// kept taking that statement's rows.
+// own statements meanwhile. If the session waits for another node's SELECT FOR UPDATE, which has priority after repeatedly losing its rows, behind
+// describes that statement.
 func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 	d := s.driverOf(pid)
 	if d == nil {
@@ -197,8 +203,9 @@ type Rival struct {
 
 // Doom aborts the transaction of the session whose PostgreSQL process is pid, because it holds a lock that the remote transaction rival needs. One
 // kind of client is spared for a moment, so that it can reach its commit, where the older transaction wins: a client whose first attempt is older
-// than rival's, and that has recently lost more than one conflict or has waited in vain for its turn to retry. Doom returns false if there is no such
-// session, or the session is in no transaction. Otherwise the transaction will end or be prepared, or already has, and the caller must check again.
+// than rival's, and that has recently lost more than one conflict or has waited in vain for other nodes to stop changing its rows. Doom returns false
+// if there is no such session, or the session is in no transaction. Otherwise the transaction will end or be prepared, or already has, and the caller
+// must check again whether the lock is free.
 func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	if d := s.driverOf(pid); d != nil {
 		d.cancelling(rival.Cancel, func(m *session.Session) {
@@ -208,8 +215,8 @@ func (s *Server) Doom(pid int32, rival Rival) (ends bool) {
 	return ends
 }
 
-// cancelling calls give, which tells the session of an abort or a client's cancel request. If the session then wants its running statement cancelled,
-// the calling goroutine does that by send, and waits. If send is nil or fails, a background goroutine does it by Server.cancelBackend.
+// cancelling calls give, which passes an abort or a client's cancel request to the session's state machine. If the running statement must then be
+// cancelled in PostgreSQL, cancelling calls send, so that this is done when it returns. If send is nil or fails, a background goroutine cancels it.
 func (d *driver) cancelling(send func() error, give func(*session.Session)) {
 	d.input(bystander, func(s *session.Session) {
 		if give(s); send == nil || !s.TakeCancel() {
@@ -287,7 +294,8 @@ func (s *Server) cancelBackend(key login.Key) {
 	}
 }
 
-// oldestMark returns a logical time of the checker of SERIALIZABLE conflicts (Certifier.Mark) that precedes the snapshots of all open transactions.
+// oldestMark returns a logical time (Certifier.Mark) that precedes the snapshots of all open transactions. A SERIALIZABLE transaction that imports a
+// snapshot is checked for conflicts with all commits since then.
 func (s *Server) oldestMark() uint64 {
 	oldest := s.conf.Certifier.Mark()
 	for _, o := range s.all() {

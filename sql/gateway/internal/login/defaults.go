@@ -45,9 +45,9 @@ type serverSettings struct {
 	values settings
 }
 
-// fileSettingsSQL and roleSettingsSQL return names and values of settings, from the configuration files and from ALTER ROLE or ALTER DATABASE. A
-// later row overrides an earlier one. Once schema mtm is installed ($3), mtm uses the database's default_transaction_read_only to keep direct
-// connections read-only, and the user's own value is mtm.node.guard_before ($4).
+// fileSettingsSQL and roleSettingsSQL return the settings with which a session starts, from the configuration files and from ALTER ROLE or ALTER
+// DATABASE. A later row overrides an earlier one. Once installed ($3), mtm overwrites the database's default_transaction_read_only to keep direct
+// connections read-only, so the user's own value ($4, saved in mtm.node.guard_before) is returned instead.
 const (
 	fileSettingsSQL = `SELECT lower(name), setting FROM pg_file_settings WHERE lower(name) = ANY ($1) AND error IS NULL ORDER BY seqno`
 	roleSettingsSQL = `SELECT name, value FROM (
@@ -67,8 +67,8 @@ const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NU
 	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
 	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
 
-// These keys store two facts about the server among a login's settings: whether pg_stat_statements keeps an entry for each PREPARE TRANSACTION, and
-// whether mtm must work around virtual generated columns. PostgreSQL has no settings with these names, so no client can start a session with them.
+// These keys store, with a login's settings, which workarounds its session needs: against flooding pg_stat_statements with an entry for each PREPARE
+// TRANSACTION, and for updating tables with virtual generated columns. PostgreSQL has no such settings, so no client can set them.
 const (
 	settingTracksGIDs setting = "tracks gids"
 	settingVirtual    setting = "has virtual columns"
@@ -186,8 +186,8 @@ type Defaults struct {
 	Serializable bool // default_transaction_isolation is serializable
 	ChecksClient bool // client_connection_check_interval is not 0
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
-	// Virtual is set on PostgreSQL 18, which refuses UPDATE and DELETE of a published table that has a virtual generated column and no key, if schema
-	// mtm has the function that gets a session past that check (mtm.allow_changes).
+	// Virtual is set if the gateway must call mtm.allow_changes before writes, and that function is installed. Without the call, PostgreSQL 18
+	// refuses UPDATE and DELETE of a published table that has a virtual generated column and no key.
 	Virtual bool
 }
 

@@ -52,7 +52,7 @@ type Place struct {
 	Uninstalled func()
 }
 
-// Mode says how the gateway serves a session.
+// Mode says whether the gateway replicates a session's writes, or only relays it: as an unreplicated database's, or as physical replication.
 type Mode uint8
 
 // These are the ways in which the gateway serves a session.
@@ -68,11 +68,13 @@ type Login struct {
 	Conn, Backend           net.Conn
 	FromClient, FromBackend *wire.Reader
 
-	Client      Client
-	Forwarded   bool // another node's gateway relays the client to this one
-	Mode        Mode
-	Logical     bool // a logical replication connection; Mode says whether its database is replicated
-	ClaimsAdmin bool // the client claims to be an operator: its application_name is AdminName
+	Client    Client
+	Forwarded bool // another node's gateway relays the client to this one
+	Mode      Mode
+	Logical   bool // a logical replication connection; Mode says whether its database is replicated
+	// ClaimsAdmin is set if the client asks, by the application_name AdminName, to be served even while the node is not online. The session later
+	// checks that its role is a member of mtm_admin.
+	ClaimsAdmin bool
 	Defaults    Defaults
 	Settings    plan.Settings
 	Key         Key

@@ -13,7 +13,7 @@ import (
 )
 
 // mtmd opens most of its PostgreSQL sessions on demand, and commits on all nodes wait for them. Therefore clients may not take the last of
-// max_connections. PostgreSQL does the counting, because it also knows the direct connections and those that mtmd has now.
+// max_connections. The connections in use are counted by a query, because only PostgreSQL knows those that bypass the gateway, and mtmd's own.
 const (
 	// maxKeptFree is the most of max_connections that clients may not use, so that mtmd can open its own sessions. It is enough for mtmd to apply and
 	// finish other nodes' commits in two replicated databases at once.

@@ -39,8 +39,8 @@ func (a *Login) untrustedForward() *mtm.Error {
 	}
 }
 
-// HandOver ends the login on this node, so that the client can be relayed to the leader. It returns what the leader needs: the client's startup
-// packet, and a description of the client.
+// HandOver ends the login on this node, so that the client can be relayed to the leader, the node elected to run all sessions with mtm.route =
+// leader. It returns what the leader needs: the client's startup packet, and a description of the client.
 func (a *Login) HandOver() (packet []byte, about Client) {
 	about = a.Client
 	about.Method, about.Trusted = a.method(), a.unasked() == nil

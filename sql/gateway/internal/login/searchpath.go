@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// For a role named as mtm's schema, "$user" in search_path is that schema, whose tables (node, version, blocks) would hide the user's own.
+// For a role named mtm, "$user" in search_path is mtm's schema, whose tables (node, version, blocks) would hide the user's own. The gateway therefore
+// moves "$user" to the end of that role's search_path.
 
 const (
 	ownSchema = "mtm"

@@ -21,10 +21,11 @@ var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:
 // session from removing a replicated database.
 type sharedWatch struct {
 	database string // the name of the main replicated database
-	// others lists the replicated databases besides the main one. It also checks the client's statement text, and returns an error if that would
-	// create, drop or rename a replicated database from this unreplicated one.
+	// others is given a client's statement text, and returns the replicated databases besides the main one, which the statement must not remove. It
+	// returns an error instead if the text would create, drop or rename one, which a session of an unreplicated database may not do.
 	others func(text string) ([]string, *mtm.Error)
-	// named is set if the client's last statement text seems to change a server-wide object, such as a role or a grant on a database.
+	// named is set if the client's last statement text seems to change a server-wide object, such as a role or a grant on a database. When the
+	// statement completes, the client is warned that the change is not replicated.
 	named atomic.Bool
 	// zeroed is set after the gateway has overwritten the rest of a partly forwarded query with zeros, so that PostgreSQL rejects it as malformed.
 	// The query was too long to parse, and might drop or alter a database. The client is sent a warning with that reason just before PostgreSQL's
@@ -33,7 +34,8 @@ type sharedWatch struct {
 	restorer *restorer
 }
 
-// fromClient notes whether the client's Query or Parse that begins with head may change a server-wide object. It always returns nil.
+// fromClient notes whether the client's Query or Parse that begins with head may change a server-wide object, such as a role, so that the client can
+// be warned that the change is not replicated. It always returns nil.
 func (w *sharedWatch) fromClient(head []byte) (before []byte) {
 	if head[0] != 'Q' && head[0] != 'P' {
 		return nil

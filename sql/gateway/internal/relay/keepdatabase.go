@@ -112,8 +112,9 @@ func removesDatabase(text []byte, name string) bool {
 	return statement.RemovesDatabase(string(text), login.ClipName(name))
 }
 
-// passLongText copies a message that is too long for the lexer. As soon as the text may drop or alter any database, zeros replace the rest.
-// PostgreSQL then refuses the message as malformed, and fromBackend adds a warning with the reason.
+// passLongText copies a message that is too long for the lexer. As soon as the text may drop or alter any database, zeros replace the rest, since it
+// might remove a replicated database on this node alone. PostgreSQL then refuses the message as malformed, and fromBackend adds a warning with the
+// reason.
 func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int) error {
 	head, err := src.Take(5)
 	if err == nil {
@@ -143,7 +144,8 @@ func (w *sharedWatch) passLongText(dst *bufio.Writer, src *wire.Reader, size int
 	return err
 }
 
-// explainZeroed returns the warning that precedes PostgreSQL's error for a message that passLongText has overwritten with zeros.
+// explainZeroed returns the warning that explains PostgreSQL's error for a query that the gateway made invalid on purpose, by overwriting it with
+// zeros. The query was too long to parse, and might have dropped a replicated database on this node alone.
 func explainZeroed() []byte {
 	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 		Code: "01000", Msg: "the gateway refused a query of over 4 MiB that may drop or alter a database", Hint: "Send that statement by itself.",

@@ -1,6 +1,7 @@
 // Package relay passes on the sessions that mtm does not replicate: those of unreplicated databases, and physical replication. It only keeps them
-// from removing a replicated database, warns of changes that are not replicated, runs a dump's statements about databases and roles on all nodes, and
-// ends them when the node is taken out of service. It also serves logical replication connections, which commit no write (logical.go).
+// from removing a replicated database, warns of changes that are not replicated, and ends them when the node is taken out of service. A dump may
+// create replicated databases and roles from such a session, so those statements run on all nodes. It also serves logical replication connections,
+// which commit no write (logical.go).
 package relay
 
 import (

@@ -19,17 +19,18 @@ import (
 // PostgreSQL whether the session is restoring a dump, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and
 // answers the client.
 
-// restorer watches a session of an unreplicated database for statements of a dump that is being restored. It hands those that may concern all nodes,
-// such as CREATE DATABASE, to the cluster instead of this node's PostgreSQL.
+// restorer watches a session of an unreplicated database for the restore of a dump, which it recognizes by the session's settings. A dump may create
+// replicated databases while connected to template1, so restorer has statements such as CREATE DATABASE run on all nodes.
 type restorer struct {
 	protected Protected
 	login     *login.Login
 	client    *Client
-	// likely is set once the session may be restoring a dump: the client has mentioned standard_conforming_strings, which every dump sets.
+	// likely is set once the client has mentioned standard_conforming_strings, which every dump sets. Only then are its statements parsed for those
+	// of a dump that must run on all nodes, such as CREATE DATABASE.
 	likely bool
 
-	// asked passes a client's statement, such as CREATE DATABASE, to the goroutine that reads PostgreSQL. The statement stays in the channel's buffer
-	// while a query finds out whether the session is restoring a dump, in which case it may have to run on all nodes.
+	// asked holds a client's statement, such as a CREATE DATABASE that may have to run on all nodes, while the gateway queries whether the session is
+	// restoring a dump. A full channel tells the goroutine that reads PostgreSQL that the next answer is to that query, and not for the client.
 	asked chan statement.DumpCommand
 	// taken tells the goroutine that reads the client whether the cluster has handled a statement of a dump, which is otherwise relayed to
 	// PostgreSQL. It is closed when the goroutine that reads PostgreSQL ends.
@@ -43,8 +44,8 @@ func newRestorer(l *login.Login, client *Client, protected Protected) *restorer 
 // dumpVerb is a cheap filter for the statements of a dump, so that most other statements need not be lexed.
 var dumpVerb = regexp.MustCompile(`(?m)^(?:CREATE|ALTER|DROP|GRANT|REVOKE|COMMENT|COPY|UPDATE pg_catalog)\b`)
 
-// offer lets the cluster handle the Query text if it is part of a restore. If taken is true, the client has received its answer. Otherwise the
-// caller must pass the Query on to dst.
+// offer has the cluster run the Query text on all nodes, or skip or refuse it, if it is a dump's statement such as CREATE DATABASE. If taken is true,
+// the client has received its answer. Otherwise the caller must pass the Query on to dst.
 func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	r.likely = r.likely || bytes.Contains(text, []byte("standard_conforming_strings"))
 	if !r.likely || r.protected.Restore == nil || !dumpVerb.Match(text) {
@@ -58,7 +59,8 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 		return false, err
 	}
 	r.asked <- c
-	question := wire.AppendParse(wire.AppendParse(nil, "", string(text)), "", database.Question) // the first Parse only checks the syntax of text
+	// The first Parse only checks the syntax of the client's text. The second is the query that finds out whether the session is restoring a dump.
+	question := wire.AppendParse(wire.AppendParse(nil, "", string(text)), "", database.Question)
 	if _, err := r.login.Backend.Write(wire.AppendSync(wire.AppendExecute(wire.AppendBind(question, "", "", string(text)), ""))); err != nil {
 		return false, err
 	}
@@ -143,7 +145,8 @@ func replyTo(c statement.DumpCommand, taken bool, result *mtm.Error) (out []byte
 	return out
 }
 
-// markBusy makes an idle session count as awaiting a ReadyForQuery, so that no drain ends it. It returns false if the session is not idle.
+// markBusy makes an idle session count as running a statement while the gateway handles one in PostgreSQL's place. Otherwise taking the node out of
+// service, which ends idle sessions, could end this one. It returns false if the session is not idle.
 func (w *Client) markBusy() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -154,8 +157,9 @@ func (w *Client) markBusy() bool {
 	return true
 }
 
-// unmarkBusy undoes markBusy, which counted a held-back statement as awaiting an answer. It is called if the statement is relayed to PostgreSQL after
-// all, which counts it again. Otherwise the session would never look idle, and could not be ended for maintenance.
+// unmarkBusy undoes markBusy, which counted the session as busy while the gateway checked whether a statement must run on all nodes. It is called if
+// the statement goes to PostgreSQL after all, which counts it again. Otherwise the session would never look idle, and could not be ended for
+// maintenance.
 func (w *Client) unmarkBusy() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

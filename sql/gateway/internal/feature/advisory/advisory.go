@@ -35,8 +35,8 @@ type Locks interface {
 
 // Owner is the session that holds the locks.
 type Owner interface {
-	// Committing reports whether the session is committing. All members must finish the transaction named by after before another session gets
-	// one of this session's locks.
+	// Committing reports whether the session is committing, in which case its locks must not be released yet. after is that transaction, or else the
+	// last that may have committed. All members must finish it before another session gets one of this session's locks.
 	Committing() (committing bool, after mtm.GID)
 	// AnswersLast reports whether the next ReadyForQuery is the last answer that is outstanding from PostgreSQL.
 	AnswersLast() bool
@@ -78,17 +78,18 @@ type Feature struct {
 	Redirects func() bool
 	Signals   Signals
 
-	// hidden is set once the session has run code that may take an advisory lock without asking the gateway.
+	// hidden is set once the session may have taken an advisory lock that the gateway did not see, as inside a function. Its commits then read
+	// pg_locks to find the locks to send to the other nodes.
 	hidden atomic.Bool
 	// unredirected is set once the client has sent a call such as pg_advisory_lock() that the gateway did not rewrite to mtm's cluster-wide version.
-	// If that statement was prepared, the session may from then on take advisory locks without the gateway's knowledge.
+	// The statement may have been prepared, so from then on the gateway relies on pg_locks, and not on its own list of the session's locks.
 	unredirected atomic.Bool
 	// used is set once the session has requested an advisory lock, or may have taken one without asking the gateway. Until then the session skips all
 	// tracking of advisory locks, and does not read the fields under mu.
 	used atomic.Bool
 	// holding is set while the session holds any cluster-wide advisory lock. It can be read without a mutex.
 	holding atomic.Bool
-	// lasting is set while the session holds a cluster-wide advisory lock at session level, which outlasts its transactions.
+	// lasting is set while the session holds a cluster-wide session-level advisory lock, as migration tools do. It is then favored in conflicts.
 	lasting atomic.Bool
 	// hiddenUnlock is set while the client's running request may release an advisory lock by PostgreSQL's own functions. Unlike mtm's versions, those
 	// send the gateway no notice, so it must check afterwards which locks remain.
@@ -104,7 +105,8 @@ type Feature struct {
 	request    *lockRequest // the request that the backend waits for, or whose lock it is about to take locally
 	// unlocks is set if the backend may have released an advisory lock of either level since the gateway last checked which locks it holds.
 	unlocks bool
-	// undone is set if a commit or a rollback may have released transaction-level advisory locks since the gateway last checked the backend's locks.
+	// undone is set if a commit or a rollback may have released transaction-level advisory locks in PostgreSQL, whose cluster-wide counterparts the
+	// gateway has yet to release.
 	undone bool
 	closed bool // the session has ended
 }
@@ -120,13 +122,14 @@ type lockRequest struct {
 	try    bool
 
 	cancel context.CancelFunc
-	// done is closed when the goroutine that acquires the lock and answers the backend has ended. Only then may answer and posts be read.
+	// done is closed when the goroutine that requests the cluster-wide lock has ended. The fields that it writes, answer and posts, may be read only
+	// then.
 	done chan struct{}
 	// answer tells the backend whether it got the cluster-wide lock that it asked for. The gateway takes a second advisory lock with this key, which
 	// the backend polls for. The key is ticket, a number that the backend chose, for "granted", and ticket+1 for "busy".
 	answer int64
-	// posts counts how often the gateway has taken the advisory lock that the backend polls for, to learn whether its cluster-wide lock was granted.
-	// The gateway repeats that in case its connection has broken, and must unlock as many times.
+	// posts counts how often the gateway has signalled the result to the backend, by taking an advisory lock whose key means "granted" or "busy". It
+	// repeats the signal in case a broken connection has dropped that lock, and must unlock as many times.
 	posts int
 }
 
@@ -255,9 +258,9 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 	return true, nil
 }
 
-// endRequest stops serving the backend's pending request for a cluster-wide advisory lock, if any. The backend polls for a second advisory lock,
-// whose key means "granted" or "busy"; endRequest releases that one. taken means that the backend has seen the answer, and holds the requested lock
-// in PostgreSQL if it was granted.
+// endRequest stops serving the backend's pending request for a cluster-wide advisory lock, if any, and releases the lock that the gateway held to
+// signal "granted" or "busy". taken means that the backend has acted on that signal. Otherwise it may never have taken the requested lock in
+// PostgreSQL, and the gateway must check whether to release the cluster-wide one.
 func (a *Feature) endRequest(taken bool) {
 	a.mu.Lock()
 	r := a.request
@@ -285,8 +288,8 @@ func (a *Feature) Answer(msg []byte, more bool) {
 	if typ == 'Z' {
 		a.endRequest(false)
 		last, unlocks := a.Owner.AnswersLast(), a.hiddenUnlock.Load()
-		// hiddenUnlock says that a statement already sent may release an advisory lock unreported. In a pipeline that statement may run after this
-		// ReadyForQuery, so the flag is cleared only by the last ReadyForQuery that is outstanding.
+		// hiddenUnlock makes the gateway check which advisory locks remain, because a statement already sent may release one without notifying it. In
+		// a pipeline that statement may run after this ReadyForQuery, so only the last outstanding ReadyForQuery clears the flag.
 		if last {
 			a.hiddenUnlock.Store(false)
 		}
@@ -308,14 +311,15 @@ func (a *Feature) Answer(msg []byte, more bool) {
 		return
 	}
 	// In a pipeline no ReadyForQuery need follow a commit or a rollback, so the ended transaction's cluster-wide advisory locks are released here. If
-	// more of PostgreSQL's messages have already arrived, that is put off, since a ReadyForQuery may be among them.
+	// more of PostgreSQL's messages have already arrived, that is put off, since a ReadyForQuery among them may show which locks have ended, and save
+	// a query.
 	if !more {
 		a.releaseEnded(0)
 	}
 }
 
-// recheckSessionLocks clears the session's SessionLocks flag if its idle backend holds no advisory lock, so that later commits need not look for
-// any.
+// recheckSessionLocks records that the session has no session-level advisory lock, if its idle backend holds none. Later commits then skip the search
+// for such locks, which they would have to send to the other nodes.
 func (a *Feature) recheckSessionLocks() {
 	if !a.Owner.SessionLocks() || a.Signals.Conn == nil || a.holding.Load() {
 		return

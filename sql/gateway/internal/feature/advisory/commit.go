@@ -44,7 +44,8 @@ func (a *Feature) Observe(e plan.Event) {
 	}
 }
 
-// mayLockUnseen reports whether the statement may take an advisory lock without asking the gateway.
+// mayLockUnseen reports whether the statement may take an advisory lock by a call that the gateway cannot rewrite to mtm's cluster-wide version, such
+// as one inside a function. Only pg_locks then shows the lock.
 func (a *Feature) mayLockUnseen(p *plan.Plan) bool {
 	if !p.State.Facts(p.Statement.Statement).May(plan.TakesLock) {
 		return false

@@ -8,7 +8,8 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// overdue is how long a backend may leave the answer to its lock request unread before the gateway checks whether it is stuck in pg_sleep.
+// overdue is how long a backend may overlook the answer to its cluster-wide lock request before the gateway checks on it. The backend polls with
+// pg_sleep, which oversleeps if the clock is set back.
 const overdue = 2 * time.Second
 
 // overslept returns an error if the backend pid is still in pg_sleep long after its request for a cluster-wide lock was answered. mtm's lock

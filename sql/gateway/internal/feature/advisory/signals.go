@@ -15,8 +15,8 @@ import (
 	"mtm"
 )
 
-// Signals is the gateway's own connection by which it answers the advisory lock requests of all sessions, and reads their locks. None of its
-// statements waits for a lock.
+// Signals is the gateway's own connection to PostgreSQL for cluster-wide advisory locks. It answers a backend's request by holding a lock that the
+// backend polls for, whose key means "granted" or "busy". It also reads the sessions' locks. None of its statements waits for a lock.
 type Signals struct {
 	Conn *own.Conn
 	Log  *slog.Logger
@@ -47,8 +47,8 @@ func (s Signals) postAnswer(key int64) *mtm.Error {
 	return &mtm.Error{Code: "55000", Msg: "could not take a cluster-wide advisory lock", Hint: "Try again. The log of mtmd has the cause.", Err: err}
 }
 
-// withdrawAnswer releases the advisory lock key, which the gateway held to tell a polling backend whether its cluster-wide lock was granted. An error
-// is ignored: it means that the connection is broken, and its locks are gone.
+// withdrawAnswer releases the advisory lock key, which the gateway held as a signal: a backend that wants a cluster-wide lock polls two keys, one for
+// "granted" and one for "busy". An error is ignored: it means that the connection is broken, and its locks are gone.
 func (s Signals) withdrawAnswer(key int64) {
 	_ = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)

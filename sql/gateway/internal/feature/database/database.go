@@ -19,13 +19,14 @@ type Command struct {
 	// is about a replicated database.
 	Refusal *mtm.Error
 
-	// Restores says what the statement does as part of a dump that is being restored, such as creating a role or a tablespace. It is 0 if the session
-	// is not restoring a dump.
+	// Restores is the kind of statement, such as CREATE ROLE, if the session is restoring a dump, and otherwise 0. The cluster treats a dump's
+	// statements specially: for example, it skips those that would drop mtm's own roles.
 	Restores statement.DumpStep
 	Text     string // the statement, in UTF-8
 	Relayed  bool   // the session's database is not replicated
-	// Single is set if the statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's. Only
-	// pg_dumpall's may empty the main database while connected to it: that restore has dropped other databases by then, and must go on.
+	// Single is set if the statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's. A dump's
+	// DROP DATABASE only empties the main database, which holds the cluster's state. From a session in that database it is refused if Single is set;
+	// pg_dumpall's restore has dropped other databases by then, and must go on.
 	Single bool
 }
 
@@ -54,8 +55,8 @@ func (f Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// ofDump intercepts a dump's statements about databases, tablespaces and mtm's own roles, so that the cluster can run them on all nodes, adapt them
-// or skip them. If the session turns out not to be restoring a dump, the statement runs as usual.
+// ofDump hands a dump's statements about databases, tablespaces and mtm's own roles to the cluster, which may run them on all nodes, skip them or
+// refuse them. If the session's settings are not those that a dump makes, the statement runs as usual.
 func (f Feature) ofDump(p *plan.Plan) {
 	text := p.Own()
 	parsed := statement.ParseDumpCommand(text)
@@ -84,7 +85,9 @@ func (f Feature) command(p *plan.Plan) bool {
 		return false
 	}
 	tag := parsed.Verb.Tag()
-	if !p.Alone || p.Where != plan.Outside { // the session cannot be asked to convert a non-ASCII name to UTF-8 here
+	// Inside a transaction block or among other statements, the gateway cannot query PostgreSQL to convert the text to UTF-8. A non-ASCII text in
+	// another encoding therefore counts as unreadable, which makes the cluster refuse the command.
+	if !p.Alone || p.Where != plan.Outside {
 		parsed.Unreadable = parsed.Unreadable || p.State.Settings.Encoding != "UTF8" && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x80 })
 		p.Early = func(ctx context.Context, _ plan.Conn) *mtm.Error {
 			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
@@ -119,8 +122,8 @@ func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 	}
 }
 
-// ask has PostgreSQL check the syntax of the client's statement text, and report the session's role, its database, and whether it is restoring a
-// dump. It returns the parsed statement together with those facts.
+// ask has PostgreSQL check the syntax of the client's statement text, and returns the parsed statement with what the cluster needs to run it: the
+// session's role, its database, and whether its settings show that it is restoring a dump.
 func ask(c plan.Conn, text string) (Command, *mtm.Error) {
 	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly|plan.Silent), plan.Once(Question, text))
 	command, _ := Read(answer)

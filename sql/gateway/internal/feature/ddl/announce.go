@@ -11,9 +11,9 @@ import (
 	"mtm/sql/statement"
 )
 
-// ddlMessage announces the next DDL statement to the other nodes, with the role and the settings that it needs to mean the same there. Its last
-// parameter is a token that authenticates the announcement. mtm.announce writes a row instead of a logical message: a row of a streamed
-// transaction names its subtransaction, so a rollback to a savepoint undoes the announcement.
+// ddlMessage writes the next DDL statement, with its role and settings, into the transaction's replicated changes, for the other nodes to replay. Its
+// last parameter is a secret token that keeps clients from forging such a record. The record is a table row and not a logical message, because
+// streamed decoding names the subtransaction of a row, so that a rollback to a savepoint undoes it.
 const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
 	`'search_path', pg_catalog.current_setting('search_path'), ` + ddlSettings + `)::pg_catalog.text)`
@@ -32,8 +32,8 @@ var (
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
 		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
-	// ddlLike announces CREATE TABLE (… LIKE $4 …). $1 and $5 are the text before and after the LIKE clause $6. If $4 is a temporary table, which
-	// the other nodes lack, its column definitions replace the clause.
+	// ddlLike records CREATE TABLE (… LIKE $4 …) for the other nodes to replay. $1 and $5 are the text before and after the LIKE clause $6. If $4 is
+	// a temporary table, which the other nodes lack, its column definitions replace the clause.
 	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
 		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
@@ -44,13 +44,14 @@ var (
 		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
 		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
 		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $6::pg_catalog.text) OPERATOR(pg_catalog.||) $5::pg_catalog.text", 1)
-	// ddlSeveral announces a DROP of the relations $5, leaving out the temporary ones. $1 and $4 are the text before and after the list of names.
+	// ddlSeveral records a DROP of the relations $5 for the other nodes to replay, leaving out the temporary ones. $1 and $4 are the text before and
+	// after the list of names.
 	ddlSeveral = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($5::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
 		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($5, ', ')) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
-	// ddlLight is the query that announces to the other nodes a DDL statement that only enables or disables triggers. It omits the session's
-	// settings, because none affects such a statement: see light.sql of package schema.
+	// ddlLight records, for the other nodes to replay, a DDL statement that only enables or disables triggers. It omits the session's settings,
+	// because none affects such a statement: see light.sql of package schema.
 	ddlLight   = strings.Replace(ddlMessage, ddlSettings, "'light', true", 1)
 	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $4::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
@@ -82,8 +83,8 @@ func Begin(s *plan.State, text string) plan.Step {
 	return message.With(text, sqltoken.RunsCode.String(), strconv.Itoa(s.SetCount))
 }
 
-// noteScope records in s whether a DDL statement changed only temporary objects, nothing at all, or objects that the other nodes must change
-// too.
+// noteScope records in s what a DDL statement changed: only temporary objects, nothing, or permanent objects. In the last case the transaction must
+// commit on all nodes.
 func noteScope(s *plan.State, scope string) {
 	switch scope {
 	case "temporary":
@@ -94,7 +95,8 @@ func noteScope(s *plan.State, scope string) {
 	}
 }
 
-// Feature surrounds each DDL statement with steps that announce its start and its end to the other nodes.
+// Feature runs a query before and after each DDL statement. The two record the statement in the transaction's replicated changes, for the other nodes
+// to replay.
 type Feature struct{ plan.Passive }
 
 // Statement implements plan.Feature.
@@ -125,8 +127,8 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// announcement returns the step that announces the DDL statement p. If the session has temporary objects, the announcement leaves them out, and
-// expands a LIKE clause that names a temporary table.
+// announcement returns the query that records the DDL statement p for the other nodes to replay. Those nodes lack the session's temporary objects, so
+// the record leaves them out, and expands a LIKE clause that names a temporary table.
 func announcement(p *plan.Plan) plan.Step {
 	text, clauses := p.Replicated(), strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
 	sets := strconv.Itoa(p.State.SetCount)

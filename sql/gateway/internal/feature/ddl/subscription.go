@@ -24,8 +24,8 @@ func trySubscription(p *plan.Plan) {
 		if c.Rollback(); e != nil && (e.Code == mtm.CodeNotSupported || e.Code == mtm.CodeQueryCanceled) {
 			return plan.Bare(e)
 		}
-		// The dry run without a slot was neither refused as unsupported nor cancelled. The client's own CREATE SUBSCRIPTION runs next, and raises any
-		// remaining error itself.
+		// The CREATE SUBSCRIPTION above was only a test, rolled back, of whether mtm refuses the subscription. It was not refused or cancelled, so
+		// the client's own statement runs next, and raises any other error itself.
 		return plan.ErrDeclined
 	})
 }

@@ -36,7 +36,7 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 
 // Statement implements plan.Feature. mtm narrows some sequences' bounds on each node to keep the nodes' values apart, so setval() may reject a valid
 // value. Statement restores the user's bounds around code that calls setval(). That locks the sequences, so for a function, which may run often, it
-// happens only after a setval() has failed. For a DO block it happens at once, for the sequences of which each node allocates ranges of values.
+// happens only after a setval() has failed. A DO block need not fail first, except on a cycling sequence.
 func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {

@@ -1,6 +1,6 @@
-// Package drawn makes a committing transaction report to the other nodes how far it has advanced sequences (package schema, drawn.sql). It also
-// refuses a commit on the elected leader whose transaction ID is above the range that the other nodes were told to skip. Both keep numbers from going
-// back when another node writes next.
+// Package drawn keeps sequence values and transaction IDs from going back when clients move to another node. A committing transaction reports to the
+// other nodes how far it has advanced sequences (package schema, drawn.sql). The elected leader may commit only with transaction IDs below a limit,
+// past which the other nodes advance their own IDs.
 package drawn
 
 import (
@@ -16,9 +16,9 @@ import (
 // Writer says whether this node is the leader, which runs all sessions that have mtm.route = leader, and how high their transaction IDs may go. The
 // limit lets the other nodes advance their own IDs past it, so that IDs do not go back when the leader changes.
 type Writer struct {
-	Leads bool // this node is the leader
-	// XIDLimit is the end of the range of PostgreSQL transaction IDs that the leader has reserved, or 0 for no limit. Its sessions may commit only
-	// with lower IDs, because the next leader's IDs are only sure to start above the limit.
+	Leads bool // this node is the one elected to run all sessions with mtm.route = leader
+	// XIDLimit bounds the PostgreSQL transaction IDs with which the elected leader may commit, or is 0 for no limit. The other nodes advance their
+	// own IDs past it, so that clients never see IDs go back when the leader changes.
 	XIDLimit uint64
 }
 
@@ -39,28 +39,31 @@ var (
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
-// Feature adds SQL to a session's commits that tells the other nodes how far sequences have advanced, and checks that the elected leader stays within
-// the transaction IDs that it has reserved. For setval(), it also widens a sequence's bounds from this node's share to the user's range.
+// Feature keeps sequence values and transaction IDs from going back when clients move to another node. It adds SQL to each commit that reports
+// sequence positions to the other nodes, and checks the elected leader's limit on IDs. Around setval(), it also restores the MINVALUE and MAXVALUE
+// that mtm has narrowed to keep the nodes' values apart.
 type Feature struct {
 	plan.Passive
-	Routed bool // the session has mtm.route = leader, so it runs on the node that was the elected leader at its login
+	// Routed is set if the session has mtm.route = leader, and so runs on the node that was the elected leader at its login. Only such sessions may
+	// use sequences whose values are not divided among the nodes.
+	Routed bool
 
 	writer atomic.Pointer[Writer]
-	// lifts is set if a setval() has failed, since the session's last commit, because mtm limits the sequence to this node's share of its values.
-	// When the client retries, the gateway restores the user's MINVALUE and MAXVALUE around the statement.
+	// lifts is set if a setval() has failed, since the session's last commit, because mtm narrows the sequence's MINVALUE and MAXVALUE on each node
+	// to keep the nodes' values apart. When the client retries, the gateway restores the user's bounds around the statement.
 	lifts atomic.Bool
 }
 
-// Note records whether the node is the elected leader, which decides whether the session's next commit may use sequences that are reserved for the
-// leader. It is called once the node has let the commit begin, because a change of leader waits for such commits.
+// Note records whether the node is the elected leader, which alone may commit values of sequences that are not divided among the nodes. It is called
+// once the node has let the commit begin, because a change of leader waits for such commits.
 func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
 	f.lifts.Store(false)
 	w := f.writer.Load()
-	// The commit does not tell the other nodes how far it has advanced sequences if Note has not yet recorded whether this node is the elected
-	// leader, or if schema mtm is an older version that is not upgraded yet.
+	// The queries below report sequence positions to the other nodes. They need to know whether this node is the elected leader, which Note records
+	// when a commit begins, and they call functions that an older version of schema mtm lacks.
 	if w == nil || c.Check != catalog.CheckSuspect {
 		return
 	}

@@ -21,7 +21,8 @@ import (
 
 // HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently. All texts are UTF-8.
 type HiddenIndex struct {
-	// ID is 16 hex digits that end the internal name, such as _mtm_build_ID, which the index has while the nodes build or drop it.
+	// ID is the 16 hex digits in the index's temporary name, such as _mtm_build_ID. The index has the user's name only while it is usable on all
+	// nodes.
 	ID     string `json:"-"`
 	PID    int32  `json:"-"`      // the PostgreSQL process of the session that waits for the index
 	Schema string `json:"schema"` // the name of the index's schema, quoted for use in SQL
@@ -151,8 +152,8 @@ func RejectsDefinition(code string) bool {
 	return strings.HasPrefix(code, "42") || strings.HasPrefix(code, "3F") || code == mtm.CodeNotSupported
 }
 
-// drop commits a transaction (publish) that renames the index and marks it invalid on all nodes, and then waits for them to drop it. After that
-// commit drop succeeds: a cancel request or a timeout only ends the wait.
+// drop runs DROP INDEX CONCURRENTLY. One transaction frees the index's name and marks it invalid on all nodes; each node then drops the unused index,
+// and drop waits for that. After the commit drop succeeds: a cancel request or a timeout only ends the wait.
 func (f Feature) drop(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Error {
 	e := job.publish(c)
 	if e == nil {

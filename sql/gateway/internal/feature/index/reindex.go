@@ -37,7 +37,8 @@ type Reindexing struct {
 	Failed     func()
 }
 
-// Statement implements plan.Feature. If the REINDEX fails on another node, the client gets only a warning, because nothing else depends on it.
+// Statement implements plan.Feature. Once a REINDEX CONCURRENTLY has succeeded on this node, it has the other nodes run it too. A failure there gives
+// the client only a warning, because a REINDEX changes no data.
 func (f Reindexing) Statement(p *plan.Plan) {
 	if !p.Has(statement.Everywhere) || p.Where != plan.Outside || p.State.ReadOnly.Current {
 		return

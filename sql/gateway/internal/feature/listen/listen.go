@@ -32,13 +32,15 @@ const MaxChannels = 1000
 var listed = plan.Declare("channels", "SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(c, 'UTF8'), 'hex'), ' ') "+
 	"FROM (SELECT pg_catalog.pg_listening_channels() LIMIT "+strconv.Itoa(2*MaxChannels)+") AS l (c)")
 
-// Feature keeps the cluster-wide subscriptions of one session in step with the channels that it listens to in PostgreSQL.
+// Feature has the other nodes forward their NOTIFY messages for the channels that one session listens to in PostgreSQL.
 type Feature struct {
 	plan.Passive
 	Channels Channels
 
 	stale atomic.Bool // the session's channels may have changed, and must be read from PostgreSQL
-	utf8  atomic.Bool // the client's encoding is UTF-8
+	// utf8 is set if the client's encoding is UTF-8. Otherwise a non-ASCII channel name cannot be taken from the client's text, and is read from
+	// PostgreSQL afterwards.
+	utf8 atomic.Bool
 
 	mu   sync.Mutex
 	held map[string]bool // the channels that the session has subscribed to by Channels.Listen

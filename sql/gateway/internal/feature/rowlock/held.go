@@ -16,7 +16,8 @@ import (
 type locked struct {
 	rows []mtm.LockedRow
 	xids map[claim]uint64 // the subtransaction that locked each row
-	// whole is false if rows omits some locked rows, because not all were found or the transaction has reached its limit of cluster-wide locks.
+	// whole is false if rows omits some locked rows, because not all were found or the transaction has reached its limit of cluster-wide locks. The
+	// client is then warned that other nodes will not wait for those rows.
 	whole bool
 }
 
@@ -31,9 +32,9 @@ func (f *Feature) span(from logMark) mtm.LockSpan {
 	return span
 }
 
-// find reads from the WAL the rows that the transaction has locked in PostgreSQL since the position from, and has no cluster-wide locks for. It adds
-// earlier locks of mode from.weakest or stronger, because locking a row again writes no WAL. undone includes locks that were rolled back, for a
-// statement that has failed.
+// find reads from the WAL the rows that the transaction has locked in PostgreSQL since the position from, so that their missing cluster-wide locks
+// can be requested. It adds earlier locks of mode from.weakest or stronger, because locking a row again writes no WAL. Set undone if the statement
+// has failed, so that its locks, which were rolled back, count too.
 func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, error) {
 	f.mu.Lock()
 	span := f.span(from)
@@ -51,7 +52,8 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 const earlierRoom = mtm.MaxLockedRows / 10
 
 // unheld picks, from the rows that the transaction has locked in PostgreSQL (taken), those for which it must still request cluster-wide locks. It
-// leaves out rows beyond mtm.MaxLockedRows per transaction, or beyond earlierRoom for those of earlier statements. The caller holds mu.
+// stops at mtm.MaxLockedRows per transaction, and sooner (earlierRoom) for rows of earlier statements. A conflict over a row that is left out is
+// detected only at commit. The caller holds mu.
 func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
 	f.releaseRolledBack()
 	l := locked{xids: make(map[claim]uint64, len(taken)), whole: whole}

@@ -38,23 +38,25 @@ type Rows interface {
 	// Search finds where the given rows, which other nodes have locked, are stored on this node, so that SKIP LOCKED can be made to skip them. To
 	// bound the cost, it reads only so many table pages around the row near. It locks nothing, and labels each result with the lock mode of near.
 	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
-	// Try takes the cluster-wide locks of the rows that no other session holds or awaits, and denies the others. A row is in neither result if
-	// the lock manager has no room for it.
+	// Try takes the cluster-wide locks of the rows that no other session holds or awaits, and denies the others. A row is in neither result if the
+	// lock manager has no room for it; that row stays locked on this node only.
 	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
 	// Await waits until the session has the cluster-wide lock on row. If ctx ends first, no lock is taken.
 	Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error
 	// Release releases cluster-wide row locks, without blocking. after is the session's last transaction that may have committed, or zero. Nobody
 	// gets the locks until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
 	Release(pid int32, rows []mtm.LockedRow, after mtm.GID)
-	// Occupy makes a helper session lock the rows in this node's PostgreSQL, until leave is called. leave reports whether process pid has waited
-	// for one of the rows.
+	// Occupy makes a helper session lock, in this node's PostgreSQL, rows that other nodes hold, so that SKIP LOCKED or NOWAIT sees them as locked.
+	// leave unlocks them, and reports whether process pid has waited for one instead of skipping it.
 	Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error)
 }
 
-// SoleLocker knows whether this node is the only one that runs statements with a locking clause, and which rows the other nodes have locked.
+// SoleLocker knows whether only this node runs statements such as SELECT FOR UPDATE, which can then put off their cluster-wide row locks. It also
+// knows which rows the other nodes have locked.
 type SoleLocker interface {
-	// Alone calls note and returns true if no other node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put off.
-	// Before another node may begin to run such statements, Feature.Claim is called to take the postponed locks. Alone does not wait.
+	// Alone reports, without waiting, whether only this node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put
+	// off. If so, it calls note while that cannot change, for the caller to record what it puts off. Feature.Claim takes those locks before another
+	// node may run such a statement.
 	Alone(note func()) bool
 	// Join tells the other nodes that this node runs statements such as SELECT FOR UPDATE. A node that was the only one to run them has put off its
 	// cluster-wide row locks; Join waits until that node has taken them.
@@ -62,10 +64,11 @@ type SoleLocker interface {
 	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
 	// not answer.
 	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
-	// GoFirst gives the statement of process pid priority over other nodes' locking statements on the table of the row at, until ctx ends.
+	// GoFirst makes other nodes' statements, such as SELECT FOR UPDATE, wait until ctx ends before they lock rows in the same table as the row at. It
+	// is called when they keep locking the rows that process pid wants before it can.
 	GoFirst(ctx context.Context, pid int32, at mtm.LockedRow)
-	// Precedences lists the locking statements of other nodes that kept losing rows to other sessions, and so currently have priority
-	// on a table. It does not wait.
+	// Precedences lists, without waiting, the statements of other nodes that kept losing rows to quicker sessions. This node's statements must wait
+	// for them before locking rows of the same table.
 	Precedences() []Precedence
 }
 
@@ -81,7 +84,8 @@ type Feature struct {
 	// Committing reports whether the session is committing. after is the transaction being committed, or else the last that may have committed. All
 	// nodes must commit or roll it back before another session gets one of this session's row locks, so that the next holder sees its changes.
 	Committing func() (committing bool, after mtm.GID)
-	// Parsed returns the query that the client has prepared under name by the extended protocol, or nil. Only Statement calls it.
+	// Parsed returns the query that the client has prepared under name by the extended protocol, or nil. It serves to find the locking clauses that
+	// an SQL EXECUTE of that name runs.
 	Parsed func(name string) *statement.Query
 
 	stored  stored
@@ -91,30 +95,31 @@ type Feature struct {
 	// kept losing its rows to other sessions.
 	behind atomic.Pointer[Precedence]
 
-	// holding is set if the transaction has cluster-wide row locks, or has put off taking some because no other node runs statements such as SELECT
-	// FOR UPDATE.
+	// holding is set if the transaction has cluster-wide row locks, or has put off taking some. While it is clear, a commit or a rollback has nothing
+	// to release, and skips the mutex.
 	holding atomic.Bool
 	mu      sync.Mutex
 	steps   []step
 	held    map[claim]bool
-	stale   bool // a rollback may have released some of the held rows in PostgreSQL
+	// stale is set if a rollback may have unlocked rows in PostgreSQL whose cluster-wide locks have yet to be released.
+	stale bool
 	// claimed is where in the WAL the transaction's last statement such as SELECT FOR UPDATE ended. The gateway finds locked rows by reading the WAL,
 	// and has already taken cluster-wide locks for those before this position.
 	claimed logMark
-	// unclaimed is the WAL position from which Claim must search for rows that the transaction has locked in PostgreSQL only, or zero if there are
-	// none. Cluster-wide locks are put off while no other node runs statements such as SELECT FOR UPDATE, since nobody would ask for them.
+	// unclaimed is the WAL position since which the transaction has locked rows in PostgreSQL only, or zero. Cluster-wide locks are put off until
+	// another node runs a statement such as SELECT FOR UPDATE; the rows are then found by reading the WAL from here.
 	unclaimed logMark
 }
 
-// logMark is a position in the WAL, where PostgreSQL records the row locks of transaction xid. It is the point from which to search for rows that
-// still need cluster-wide locks. It covers only the row locks of mode weakest or stronger.
+// logMark says where to start reading the WAL to learn which rows transaction xid has locked, since PostgreSQL keeps no list of row locks. weakest is
+// the weakest lock mode that the search is for.
 type logMark struct {
 	xid     uint64
 	at      mtm.LSN
 	weakest mtm.LockMode
 }
 
-// step groups cluster-wide row locks under the subtransaction xid, whose rollback releases them.
+// step is a run of cluster-wide row locks that one subtransaction, xid, has taken. They are released together if it is rolled back.
 type step struct {
 	xid  uint64
 	rows []mtm.LockedRow
@@ -187,9 +192,9 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	}
 }
 
-// Close cleans up after the session's last statement such as SELECT FOR UPDATE: it waits for any background check of its rows, unlocks the rows that
-// it was made to skip, and lets go the statements of other nodes that yielded to it. It releases no cluster-wide locks: the ending session releases
-// them all at once.
+// Close cleans up after the session's last statement such as SELECT FOR UPDATE. It waits for any background check of its rows, ends the helper
+// session's locks that made it skip other nodes' rows, and stops making other nodes' statements wait for it. It releases no cluster-wide locks: the
+// ending session releases them all at once.
 func (f *Feature) Close() {
 	if f.screens.end(); f.trial != nil {
 		f.trial.vacate()

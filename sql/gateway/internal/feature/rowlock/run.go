@@ -22,8 +22,8 @@ var (
 	runBegins = plan.Declare("run_begins", "SELECT pg_catalog.concat("+positionSQL+", ' ', EXTRACT(epoch FROM "+timeoutSQL+"))")
 	runEnds   = plan.Declare("run_ends", endSQL)
 
-	// These two queries run before and after a repeated execution of a locking statement. The first lowers statement_timeout to the time that is
-	// left. The second restores the old value, unless the statement has set another.
+	// These two queries surround the rerun of a statement such as SELECT FOR UPDATE that hit another node's row lock. The first lowers
+	// statement_timeout by the time already spent. The second restores the old value, unless the statement has set another.
 	shortRunBegins = plan.Declare("short_run_begins", "SELECT "+positionSQL+", pg_catalog.set_config('statement_timeout', $1::pg_catalog.text, true)")
 	shortRunEnds   = plan.Declare("short_run_ends", plan.Qualify(endSQL+", CASE WHEN "+timeoutSQL+" = $1::pg_catalog.interval "+
 		"THEN pg_catalog.set_config('statement_timeout', $2::pg_catalog.text, true) END"))

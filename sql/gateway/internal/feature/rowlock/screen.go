@@ -13,9 +13,9 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// A slow SELECT FOR UPDATE may block the apply of another node's transaction before it has asked for its cluster-wide row locks. mtm normally
-// resolves such a conflict in favor of long-running work, which is wrong if the other transaction holds the row cluster-wide. So before that
-// transaction is aborted, the gateway requests the cluster-wide locks for the rows locked so far. If one is denied, the statement is undone instead.
+// A slow SELECT FOR UPDATE may lock a row in PostgreSQL, before it has the row's cluster-wide lock, and so block a remote transaction that is being
+// applied. mtm normally lets an older, long-running statement win, which is wrong if the remote transaction has that cluster-wide lock. So the
+// gateway first requests the cluster-wide locks for the rows locked so far. If one is denied, the statement is undone instead.
 
 // Title says whether a running statement such as SELECT FOR UPDATE has a right to the rows that it has locked in PostgreSQL. It has none if another
 // session holds one of them cluster-wide, and is then undone rather than allowed to win a conflict with a remote transaction.
@@ -26,26 +26,26 @@ type Title uint8
 const (
 	Undecided Title = iota // it is not known yet whether other sessions hold the statement's rows cluster-wide
 	Entitled
-	Intruding // the statement has locked a row whose cluster-wide lock another session holds
+	Intruding // the statement has locked a row that another session holds cluster-wide, and must be undone
 )
 
 // screenLimit is the timeout for checking whether other sessions hold cluster-wide locks on the rows that a running statement has locked so far.
 // After a timeout none are assumed to, so the statement is not undone in favor of a remote transaction that it blocks, and can finish.
 const screenLimit = 5 * time.Second
 
-// screens answers a question for the code that resolves conflicts with remote transactions: has the session's running statement, such as SELECT FOR
-// UPDATE, locked a row in PostgreSQL that another session holds cluster-wide? If so, the statement must be undone. The zero value is ready to use.
+// screens decides whether a running statement, such as SELECT FOR UPDATE, may win against a remote transaction that waits for one of its rows. It may
+// not, and is undone, if another session holds the cluster-wide lock on a row that it has locked in PostgreSQL. The zero value is ready to use.
 type screens struct {
 	mu      sync.Mutex
 	running *trial // the statement that PostgreSQL is executing, or nil
-	// title is Intruding once the statement is known to have locked a row whose cluster-wide lock another session holds, and otherwise Undecided. An
-	// intruding statement loses any conflict with a remote transaction that it blocks.
+	// title is Intruding once the statement is known to have locked, in PostgreSQL, a row that another session holds cluster-wide, and otherwise
+	// Undecided. That can happen because cluster-wide locks are requested last. The statement then loses to any remote transaction that it blocks.
 	title Title
 	// active is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks: from the start
 	// of an execution until the gateway has obtained those locks, or has rolled the execution back.
 	active bool
 	// ended is when an execution of a statement such as SELECT FOR UPDATE last got its cluster-wide locks or was rolled back. A rollback unlocks its
-	// rows, so a remote transaction that was seen waiting for them before this time may no longer be waiting.
+	// rows, so a lock conflict that was seen before this time may be gone, and must not abort a remote transaction.
 	ended time.Time
 	// against records, for each remote transaction that waits for a row of the running statement, whether the statement has locked a row that another
 	// session holds cluster-wide. If it has, the statement is undone, and the remote transaction is not aborted.
@@ -55,8 +55,8 @@ type screens struct {
 }
 
 // Title reports whether the session's running statement may win a lock conflict against the remote transaction blocked. It may not if it has locked a
-// row that another session holds cluster-wide. The result is Undecided while that is checked in the background, and also if an execution has ended
-// since after, the time when the conflict was looked up. Any goroutine may call Title.
+// row that another session holds cluster-wide. Undecided means "ask again": the check is still running, or the statement has ended or been undone
+// since after, the time when the conflict was seen. Any goroutine may call Title.
 func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	s := &f.screens
 	s.mu.Lock()
@@ -82,8 +82,8 @@ func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 	return title
 }
 
-// serve checks, in the background, whether other sessions hold cluster-wide locks on the rows that the running statement t has locked. The answer
-// decides whether t may win against a remote transaction that it blocks. t keeps locking rows, so serve checks again for each newly blocked one.
+// serve checks, in the background, whether other sessions hold cluster-wide locks on the rows that the running statement t has locked. If so, t is
+// undone; otherwise a remote transaction that waits for t may be aborted. t keeps locking rows, so each new waiter gets a new check.
 func (s *screens) serve(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,8 +114,8 @@ func (s *screens) begin(t *trial) {
 }
 
 // judging records that PostgreSQL has finished executing a statement such as SELECT FOR UPDATE, whose cluster-wide row locks are now being requested.
-// Until end is called, title is what conflict resolution is told about whether other sessions hold those rows. judging first waits for any background
-// goroutine that is checking the same.
+// Until end is called, a remote transaction that needs those rows waits if title is Undecided, and wins if it is Intruding. judging first waits for
+// any background goroutine that is checking the same.
 func (s *screens) judging(title Title) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,8 +128,8 @@ func (s *screens) judging(title Title) {
 	s.title, s.against = title, nil
 }
 
-// end records that an execution of a statement such as SELECT FOR UPDATE is over: it needs no further cluster-wide locks for its rows, or it was
-// rolled back and has unlocked them.
+// end records that an execution of a statement such as SELECT FOR UPDATE has got its cluster-wide row locks, or was rolled back. From now on, lock
+// conflicts with remote transactions are decided without checking who holds its rows cluster-wide.
 func (s *screens) end() {
 	s.judging(Undecided)
 	s.mu.Lock()
@@ -137,8 +137,9 @@ func (s *screens) end() {
 	s.active, s.ended = false, time.Now()
 }
 
-// screen takes the cluster-wide locks for the rows that the running statement has locked in PostgreSQL so far. If another session holds one of them,
-// screen returns Intruding, and the statement's next execution waits for that row or skips it.
+// screen finds out whether a running statement, which blocks a remote transaction, has a right to the rows that it has locked so far, by requesting
+// their cluster-wide locks. If one is denied, screen returns Intruding: the statement is to be undone and rerun, and then waits for that row or skips
+// it.
 func (t *trial) screen() Title {
 	if t.Sure() {
 		return Entitled
@@ -165,8 +166,9 @@ func (t *trial) screen() Title {
 
 const xidSQL = "SELECT coalesce(max(backend_xid::text::int8), 0) FROM pg_stat_get_activity($1)"
 
-// lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and has no cluster-wide locks for. The WAL position at
-// which the running statement began is not known yet, so the search of the WAL starts where the previous locking statement ended.
+// lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and still needs cluster-wide locks for. PostgreSQL keeps
+// no list of row locks, so they are read from the WAL. The running statement's start there is not known yet, so the search begins where the previous
+// locking statement ended.
 func (f *Feature) lockedSoFar(ctx context.Context, weakest mtm.LockMode) ([]mtm.LockedRow, error) {
 	xid, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (xid uint32, err error) {
 		err = conn.QueryRow(ctx, xidSQL, f.PID).Scan(&xid)

@@ -30,19 +30,20 @@ type skipping struct {
 	denied []mtm.LockedRow
 	// runs counts the executions of the statement that were undone because another session had the cluster-wide lock on one of their rows.
 	runs uint32
-	// found paces the bulk searches for rows that other nodes hold. A SKIP LOCKED statement is undone and repeated whenever it hits such a row. For
-	// each table, found has the number of those repeats at its last search; the next search is due when the number has doubled.
+	// found limits how often a table is scanned for the rows that other nodes hold, which saves rerunning a SKIP LOCKED statement once for each such
+	// row. It has the number of reruns at each table's last scan; the next is due when that number has doubled.
 	found map[mtm.TableName]uint32
 	// tables lists the tables in which the statement has hit a row that another session holds cluster-wide, with the lock mode that it asked for.
+	// Before a rerun, all rows of these tables that are known to be held are locked locally, so that SKIP LOCKED skips them.
 	tables map[mtm.TableName]mtm.LockMode
 	// tried has the rows that other sessions hold cluster-wide, and that a SKIP LOCKED statement's last execution therefore had to skip. mtmd was
 	// asked to lock them in a separate session of this node's PostgreSQL, which would otherwise see them as free.
 	tried map[mtm.LockedRow]bool
-	// stuck is when a SKIP LOCKED statement last hit a row that was not yet known to be held on another node. mtmd locks the known rows locally so
-	// that PostgreSQL skips them. If repeats of the statement get only such rows all the same, for stuckLimit, the statement fails.
+	// stuck is when a SKIP LOCKED statement last hit a newly discovered row lock of another node. If for stuckLimit its reruns hit only locks that
+	// were known, and that it should therefore have skipped, the statement fails.
 	stuck time.Time
-	// blocked is set if the statement waited for a row instead of skipping it, which shows that one of its locking clauses lacks SKIP LOCKED and
-	// NOWAIT. The row is one that another node holds, and that mtmd had locked in a separate local session before it repeated the statement.
+	// blocked is set if the statement waited for a row that mtmd had locked locally to make it skip the row. One of its locking clauses then lacks
+	// SKIP LOCKED and NOWAIT, so the statement is made to wait for cluster-wide row locks too.
 	blocked bool
 	// leave unlocks the rows that mtmd has locked in a separate local session, so that the client's SKIP LOCKED statement skips what other nodes
 	// hold. It reports whether the statement waited for one instead, as a second clause without SKIP LOCKED would. It is nil if no rows are locked
@@ -83,9 +84,9 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 	for _, row := range t.skip.denied {
 		keys[row.Key] = true
 	}
-	// tried becomes the set of rows to lock locally, so that the next execution of the SKIP LOCKED statement skips them. Its old rows may be free by
-	// now, and stay only if their cluster-wide lock was just denied again. The comparison is by lock key, because identical rows of a table without a
-	// primary key share one.
+	// tried becomes the rows that a helper session will lock, so that the rerun of the SKIP LOCKED statement skips them. Rows from earlier runs may
+	// be free by now, and stay only if their cluster-wide lock was just denied again. The comparison is by lock key, because identical rows of a
+	// table without a primary key share one.
 	maps.DeleteFunc(t.skip.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] })
 	for _, row := range t.skip.denied {
 		t.skip.tried[row] = true
@@ -133,15 +134,15 @@ func (t *trial) search(ctx context.Context) {
 	}
 }
 
-// waits reports whether the statement waits for a locked row, instead of skipping it (SKIP LOCKED) or failing (NOWAIT). The text may have both kinds
-// of clause. So waits ends the local locks by which mtmd stands in for other nodes' row locks, which reveals whether the statement waited for one.
+// waits reports whether the statement waits for a locked row, instead of skipping it (SKIP LOCKED) or failing (NOWAIT). Its text may have both kinds
+// of clause. So waits releases the helper session that has locked other nodes' rows locally, which reports whether it blocked the statement.
 func (t *trial) waits() bool {
 	t.skip.blocked = t.vacate() || t.skip.blocked
 	return t.skip.blocked || !t.skipsOrFails
 }
 
-// vacate unlocks the rows that mtmd has locked in a separate local session, so that PostgreSQL's SKIP LOCKED or NOWAIT sees the rows that other nodes
-// hold as locked. It reports whether the statement has waited for one, which shows that one of its locking clauses has neither option.
+// vacate ends the helper session's local locks on rows that other nodes hold. They were taken to make SKIP LOCKED or NOWAIT see those rows as locked.
+// vacate reports whether the statement waited for one instead, which shows that one of its locking clauses has neither option.
 func (t *trial) vacate() (blocked bool) {
 	leave := t.skip.leave
 	t.skip.leave = nil

@@ -17,12 +17,12 @@ import (
 
 const (
 	// starvingRuns is how many executions of a locking statement must lose their rows to other sessions, without progress, before the statement may
-	// get priority over those of other nodes.
+	// make other nodes' statements wait for it. A row is lost if another session gets its cluster-wide lock first.
 	starvingRuns = 3
 	// starvingAfter is how long a locking statement must have been losing its rows to other sessions before it may get priority over other nodes.
 	starvingAfter = 100 * time.Millisecond
-	// leadFactor sets how long other nodes' statements must wait for a statement, such as SELECT FOR UPDATE, whose chosen rows they keep locking
-	// first: at most this many times as long as that has been going on. Each such period is therefore longer than the last, up to MaxPrecedence.
+	// leadFactor sizes the head start of a SELECT FOR UPDATE that keeps losing its rows to other nodes: their statements wait for up to this many
+	// times as long as it has been losing. If it still loses, the next wait is therefore longer, up to MaxPrecedence.
 	leadFactor = 4
 	// MaxPrecedence is the longest time for which other nodes' statements, such as SELECT FOR UPDATE, are held back on a table in favor of one
 	// statement whose chosen rows they kept locking first.
@@ -35,11 +35,11 @@ type denial uint8
 
 const (
 	notDenied denial = iota
-	// advancing means that another session holds a row that the statement needs, but that the statement is not starving: it got the row that it last
-	// waited for, if any, and now waits for another. It then needs no priority over other nodes' statements.
+	// advancing means that the statement must wait for a row that another session holds, but got the row that it last waited for, if any. It is
+	// making progress, so other nodes' statements need not be held back for it.
 	advancing
-	// futile means that an attempt to run a statement such as SELECT FOR UPDATE hit a row that another session holds cluster-wide, and gained
-	// nothing. Either it must skip that row, or a different row, which it had waited for before this attempt, no longer matched the query.
+	// futile means that a run of a statement such as SELECT FOR UPDATE came no closer to having all its rows: it must skip a row that another session
+	// holds, or it must wait again and the row that it last waited for no longer matches. After several such runs, other nodes must wait for it.
 	futile
 )
 
@@ -47,33 +47,34 @@ const (
 // losing rows, starvation gives it priority over the statements of other nodes.
 type starvation struct {
 	latest denial
-	// at is the last row whose cluster-wide lock the statement was denied. If the statement starves, other nodes' statements are made to wait before
-	// they lock rows of this row's table.
+	// at is the last row whose cluster-wide lock the statement was denied. If it keeps losing rows to quicker sessions, other nodes' statements are
+	// made to wait before they lock rows of this row's table.
 	at mtm.LockedRow
-	// waited is the last row for whose cluster-wide lock the statement has waited, or nil.
+	// waited is the last row for whose cluster-wide lock the statement has waited, or nil. If the rerun locks that row, the statement is making
+	// progress.
 	waited *mtm.LockedRow
 	runs   int
 	since  time.Time
 
-	// skipped has the rows that a SKIP LOCKED statement had to skip because other sessions held them. It serves to notice when one of them is
-	// released, and is not updated after that.
+	// skipped has the rows that a SKIP LOCKED statement had to skip. If one becomes free, other sessions are working through the rows ahead of the
+	// statement, and may have to be held back for it. skipped is not updated after that.
 	skipped map[mtm.LockKey]bool
 	// moving is set once a row that the statement skipped has been released, or one that it waited for no longer matches its query. Other sessions
 	// are then working through the rows, as in a job queue, and keep locking the next one first. Rows that just stay locked do not set it.
 	moving bool
 
-	// lead is the time limit of the latest period in which other nodes' statements had to wait before locking rows of the table, because they had
-	// kept taking this statement's rows first.
+	// lead is how long other nodes' statements were last told to wait, so that this one could lock its rows first. If it has reached MaxPrecedence
+	// and the statement still loses its rows, the statement fails.
 	lead time.Duration
-	// over is closed when other nodes' statements no longer have to wait for this one, whose rows they had kept locking first. It is nil if they
-	// never had to.
+	// over is closed when this statement's head start ends: the time in which other nodes' statements must wait before they lock rows of its table.
+	// It is nil if the statement has had none.
 	over chan struct{}
 	stop context.CancelFunc
 }
 
-// note records that an execution of the statement locked rows in PostgreSQL, but did not get the cluster-wide lock on one of them, denied. That
-// counts as progress if the statement will wait for denied, and rows include the row that it last waited for, if any. waits is false for SKIP LOCKED
-// and NOWAIT. note may be called again for the same execution.
+// note records that an execution locked rows in PostgreSQL, but was refused the cluster-wide lock on one of them, denied. If it got the row that it
+// last waited for, if any, and will now wait for denied, it is collecting its rows one by one, and other nodes need not be held back for it. waits is
+// false for SKIP LOCKED and NOWAIT. note may be called again for the same execution.
 func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool) {
 	h.latest, h.at = futile, denied
 	if waits && (h.waited == nil || slices.ContainsFunc(rows, func(row mtm.LockedRow) bool { return row.Key == h.waited.Key })) {
@@ -81,8 +82,8 @@ func (h *starvation) note(rows []mtm.LockedRow, denied mtm.LockedRow, waits bool
 	}
 }
 
-// skips adds denied to the rows that a SKIP LOCKED statement has had to skip. held has the rows that other sessions still hold. If a skipped row is
-// free again, those sessions are moving on to new rows faster than the statement is repeated, so it may starve; skips then sets moving.
+// skips records the rows that a SKIP LOCKED statement has just had to skip (denied). held has the rows that other sessions still hold. If a skipped
+// row is free again, those sessions take new rows faster than the statement is rerun; skips then sets moving, which allows holding them back.
 func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) {
 	if h.moving {
 		return
@@ -100,8 +101,8 @@ func (h *starvation) skips(denied []mtm.LockedRow, held map[mtm.LockedRow]bool) 
 	h.moving = len(gone) > 0
 }
 
-// count is called before a statement such as SELECT FOR UPDATE is repeated, and counts the consecutive executions in which other sessions took its
-// rows first. If the last execution got the row that it had waited for, count starts over, and stops holding back other nodes' statements.
+// count is called before a statement such as SELECT FOR UPDATE is rerun, and counts the consecutive runs in which other sessions took its rows first.
+// A high count makes other nodes' statements wait for this one. A run that got the row that it had waited for resets the count, and ends that wait.
 func (h *starvation) count() {
 	switch h.latest {
 	case notDenied:
@@ -126,8 +127,9 @@ func (h *starvation) leads() bool {
 	}
 }
 
-// goFirst is called before a statement is repeated because another session held one of its rows. If that keeps happening, goFirst makes other nodes'
-// statements wait for a while before they lock rows of that table. It returns an error if even the longest such wait, MaxPrecedence, did not help.
+// goFirst is called before a statement is rerun because another session held one of its rows. If others keep taking new rows ahead of it, goFirst
+// makes other nodes' statements wait before they lock rows of that table, for longer each time. It returns an error if the statement still loses
+// after they have waited for MaxPrecedence.
 func (h *starvation) goFirst(sole SoleLocker, pid int32) *mtm.Error {
 	if h.runs < starvingRuns || time.Since(h.since) < starvingAfter || !h.moving || h.leads() {
 		return nil
@@ -156,7 +158,8 @@ func (h *starvation) end() {
 	}
 }
 
-// Precedence describes another node's locking statement that has priority on a table, because it kept losing its rows to other sessions.
+// Precedence describes another node's statement, such as SELECT FOR UPDATE, whose rows quicker sessions kept locking first. This node's statements
+// must wait for it before they lock rows of the same table.
 type Precedence struct {
 	Of    mtm.LockOwner
 	Table mtm.LockKey

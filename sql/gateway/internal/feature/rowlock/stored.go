@@ -16,7 +16,7 @@ const maxStored = 1000
 type stored struct {
 	byName map[string]*statement.Query
 	// others combines the locking clauses of the prepared statements, cursors and views that were too many to remember by name. Every query of the
-	// session is assumed to have these clauses.
+	// session is assumed to have these clauses, and so is checked for rows that need cluster-wide locks.
 	others statement.Clauses
 }
 

@@ -17,8 +17,8 @@ const (
 	// releaseLag is how long a statement with SKIP LOCKED or NOWAIT waits for a cluster-wide row lock, if the gateway cannot undo and rerun the
 	// statement to make it skip the row. The lock may be about to be free: its holder releases it only just after PostgreSQL has released the row.
 	releaseLag = 250 * time.Millisecond
-	// maxErrors limits how often a locking statement is repeated after it has failed with an error. Such a statement is repeated if it locked rows
-	// without having their cluster-wide locks beforehand, because it may have read outdated versions of them.
+	// maxErrors limits how often a statement such as SELECT FOR UPDATE is rerun after an error. It gets its cluster-wide row locks only after it has
+	// run, so the error may come from a row that another node had changed meanwhile.
 	maxErrors = 5
 )
 
@@ -39,20 +39,21 @@ type trial struct {
 	// errors counts how often the statement, such as SELECT FOR UPDATE, failed with an error and was run again. The error may be due to an outdated
 	// row: another node may have changed the row before the statement got its cluster-wide lock.
 	errors int
-	run    run // the latest execution of the statement
+	run    run // the latest execution of the statement, which is undone and rerun if it hits another node's row lock
 
-	// kept has the cluster-wide row locks that the statement was granted, also in executions that were undone. They pass to the transaction when an
-	// execution is accepted.
+	// kept has the cluster-wide row locks granted to the statement so far. They survive when it is undone and rerun because another was denied, and
+	// pass to the transaction once a run has all that it needs.
 	kept map[claim]mtm.LockedRow
-	// neededNewLocks is set if the latest execution locked a row in PostgreSQL before it had the row's cluster-wide lock.
+	// neededNewLocks is set if the latest execution locked a row in PostgreSQL before it had the row's cluster-wide lock. It may then have read an
+	// outdated row, so it is rerun if it has failed with an error.
 	neededNewLocks bool
 	// awaited is a row that another session holds cluster-wide. The statement waits for that lock before it is executed again. It is
 	// nil if there is none.
 	awaited    *mtm.LockedRow
 	skip       skipping
 	starvation starvation
-	// behind is the statement of another node that this one has let lock rows of a table first, or nil. That statement was starving: each time that
-	// it chose rows, other sessions got their cluster-wide locks before it did.
+	// behind is the statement of another node for which this one waits or has waited, or nil. Quicker sessions kept locking that statement's rows
+	// first, so it has priority on the table. A statement gives way like this at most once.
 	behind *Precedence
 }
 
@@ -169,7 +170,8 @@ func (t *trial) has(row mtm.LockedRow) bool {
 	return kept
 }
 
-// keepOnly releases the cluster-wide row locks that the statement has been granted so far, except those on rows.
+// keepOnly releases the statement's cluster-wide row locks that are not in the list rows. They are left over from runs that were undone, and would
+// block other sessions needlessly.
 func (t *trial) keepOnly(rows []mtm.LockedRow) {
 	if len(t.kept) == 0 {
 		return
@@ -190,8 +192,8 @@ func (t *trial) keepOnly(rows []mtm.LockedRow) {
 func (t *trial) release(rows []mtm.LockedRow) {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
-	// Only this statement's own cluster-wide locks are released. Those in f.held last until the transaction ends, and must stay: another goroutine
-	// may have just taken them for rows that earlier statements locked (Claim).
+	// Only this statement's own cluster-wide locks are released. Those in f.held belong to earlier statements, and last until the transaction ends.
+	// They may have been put off, and taken only just now (Claim), because another node has begun to lock rows.
 	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 {
 		t.f.Rows.Release(t.f.PID, rows, mtm.GID{})
 	}

@@ -1,6 +1,6 @@
-// Package serial makes SERIALIZABLE hold across nodes. A serializable transaction emits the list of tables that it read and wrote just before
-// PREPARE TRANSACTION, in the same network write. The gateway gets that list too, and has it certified before it reports the transaction as
-// prepared.
+// Package serial makes SERIALIZABLE hold across nodes. A serializable transaction emits the list of tables that it read and wrote just before PREPARE
+// TRANSACTION, in the same network write. The gateway gets that list too, and has it checked before it reports the transaction as prepared: a
+// read-write conflict with a transaction of another node can abort it.
 package serial
 
 import (
@@ -17,8 +17,8 @@ import (
 
 // Certifier checks SERIALIZABLE transactions against those of other nodes. No method blocks.
 type Certifier interface {
-	// Mark returns the certifier's current logical time, which never decreases. A session notes it before it takes a snapshot, to bound which commits
-	// of other nodes the snapshot may lack.
+	// Mark returns a logical time, which advances whenever a serializable transaction's commit becomes visible on this node. A session notes it
+	// before it takes a snapshot, to bound which commits of other nodes the snapshot may lack.
 	Mark() uint64
 	// Certify aborts the serializable transaction gid if the tables that it read and wrote (access) conflict with a remote transaction, now or later.
 	// since is a logical time (see Mark) from before gid took its snapshot. pending lists the transactions that clients have prepared themselves, and
@@ -29,8 +29,9 @@ type Certifier interface {
 	Abort(gid mtm.GID, cause *mtm.Error)
 }
 
-// access emits the footprint of a serializable transaction, which lists the tables that it read and wrote. At other isolation levels it returns no
-// row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' PREPARE TRANSACTIONs that the snapshot shows as pending.
+// access sends the other nodes the tables that a serializable transaction read and wrote (its footprint), for their conflict checks. At other
+// isolation levels it returns no row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' PREPARE TRANSACTIONs that the
+// snapshot shows as pending.
 //
 // The gateway predicts which tables the transaction may have written ($2), read in its own backend ($3), or read in parallel workers ($4). The
 // session's statistics counters show which it really has, but miss the workers. So if a table of $4 has no count, or $1 says that the prediction
@@ -81,15 +82,19 @@ var serializableWarning = &mtm.Error{
 	Hint:   `Run "mtmctl cluster-locks on", or run such transactions on one node. Until then, FOR UPDATE helps only if the other one changes a locked row.`,
 }
 
-// Feature has one session's SERIALIZABLE transactions certified against those of other nodes, or warns the client if certification is off.
+// Feature has one session's SERIALIZABLE transactions checked for read-write conflicts with those of other nodes, or warns the client if that check
+// is off.
 type Feature struct {
 	plan.Passive
 	Certifier Certifier // nil if SERIALIZABLE holds only within this node
 	// Oldest returns a logical time that precedes the snapshots of all open transactions on this node, or the current time if none is open. The clock
 	// is the Certifier's, and advances whenever a serializable transaction's commit becomes visible on this node.
-	Oldest    func() uint64
-	Elsewhere func() bool // reports whether other nodes have recently committed SERIALIZABLE transactions
-	// Likely is set once the session has asked for SERIALIZABLE. Only then do its commits run the query that lists the tables read and written.
+	Oldest func() uint64
+	// Elsewhere reports whether other nodes have recently committed SERIALIZABLE transactions. Only then is a client warned that the level is not
+	// enforced across nodes.
+	Elsewhere func() bool
+	// Likely is set once the session has asked for SERIALIZABLE, and so probably uses it. Only then do its commits list the tables read and written,
+	// to check for conflicts with other nodes.
 	Likely bool
 
 	since  atomic.Uint64
@@ -133,8 +138,9 @@ func (f *Feature) Closing(c *plan.Closing) {
 		return
 	}
 	if f.Likely {
-		// The tables read and written come from statistics counters where possible, and otherwise from pg_locks. The counters are not used if DDL has
-		// committed since the transaction began: the transaction's snapshot of pg_index may then lack an index, whose scans would be overlooked.
+		// The check for conflicts with other nodes needs the tables read and written. They come from pg_stat's scan and row counters where possible,
+		// and otherwise from pg_locks. The counters are not used if DDL has committed since the transaction began: the transaction's snapshot of
+		// pg_index may then lack an index, whose scans would be overlooked.
 		r := c.Reach
 		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
@@ -146,7 +152,8 @@ func (f *Feature) Closing(c *plan.Closing) {
 	}
 }
 
-// warn returns serializableWarning, once per session, if the client commits at level serializable while other nodes do so too.
+// warn returns a warning, once per session, that SERIALIZABLE is enforced only within each node. It does so only if this client and other nodes both
+// commit at that level, since write skew between them would go undetected.
 func (f *Feature) warn(level string) *mtm.Error {
 	if level != "serializable" || f.warned || !f.Elsewhere() {
 		return nil

@@ -13,7 +13,7 @@ import (
 
 const (
 	// gentleLockTimeout is how long one attempt of DETACH PARTITION CONCURRENTLY waits for its table locks on the other nodes, and then again on this
-	// node. A new lock request on another node gives way to all replicated writes for a short time. Both waits together are shorter than that, so an
+	// node. For its first 250 ms, a lock on another node is released for any replicated write that it blocks. Both waits together are shorter, so an
 	// attempt does not hold up those writers.
 	gentleLockTimeout = 100 * time.Millisecond
 	gentlePause       = 400 * time.Millisecond

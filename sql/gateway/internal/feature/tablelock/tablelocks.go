@@ -33,8 +33,8 @@ type Reservation interface {
 	// Bind tells the members the transaction's cluster-wide name before it is prepared. By that name each recognizes the transaction's changes, and
 	// applies them in the session that already holds its table locks, so that no writer gets in between.
 	Bind(gid mtm.GID)
-	// Keep makes the other nodes release the transaction's table locks, except those of its earliest locking statements; steps is how many of those
-	// keep theirs. Keep(0) releases all, and ends the Reservation.
+	// Keep makes the other nodes release the table locks of all but the transaction's first few locking statements, as after a rollback to a
+	// savepoint. steps is the number of statements that keep theirs. Keep(0) releases all, and ends the Reservation.
 	Keep(steps int)
 }
 
@@ -54,7 +54,7 @@ type Feature struct {
 	// steps lists, for each locking statement of the transaction in order, the tables that were locked on the other nodes before the statement ran.
 	steps [][]lockedTable
 	gid   mtm.GID     // the transaction's GID, once it is committing
-	stale atomic.Bool // a rollback or a commit may have released some of the tables in PostgreSQL
+	stale atomic.Bool // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
 }
 
 const (
@@ -130,7 +130,8 @@ func (f *Feature) releaseEnded(inBlock bool) {
 	}
 }
 
-// reserved reports whether an earlier statement has locked the table in the cluster, in the same mode or in ACCESS EXCLUSIVE mode.
+// reserved reports whether the other nodes already hold the table's lock for this transaction, in the same mode or in ACCESS EXCLUSIVE mode, so that
+// it need not be requested again.
 func (f *Feature) reserved(table lockedTable) bool {
 	return slices.ContainsFunc(f.steps, func(step []lockedTable) bool {
 		return slices.ContainsFunc(step, func(t lockedTable) bool {
@@ -166,7 +167,8 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 }
 
 // takeKeys takes the lock on each table from the cluster's lock manager. It returns false and no error if the statement must lock on this node only:
-// when a member's release lacks these locks, or when waiting could deadlock because the transaction already uses the table.
+// when a member runs an mtm version without these locks, or when the lock's holder may itself be waiting for this transaction, which already uses the
+// table.
 func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
 	for _, table := range want.tables {
 		got := false
@@ -181,9 +183,9 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			return false, nil
 		case e != nil || got:
 		case f.uses(table):
-			// The holder of the cluster-wide lock may be waiting for this transaction, which already has a lock on the table. PostgreSQL would let
-			// this session go first, so it skips the cluster-wide locks. That is safe: the other nodes still lock the table when they apply the
-			// commit.
+			// This transaction already has a lock on the table, which the holder of the cluster-wide lock may be waiting for, so waiting in turn
+			// could deadlock. PostgreSQL would let this session jump the queue, so it locks on this node only. That is safe: the other nodes still
+			// lock the table when they apply the commit.
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
@@ -213,12 +215,12 @@ func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	}
 	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once(table.lockSQL()),
 		plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait"))
-	f.stale.Store(false) // the ROLLBACK TO above has released none of the client's locks
+	f.stale.Store(false) // any rollback sets stale, to have the table locks rechecked, but this one released none of the client's
 	return e
 }
 
-// keep retains the cluster-wide table locks of the transaction's first steps locking statements, and releases those of later ones. It unlocks the
-// tables on the other nodes before it releases the lock manager's locks, so that the next holder finds the tables free.
+// keep releases the cluster-wide table locks of the transaction's locking statements, except for as many of the earliest as steps says. It unlocks
+// the tables in the other nodes' PostgreSQL before the lock manager, which orders the waiters, admits the next one, so that it finds them free.
 func (f *Feature) keep(steps int) {
 	if len(f.steps) <= steps {
 		return

@@ -86,8 +86,9 @@ func show(name string, value *string) plan.Step {
 	return plan.Declare("show_"+name, "SHOW "+name).Noting(func(_ *plan.State, shown string) { *value = shown })
 }
 
-// tableFootprint emits a logical message, authenticated by a token, with the transaction's table locks that are stronger than ROW EXCLUSIVE.
-// Names come from PostgreSQL's caches, because the snapshot may be older than a table.
+// tableFootprint emits a logical message with the transaction's table locks that are stronger than ROW EXCLUSIVE, for the other nodes to take when
+// they apply it. A secret token keeps clients from forging the message. Names come from PostgreSQL's caches, because the snapshot may be older than a
+// table.
 var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALIZED (
   SELECT relation, mode FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
     AND mode <> ALL ('{AccessShareLock,RowShareLock,RowExclusiveLock,SIReadLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(relation)

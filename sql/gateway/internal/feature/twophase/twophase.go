@@ -1,6 +1,7 @@
-// Package twophase implements a client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name that mtm chooses, and
-// then commits a second transaction that announces the first under the client's name. COMMIT PREPARED and ROLLBACK PREPARED each commit a
-// transaction that orders all nodes to end the prepared one. logrep/capture/user.go explains how the nodes process these transactions.
+// Package twophase implements a client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name that mtm chooses, and then
+// commits a second transaction that makes every node prepare the first too, and record the client's name for it. COMMIT PREPARED and ROLLBACK
+// PREPARED each commit a transaction that orders all nodes to end the prepared one. logrep/capture/user.go explains how the nodes process these
+// transactions.
 package twophase
 
 import (
@@ -18,8 +19,8 @@ import (
 // Feature replaces a client's PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED with their cluster-wide equivalents.
 type Feature struct {
 	plan.Passive
-	// Announce tells the node that the session is about to run a client's PREPARE TRANSACTION. The argument names a second transaction, which the
-	// gateway commits right afterwards to make all nodes record the prepared one under the client's identifier. See gateway.Commits.Announce.
+	// Announce is called before a client's PREPARE TRANSACTION, with the GID of a second transaction, whose commit makes all nodes prepare the
+	// client's too. The node then knows to check the client's transaction when the second one ends, even in failure. See gateway.Commits.Announce.
 	Announce func(mtm.GID)
 	Retries  int    // how often COMMIT PREPARED and ROLLBACK PREPARED are retried after a conflict
 	Retried  func() // counts one retry in the gateway's statistics
@@ -97,8 +98,8 @@ func (f Feature) finish(c plan.Conn, name string, commit bool) *mtm.Error {
 	}
 }
 
-// prelude supplies the SQL for a client's PREPARE TRANSACTION: it prepares the transaction under a name that mtm chooses, and announces it to the
-// other nodes under name, the client's own identifier. It implements plan.Prelude.
+// prelude supplies the SQL that precedes the cluster-wide commit in a client's PREPARE TRANSACTION. It prepares the transaction under a name that mtm
+// chooses, and begins a second one, which records name, the client's own identifier, on all nodes. It implements plan.Prelude.
 type prelude struct {
 	name     string
 	announce func(mtm.GID)

@@ -28,8 +28,9 @@ var (
 type Feature struct {
 	plan.Passive
 
-	// allowed is set if the running statement is plain DML, and a check just before it (mtm.allow_changes) found that PostgreSQL would not refuse to
-	// change any of its tables for a virtual generated column. If PostgreSQL refuses all the same, the client gets 40001 and can retry.
+	// allowed is set if the running statement is plain DML, and mtm.allow_changes has just got its tables past PostgreSQL 18's ban on updating
+	// published keyless tables with virtual columns. If the ban strikes anyway, the session has lost that cached result, and the client gets 40001 to
+	// retry.
 	allowed atomic.Bool
 }
 
@@ -50,8 +51,8 @@ func (f *Feature) Statement(p *plan.Plan) {
 }
 
 // Replace returns the error that the client gets in place of PostgreSQL's errorResponse, or nil. PostgreSQL 18 refuses UPDATE and DELETE on a
-// published table with a virtual generated column and no key. mtm makes the session cache a passed check beforehand, but a concurrent ANALYZE, for
-// example, can invalidate that cache. A retry then succeeds, so the client gets 40001.
+// published table with a virtual generated column and no key. mtm has PostgreSQL make that check beforehand with mtm's publication hidden, and the
+// session caches the result, but a concurrent ANALYZE can invalidate it. A retry then succeeds, so the client gets 40001.
 func (f *Feature) Replace(errorResponse []byte) *mtm.Error {
 	if f.allowed.Swap(false) && wire.Field(errorResponse, 'R') == "CheckCmdReplicaIdentity" && wire.Field(errorResponse, 'C') == "42P10" {
 		return errReloaded

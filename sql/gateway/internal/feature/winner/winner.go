@@ -28,9 +28,9 @@ type wait struct {
 	end    context.CancelCauseFunc
 }
 
-// Loss describes a conflict that a statement has lost.
+// Loss describes a statement that has failed in a lock conflict with a long-running transaction, and will wait for that one to end before a retry.
 type Loss struct {
-	Err *mtm.Error // the statement's error, whose field Winner must be set
+	Err *mtm.Error // the statement's error; its field Winner must name the transaction that won the lock conflict
 	// Waited is the time already spent waiting for the transaction that won the conflict, and counts against lock_timeout. Passed is the time since
 	// the statement began, and counts against statement_timeout.
 	Waited, Passed time.Duration
