@@ -30,8 +30,8 @@ var (
 	}
 )
 
-// auditRequest is a job that reads an open transaction's latest records from the WAL files, for example to check that its catalog writes can be
-// replicated. Only flushed WAL can be read, so the flushing goroutine calls the job after its next flush, or with the error that prevented the flush.
+// auditRequest is a job that reads an open transaction's latest records from the WAL files, for example to check that it has not changed a catalog
+// outside replicated DDL. Only flushed WAL can be read, so a background goroutine flushes PostgreSQL's WAL and then calls the job, with any error.
 type auditRequest func(ctx context.Context, a *auditing, err error)
 
 // auditing holds the resources for a job that reads an open transaction's records from the WAL files, for example to check that its catalog writes
@@ -106,7 +106,8 @@ func asAuditRefusal(err error) error {
 	return &e
 }
 
-// waitingAudits appends all audit requests that are already waiting, so that one WAL flush serves them all.
+// waitingAudits appends all queued jobs that read an open transaction's records from the WAL files. Only flushed WAL can be read, and one flush then
+// serves them all.
 func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	for {
 		select {
@@ -155,8 +156,8 @@ func (s *captureStream) catalogLog(xid uint32) ([]wal.CatalogEntry, error) {
 }
 
 // auditCatalogs returns an error if a decoded transaction has catalog writes that the other nodes would not repeat. It skips a transaction from
-// before this process started, because the messages with its DDL text are authenticated by tokens of the earlier process. Such a transaction is
-// rolled back anyway, unless it is already in mtm's journal.
+// before this process started, whose DDL messages only the earlier process could authenticate. Such a transaction either passed the check then, or
+// was never sent to another node and is rolled back.
 func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
 	if end <= s.began {
 		return nil

@@ -84,8 +84,8 @@ func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
 	defer cancel()
 	rows, err := postgres.Query(ctx, conn, behindSQL, c.awaitedSenders(), strconv.Itoa(backlogBytes))
 	backlog.SetBehind(len(rows) > 0)
-	// Much of the undecoded WAL is not flushed yet, and the walsender reads only flushed WAL. Flush now, or the walsender, and the apply worker that
-	// pauses until it catches up, would both wait for the WAL writer's next round.
+	// Much of the undecoded WAL is not flushed yet, and the walsender reads only flushed WAL. Flush now instead of waiting for the WAL writer: large
+	// remote transactions are paused until decoding catches up, so that their WAL does not delay local commits.
 	if len(rows) > 0 && string(rows[0][0]) == "t" {
 		return postgres.Run(ctx, conn, postgres.FlushWAL)
 	}

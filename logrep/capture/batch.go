@@ -14,7 +14,7 @@ import (
 )
 
 // A walsender sends each row, and each begin and end of a transaction, as a separate message. Waking up for each costs more than all else that
-// capture does, and slows the walsender down. So the stream is read in batches. Only a commit of this node is urgent, and Expect announces it.
+// capture does, and slows the walsender down. So the stream's reader sleeps between batches, unless a local commit waits for decoding (Expect).
 
 const (
 	// largeRows is the row count above which a transaction is read from the replication stream in batches, even while a commit waits for decoding.
@@ -26,12 +26,13 @@ const (
 	idlePause = 20 * time.Millisecond
 )
 
-// batching holds the state that decides when the reader of the replication stream pauses between batches.
+// batching holds the state that decides when the reader of the replication stream sleeps to let messages accumulate, which saves CPU time.
 type batching struct {
 	on        atomic.Bool // replication has started; before that, the connection runs queries and must not pause
 	large     atomic.Bool // the walsender is sending a large transaction
-	streaming atomic.Bool // a streamed transaction is open, so its next chunk may come at any moment
-	// late is a moving average, in nanoseconds, of how much the stream reader's short sleeps overrun. A high value shows that CPU time is short.
+	streaming atomic.Bool // a streamed transaction is open, and more of it may come at any moment, so the stream's reader sleeps only briefly
+	// late is a moving average, in nanoseconds, of how much the stream reader's brief sleeps overrun. A high value shows that the CPU is overloaded,
+	// and lets mtm throttle the sending of large, uncommitted transactions.
 	late atomic.Int64
 	// hurry wakes the reader of the replication stream from its sleep between batches when a commit starts to wait for decoding.
 	hurry chan struct{}
@@ -65,7 +66,7 @@ func (c *Capture) pauseAfter(messages uint64) pause {
 	return pauseLong
 }
 
-// inBatches wraps dial, so that reads on its connections pause between batches.
+// inBatches wraps dial, so that a replication connection sleeps between reads. Reading several messages at once costs less CPU time.
 func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
@@ -100,7 +101,7 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 }
 
 // expect is called when a commit starts to wait for decoding, and no other commit does. It wakes the reader of the replication stream, which sleeps
-// to save CPU time while no commit waits. It also starts a timer that triggers a status update to the walsender if the commit is not decoded soon.
+// to save CPU time while no commit waits. It also starts a timer: if the commit is not decoded soon, a status update is sent to wake the walsender.
 func (b *batching) expect() {
 	b.overdue.Reset(expectFirst)
 	await.Signal(b.hurry)

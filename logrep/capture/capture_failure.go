@@ -48,11 +48,13 @@ type resumption struct {
 	// ended. cause is nil if the failure may be temporary: the transaction then keeps running, and streaming is off only up to the present end of
 	// WAL.
 	cause *mtm.Error
-	// failed is the ID of the transaction that was being decoded when the last replication stream failed. A second failure in the same transaction
-	// makes capture skip it.
+	// failed is the ID of the transaction that was being decoded when the last replication stream failed. After a second failure in the same
+	// transaction, capture aborts it if it still can, and resumes decoding after it.
 	failed uint32
 
-	allOrigins bool // a client has used a replication origin, so the stream must not filter by origin (checkOrigins)
+	// allOrigins is true once a client has used a replication origin. The stream normally omits changes with an origin, as being other nodes', but
+	// must now include them, or that client's changes would not be replicated.
+	allOrigins bool
 }
 
 // The SQLSTATEs that capture distinguishes.
@@ -177,9 +179,9 @@ const abortPause = 100 * time.Millisecond
 // sessionOfSQL finds the session that runs transaction $1, and whether it is a session that applies other nodes' transactions.
 const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
-// outlast runs while the slot is read with streaming off, because decoding the open transaction xid has failed. It aborts xid with the error cause,
-// unless cause is nil. It then waits until the slot has been read to the present end of WAL, and returns that position. Streaming can resume there,
-// since PostgreSQL streams nothing before a stream's start.
+// outlast gets decoding past the open transaction xid, whose streaming has failed. Streaming is off meanwhile, so PostgreSQL does not decode xid
+// before it ends. outlast aborts xid with cause, unless that is nil because the failure may be temporary. It then waits until the slot has been read
+// to the present end of WAL, and returns that position, where streaming can resume.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
 	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // captureLimits holds the timeouts by which capture detects a replication stream that is stuck, and gives up on it or on a transaction.
 type captureLimits struct {
 	// tick is the time between two health checks of the replication stream. If a commit has waited for decoding for longer than a tick, the monitor
-	// notes the end of the WAL: a stream that gets there without delivering the transaction has skipped it.
+	// notes the end of the WAL, and aborts the transaction if the stream gets there without delivering it.
 	tick time.Duration
 	// lock bounds the wait for a lock that decoding needs. The transaction that is being decoded is then refused.
 	lock time.Duration

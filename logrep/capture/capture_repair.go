@@ -19,11 +19,12 @@ import (
 
 // slotHealth records the signs that the current replication slot must be replaced.
 type slotHealth struct {
-	// failures counts the replication streams in a row that have failed at the same WAL position, outside any transaction.
+	// failures counts the replication streams in a row that have failed at one WAL position, outside any transaction. At a limit, the slot is
+	// replaced.
 	failures int
 	// at is the WAL position at which the latest replication streams have failed. Repeated failures at one position show that the slot is unreadable.
 	at          mtm.LSN
-	unpublished bool // the publication was found missing or altered since the slot was made
+	unpublished bool // the publication was found missing or altered, so it must be repaired and the replication slot replaced
 }
 
 // failuresUnreadable is how many streams must fail at the same WAL position before the slot is replaced.
@@ -72,7 +73,8 @@ func missesPublication(err error) bool {
 	return is && (pg.Routine == "LoadPublications" || pg.Code == codeUndefined && strings.Contains(strings.ToLower(pg.Routine), "publication"))
 }
 
-// publicationFailed records that the publication is missing or altered, and returns errPublication with the given cause.
+// publicationFailed records that the publication is missing or altered, which gets it repaired and the slot replaced. It returns errPublication with
+// the given cause.
 func (c *Capture) publicationFailed(cause error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,8 +142,8 @@ func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
 	for _, gid := range own {
 		c.mu.Lock()
 		_, delivered := c.recent[gid]
-		// The call that has the undecoded transaction rolled back takes a WAL position, which the sink later acknowledges. Pass one that is already
-		// acknowledged, so that the slot does not advance.
+		// The slot is lost, so a transaction that was not decoded yet must be aborted. Refused does that, and takes a WAL position to acknowledge
+		// afterwards. Pass one that is already acknowledged, so that no slot advances.
 		acked := max(c.acked, 1)
 		c.mu.Unlock()
 		if !delivered {

@@ -19,8 +19,8 @@ const maxClientMessage = 500 << 20
 // clientMessage adds a logical message that the client has emitted to the payload. An *mtm.Error means that the transaction is refused.
 func (t *capturedTxn) clientMessage(subxid uint32, m *pgoutput.Logical) error {
 	if t.told {
-		// The transaction's changes were already handed over for replication, and a cursor WITH HOLD has emitted this message during COMMIT. The
-		// message stays on this node, so flag the transaction to be reported for an unreplicated change.
+		// The transaction's changes were already sent to the other nodes, and a cursor WITH HOLD has emitted this message during COMMIT. The message
+		// stays on this node, so flag the transaction for an alert to the operator.
 		t.late, t.table = true, cmp.Or(t.table, "a logical message")
 	}
 	if t.out == nil {

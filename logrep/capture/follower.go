@@ -91,8 +91,8 @@ func (c *Capture) copySlot(ctx context.Context, conn *pgconn.PgConn) (string, er
 
 func temporarySlot(conn *pgconn.PgConn) string { return fmt.Sprintf("mtm_follower_%d", conn.PID()) }
 
-// skipTo makes the next replication stream start at lsn, unless it starts later anyway. PostgreSQL sends a transaction that was prepared before lsn
-// again at its commit. So skipTo also records everything before lsn as already handed over for replication, which makes capture ignore that repeat.
+// skipTo makes the next replication stream start no earlier than lsn, before which nothing is left to replicate. PostgreSQL sends a transaction that
+// was prepared before lsn again at its commit, so skipTo also marks all before lsn as delivered, which makes capture ignore that repeat.
 func (c *Capture) skipTo(lsn mtm.LSN) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

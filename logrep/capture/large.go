@@ -38,7 +38,7 @@ func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(conte
 func (c *Capture) MissedLargeObjects() bool { return c.missedLarge.Load() }
 
 // largeMessage adds changes of large objects, from a logical message of mtm.send_large_objects, to the data that t sends to the other nodes. That
-// function runs just before the commit, so no rollback to a savepoint can undo the message, and none has to be watched for.
+// function runs just before the commit, so no rollback to a savepoint can undo the message.
 func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
 	if err := t.sendDDL(); err != nil {
 		return err

@@ -39,8 +39,8 @@ func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm
 	return rows, whole && listed, nil
 }
 
-// SearchRows looks in the local table for the rows whose keys hash to one of ids. It searches only within the given number of heap pages of the row
-// near, and has a time limit.
+// SearchRows finds the local copies of rows that other nodes have locked, from ids, the hashes of their keys, so that SKIP LOCKED can skip them. A
+// hash has no index, so it scans only the given number of heap pages around the row near.
 func (c *Capture) SearchRows(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()

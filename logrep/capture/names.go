@@ -28,8 +28,8 @@ var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 const (
 	firstUserOID = 16384
 	maxName      = 63 // the length in bytes at which PostgreSQL truncates a name
-	// noWord stands in for an SQL name that has no ASCII letter, digit or underscore. To find out whether a transaction mentions a dropped or renamed
-	// object, texts and names are compared as sets of such ASCII words, and this kind of name would yield none.
+	// noWord is the placeholder word for a name that has no ASCII letter, digit or underscore. A transaction is aborted if its text has all words of
+	// a concurrently dropped or renamed object's name. Any text with other characters gets this word too, and so matches such a name.
 	noWord = "?"
 	// maxNameWords bounds the words that are collected from a transaction's values and DDL, for comparison with the names of concurrently dropped or
 	// renamed objects. A full set is assumed to contain any name.
@@ -40,7 +40,8 @@ const (
 type namingColumns struct {
 	// aliases has the indexes of the columns of regclass, regtype and similar types, whose values are replicated as the names of objects.
 	aliases []int
-	// types has the type OIDs of the columns whose values may contain enum labels or other names: user-defined types, regrole and aclitem.
+	// types has the OIDs of the column types whose values may contain enum labels or other names: user-defined types, regrole and aclitem. A
+	// concurrent rename of such a name aborts a transaction that writes the table.
 	types []uint32
 }
 
@@ -62,14 +63,15 @@ type writtenNames struct {
 	words wordSet
 	// named has the words of the identifiers in the transaction's DDL statements, which may name objects that another transaction renames or drops.
 	named wordSet
-	// schemas has the possible names of the schemas that the transaction's DDL has used, split into lower-case words: its identifiers, its
-	// search_path and its role. They are compared with the schema of each object that another transaction renames or drops.
+	// schemas has the lower-case words that may name a schema which the transaction's DDL has used: its identifiers, search_path and role. A
+	// concurrent rename or drop of an object that the DDL names aborts the transaction only if the object's schema is among them.
 	schemas wordSet
 	// uses has the OIDs of the objects on which the objects that the transaction's DDL has created or altered depend, according to pg_depend. The
 	// transaction is aborted if another one drops any of them concurrently.
 	uses  wordSet
 	types []uint32
-	// labels is true if the transaction's DDL has a constant. Its type is unknown, so a concurrent rename of any enum label aborts the transaction.
+	// labels is true if the transaction's DDL has a constant, which may be an enum label. A concurrent rename of any label then aborts the
+	// transaction, since the other nodes might no longer find the label.
 	labels bool
 	// rows is true if the transaction's DDL has a constant that looks like a composite value. Its type is unknown, so a concurrent change of any row
 	// type aborts the transaction.
@@ -101,7 +103,7 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 	return err
 }
 
-// addDDL records the identifiers and constants of a DDL statement. message is a ddl.Message in JSON.
+// addDDL records the identifiers and constants of a DDL statement, a ddl.Message in JSON, to detect a concurrent rename or drop of what they name.
 func (w *writtenNames) addDDL(message []byte) {
 	var d ddl.Message
 	if json.Unmarshal(message, &d) != nil {
@@ -122,14 +124,15 @@ func (w *writtenNames) addDDL(message []byte) {
 // computedColumn is a column whose values a DDL statement has computed on this node.
 type computedColumn struct{ Type uint32 }
 
-// addComputed records what the values that a DDL statement has computed may name, from a message with payload.PrefixRows or PrefixMissing.
+// addComputed records the types and object names (as in regclass values) in the column values that DDL such as CREATE TABLE AS has computed for the
+// other nodes, to detect a concurrent rename or drop. message has payload.PrefixRows or PrefixMissing.
 func (w *writtenNames) addComputed(message []byte) {
 	var m struct {
 		Head struct{ Columns, Generated []computedColumn }
 		Type uint32
 	}
 	if json.Unmarshal(message, &m) != nil {
-		// No check for renamed types is needed: the other nodes cannot parse this message either, so they never store the column values in it.
+		// The message with the values that a DDL statement computed is malformed. No other node can apply it, so the names in it do not matter.
 		return
 	}
 	w.addType(m.Type)
@@ -138,7 +141,9 @@ func (w *writtenNames) addComputed(message []byte) {
 	isAlias := func(c computedColumn) bool { return slices.Contains(objectAliases, c.Type) }
 	read := slices.ContainsFunc(columns, isAlias) && json.Unmarshal(message, &values) == nil
 	for _, c := range columns {
-		if !read || !isAlias(c) { // by its type alone, a regclass column would conflict with every concurrent DROP
+		// Record the type of each column, except of a regclass or similar one, whose values are recorded below. Going by that type alone, any
+		// concurrent DROP would abort the transaction.
+		if !read || !isAlias(c) {
 			w.addType(c.Type)
 		}
 	}
@@ -165,9 +170,9 @@ func (w *writtenNames) addReport(message []byte) {
 	}
 }
 
-// mayResolve reports whether the transaction's DDL may have referred to an object that another transaction has dropped or renamed. words is the
-// object's former name, split into words, and known is false if that name is unknown. If schema is empty, the object may itself be a schema, which
-// search_path can supply without the DDL naming it.
+// mayResolve reports whether the transaction's DDL may have referred to an object that another transaction has dropped or renamed, and so must be
+// aborted. words is the object's former name, split at punctuation, and known is false if that name is unknown. If schema is empty, the object may
+// itself be a schema, which search_path can supply without the DDL naming it.
 func (w *writtenNames) mayResolve(words string, known bool, schema string) bool {
 	if schema == "" {
 		return w.named != nil && w.schemas.mayName(words, known)
@@ -189,8 +194,8 @@ func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 	}
 }
 
-// wordSet holds the lower-case words in a transaction's values or DDL, for a conservative test of whether they mention an object's name. Texts are
-// split as the SQL function mtm.words splits them. The set is nil until a text is added.
+// wordSet holds the lower-case words in a transaction's values or DDL. If they may name an object that is concurrently dropped or renamed, the
+// transaction is aborted. Texts are split as the SQL function mtm.words splits them. The set is nil until a text is added.
 type wordSet map[string]bool
 
 func (s *wordSet) add(text []byte) {

@@ -37,7 +37,8 @@ const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 
 		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
 	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
 
-// namedTxn is a transaction of this node whose values or DDL contain names that concurrent DDL could rename or drop.
+// namedTxn is a committing transaction of this node that names objects in its DDL, or in values such as regclass and enum labels. If concurrent DDL
+// renames or drops one of the objects, one of the two transactions must wait or abort.
 type namedTxn struct {
 	capture *Capture
 	gid     mtm.GID
@@ -69,9 +70,9 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.
 	return err
 }
 
-// awaitWriters delays a transaction that renames or drops objects until the committing transactions whose DDL or values (such as regclass values) may
-// have the old names are finished, so that it cannot overtake them on another node. It returns errNameInUse after writersWait. The caller holds
-// logMu, which is released during the wait.
+// awaitWriters delays a transaction that renames or drops objects until the committing transactions that may use the old names, in DDL or regclass
+// values, are finished. Otherwise another node could apply the rename first, and then not find those names. It returns errNameInUse on a timeout. The
+// caller holds logMu, which is released during the wait.
 func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint32) error {
 	if !s.log.Transaction(xid).Retires() {
 		return nil
@@ -114,8 +115,8 @@ func (t *namedTxn) Outdated(ctx context.Context) bool {
 // outdatedIn reports whether t's DDL or column values (such as regclass or enum values) may name an object that another transaction has renamed or
 // dropped, as far as log has read the WAL.
 func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn.PgConn) (bool, error) {
-	// DDL that renames or drops an object waits for the transactions listed in Naming, which may still need the old name on other nodes. Remove t
-	// from that list if it has ended, which may have happened even before it was added.
+	// Naming lists the committing transactions that use object names, for which DDL that renames or drops an object must wait. Decoding lags, so t
+	// may have been added after it ended. Remove it if it has ended.
 	if log.Transaction(t.xid) == nil {
 		t.capture.cfg.Catalog.Naming.Leave(t.gid)
 	}

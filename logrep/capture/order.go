@@ -8,7 +8,8 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// orderFlags are the payload flags of an order: a transaction that commits or rolls back a user's prepared transaction.
+// orderFlags are the payload flags of the transaction that replicates a client's COMMIT or ROLLBACK PREPARED. It is treated like DDL, and is never
+// proposed to the other nodes a second time.
 const orderFlags = mtm.PayloadDDL | mtm.PayloadBound | mtm.PayloadUsersRows
 
 // orderFrame encodes the logical message that makes the other nodes commit or roll back a user's prepared transaction, as o says.
@@ -17,14 +18,14 @@ func orderFrame(o mtm.Order) ([]byte, error) {
 	return logicalBody(&pgoutput.Logical{Transactional: true, Prefix: payload.PrefixUserFinish, Content: content}), err
 }
 
-// Ordered hands the prepared transaction gid to the sink for replication, without reading it from the slot. The transaction must do nothing but
-// record o, a client's COMMIT or ROLLBACK PREPARED, so its content can be built from o. Thus a node without a slot can end the clients' prepared
-// transactions that keep PostgreSQL from creating one.
+// Ordered starts the replication of gid, a helper transaction of mtm that only tells the other nodes of o, a client's COMMIT or ROLLBACK PREPARED.
+// Its content is built from o instead of being decoded. Thus a node without a slot can end the clients' prepared transactions that keep PostgreSQL
+// from creating one.
 func (c *Capture) Ordered(gid mtm.GID, o mtm.Order) {
 	c.cfg.Catalog.Announces(gid)
 	c.decoded(gid)
 	c.mu.Lock()
-	// The transaction is not decoded, so it has no WAL position. Use one that is already acknowledged, which cannot advance the slot.
+	// Transaction gid bypasses the slot, so it has no WAL position to acknowledge later. Use one that is already acknowledged, which changes nothing.
 	acked := max(c.acked, 1)
 	c.mu.Unlock()
 	if p, err := c.orderPayload(o); err != nil {

@@ -17,8 +17,8 @@ import (
 //
 // No Capture confirms a position beyond the point to which it has read the WAL itself.
 
-// others tracks which WAL the other replicated databases still have to decode. Only the main (home) database has a permanent replication slot, which
-// must retain that WAL. others implements wal.Others.
+// others tracks which WAL the replicated databases besides the main (home) one still have to decode. They use temporary copies of the main database's
+// replication slot, so that slot must retain that WAL. others implements wal.Others.
 type others struct {
 	home *Capture
 	// passedAt is the WAL position up to which capture has handled the events that it reads directly from the WAL, such as commits in other
@@ -27,7 +27,7 @@ type others struct {
 
 	mu        sync.Mutex // lock order: take this mutex before the mu of any Capture
 	began     mtm.LSN    // the position at which the WAL ended when this process started, or 0 if not known yet
-	confirmed mtm.LSN    // the confirmed position of the home database's slot
+	confirmed mtm.LSN    // the position last confirmed for the node's permanent replication slot, kept so that it never decreases
 	// unseen maps the OID of each other database to the range of WAL in which it may have transactions that are not decoded yet.
 	unseen  map[uint32]span
 	running map[*Capture]int
@@ -75,8 +75,8 @@ func (o *others) opened(began, confirmed mtm.LSN) {
 
 func (o *others) passed(at mtm.LSN) { o.passedAt.Store(uint64(max(o.searched(), at))) }
 
-// searched returns the WAL position up to which capture has handled the events that logical decoding does not show, and that it reads directly from
-// the WAL, such as commits in other databases.
+// searched returns the position up to which the raw WAL has been scanned for events that logical decoding does not show, such as commits in other
+// databases. The slot is never confirmed beyond it, or such an event could be missed.
 func (o *others) searched() mtm.LSN { return mtm.LSN(o.passedAt.Load()) }
 
 // confirm returns the position to confirm for the node's only permanent slot, which is in the main (home) database. The other replicated databases
@@ -97,7 +97,7 @@ func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 }
 
 // hold keeps the main (home) database's slot from advancing beyond the position that follower has confirmed, until release is called. follower
-// captures another database from a copy of that slot.
+// decodes another database from a temporary copy of that slot, and needs a new copy from that position if it reconnects.
 func (o *others) hold(follower *Capture) (release func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -111,8 +111,8 @@ func (o *others) hold(follower *Capture) (release func()) {
 	}
 }
 
-// Unseen maps the OID of each database besides the main one that may have undecoded transactions to the end position of the last of them. Such a
-// database is decoded from a copy of the main database's slot, so that slot retains the transactions' WAL until Seen is called.
+// Unseen maps the OID of each database besides the main one that may have undecoded transactions to the end position of the last of them. The node's
+// permanent slot retains their WAL until the caller has had them decoded, and reports that with Seen.
 func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	c.others.mu.Lock()
 	unseen := maps.Clone(c.others.unseen)
@@ -124,8 +124,8 @@ func (c *Capture) Unseen() map[uint32]mtm.LSN {
 	return ends
 }
 
-// Seen records that the database with the given OID has nothing more to decode up to lsn. That database is decoded from a copy of the main database's
-// slot, which therefore no longer has to be held back before lsn for it.
+// Seen records that the database with the given OID, which is not the main one, has nothing more to decode up to lsn. The node's permanent slot then
+// need no longer retain the earlier WAL for that database.
 func (c *Capture) Seen(database uint32, lsn mtm.LSN) {
 	c.others.mu.Lock()
 	defer c.others.mu.Unlock()

@@ -17,8 +17,8 @@ var errOtherKey = &mtm.Error{
 	Hint: "The transaction might succeed if retried.",
 }
 
-// unseal decrypts m in place. m is a row of mtm.said, the table through which mtm's SQL code passes messages to capture. unseal leaves a row in clear
-// text alone, such as any that an older release wrote. It returns false if the row was not encrypted with the database's present key.
+// unseal decrypts m in place. m is a row of the table mtm.said, with a message from mtm's SQL code, such as a DDL text, that other decoding clients
+// must not read. A row in clear text, as from an older release, is left alone. On false, the key does not fit, and the transaction must be aborted.
 func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, error) {
 	prefix, encrypted := strings.CutPrefix(m.Prefix, sealed.Prefix)
 	if !encrypted {
@@ -35,8 +35,8 @@ func (s *captureStream) unseal(ctx context.Context, m *pgoutput.Logical) (bool, 
 	return ok, nil
 }
 
-// readSaidKey loads the key for the rows of mtm.said into s.saidKey. mtm's SQL code passes messages to capture through that table, and encrypts them
-// because other logical decoding clients see the rows too. No key is found while the transaction that creates it is still being streamed.
+// readSaidKey loads the key that decrypts the rows of the table mtm.said, in which mtm's SQL code passes messages such as DDL texts to capture. Until
+// the transaction that creates the key has committed, it finds none, and leaves s.saidKey unchanged.
 func (s *captureStream) readSaidKey(ctx context.Context) error {
 	rows, err := postgres.Query(ctx, s.lists, "SELECT 1 WHERE pg_catalog.to_regproc('mtm.said_key') IS NOT NULL")
 	if err != nil || len(rows) == 0 {

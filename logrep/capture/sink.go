@@ -11,8 +11,8 @@ type CaptureSink interface {
 	// Refused is called instead of Captured if the transaction must not commit, and aborts it. lsn is the WAL position to acknowledge for it. lsn is
 	// 0 if there is none, as for a transaction that PostgreSQL cannot prepare and that its session keeps open during the commit.
 	Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error)
-	// Blocked reports that transaction waiter conflicts on this node with transaction holder, and has to wait for it. One of the two is a local
-	// transaction that was captured just now.
+	// Blocked reports that transaction waiter conflicts on this node with transaction holder, so that the receiver can abort one of them, normally
+	// the younger. One of the two is a local transaction that was just read from the slot.
 	Blocked(waiter, holder mtm.GID)
 	// Stalled reports that logical decoding waits for a lock of the prepared transaction gid, or of session pid. The receiver returns true if it
 	// takes responsibility: it aborts the lock's holder, or the session is one of its own and must be left to finish. On false, the Capture

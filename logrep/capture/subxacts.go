@@ -22,11 +22,11 @@ import (
 // subxacts tracks the subtransactions of a streamed transaction for which PostgreSQL has sent a change, and no abort.
 type subxacts struct {
 	top uint32
-	// open has the subtransactions for which PostgreSQL has streamed a change and no abort. The value is true if the subtransaction affects how later
-	// changes are captured, as DDL does.
+	// open has the subtransactions for which PostgreSQL has streamed a change and no abort. The value is true if the subtransaction has one of mtm's
+	// own messages, as for DDL. If it then aborts, the whole transaction must be decoded again.
 	open       map[uint32]bool
 	last       uint32 // the subtransaction of the latest change
-	rolledBack bool   // the whole transaction was rolled back before capture could check its subtransactions
+	rolledBack bool   // the commit log shows that the whole streamed transaction has aborted, so it is not sent to the other nodes
 }
 
 // change records that subtransaction subxid has made a change.
@@ -40,7 +40,8 @@ func (x *subxacts) change(subxid uint32) {
 	}
 }
 
-// steers records that subxid affects how later changes are captured. If it aborts, dropping its own changes is therefore not enough.
+// steers records that subtransaction subxid has one of mtm's own messages, such as a DDL statement, which changes capture's state for what follows.
+// If subxid aborts, dropping its changes is not enough, and the whole transaction is decoded again.
 func (x *subxacts) steers(subxid uint32) {
 	if _, known := x.open[subxid]; known {
 		x.open[subxid] = true
@@ -50,8 +51,8 @@ func (x *subxacts) steers(subxid uint32) {
 var errRolledBackEarly = mtm.Conflict("The transaction was rolled back on its own node before it was decoded.")
 
 // dropAborted removes the changes of aborted subtransactions from what was collected of t, a streamed transaction that has made its last change
-// before end. If they cannot be told apart, it discards all that was collected and returns errRestart. The next stream starts at end, and gets t in
-// one piece without the aborted subtransactions, because PostgreSQL streams nothing before its start position.
+// before end. If that cannot be done exactly, it discards all and returns errRestart. The next stream starts at end, so PostgreSQL does not stream t,
+// but sends it whole at its PREPARE, without the aborted subtransactions.
 func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm.LSN) error {
 	if t == nil || t.origin || t.out == nil || end != 0 && end <= s.resume.at {
 		return nil
@@ -76,8 +77,8 @@ func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm
 
 var errNoEnd = errors.New("a transaction that is held open lacks the gateway's note")
 
-// askAborted asks PostgreSQL which subtransactions of t were aborted, and discards their changes. exact is false if t may still contain effects
-// of an aborted subtransaction, and so must be decoded again.
+// askAborted asks PostgreSQL which subtransactions of t were aborted, and discards their row changes. exact is false if one may also have had DDL or
+// a logical message, which cannot be discarded separately, so that t must be decoded again.
 func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact bool, err error) {
 	if len(t.subxacts.open) == 0 && !t.messages.unproven {
 		return !t.messages.doubtful, nil

@@ -11,8 +11,8 @@ import (
 
 // Logical decoding leaves out row locks and writes to catalogs. Capture reads those from the write-ahead log itself.
 
-// openLog creates the reader that scans the WAL for what logical decoding leaves out, starting at the slot's restart_lsn. For the main (home)
-// database, it also subscribes to the reader's reports of commits in other databases and of changed definitions.
+// openLog creates the reader that scans the raw WAL, from the slot's restart_lsn, for row locks and catalog writes, which logical decoding omits. In
+// the main (home) database, the reader also reports which other databases need decoding, and which definitions have changed.
 func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
 	if err != nil {
@@ -83,9 +83,9 @@ func (s *captureStream) readFlushedWAL(ctx context.Context) error {
 	return s.readWALTo(ctx, end)
 }
 
-// mayPass scans the raw WAL up to end for a client's transaction that the walsender has omitted because it has a replication origin. It then returns
-// errRestart, to get an unfiltered stream. Call it before anything up to end is delivered, skipped or confirmed, or that transaction could be lost.
-// It locks logMu itself.
+// mayPass checks that the replication stream has missed no client's transaction up to end. The stream omits changes with a replication origin, as
+// being other nodes', but a client may set an origin too. mayPass then returns errRestart, to get a stream with all changes. Call it before anything
+// up to end is delivered, skipped or confirmed. It locks logMu itself.
 func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()

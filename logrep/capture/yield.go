@@ -15,8 +15,8 @@ const (
 	// lateCommit is how long a commit may wait for decoding. If one waits longer while CPU time is short, mtm throttles the sending of large,
 	// uncommitted transactions to the other nodes.
 	lateCommit = 100 * time.Millisecond
-	// lateReader is the average oversleep above which CPU time counts as short. It is measured on the brief sleeps in which the replication stream's
-	// reader lets messages accumulate. During a shortage, the sending of large, uncommitted transactions to the other nodes may be throttled.
+	// lateReader is by how much the brief sleeps of the replication stream's reader must overrun, on average, for the CPU to count as overloaded. The
+	// sending of large, uncommitted transactions to the other nodes may then be throttled, to leave CPU time for decoding local commits.
 	lateReader = 300 * time.Microsecond
 	// yieldFor is how long the early transfer of a large, still running transaction to the other nodes stays throttled after a local commit was last
 	// seen to wait too long for decoding.
@@ -24,13 +24,13 @@ const (
 	// yieldTrickle is the factor by which the sending of a large, uncommitted transaction to the other nodes is slowed while local commits wait too
 	// long for decoding. For this many newly decoded pieces one is still sent, so that those nodes do not abandon the transaction as idle.
 	yieldTrickle = 16
-	// catchUpSteps is how fast the early transfer of a large transaction to the other nodes catches up after throttling: this many delayed appends to
-	// its file are passed on for each new append.
+	// catchUpSteps is how fast the sending of a large, uncommitted transaction to the other nodes catches up after throttling: this many pieces are
+	// sent for each newly decoded one.
 	catchUpSteps = 2
 )
 
 // recordPauseOverrun adds late, the time by which a brief sleep of the replication stream's reader has overrun, to a moving average. A high average
-// shows that CPU time is short.
+// shows that the CPU is overloaded, and lets mtm throttle the sending of large, uncommitted transactions.
 func (b *batching) recordPauseOverrun(late time.Duration) {
 	average := b.late.Load()
 	b.late.Store(average + (int64(late)-average)/16)
@@ -60,27 +60,28 @@ func (y *yielding) follow(spill string) mtm.Follower {
 	return y
 }
 
-// settle releases all changes of a large, uncommitted transaction that throttling has held back from the other nodes, once no new changes have come
-// for yieldFor. It is called at each keepalive message of the walsender, and so at least about once a second.
+// settle sends the other nodes the rest of a large, uncommitted transaction whose transfer was throttled in favor of local commits, once it has
+// stopped growing for yieldFor. It is called at each keepalive message of the walsender, and so at least about once a second.
 func (y *yielding) settle() {
 	if time.Since(y.grown) > yieldFor {
 		y.reportGrowth(len(y.unreportedSizes))
 	}
 }
 
-// yielding throttles the transfer of a large, still running transaction to the other nodes while local commits wait too long for decoding. It wraps
-// the mtm.Follower that sends the transaction's spill file, and delays the reports that the file has grown. It keeps the order of the events.
+// yielding throttles the transfer of a large, still running transaction to the other nodes, to leave CPU time for decoding local commits that are
+// late. The wrapped mtm.Follower sends the file with the transaction's changes only up to the size reported to it, and yielding delays those reports.
+// It keeps the order of the events.
 type yielding struct {
 	capture *Capture
 	to      mtm.Follower
-	// unreportedSizes has the size of the file with the transaction's changes after each append that the sender to the other nodes has not been told
-	// of, oldest first. Withholding the sizes throttles that sender, to leave CPU time for decoding local commits.
+	// unreportedSizes has the size of the file with the transaction's changes after each append that has not been released for sending, oldest first.
+	// The file is sent to the other nodes only up to the last released size, so releasing them slowly throttles the transfer.
 	unreportedSizes []int64
 	steps           int
-	// grown is when changes of the large transaction were last appended to its spill file.
+	// grown is when the large, uncommitted transaction last had new changes. After a quiet period, all that throttling has held back is sent.
 	grown time.Time
-	// until is when the throttling ends of the uncommitted transaction that is being sent to the other nodes. Sending it takes CPU time from logical
-	// decoding, for which local commits wait.
+	// until is when throttling ends. A large transaction is sent to the other nodes while it runs, so that it commits sooner, but that is slowed
+	// while local commits need the CPU time for decoding.
 	until time.Time
 }
 
@@ -89,7 +90,8 @@ func (y *yielding) Grew(size int64) {
 	y.unreportedSizes = append(y.unreportedSizes, size)
 	now := time.Now()
 	y.grown = now
-	// Throttling the transfer to the other nodes frees CPU time on this machine, so no shortage can be measured meanwhile. Assume that it persists.
+	// The CPU counts as overloaded if the stream reader's sleeps overrun. Throttling hides that symptom, so assume that an overload persists
+	// meanwhile.
 	short := time.Duration(y.capture.batch.late.Load()) > lateReader || now.Before(y.until)
 	if short && y.capture.commitsAreLate() {
 		y.until = now.Add(yieldFor)
@@ -116,8 +118,8 @@ func (y *yielding) Ended(complete bool) {
 	y.to.Ended(complete)
 }
 
-// reportGrowth lets the sender transfer more of a large, uncommitted transaction to the other nodes. Appends to the transaction's file are withheld
-// from the sender in order to throttle it; reportGrowth tells it of the oldest ones, up to steps of them, in one call.
+// reportGrowth lets up to steps more pieces of a large, uncommitted transaction be sent to the other nodes, oldest first. Pieces are held back to
+// leave CPU time for decoding local commits.
 func (y *yielding) reportGrowth(steps int) {
 	if steps = min(steps, len(y.unreportedSizes)); steps > 0 {
 		y.to.Grew(y.unreportedSizes[steps-1])

@@ -10,12 +10,13 @@ import (
 	"mtm"
 )
 
-// This file carries over to the copy what a dump leaves to the restoring server: names of NOT NULL constraints, shell operators and tablespaces.
+// A database restored from pg_dump's output can differ from the original in the names of NOT NULL constraints, in shell operators and in tablespaces.
+// This file corrects those when a node copies another node's database.
 
 // NotNull holds the name of a NOT NULL constraint, which has one from PostgreSQL 18 on. A dump omits a name that looks generated, and the
 // restoring server chooses another if that name is taken in the schema, as after CREATE TABLE ... LIKE.
 type NotNull struct {
-	Table        string // the constraint's table, as a quoted and schema-qualified SQL name
+	Table        string // the table whose constraint must keep its name in a copied database, as a quoted and schema-qualified SQL name
 	Column, Name string // the names of the column and of its NOT NULL constraint, without SQL quoting
 }
 

@@ -39,8 +39,8 @@ const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained +
 	ALTER EVENT TRIGGER ` + contained + ` ENABLE ALWAYS;
 END IF; END $do$;` + containNewSQL
 
-// containNewSQL makes the functions of ordinary roles SECURITY DEFINER, and disables the checks of domains, for objects created since its last
-// run.
+// containNewSQL keeps newly restored code of ordinary roles from running with the restoring superuser's rights: it makes their functions SECURITY
+// DEFINER, and disables the checks of domains. releaseSQL undoes both after the restore.
 const containNewSQL = `
 WITH changed AS (UPDATE pg_catalog.pg_proc SET prosecdef = true
 	WHERE oid >= 16384 AND NOT prosecdef AND proowner IN (SELECT oid FROM pg_catalog.pg_authid WHERE NOT rolsuper) RETURNING oid)
@@ -87,8 +87,8 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	}
 }
 
-// create runs the dump entry e. If e fails for lack of a search_path or a privilege, create supplies that and retries. rest holds the later
-// entries, whose grants may be run early.
+// create runs e, an entry of pg_dump's script. e may call a user's function that fails for lack of a search_path or a privilege. create then retries
+// with the default search_path, after running the GRANTs among the later entries (rest), and finally with the schemas that e names.
 func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
 	var pathSet, granted, widened bool
 	for {

@@ -16,9 +16,9 @@ import (
 	"mtm/internal/base/indexprobe"
 )
 
-// What PostgreSQL derives from a row may depend on the settings of the session that wrote it. So a copy computes as little as it can: generated
-// values are copied, and a row stays in its partition. An index has to be built, so it is built with the settings under which the donor's index
-// finds its rows.
+// What PostgreSQL computes from a row may depend on session settings such as TimeZone. So a node that copies a database computes as little as it can:
+// generated values are copied, and a row stays in its partition. An expression index has to be built, so settings are tried on the source node until
+// lookups in its index return the table's rows, and the build uses those.
 
 // Index holds the settings under which the copy builds an index that has expressions.
 type Index struct {
@@ -165,8 +165,8 @@ FROM pg_attribute LEFT JOIN naming ON type = atttypid,
 	(VALUES ('CASE WHEN %1$I::text = %1$I::oid::text AND %1$I::oid::int8 >= 16384 THEN (%1$I::oid::int8 | 2147483648)::text ELSE %1$I::text END')) f (one)
 WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped AND attgenerated IN ('', 's') GROUP BY attrelid HAVING count(type) > 0 OR bool_or(attgenerated = 's')`
 
-// readValues records, for each part of a table that is to be copied (d.Pieces), its stored generated columns and any special select list that its
-// regclass and similar values need. It must run after readTables.
+// readValues records, for each part of a table that is to be copied (d.Pieces), its stored generated columns, and a select list if it has regclass or
+// similar columns. That list keeps the OID of a dropped object from naming another object in the copy. It must run after readTables.
 func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	special := map[string]Piece{}
 	err := each(ctx, conn, valuesSQL, func(rows pgx.Rows) error {

@@ -175,7 +175,8 @@ func (o object) ours() bool {
 	return o.has(kind, "PUBLICATION") && o.name(kind+1) == "mtm"
 }
 
-// ownPath returns a statement that puts the schemas which the dump entry names at the front of search_path.
+// ownPath returns a statement that puts the schemas which the dump entry names at the front of search_path. That is a guess at the path which a
+// user's function needs, if restoring the entry calls one.
 func (o object) ownPath() string {
 	var schemas strings.Builder
 	for i := range o.tokens {

@@ -52,7 +52,7 @@ func (t *Target) CreateAnew(ctx context.Context, d Description, p Properties) er
 	})
 }
 
-// Other identifies a replicated database other than the home database.
+// Other identifies a replicated database other than the main (home) one, in which mtm keeps the cluster's own state.
 type Other struct {
 	ID   mtm.DatabaseID
 	Name string

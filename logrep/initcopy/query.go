@@ -23,9 +23,9 @@ func (q tableQuery) direct() string {
 	return "COPY (SELECT " + q.columns + " FROM ONLY " + q.table + q.rest + ") TO STDOUT" + rawBytes
 }
 
-// lent returns a COPY TO statement that runs the query without superuser rights: as the table's owner or, if that is a superuser, as the ordinary
-// role whose code the table may call (mtm.controlling_role). Each row passes through mtm.read_as as an array of texts, but the output equals a plain
-// COPY's.
+// lent returns a COPY TO statement that runs the query without superuser rights, since even planning it may call a user's function, as in an index
+// expression. It runs as the table's owner or, if that is a superuser, as that user (mtm.controlling_role). mtm.read_as, which switches the role,
+// returns one text column, so each row passes through it as an array. The output equals a plain COPY's.
 func (q tableQuery) lent() string {
 	n := countColumns(q.columns)
 	names, texts, values := make([]string, n), make([]string, n), make([]string, n)

@@ -15,16 +15,16 @@ import (
 // Auditor checks whether the catalog writes of transactions in one database can be replicated. The zero value is ready to use. An Auditor is not
 // safe for concurrent use.
 type Auditor struct {
-	// installed is true once the SQL function mtm.mark is known to exist. That function logs where DDL statements begin and end, which the audit
-	// needs.
+	// installed is true once the SQL function mtm.mark, which logs where DDL statements begin and end, is known to exist. Without it, catalog writes
+	// cannot be checked, and all pass.
 	installed bool
 	files     map[wal.File]relation
 }
 
-// relation describes the table or catalog to which a data file belongs.
+// relation describes the table or catalog to which a data file belongs, since the WAL identifies a write only by its file.
 type relation struct {
 	name   catalog
-	common bool // the relation is a catalog that must be equal on all nodes
+	common bool // the relation defines replicated objects, as pg_class does, so an unreplicated write to it may abort the transaction
 	// marks is true for the table mtm.said, into which mtm's SQL code inserts marker rows that show in the WAL where DDL statements begin and end.
 	marks bool
 }
@@ -35,7 +35,7 @@ const maxFiles = 1000
 // Verdict describes a transaction whose writes to system catalogs have passed the check that they leave all nodes equal.
 type Verdict struct {
 	Sends   bool // the transaction has changes for the other nodes, so it cannot commit on this node alone
-	Defines bool // the transaction has written a catalog that must be equal on all nodes
+	Defines bool // the transaction has written a catalog such as pg_class, if only for a temporary table, so its DDL messages must be authentic
 
 	Large *LargeObjects // the changes of large objects that must be sent to the other nodes, or nil if there are none
 }

@@ -19,18 +19,18 @@ type facts struct {
 	direct map[catalog]bool
 	old    map[place]oldRow
 
-	createsTemporary bool // the transaction has locked a temporary schema to create an object in it
-	discards         bool // the transaction has locked a temporary schema to empty it
-	analyzesNew      bool // the transaction holds the lock of ANALYZE on a relation that it has created
-	// counted is true if PostgreSQL's cumulative statistics count an ANALYZE of a relation that the transaction has created. An update of the
-	// relation's pg_class row can then be attributed to ANALYZE, and needs no replication, even if nothing was written to pg_statistic.
+	createsTemporary bool // the transaction has locked a temporary schema to create an object, so its inserts into pg_class may stay unreplicated
+	discards         bool // the transaction has locked a temporary schema to empty it, so its deletes of catalog rows may stay unreplicated
+	analyzesNew      bool // the transaction holds ANALYZE's lock on a relation that it created, so updating its pg_class row needs no replication
+	// counted is true if PostgreSQL's cumulative statistics count an ANALYZE of a relation that the transaction has created. An update of its
+	// pg_class row is then taken for ANALYZE's, even if pg_statistic was not written, and not for a direct UPDATE, which would abort the transaction.
 	counted            bool
 	restoresStatistics bool // the server has functions that restore statistics, such as pg_restore_relation_stats
 }
 
 type oldRow struct {
 	local  bool
-	common bool // the row is in pg_database, and describes a replicated database
+	common bool // the row is in pg_database and describes a replicated database, so an unreplicated change of it aborts the transaction
 	// analyzed is true for a row of pg_class if the transaction holds ShareUpdateExclusiveLock on that table or, for an index, on the indexed table.
 	// ANALYZE takes that lock, so an update of the row is taken for one of statistics, which needs no replication.
 	analyzed bool

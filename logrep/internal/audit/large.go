@@ -19,21 +19,22 @@ type LargeObjects struct {
 	// the WAL again at commit, to detect a change made after the rows were collected.
 	Writes            int64
 	Objects           []Version // the changed rows of pg_largeobject_metadata
-	Comments, Labels  []Version // the changed rows of pg_description and pg_seclabel
+	Comments, Labels  []Version // the TIDs of the large objects' changed comments and security labels, to be read and sent to the other nodes
 	Inserted, Deleted wal.Rows  // the changed rows of pg_largeobject; the block ranges within each list are disjoint
 
-	files map[wal.File]bool // the data files that contain all of the listed rows
+	files map[wal.File]bool // the catalogs' data files that the TIDs refer to, to detect that VACUUM FULL has since moved the rows
 }
 
-// Version holds the TID of a catalog row before the transaction (Old) and now (New). A TID is empty if the row did not or does not exist.
+// Version locates a changed catalog row of a large object, so that it can be read and sent to the other nodes. It has the row's TID before the
+// transaction (Old) and now (New). A TID is empty if the row did not or does not exist.
 type Version struct{ Old, New string }
 
 // ofLargeObject reports whether w writes a large object, or something that belongs to one.
 func (w *write) ofLargeObject() bool { return w.catalog.ofLargeObjects() || w.belongsToLarge }
 
-// continuesLargeChange reports whether the catalog write w belongs to the same change of a large object as the preceding write, before. PostgreSQL
-// writes an object's dependencies, and deletes its comment, right after the object itself. Any other command begins with another catalog, or with the
-// row that mtm logs at the start of a DDL statement.
+// continuesLargeChange reports whether the catalog write w belongs to the same change of a large object as the preceding write, before, and so is
+// replicated with it. PostgreSQL writes an object's dependencies, and deletes its comment, right after the object itself. Any other command begins
+// with another catalog, or with mtm's marker for the start of a DDL statement.
 func (w *write) continuesLargeChange(before *write) bool {
 	if before == nil || before.position != w.position-1 || !before.ofLargeObject() {
 		return false
@@ -57,9 +58,9 @@ func (k *walk) commandOnLarge() {
 	}
 }
 
-// endLarge decides how w, a write to a large object, is replicated, when the statement s that contains it ends. It returns true if the other nodes
-// repeat w by replaying s, as for DROP OWNED and REASSIGN OWNED. Otherwise w is sent as a row if s is a command about large objects, or else flagged
-// as unreplicable.
+// endLarge decides how w, a catalog write for a large object, is replicated, when the statement s that contains it ends. It returns true if the other
+// nodes repeat w by replaying s, as for DROP OWNED. If s is a command about large objects, they get the changed catalog row instead. Any other write
+// cannot be replicated, and will abort the transaction.
 func (k *walk) endLarge(s span, end word, w *write) (replayed bool) {
 	switch {
 	case w.sent || w.hidden:
@@ -79,13 +80,14 @@ func (w *write) adds() bool {
 	return w.ofObjectItself() && w.inserts() || w.pages != nil && w.pages.Inserted.Count > 0
 }
 
-// reassigns reports whether REASSIGN OWNED may have made w.
+// reassigns reports whether the catalog write w may be REASSIGN OWNED's change of a large object's owner, which the other nodes repeat by replaying
+// that statement.
 func (w *write) reassigns() bool {
 	return w.ofObjectItself() && w.updates() || w.catalog == pgShdepend
 }
 
-// takeLarge returns the changes of large objects that must be sent to the other nodes as rows, or nil if there are none. It removes them from
-// k.loose, the catalog writes that are not yet known to be replicated or node-local, and that would otherwise abort the transaction.
+// takeLarge returns the changes of large objects, which are replicated by sending the changed catalog rows, or nil if there are none. It removes them
+// from k.loose, the catalog writes that would abort the transaction because the other nodes would not get them.
 func (k *walk) takeLarge() *LargeObjects {
 	l := LargeObjects{files: map[wal.File]bool{}}
 	listed := map[*row]bool{}
@@ -137,8 +139,8 @@ func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) erro
 	return nil
 }
 
-// dropsRole handles the deletion of a row of pg_authid. If the transaction has changed an existing large object before, it is flagged for refusal:
-// the other nodes would replay DROP ROLE while their copy of the object may still name the role.
+// dropsRole handles a DROP ROLE. If the transaction has changed an existing large object before, it will be aborted. The other nodes get that change
+// only at the end, so they would replay DROP ROLE while the role may still own the object or have privileges on it.
 func (k *walk) dropsRole() {
 	k.replaysLarge = k.replaysLarge || slices.ContainsFunc(k.loose, func(w *write) bool { return w.ofObjectItself() && w.row.origin != "" })
 }

@@ -6,82 +6,88 @@ import (
 )
 
 // word is a keyword in a mark: a row that mtm's SQL code inserts into the table mtm.said, so that the WAL shows which statement made which catalog
-// writes. A mark consists of keywords, a "|", and a digest of the session settings in which mtm's event triggers track the running DDL. Any client
-// can SET those, and the digest reveals if one has.
+// writes. A mark consists of keywords, a "|", and a digest of the session settings in which mtm's event triggers track the running DDL. A client
+// could hide DDL from replication by changing those, so an unexpected digest aborts the transaction.
 type word string
 
 const (
 	// wordEnter is logged in the WAL when one of mtm's SQL functions starts, with a digest of the session settings in which they track the running
 	// DDL. If that differs from the digest logged when the last one ended, a client has changed the settings, and its DDL is refused.
 	wordEnter word = "enter"
-	// wordReset is logged in the WAL when one of mtm's SQL functions starts that clears the session settings in which mtm tracks the running DDL. It
-	// tells the audit that a client's earlier change of those settings is harmless, if no statement is running.
+	// wordReset is logged in the WAL when one of mtm's SQL functions starts that clears the session settings in which mtm tracks the running DDL. If
+	// no statement is running, a client's earlier change of those settings then has no effect, and does not abort the transaction.
 	wordReset word = "reset"
-	// wordLeave is logged in the WAL when one of mtm's SQL functions ends, with a digest of the session settings in which they track the running DDL.
-	// The audit compares it with the digest at the next function's start, to detect that a client has changed the settings.
+	// wordLeave is logged in the WAL when one of mtm's SQL functions ends, with a digest of the session settings in which mtm tracks the running DDL.
+	// If the digest differs at the next function's start, a client has changed the settings, and its DDL is refused.
 	wordLeave word = "leave"
 
-	// wordCommand marks in the WAL the start of a statement whose catalog writes follow: one that the gateway runs, or one that fires event triggers.
+	// wordCommand marks in the WAL the start of a DDL statement, so that the catalog writes up to its end are not refused as direct DML on a catalog.
 	wordCommand word = "command"
-	// wordCode marks in the WAL the start of a statement that may call functions, which can behave differently when other nodes replay it.
+	// wordCode marks in the WAL the start of a statement that may call functions. Those may behave differently when other nodes replay it, so a
+	// change that fires no event trigger, as of a role, does not count as replicated by that replay.
 	wordCode word = "code"
-	// wordQuery is logged in the WAL at the start of a statement such as CREATE TABLE AS, for which the other nodes receive the resulting rows
-	// instead of running the query. It tells the audit that they will not repeat the side effects of functions that the query calls.
+	// wordQuery marks in the WAL the start of a statement such as CREATE TABLE AS, for which the other nodes receive the resulting rows instead of
+	// running the query. So changes of roles or owners by functions that the query calls do not count as replicated with the statement.
 	wordQuery word = "query"
-	// wordOwned marks in the WAL the start of a DROP OWNED statement.
+	// wordOwned marks in the WAL the start of a DROP OWNED statement, whose changes of large objects need not be sent, since the other nodes replay
+	// it.
 	wordOwned word = "owned"
-	// wordLarge marks in the WAL that the running statement is a command about large objects, which is replicated as rows and not replayed.
+	// wordLarge marks in the WAL that the running statement is one like ALTER LARGE OBJECT. The other nodes do not replay it, so the catalog rows
+	// that it has changed are collected and sent to them.
 	wordLarge word = "large"
 
 	// wordSent marks in the WAL the end of the innermost running statement, and that the other nodes replay it, so its catalog writes are replicated.
 	wordSent word = "sent"
-	// wordUnwatched marks in the WAL the end of the innermost running statement, which ran with event_triggers = off, unseen by mtm's event triggers.
+	// wordUnwatched marks in the WAL the end of the innermost running statement, which ran with event_triggers = off. Only its writes for objects
+	// that fire no event triggers anyway, such as roles, count as replicated.
 	wordUnwatched word = "unwatched"
 	// wordLocal marks in the WAL the end of the innermost running statement, which changed only objects local to this node, such as temporary tables.
 	wordLocal word = "local"
 
-	// wordRoles marks in the WAL that mtm has recorded the present roles, in order to detect by comparison how the following statement changes them.
+	// wordRoles marks in the WAL that mtm has saved a copy of the role catalogs. The following writes to them are replicated by comparing with that
+	// copy, and so do not abort the transaction.
 	wordRoles word = "roles"
 	// wordTold is logged in the WAL when mtm has compared the role catalogs with the copy that it saved before a statement, and sends the differences
-	// to the other nodes. The audit then accepts the writes to those catalogs in between as replicated.
+	// to the other nodes. The writes to those catalogs in between are thus replicated, and do not abort the transaction.
 	wordTold word = "told"
-	// wordReassigned is logged in the WAL when mtm sends the other nodes the changes of roles that a DO block has made, and the block has also run
-	// REASSIGN OWNED, which is sent too. The audit then accepts the block's changes of roles and of owners as replicated.
+	// wordReassigned is logged in the WAL when mtm sends the other nodes a DO block's changes of roles, together with a REASSIGN OWNED that it has
+	// run. Without this word, the block's changes of owners would abort the transaction as unreplicated.
 	wordReassigned word = "reassigned"
 
 	// wordSend marks in the WAL that the transaction has changes for the other nodes, so it must not commit on this node alone.
 	wordSend word = "send"
-	// wordNext, written as next:catalog, marks in the WAL that mtm's own code makes the next write to that catalog, so the audit accepts the write.
+	// wordNext, written as next:catalog, marks in the WAL that mtm's own code makes the next update of that catalog, which is therefore not refused
+	// as a client's direct UPDATE.
 	wordNext word = "next"
 	// wordRow, written as row:catalog:tid, marks in the WAL that the new catalog row at that TID concerns this node alone, and need not be
 	// replicated.
 	wordRow word = "row"
 )
 
-// span is a statement whose start the audit has seen in the transaction's WAL, and whose end it has not. mtm's SQL code logs both as marker rows, so
-// that the catalog writes between them can be attributed to the statement.
+// span is a DDL statement whose start marker has been read from the transaction's WAL, and whose end marker has not. The catalog writes between the
+// two belong to the statement, and count as replicated if the other nodes replay it.
 type span struct {
 	kind word
-	// from is the index at which this statement's writes begin in the list of catalog writes that are not explained yet (walk.loose).
+	// from is the index at which this statement's writes begin in walk.loose, the catalog writes not yet known to be replicated or harmless.
 	from int
 
-	// restorable is true while all statements nested in this one have changed only unreplicated objects, such as temporary tables. PostgreSQL may
-	// then revert the session settings in which mtm tracks DDL to their values at this statement's start, as in REFRESH CONCURRENTLY, and that is not
-	// taken for a client's tampering. started is true once those values are recorded in state.
+	// restorable is true while all statements nested in this one have changed only unreplicated objects, such as temporary tables. mtm's session
+	// settings may then return to their values at this statement's start without aborting the transaction: PostgreSQL itself reverts settings after
+	// the nested DDL of REFRESH CONCURRENTLY. started is true once those values are recorded in state.
 	restorable, started bool
-	// state is a digest of the session settings that mtm's event triggers use, as they were at the statement's start.
+	// state is a digest of mtm's session settings at the statement's start, to tell PostgreSQL's reverting them from a client's tampering.
 	state string
 }
 
-// walk is the state of the pass over a transaction's catalog writes, in WAL order, that attributes each write to a statement. It relies on the marker
-// rows (marks) that mtm's SQL code logs before and after each statement.
+// walk is the state of the pass over a transaction's catalog writes, in WAL order, that finds those which the other nodes would not repeat. It
+// attributes each write to a statement, by the marker rows that mtm's SQL code logs before and after each one.
 type walk struct {
 	spans []span
-	// loose has the catalog writes that are not yet attributed to a statement which the other nodes replay, or which changes only temporary objects.
-	// Those left at the end could make the nodes differ, and abort the transaction unless they are harmless, as those of ANALYZE are.
+	// loose has the catalog writes that are not yet known to lie within a statement which the other nodes replay, or which changes only temporary
+	// objects. Any left after the transaction's last WAL record abort it, unless they are harmless, as those of ANALYZE are.
 	loose []*write
 	// trusted counts the calls of mtm's own SQL functions that have logged their start in the WAL, but not yet their end. While it is 0, a change of
-	// the session settings in which those functions track the running DDL must be a client's.
+	// the session settings in which mtm tracks the running DDL must be a client's, and gets the DDL refused.
 	trusted int
 	// state is a digest of the session settings in which mtm's SQL functions track the running DDL, as those functions last left them. A later
 	// difference shows that a client has changed one, which could hide DDL from replication.
@@ -91,19 +97,19 @@ type walk struct {
 	changed string
 
 	rolesNoted bool
-	// rolesFrom is the length that loose had when mtm saved a copy of the role catalogs before a statement. Writes to those catalogs from this index
-	// on are replicated by comparing the catalogs with that copy afterwards.
+	// rolesFrom is the index in loose, the catalog writes not yet known to be replicated, at which mtm saved a copy of the role catalogs. Later
+	// writes to those catalogs are replicated by comparing them with that copy.
 	rolesFrom int
-	// withRoles has the transaction's writes to pg_authid and related catalogs that mtm replicates by comparing the roles before and after a
-	// statement. They are kept to check that none was a direct UPDATE, whose effect the comparison may miss.
+	// withRoles has the writes to pg_authid and related catalogs that mtm replicates by comparing the roles before and after a statement. A direct
+	// UPDATE among them aborts the transaction, since it may change columns that are not compared.
 	withRoles []*write
 
-	// next names a catalog that mtm's own SQL code is about to update, as it has logged in the WAL (mtm.allow_writes), or is empty. If the next
-	// catalog write is such an update, it is accepted although it is outside any DDL statement.
+	// next names a catalog that mtm's own SQL code is about to update (mtm.allow_writes), or is empty. That one update does not abort the
+	// transaction, as a client's direct UPDATE of the catalog would.
 	next       string
 	rows       map[place]*row
 	sends      bool
-	statistics bool // the transaction has written pg_statistic
+	statistics bool // the transaction has written pg_statistic, which is evidence that ANALYZE, and not a direct UPDATE, changed pg_class
 	// broken is true if the rows that mtm's SQL code logs at the start and end of each DDL statement have an unknown keyword, or do not pair up.
 	// Catalog writes then cannot be attributed to statements, so the transaction is aborted.
 	broken bool
@@ -154,7 +160,7 @@ func (k *walk) enter(w word, state string) {
 	idle := len(k.spans) == 0 && !k.rolesNoted
 	switch {
 	case k.trusted > 0, state == k.state, k.changed != "":
-	case idle && (state == "" || w == wordReset): // RESET ALL between statements is harmless: mtm needs none of its settings there
+	case idle && (state == "" || w == wordReset): // between statements, a client's RESET ALL cannot hide DDL from replication, so allow it
 	case len(k.spans) > 0 && k.innermost().restorable && k.innermost().started && k.innermost().state == state:
 	default:
 		k.changed = firstDifference(k.state, state)
@@ -172,7 +178,8 @@ func (k *walk) leave(state string) {
 
 func (k *walk) innermost() *span { return &k.spans[len(k.spans)-1] }
 
-// firstDifference names a session setting whose value differs between a and b. Each is a blank-separated list of name=digest for mtm's settings.
+// firstDifference names one of mtm's internal session settings that a client has changed, for the error message. a and b are blank-separated lists of
+// name=digest, from before and after the change.
 func firstDifference(a, b string) string {
 	before, after := strings.Fields(a), strings.Fields(b)
 	for _, entry := range slices.Concat(after, before) {
@@ -184,8 +191,8 @@ func firstDifference(a, b string) string {
 	return "a setting of mtm"
 }
 
-// endSpan handles the row that mtm logs at the end of the innermost running DDL statement. It accepts the statement's catalog writes that the other
-// nodes repeat or do not need, by removing them from k.loose. The rest stay there, and may be accepted with an enclosing statement.
+// endSpan handles the marker for the end of the innermost running DDL statement. It removes the statement's catalog writes that the other nodes
+// repeat or do not need from k.loose. The rest may abort the transaction, unless an enclosing statement replicates them.
 func (k *walk) endSpan(end word) {
 	if len(k.spans) == 0 {
 		k.broken = true
@@ -197,8 +204,8 @@ func (k *walk) endSpan(end word) {
 		k.spans[i].restorable = k.spans[i].restorable && end == wordLocal
 	}
 	if s.kind == wordOwned && slices.ContainsFunc(k.loose[:min(s.from, len(k.loose))], (*write).ofObjectItself) {
-		// DROP OWNED follows a change of a large object, which reaches the other nodes only at the end of the transaction. They would replay DROP
-		// OWNED while the object has its old owner and privileges, so flag the transaction to be aborted.
+		// The transaction has changed a large object before this DROP OWNED. The other nodes get that change last, and so would replay DROP OWNED
+		// while the object has its old owner and privileges. The flag makes Auditor.Check abort the transaction.
 		k.replaysLarge = true
 	}
 	k.account(s.from, func(w *write) bool {
@@ -216,9 +223,9 @@ func (k *walk) endSpan(end word) {
 	})
 }
 
-// covers reports whether the catalog write w is safe, because it is an expected part of the statement during which it was made. end says whether that
-// statement is replayed on the other nodes, ran without event triggers, or changed only temporary objects. In the last two cases, a write of another
-// kind comes from a function that the statement called, and would not be replicated.
+// covers reports whether the catalog write w is replicated with the statement that made it, or needs no replication. end says whether the statement
+// is replayed on the other nodes, ran without event triggers, or changed only temporary objects. In the last two cases, only writes typical of such a
+// statement pass; others come from a function that it called.
 func covers(end word, w *write) bool {
 	switch end {
 	case wordSent:
@@ -249,8 +256,8 @@ func (k *walk) endRoles(reassigned bool) {
 	})
 }
 
-// account accepts catalog writes as replicated or harmless: it removes those for which covered returns true from k.loose, the writes still in
-// question, from index from on. It adjusts the indexes into that list that k holds, so that they stay with their writes.
+// account removes the catalog writes for which covered returns true from k.loose, from index from on. They are replicated or harmless, whereas those
+// that remain may abort the transaction. It adjusts the indexes into that list that k holds, so that they stay with their writes.
 func (k *walk) account(from int, covered func(*write) bool) {
 	move := func(position *int, was, is int) {
 		if *position == was {

@@ -36,7 +36,8 @@ func (c catalog) ofRoles() bool {
 
 func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
 
-// eventless reports whether c is written by statements that fire no event triggers. No temporary object has a row in such a catalog.
+// eventless reports whether c is written by statements that fire no event triggers, such as CREATE ROLE. No temporary object has a row in such a
+// catalog, so DDL on temporary objects never excuses an unreplicated write to it.
 func (c catalog) eventless() bool {
 	return c.ofRoles() || c.ofLargeObjects() || c.in(pgEventTrigger, "pg_parameter_acl")
 }
@@ -55,8 +56,8 @@ type row struct {
 	born    int    // the position of the insert in the transaction's log, if the transaction inserted the row
 	now     string // the TID of the row's latest version; "" if the row is deleted
 	deleted bool
-	// shared is true if one of the catalog row's writes was accepted as part of a DDL statement, or was made by mtm's own code. The row may then
-	// exist on the other nodes too.
+	// shared is true if a DDL statement or mtm's own code has written the catalog row. The row may then exist on the other nodes too, so deleting it
+	// again without replication is not harmless.
 	shared bool
 	local  bool // the catalog row need not exist on the other nodes, for example because it describes a temporary table
 }
@@ -72,14 +73,15 @@ type write struct {
 	op       wal.CatalogOp
 	row      *row
 	file     wal.File
-	newFile  bool // the write comes with a new data file of a logged or unlogged relation
-	// hidden is true if the catalog write was made by a function that a DDL statement called, and not by the statement itself. The other nodes might
-	// not call the function when they replay the statement, or it might behave differently there.
+	newFile  bool // a new data file came with the write, as in TRUNCATE, whose update of pg_class needs no replication
+	// hidden is true if the catalog write was made by a function that a DDL statement called. Replaying the statement on the other nodes might not
+	// repeat the write, so it aborts the transaction unless it is replicated in another way.
 	hidden bool
 
-	// pages is set for pg_largeobject, where one write value stands for a run of consecutive row changes. It has their counts and block ranges.
+	// pages is set for pg_largeobject, whose consecutive row changes are merged into one entry. It has their block ranges, to find the rows to send
+	// to the other nodes, and their counts, to check that none is missed.
 	pages          *wal.Pages
-	belongsToLarge bool // the row belongs to a large object, as its comment or dependency does
+	belongsToLarge bool // the row is a large object's comment or dependency, and so is replicated together with that object
 	// sent is true if a command such as ALTER LARGE OBJECT made the catalog write. The other nodes receive the changed row, and do not replay the
 	// command.
 	sent bool
@@ -88,26 +90,27 @@ type write struct {
 func (w *write) inserts() bool { return w.op == wal.Inserted }
 func (w *write) updates() bool { return w.op == wal.Updated }
 
-// makesTable reports whether w is the first catalog write in the creation of a table that is not temporary.
+// makesTable reports whether the catalog write w creates a table that is not temporary, and so must be replicated. PostgreSQL logs the creation of
+// such a table's data file, and then inserts its row type into pg_type.
 func (w *write) makesTable() bool { return w.newFile && w.catalog == pgType }
 
-// changesOwner reports whether w may be part of a REASSIGN OWNED.
+// changesOwner reports whether the catalog write w may be part of a REASSIGN OWNED, which fires no event trigger and so could go unreplicated.
 func (w *write) changesOwner() bool { return w.catalog.in(pgShdepend, pgNamespace) && w.updates() }
 
-// follow goes through a transaction's catalog writes in WAL order, and attributes them to the statements that mtm's marker rows delimit. It also
-// counts the writes to catalogs that must be equal on all nodes.
+// follow goes through a transaction's catalog writes in WAL order, to find those outside replicated DDL, whose start and end mtm marks in the WAL.
+// writes counts the writes to catalogs that must be equal on all nodes; if it is 0, there is nothing to check.
 func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, writes int) {
 	k = &walk{rows: map[place]*row{}}
 	var last *write
-	// created is true if the WAL has shown the creation of a data file since the last catalog write. The next catalog write is taken to belong to the
-	// new file, as the update of pg_class in a TRUNCATE does.
+	// created is true if the WAL has shown the creation of a data file since the last catalog write. If the next write updates pg_class, it is taken
+	// to only assign that file, as in TRUNCATE, and needs no replication.
 	created := false
 	for i, e := range log {
 		switch rel := files[e.File]; {
 		case e.Op == wal.Marked && rel.marks:
 			k.mark(e.Mark)
 		case e.Op == wal.CreatedInit && last != nil && last.position == i-1 && last.updates() && !last.newFile:
-			last.newFile = true // an unlogged index or sequence gets its new file after the catalog update
+			last.newFile = true // the update only assigns a new file, and needs no replication; an unlogged index or sequence logs the file afterwards
 		case e.Op == wal.Created, e.Op == wal.CreatedInit:
 			created = true
 		case rel.name == "pg_statistic":

@@ -27,8 +27,7 @@ const (
 // part is the JSON argument for one call of the SQL function mtm.send_large_objects. It tells the function which of the transaction's new rows of
 // large objects to read, and to emit as logical messages for the other nodes.
 type part struct {
-	// Say is a complete message for the other nodes, such as a list of removed large objects. mtm.send_large_objects emits it as it is, whereas for
-	// the other fields it must first read the rows that they point to.
+	// Say is a complete message for the other nodes, such as a list of removed large objects, which mtm.send_large_objects emits as it is.
 	Say *payload.LargeObjects `json:"say,omitempty"`
 	// Created and Changed have the TIDs, in pg_largeobject_metadata, of the large objects that the transaction has created and altered.
 	Created []string `json:"created,omitempty"`
@@ -46,8 +45,8 @@ type step func(context.Context, *pgconn.PgConn) (part, error)
 // Sender replicates one transaction's changes of large objects, which logical decoding omits. It produces the arguments for a series of calls of
 // mtm.send_large_objects, each of which emits some of the changes as logical messages. The transaction stays open and idle between the calls.
 type Sender struct {
-	// writes is how many writes to large objects the WAL showed for the transaction when the Sender was created. The first logical message that is
-	// emitted carries the count, so that capture can detect at commit that more were made since.
+	// writes is how many writes to large objects the WAL showed for the transaction when the Sender was created. The first logical message carries
+	// the count. If the WAL has more at commit, those would not be replicated, and the transaction is aborted.
 	writes int64
 	steps  []step
 	// reads is how many of the next calls of Next need a database session, to look up the keys of rows that the transaction has removed. Removals

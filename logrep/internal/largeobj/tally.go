@@ -8,8 +8,8 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// framePages bounds the large-object pages in one frame of the data that is sent to other nodes. The logical messages that carry the pages out of
-// PostgreSQL are far larger, because PostgreSQL's cost for each message grows with the size of the transaction.
+// framePages bounds how many large-object pages go into one record of the data that is sent to other nodes. The pages leave PostgreSQL in far larger
+// logical messages, since each message is costly in a large transaction, and are split up here.
 const framePages = 128
 
 // Tally counts the changes of large objects in one transaction's logical messages, for comparison with the WAL. The zero value is ready to use.
@@ -18,7 +18,8 @@ type Tally struct {
 	// nodes. If the WAL has more at commit, a change would not be replicated.
 	writes  int64
 	objects int // the number of large objects that the messages create, change or remove
-	// pages is how many rows of pg_largeobject the other nodes are told to insert, minus those that they are told to delete.
+	// pages is the net number of rows that the messages add to pg_largeobject on the other nodes. It must match the WAL, or the transaction is
+	// aborted.
 	pages int64
 }
 

@@ -15,8 +15,9 @@ type Holder struct {
 	Worked  time.Duration // how long the blocking transaction has been open, not counting its current wait for a lock
 	Busy    time.Duration // how long the session's statement has been running, or 0 if none is
 
-	Waits bool // the session waits for a lock itself
-	// TableLock is true if the blocked session wants a table that the blocking session holds or awaits in a lock mode that DML does not take.
+	Waits bool // the blocking session waits for a lock itself, so waiting for it is unlikely to help
+	// TableLock is true if the blocked session wants a table that the blocking session holds or awaits in a lock mode that DML does not take. Such a
+	// blocker, typically DDL, is favored when mtm decides which of the two to abort.
 	TableLock bool
 	Advisory  bool // the blocked session waits for an advisory lock
 }
@@ -40,8 +41,8 @@ func (s Session) Runs(ctx context.Context, pid, xid uint32) (bool, error) {
 	return len(rows) > 0, err
 }
 
-// Working reports whether the blocker of w is active, and so may finish by itself. If young is false, the blocker must also be rewriting a table
-// or building an index.
+// Working reports whether the blocker of w is active, and so may finish by itself and need not be aborted. young means that the wait began recently.
+// After a longer wait, the blocker must also be rewriting a table or building an index.
 func (s Session) Working(ctx context.Context, w Wait, young bool) (bool, error) {
 	rows, err := s.ask(ctx, askWorking, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID), strconv.FormatBool(young))
 	return err == nil && len(rows) == 1, err

@@ -16,13 +16,14 @@ type question struct {
 	try       []string // harmless parameters, with which Prepare runs the statement once
 }
 
-// Questions is a set of statements that a Session prepares. The Session can run the other statements too, but they are planned each time.
+// Questions is a set of SQL statements about lock waits that a Session prepares in advance. Any statement outside the set is planned at each use.
 type Questions []*question
 
 var (
 	// Conflicts has the statements that find out who blocks a session and what the blocker is doing, and that cancel or terminate the blocker.
 	Conflicts = Questions{askBlockers, askHolder, askWorking, askRuns, askCancel, askTerminate}
-	// Standings has the statements that find out whether sessions block others or are blocked themselves, and that cancel a session's statement.
+	// Standings has the SQL statements for monitoring remote transactions that are applied before their commit: one finds out whether their sessions
+	// block others or are blocked, and one cancels a session's statement.
 	Standings = Questions{askStanding, askCancel}
 )
 

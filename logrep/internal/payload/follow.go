@@ -9,7 +9,8 @@ const followFrom = 1 << 20
 // following is a Writer's state for sending a large transaction to the other nodes while it still runs. The Writer reports each growth of the
 // transaction's spill file to an mtm.Follower, which does the sending.
 type following struct {
-	// begin starts sending the growing spill file to the other nodes. It is nil once it was called, or if the file is not to be sent early.
+	// begin starts sending the file with the transaction's changes to the other nodes before the commit. It is nil once called, or if that is not
+	// wanted.
 	begin func(spill string) mtm.Follower
 	// rolledBack has the subtransactions that were rolled back before this large transaction began to be sent to the other nodes, ahead of its
 	// commit. The sender is told of them when it starts, so that those nodes skip their changes.

@@ -19,8 +19,8 @@ func (f Frame) hasPrefix(prefix string) bool {
 	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(prefix+"\x00"))
 }
 
-// onlyLocksRows reports whether f holds a record of what the transaction locked or read (mtm.Footprint) that has nothing but row locks, such as those
-// that foreign keys take: no table locks, advisory locks or reads.
+// onlyLocksRows reports whether f holds a record of what the transaction locked or read (mtm.Footprint) that has nothing but row locks, as from
+// foreign keys. Only such a record allows merging the transaction with others (Joinable).
 func (f Frame) onlyLocksRows() bool {
 	// The content starts after the prefix, its terminating zero byte, and the 4-byte length.
 	const content = logicalHeader + len(mtm.FootprintPrefix) + 1 + 4
@@ -31,7 +31,8 @@ func (f Frame) onlyLocksRows() bool {
 	return err == nil && len(locks.Advisory) == 0 && len(locks.Tables) == 0 && locks.Access == nil
 }
 
-// ParseFootprint parses the content of a message with the prefix mtm.FootprintPrefix, and validates its advisory and table locks.
+// ParseFootprint parses the JSON record of what a transaction locked or read without changing it. It rejects advisory and table locks with an invalid
+// mode or kind of key.
 func ParseFootprint(content []byte) (mtm.Footprint, error) {
 	var f mtm.Footprint
 	if err := json.Unmarshal(content, &f); err != nil {

@@ -25,7 +25,8 @@ const (
 	PrefixPages   = "mtm.pages"
 )
 
-// LargeObjects is the part of a KindObjects frame that Go code reads. mtm.apply_large_objects reads the rest (sql/schema/largeobjects.sql).
+// LargeObjects is the JSON record that tells the other nodes of created, changed and removed large objects. It has only the fields that Go code
+// needs, as for counting the changes. mtm.apply_large_objects reads the rest (sql/schema/largeobjects.sql).
 type LargeObjects struct {
 	// Writes is how many writes to large objects the WAL had for the transaction when its changes were collected for sending, so that any later write
 	// can be detected. Only the transaction's first message about large objects has it.

@@ -14,7 +14,8 @@ const (
 	// PrefixDDLEnd is the prefix of the logical message that ends a DDL statement, after the rows that it has changed. One statement may have two,
 	// from mtm's event trigger and from the gateway. The content says what kind of objects were changed, for example only temporary ones.
 	PrefixDDLEnd = "mtm.ddlend"
-	// PrefixDDLBefore and PrefixDDLRun enclose the changes that event triggers make before the DDL statement itself has changed anything.
+	// PrefixDDLBefore and PrefixDDLRun are the prefixes of the logical messages that enclose the row changes which event triggers make before a DDL
+	// statement has changed anything. The other nodes apply those changes before they replay the statement.
 	PrefixDDLBefore, PrefixDDLRun = "mtm.ddlbefore", "mtm.ddlrun"
 
 	// PrefixRows, PrefixMissing and PrefixBounds are the prefixes of logical messages with values that a DDL statement computed on the client's node,
@@ -26,7 +27,7 @@ const (
 	// the message that ends the statement, and the other nodes compare it with the effects of their replay.
 	PrefixReport = "mtm.report"
 
-	// PrefixSetval reports that a client called setval(). See setvalMessage.
+	// PrefixSetval is the prefix of the logical message that makes the other nodes move their copy of a sequence after a client's setval().
 	PrefixSetval = "mtm.setval"
 
 	// PrefixBlock is the prefix of the logical message by which a node tells the others that it has reserved a range of a sequence's values for its

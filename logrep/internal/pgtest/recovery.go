@@ -45,7 +45,8 @@ func (s *RecoverSink) Conflict(mtm.GID, uint64, uint32, func() error) bool {
 	return s.handled
 }
 
-// Reach waits until recovery has reached position at, and fails the test if it goes further or takes over a minute.
+// Reach waits until the node under test has applied the commits that it missed, up to position at in their sequence. It fails the test if the node
+// goes further or takes over a minute.
 func (s *RecoverSink) Reach(at uint64) {
 	s.t.Helper()
 	deadline := time.After(60 * time.Second)

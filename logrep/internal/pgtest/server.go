@@ -42,7 +42,7 @@ const ownSchema = "CREATE SCHEMA mtm; GRANT USAGE ON SCHEMA mtm TO PUBLIC; " +
 	"CREATE TABLE mtm.recovered (id bool PRIMARY KEY DEFAULT true, at bigint NOT NULL); " +
 	"CREATE FUNCTION mtm.say(prefix text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO mtm.said (prefix, content) VALUES ($1, $2)'"
 
-// Say returns a statement that emits a logical message with TestToken, as the gateway would.
+// Say returns a statement that emits a logical message as the gateway would: with a token (TestToken) that tells it from a client's forgery.
 func Say(prefix, content string) string {
 	return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + mtm.QuoteLiteral(TestToken+" "+content) + ")"
 }

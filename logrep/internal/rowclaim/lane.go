@@ -161,8 +161,8 @@ func (l *lane) read(ctx context.Context, q question) (a answer, role string) {
 	return a, string(row[3])
 }
 
-// keepRunner creates a permanent runner for role, which is the routine that runs queries with that role's rights. Otherwise each query would
-// have to create its own.
+// keepRunner creates, in this node's database, the SECURITY DEFINER procedure through which the keys of locked rows are read with role's rights.
+// Otherwise each read would have to create one, and lose it in its rollback.
 func (l *lane) keepRunner(ctx context.Context, role string) {
 	if role == "" || role == "0" || l.runners[role] {
 		return

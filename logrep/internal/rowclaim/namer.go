@@ -16,7 +16,8 @@ import (
 // longer is repeated in a separate session, and so are later ones for the same table, until it is fast again.
 const quickLimit = 250 * time.Millisecond
 
-// maxSlow bounds how many tables are remembered as slow to query for the keys of locked rows. At the limit, all of them are forgotten.
+// maxSlow bounds how many tables are remembered as slow to query for the keys of locked rows, and so are queried in a separate session. At the limit,
+// all of them are forgotten.
 const maxSlow = 1000
 
 // Namer finds the keys of locked rows. It is safe for concurrent use.
@@ -31,7 +32,7 @@ type Namer struct {
 	slowFiles map[wal.File]bool
 }
 
-// NewNamer returns a Namer, which serves requests only while Run is running.
+// NewNamer returns a Namer, which translates the TIDs of locked rows to key hashes that are valid on all nodes. It works only while Run is running.
 func NewNamer(cfg postgres.Config) *Namer {
 	return &Namer{quick: newLane(cfg, quickLimit), slow: newLane(cfg, queryLimit), slowFiles: map[wal.File]bool{}}
 }

@@ -25,8 +25,8 @@ const (
 	// While the Occupier holds local locks that stand in for other nodes' row locks, it polls for sessions that wait for them, and then releases them
 	// briefly. It polls first after firstLook, and backs off to intervals of lastLook.
 	firstLook, lastLook = 2 * time.Millisecond, 20 * time.Millisecond
-	// releasePause is how long the local locks that stand in for other nodes' row locks are released, so that a session that waits for one can take
-	// it.
+	// releasePause is how long the local locks that stand in for other nodes' row locks are released, so that a waiting session can proceed. They are
+	// only a hint for SKIP LOCKED and NOWAIT, so consistency does not depend on them.
 	releasePause = time.Millisecond
 )
 
@@ -88,7 +88,8 @@ func (o *Occupier) change(do func()) {
 	await.Signal(o.changed)
 }
 
-// Run locks and releases the rows that Occupy requests, and checks for waiters, until ctx ends.
+// Run keeps rows locked locally that other nodes have locked, as Occupy requests for SKIP LOCKED and NOWAIT, until ctx ends. It releases them briefly
+// whenever a session waits for one.
 func (o *Occupier) Run(ctx context.Context) {
 	defer o.drop()
 	timer := time.NewTimer(idleLimit)
@@ -100,8 +101,8 @@ func (o *Occupier) Run(ctx context.Context) {
 			return
 		case <-o.changed:
 			if o.follow(ctx); occupied && o.locked != nil {
-				// Do not reset the timer for the next poll for sessions that wait for the locked rows. A steady flow of requests would otherwise
-				// postpone it forever.
+				// The timer triggers the check whether the locks held here for other nodes block a local session, and must be released. Do not reset
+				// it, or a steady flow of Occupy calls would postpone that check forever.
 				continue
 			}
 			looks = 0
@@ -125,7 +126,8 @@ func (o *Occupier) drop() {
 	o.locked = nil
 }
 
-// follow brings the session's locks in line with the active requests: it locks their rows and no others, and then wakes the new callers.
+// follow makes the session lock exactly the rows that running SKIP LOCKED and NOWAIT statements must find locked, because other nodes hold them. It
+// then wakes the callers of Occupy that wait for those locks.
 func (o *Occupier) follow(ctx context.Context) {
 	wanted, fresh := o.wanted()
 	if !maps.Equal(wanted, o.locked) {
@@ -140,8 +142,8 @@ func (o *Occupier) follow(ctx context.Context) {
 	}
 }
 
-// wanted returns the rows that must be locked locally, for all calls of Occupy that have not been released, or nil if there are none. fresh has the
-// calls that are new since last time: they block until their rows are locked, and the caller must wake them.
+// wanted returns the rows that other nodes hold and that running SKIP LOCKED and NOWAIT statements must find locked here, or nil if there are none.
+// fresh has the requests that are new since last time, which the caller must wake once their rows are locked.
 func (o *Occupier) wanted() (rows map[mtm.LockedRow]bool, fresh []*occupation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -184,8 +186,8 @@ func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 	}
 }
 
-// releaseForWaiters briefly releases the local locks that stand in for other nodes' row locks, if a session waits for one. They are meant only for
-// SKIP LOCKED and NOWAIT, and must not block an apply worker or an ordinary statement.
+// releaseForWaiters briefly releases the locks that the Occupier's session holds in place of other nodes' row locks, if a session waits for one. They
+// are only a best-effort hint for SKIP LOCKED and NOWAIT, and must not block an apply worker or an ordinary statement.
 func (o *Occupier) releaseForWaiters(ctx context.Context) {
 	results, err := o.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams(waitersSQL, nil, nil, nil, nil) })
 	if err == nil && len(results[0].Rows) == 0 && o.session.conn.TxStatus() == 'T' {

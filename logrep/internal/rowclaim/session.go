@@ -16,8 +16,8 @@ import (
 const (
 	// queryLimit bounds a query that reads or locks rows of a user's table. Even planning it may run a function of the table's owner.
 	queryLimit = 3 * time.Second
-	// lockLimit bounds how long a query for a client's locked rows waits for its table lock. The client's transaction has locked the table already,
-	// so the query can be blocked only by a stronger request, such as DDL's, that is queued behind that transaction. Waiting is futile.
+	// lockLimit is the lock_timeout of mtm's own queries on a table in which a client is locking rows, as to read their keys. Only a stronger
+	// request, such as DDL's, that is queued behind the client's transaction can block them, so they fail instead of waiting in vain.
 	lockLimit = 10 * time.Millisecond
 	// idleLimit is how long a session stays open without use.
 	idleLimit = 30 * time.Second

@@ -196,8 +196,8 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	return found, nil
 }
 
-// end rolls back the transaction in which the keys of locked rows were read. Each read needs a routine that runs it with the rights of the table's
-// owner, and one that a read creates is lost in the rollback. So end then creates a permanent one for each table that was read for the first time.
+// end rolls back the transaction in which the keys of locked rows were read. To drop superuser rights, a read uses a SECURITY DEFINER procedure of
+// the table's owner, and creates it if it is missing. The rollback undoes that, so end then creates the procedure permanently.
 func (f *Finder) end(ctx context.Context) error {
 	if f.conn.IsClosed() {
 		f.Close()

@@ -32,9 +32,8 @@ const (
 type Finder struct {
 	cfg  postgres.Config
 	conn *pgconn.PgConn
-	// runners has the OIDs of the tables in which keys of locked rows were read. A read may run the table owner's code, so it goes through a routine
-	// with only that role's rights. The value is true once the Finder has tried to create that routine permanently, which saves creating it for each
-	// query.
+	// runners has the OIDs of the tables in which keys of locked rows were read. Planning a read may call the table owner's functions, so it goes
+	// through a SECURITY DEFINER procedure of that role. The value is true after an attempt to create that procedure once for all later reads.
 	runners map[uint32]bool
 }
 
@@ -70,7 +69,8 @@ func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, dd
 	if err != nil {
 		return err
 	}
-	// Other transactions may update a row that is locked FOR KEY SHARE. The WAL up to flushed has the version that the snapshot sees.
+	// Other transactions may update a row that is locked FOR KEY SHARE, which changes its TID. Read the WAL up to flushed, to learn the TID at which
+	// the query for the row's key will see it.
 	if slices.ContainsFunc(locks, hasKeyShare) {
 		if err := log.CatchUp(ctx, flushed); err != nil {
 			return err

@@ -37,7 +37,8 @@ func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, err
 	return postgres.ParseLSN(rows[0][0])
 }
 
-// DropSlot drops the node's slot under both of its names, and terminates any process that reads it. A slot that does not exist is no error.
+// DropSlot drops the node's slot, and terminates any process that reads it. A replacement slot has a second name, so it tries both. A slot that does
+// not exist is no error.
 func DropSlot(ctx context.Context, cfg postgres.Config) error {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
@@ -53,7 +54,8 @@ func DropSlot(ctx context.Context, cfg postgres.Config) error {
 	return nil
 }
 
-// Names returns the two names between which a node's slot alternates when it is replaced. See Capture.Renew.
+// Names returns the two names between which a node's slot alternates. A slot that lags far behind or is unreadable gets replaced (Capture.Renew), and
+// the new one is created while the old one still exists.
 func Names(slot string) []string { return []string{slot, slot + "_2"} }
 
 func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
@@ -91,8 +93,8 @@ func Live(ctx context.Context, conn *pgconn.PgConn, slot string) ([][][]byte, er
 		"AND s.wal_status <> 'lost'", names[0], names[1])
 }
 
-// Ensure creates the slot if it is missing or PostgreSQL has invalidated it. It is called at the daemon's start, before the daemon prepares
-// anything. It fails if a transaction is already prepared. Capture.Renew then creates the slot after that transaction has ended.
+// Ensure creates the slot at the daemon's start, if it is missing or PostgreSQL has invalidated it. It fails if a transaction is prepared, since the
+// creation would wait for that. The daemon then runs without committing, until Capture.Renew can create the slot.
 func Ensure(ctx context.Context, conn *pgconn.PgConn, slot string) (made bool, err error) {
 	if rows, err := Live(ctx, conn, slot); err != nil || len(rows) > 0 {
 		return false, err

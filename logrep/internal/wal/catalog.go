@@ -12,10 +12,11 @@ const (
 	Deleted
 	Created     // the transaction created a data file for a logged relation
 	CreatedInit // the transaction created the init fork of an unlogged relation
-	// Marked means that the transaction inserted what looks like one of mtm's marker rows, which show where DDL statements begin and end. The caller
-	// must check that the entry's File is the table mtm.said.
+	// Marked means that the transaction inserted what looks like mtm's marker row for the start or end of a DDL statement, by which catalog writes
+	// are told from direct DML. The caller must check that the entry's File is the table mtm.said.
 	Marked
-	Paged // the entry sums up writes to pg_largeobject
+	// Paged stands for a run of writes to pg_largeobject, reduced to their counts and block ranges, by which the rows to replicate are found.
+	Paged
 )
 
 // CatalogEntry is one event that the WAL shows for a transaction: a write to a catalog, the creation of a data file, or one of the marker rows with
@@ -28,7 +29,7 @@ type CatalogEntry struct {
 	Mark string
 	// Pages has the counts and block ranges of a run of writes to pg_largeobject. It is set only if Op is Paged.
 	Pages *Pages
-	xid   uint32 // the transaction or subtransaction that made the entry
+	xid   uint32 // the (sub)transaction that wrote the WAL record, so that the event can be dropped after a rollback to a savepoint
 }
 
 // XID returns the ID of the transaction or subtransaction that made the catalog write, or other event in the WAL, that e describes.
@@ -117,9 +118,9 @@ const (
 	maxOwnerless  = 64
 )
 
-// created handles the WAL record that creates a data file. A subtransaction that already has its locks, as in a second TRUNCATE, has no ID yet when
-// it writes this record. It gets one with the update of pg_class that follows, so the file is attributed to the next subtransaction that begins with
-// a catalog update.
+// created records the creation of a data file, which shows that the following update of pg_class needs no replication. A subtransaction that already
+// has its locks, as in a second TRUNCATE, has no ID until that update. The file is then attributed to the next subtransaction that begins with a
+// catalog update.
 func (k *tracker) created(r *record, c *cursor) {
 	e := CatalogEntry{Op: Created, File: c.file(), xid: r.xid}
 	if c.u32() == initFork {
@@ -145,9 +146,9 @@ const (
 	longTextHead = 3 + 4
 )
 
-// marked checks whether an insert record has a row by which mtm's SQL code logs the start or end of a statement, or a dropped or renamed object. It
-// adds the row to t's catalog entries or to t's renames and drops. It goes by the row's bytes alone, so users of those lists must check that the
-// table is mtm.said, which clients cannot write.
+// marked collects from an insert record the rows that mtm's SQL code logs for the checks before t commits: the start or end of a statement, to tell
+// DDL from direct catalog writes, or a dropped or renamed object, to find concurrent users of its name. It goes by the row's bytes alone, so those
+// checks must verify that the table is mtm.said, which clients cannot write.
 func (k *tracker) marked(t *Transaction, r *record) {
 	if len(r.blockData) <= contentAt {
 		return

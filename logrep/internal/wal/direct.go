@@ -22,9 +22,8 @@ const (
 	maxUnsent     = 64
 )
 
-// vouched checks whether r is the row or message by which mtm identifies a transaction that it commits without PREPARE, and flags the transaction as
-// not bypassing mtm. Such a transaction is either a client's that PostgreSQL cannot prepare, as after NOTIFY, or one in which mtm applies missed
-// commits or repairs data.
+// vouched checks whether r is the row or message that mtm writes into a transaction which it commits without PREPARE, as after NOTIFY or in recovery.
+// It flags the transaction, so that its changes of large objects are not reported to the operator as having bypassed replication.
 func (k *tracker) vouched(r *record) {
 	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(recoveredPrefix))
 	if t := k.owner(r); t != nil && (row || r.holdsOpen()) {

@@ -30,8 +30,8 @@ const (
 	// maxUpdates is how many updates of a transaction are remembered, to trace a lock on its own new row version back to the original version. Only
 	// that one is visible to the session that reads the locked row's key for the other nodes.
 	maxUpdates = 100_000
-	// maxInserts is how many inserts of a transaction are remembered, so that its locks on its own new rows can be ignored. For a forgotten insert,
-	// the locked row's key is looked up in another session, which harmlessly finds no row.
+	// maxInserts is how many inserts of a transaction are remembered, so that its locks on its own new rows are not sent to the other nodes.
+	// Forgetting an insert only costs a lookup of the row's key, in a session that cannot see the row.
 	maxInserts = 1000
 )
 
@@ -44,8 +44,8 @@ const (
 	markDeleted
 )
 
-// mark records that a subtransaction has locked, updated or deleted a row version. An update or delete is recorded only on a version that its
-// transaction has locked.
+// mark records that a subtransaction has locked a row version, which the other nodes must then lock too. It may also record a later update or delete
+// of a locked version, which can make replicating the lock unnecessary.
 type mark struct {
 	owner  *Transaction
 	xid    uint32
@@ -69,7 +69,8 @@ type heldLocks struct {
 	table *lockTable
 	pages map[page]struct{}
 	marks int
-	// unlisted has the data files in which the transaction has row locks that were not recorded one by one, because it has more than MaxRowLocks.
+	// unlisted has the data files in which the transaction has locked rows beyond the first MaxRowLocks. The other nodes lock those tables as a
+	// whole.
 	unlisted map[File]struct{}
 	written  []version
 	// updatesTruncated is true if the transaction has written too many rows (maxUpdates) to remember them all. A lock on one of its own row versions
@@ -211,8 +212,8 @@ func (l *lockTable) changed(p page, change mark) {
 	}
 }
 
-// keep replaces the list of row locks, updates and deletes on heap page p by left, which is what remains after the caller has removed some of
-// transaction t's. It lowers t's count of them accordingly.
+// keep stores left as the row locks to replicate for heap page p, after the caller has removed some of transaction t's. It lowers t's count of locks,
+// which MaxRowLocks limits.
 func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	t.locks.marks -= len(l.marks[p]) - len(left)
 	if len(left) == 0 && (p != l.vacant || t != l.vacatedBy) {
@@ -222,7 +223,8 @@ func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	l.marks[p] = left
 }
 
-// forgetVacant removes the map entries of the heap page that most recently lost its last row lock, unless rows on it have been locked again.
+// forgetVacant frees the bookkeeping for the heap page that most recently lost its last row lock, unless it has locks again. That is deferred because
+// a bulk update adds and drops a lock for each row of a page.
 func (l *lockTable) forgetVacant() {
 	if l.vacatedBy != nil && len(l.marks[l.vacant]) == 0 {
 		delete(l.marks, l.vacant)

@@ -2,15 +2,14 @@ package wal
 
 import "bytes"
 
-// A replication stream can leave out all changes that were written under a replication origin. That is meant to skip what this node applies for
-// other nodes, but a client may set an origin too. So the WAL reader detects a transaction that such a stream would wrongly skip, or show only
-// in part.
+// A replication stream can leave out all changes that were written under a replication origin. That is meant to skip what this node applies for other
+// nodes, but a client may set an origin too. The WAL reader detects that, and capture then restarts the stream without the filter.
 
 // prepareNameAt is the offset of the transaction's name in the data of a PREPARE record.
 const prepareNameAt = 72
 
-// origins inspects a WAL record for a client's use of a replication origin. A replication stream that filters by origin, to skip what this node
-// applies for others, would lose that client's changes. origins must see each record before the tracker forgets the transaction that the record ends.
+// origins sets k.clientOrigin if a WAL record shows that a client has used a replication origin. Capture then stops filtering its stream by origin,
+// which would lose that client's changes. origins must see each record before the tracker forgets the transaction that the record ends.
 func (k *tracker) origins(r *record) {
 	if r.xid == 0 {
 		return
@@ -32,12 +31,11 @@ func (k *tracker) origins(r *record) {
 	}
 }
 
-// WatchOrigins tells the reader that this node's clients' prepared transactions have names that begin with ownPrefix. ClientOrigin reports a
-// replication origin in those, but not in transactions applied for other nodes, which always have one. Without the call, all prepared transactions
-// count as the clients'.
+// WatchOrigins sets the prefix of the names of this node's own prepared transactions; by default, all count as its own. A replication origin in one
+// of those was set by a client, and makes ClientOrigin true. Transactions that are applied for other nodes always have an origin, and do not.
 func (r *Reader) WatchOrigins(ownPrefix string) { r.tracker.ownPrefix = []byte(ownPrefix) }
 
-// ClientOrigin reports whether the reader has passed the end of a transaction whose changes a replication stream with "origin = none" would wrongly
-// omit, in whole or in part. That is a local client's transaction with a replication origin in any record, or any transaction that has records both
-// with and without one.
+// ClientOrigin reports whether the WAL has shown a transaction that a replication stream with "origin = none" would wrongly omit, in whole or in
+// part: a local client's with a replication origin, or any that has records both with and without one. The caller must then decode without that
+// filter.
 func (r *Reader) ClientOrigin() bool { return r.tracker.clientOrigin }

@@ -24,16 +24,17 @@ type Others interface {
 	Ended(mtm.Ended)
 }
 
-// Watch makes the reader report the events of other databases to others.
+// Watch makes the reader tell others of commits in databases other than the slot's, which need decoding of their own, and of the ends of mtm's
+// prepared transactions.
 func (r *Reader) Watch(others Others) { r.tracker.others = others }
 
 // Passed returns a WAL position up to which the reader has notified the receiver given to Watch of all commits in databases other than the slot's,
 // and of all commits and rollbacks of mtm's prepared transactions.
 func (r *Reader) Passed() mtm.LSN { return max(r.tracker.passed, r.tracker.known) }
 
-// reportToOthers notifies k.others if r commits or prepares a writing transaction in a database other than the slot's, so that this database gets
-// decoded too. It also reports the end of each of mtm's prepared transactions. It must be called before the transaction that r ends is removed from
-// k.open.
+// reportToOthers notifies the listener given to Watch if r commits or prepares a writing transaction in a database other than the slot's, which then
+// needs decoding too. It also reports the outcome of each of mtm's prepared transactions, since anybody may have ended one. It must be called before
+// the transaction that r ends is removed from k.open.
 func (k *tracker) reportToOthers(r *record) {
 	if k.passed = r.end; k.others == nil {
 		return

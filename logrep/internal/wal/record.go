@@ -53,7 +53,7 @@ type record struct {
 	start, end mtm.LSN
 	xid        uint32 // the transaction or subtransaction that wrote the record, or 0 if none did
 	top        uint32 // the top-level transaction, in the first record of a subtransaction; else 0
-	imported   bool   // the writing session has a replication origin
+	imported   bool   // the writing session has a replication origin, which normally means that it applies another node's changes
 	manager    manager
 	info       uint8  // the four bits of xl_info that belong to the resource manager
 	pages      []page // the referenced pages of main forks, in the order of their ids

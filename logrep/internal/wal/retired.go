@@ -3,8 +3,8 @@ package wal
 import "slices"
 
 // Retirement records that a transaction may have renamed or dropped an object, so that a concurrent transaction which uses the old name cannot be
-// replicated. It comes from a row in which mtm's event trigger logs the old name, or from a change of a shared catalog, for which no event trigger
-// fires. The reader matches the row by its bytes alone, so the caller must check that File is mtm's message table mtm.said, or pg_authid.
+// replicated. It comes from a row in which mtm's event trigger logs the old name, or from a change of a shared catalog. A client could insert a
+// lookalike row into its own table, so the caller must check that File is the table mtm.said, or pg_authid.
 type Retirement struct {
 	File File
 	// Message identifies the renamed or dropped object, as the event trigger mtm.retire_names has logged it. It is empty for a change of a shared
@@ -13,19 +13,20 @@ type Retirement struct {
 	xid     uint32 // the transaction or subtransaction that made the change
 }
 
-// retirePrefix is the value of the column prefix in the rows by which mtm's event trigger logs a renamed or dropped object, in the table mtm.said. It
-// must be as long as markPrefix, the value in the rows that delimit DDL statements, since both are read at the same offsets of an insert record.
+// retirePrefix labels the rows of the table mtm.said in which an event trigger logs a renamed or dropped object, so that concurrent transactions that
+// use the old name can be aborted. It must be as long as markPrefix, since both are read at the same offsets of an insert record.
 const retirePrefix = "mtm.name"
 
-// maxRetirement is the greatest length of the text by which the event trigger mtm.retire_names logs a renamed or dropped object. The text has a digit
-// (1 if DDL can name the object without locking it), a slash, and the names of the object and its schema, each between blanks.
+// maxRetirement is the greatest length of the text by which an event trigger logs a renamed or dropped object in the WAL. The text has a digit (1 if
+// concurrent DDL must be searched for the name too), the object's name, a slash and the schema's name, each name between blanks.
 const maxRetirement = 2 + 2*(1+63+1)
 
 // maxRetired is how many of the latest renames and drops of objects are remembered at least, for all committed transactions together and for each
 // open transaction.
 const maxRetired = 1 << 16
 
-// retiredLog holds the latest renames and drops of database objects, oldest first, and counts the earlier ones that it has discarded to bound memory.
+// retiredLog holds the latest renames and drops of database objects, oldest first, to find the concurrent transactions that use an old name. It
+// counts those discarded to bound memory: a transaction that was concurrent with one of them cannot be checked, and may be aborted.
 type retiredLog struct {
 	last      []Retirement
 	forgotten int
@@ -40,7 +41,8 @@ func (l *retiredLog) add(r Retirement) {
 	l.last = append(l.last, r)
 }
 
-// take appends the renames and drops of objects that transaction t has made to the log, except those of aborted subtransactions. t may be nil.
+// take adds transaction t's renames and drops of objects to those that concurrent transactions are checked against, except those of aborted
+// subtransactions. t may be nil.
 func (l *retiredLog) take(t *Transaction) {
 	if t == nil {
 		return
@@ -75,5 +77,6 @@ func (r *Reader) RetiredBeside(xid uint32) (all []Retirement, whole bool) {
 	return beside.last, beside.forgotten == 0
 }
 
-// Retires reports whether transaction t may have renamed or dropped a database object. t may be nil.
+// Retires reports whether transaction t may have renamed or dropped a database object, and so must wait for committing transactions that use the old
+// name. t may be nil.
 func (t *Transaction) Retires() bool { return t != nil && t.retires.end() > 0 }

@@ -85,8 +85,8 @@ func (t *Transaction) locksOn(p page) map[uint16]RowLock {
 	return locks
 }
 
-// ownVersions maps each row version that t has written to the version that the row had before t, or to the zero TID if t inserted it. It serves to
-// find the locked version that other sessions can see. Writes beyond maxUpdates and maxInserts were not remembered, and are missing.
+// ownVersions maps each row version that t has written to the version that the row had before t, or to the zero TID if t inserted it. A locked row's
+// key is read in another session, which sees only that earlier version. Writes beyond maxUpdates and maxInserts are missing.
 func (t *Transaction) ownVersions() map[place]TID {
 	replaced := make(map[place]TID, len(t.locks.written))
 	for _, v := range t.locks.written {

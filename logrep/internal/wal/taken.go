@@ -12,11 +12,11 @@ type TakenLock struct {
 	XID  uint32 // the transaction or subtransaction that took the lock
 	File File
 	RowLock
-	// Earlier is true if the lock was taken before the WAL position from which the caller has asked for all of the transaction's locks
-	// (LockSpan.Since).
+	// Earlier is true if the lock was taken before the current statement (LockSpan.Since). It is listed because the statement may have locked the row
+	// again, which writes no WAL.
 	Earlier bool
 	at      mtm.LSN
-	multi   bool // the row's xmax is a multixact, because the row has other locks too
+	multi   bool // the row's xmax is a multixact, so the lock is not taken for the one that an UPDATE takes in passing
 }
 
 // takenLog holds a transaction's latest row locks, oldest first. It remembers at least mtm.MaxLockedRows of them.
@@ -33,9 +33,9 @@ func (l *takenLog) add(lock TakenLock) {
 	l.locks = append(l.locks, lock)
 }
 
-// Taken lists, in WAL order, the row locks that t took from position span.Since on, and from span.Earlier on those at least as strong as
-// span.Weakest. A lock on a version that t wrote is reported on the version that it replaced, which other sessions see. Only t's latest locks are
-// remembered: whole is false if some from span.Since on were forgotten.
+// Taken lists, in WAL order, the row locks that t took from position span.Since on, so that they can be taken cluster-wide. Locking a row again
+// writes no WAL, so it adds those from span.Earlier on that are at least as strong as span.Weakest. A lock on a version that t wrote is reported on
+// the version that other sessions see. whole is false if some from span.Since on were forgotten.
 func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 	first, _ := slices.BinarySearchFunc(t.taken.locks, span.Earlier, func(l TakenLock, at mtm.LSN) int {
 		if l.at < at {
@@ -52,8 +52,8 @@ func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 		if l.at >= span.Since {
 			return t.aborted[l.XID] && !span.Undone
 		}
-		// Omit an earlier lock on a row version that t has since updated, unless FOR KEY SHARE is wanted: the update itself may have taken it. An
-		// update carries only FOR KEY SHARE over to the new version, so any stronger lock on that version has its own record, and is listed.
+		// A lock from before the statement, on a row version that t has since updated, may be the update's own. Omit it unless the statement locks
+		// FOR KEY SHARE, the only mode that an update carries over to the new version: any stronger lock on that version has its own WAL record.
 		passed := updated[place{l.File, l.TID}] && !l.multi && span.Weakest > mtm.ForKeyShare.Mode()
 		return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest || passed
 	})

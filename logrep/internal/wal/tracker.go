@@ -54,7 +54,7 @@ type tracker struct {
 	last    *Transaction // the top-level transaction of the latest WAL record that was looked up, as a cache
 
 	// ownerless has the creations of data files whose WAL records have no transaction ID, as in a repeated TRUNCATE. Each is attributed to the next
-	// subtransaction that begins with a catalog update, so that the update is recognized as only assigning the new file.
+	// subtransaction that begins with a catalog update, which would otherwise be refused as an unreplicated change of a definition.
 	ownerless []CatalogEntry
 	// retired has the renames and drops of objects by committed transactions, to find the open transactions that may have used the old names.
 	retired retiredLog
@@ -70,7 +70,8 @@ type tracker struct {
 	ownPrefix    []byte
 	clientOrigin bool
 
-	// others, if not nil, is notified of writing transactions in other databases, and of the ends of mtm's prepared transactions.
+	// others, if not nil, is told of writing transactions in other databases, so that those get decoded too, and of the ends of mtm's prepared
+	// transactions.
 	others Others
 	passed mtm.LSN // the end position of the last WAL record that was processed
 
@@ -263,7 +264,9 @@ func (k *tracker) inDatabase(r *record) bool {
 func (k *tracker) isPages(f File) bool { return f.Database == k.database && f.Node == k.pages }
 
 func (k *tracker) heap(r *record, c *cursor) {
-	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 { // this includes updates of shared catalogs
+	// An update of a catalog row was recorded as a delete and an insert, so merge the two. This precedes the test of the database, to cover shared
+	// catalogs.
+	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 {
 		k.catalogUpdate(r)
 	}
 	if !k.inDatabase(r) || k.isPages(r.pages[0].file) {

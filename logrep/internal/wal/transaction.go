@@ -4,9 +4,9 @@ import "slices"
 
 // Transaction is what an open or prepared transaction has done. Its methods leave out what was rolled back to a savepoint.
 type Transaction struct {
-	changesRows bool // the transaction has written a heap record, in any database
-	imported    bool // one of the transaction's records has a replication origin
-	native      bool // one of the transaction's row changes has no replication origin
+	changesRows bool // the transaction has written a heap record, so its database needs decoding when it commits
+	imported    bool // a record has a replication origin, so a stream that filters by origin omits at least part of the transaction
+	native      bool // a row change has no replication origin, so the transaction is not just another node's that is applied here
 
 	xid     uint32
 	subs    []uint32        // the subtransactions that have written a record
