@@ -39,8 +39,8 @@ type Expect struct {
 	// Position, if not nil, maps an error's position in the rewritten SQL back to the text that the client sent.
 	Position func(int) int
 
-	// Flags are the options of a statement that the gateway runs for itself (plan.Step), and Note receives that statement's result. Flags, Note and
-	// Err are unset for the client's messages.
+	// Flags say how to run one of the gateway's own SQL statements, for example without forwarding its notices, and Note receives the first column of
+	// its result. Both are unset for the client's messages.
 	Flags plan.StepFlags
 	Note  func(*plan.State, string)
 	// Err, if not nil, replaces the error that PostgreSQL returns for this message.
@@ -57,9 +57,10 @@ type Traits uint8
 const (
 	// Reads marks a statement whose text shows no write. COPY TO needs the flag, because its command tag is the same as that of COPY FROM.
 	Reads Traits = 1 << iota
-	// Chains marks a statement that ends a transaction block and begins the next (COMMIT AND CHAIN).
+	// Chains marks a COMMIT AND CHAIN, so that the gateway knows that a transaction block is still open after the command tag COMMIT.
 	Chains
-	// Brief marks BEGIN and ROLLBACK, which never wait for a lock. Client drivers close the connection if one of them fails.
+	// Brief marks BEGIN and ROLLBACK, which the gateway does not cancel to abort a transaction: they never wait for a lock, and client drivers close
+	// the connection if one fails.
 	Brief
 	// OfQuery marks a Describe that the gateway sends for a simple Query. Its NoData response is not forwarded to the client.
 	OfQuery
@@ -280,7 +281,8 @@ func (l *Line) Forget() {
 	}
 }
 
-// Forgotten reports whether none of the gateway's statements has been prepared again since the last call of Forget.
+// Forgotten reports whether all of the gateway's own prepared statements count as deallocated, as after a client's DEALLOCATE ALL. A request that
+// failed for a missing statement is then worth a retry.
 func (l *Line) Forgotten() bool {
 	for _, prepared := range l.own {
 		if prepared {

@@ -30,9 +30,11 @@ type Cache struct {
 	changes Log
 	log     *slog.Logger
 	known   atomic.Pointer[Snapshot]
-	// audited is true once schema mtm is known to have the functions that audit writes to system catalogs.
+	// audited is true once schema mtm is known to have the current functions that detect a transaction's writes to system catalogs. Until then, each
+	// commit looks them up again.
 	audited atomic.Bool
-	// begun counts the refreshes of the cached catalog that have started. A refresh sees all DDL that was committed before its start.
+	// begun numbers the refreshes of the cached catalog as they start. A caller that must see all DDL committed so far needs a refresh with a higher
+	// number than the present one.
 	begun atomic.Uint64
 	// flushed is the serial number of the last catalog refresh that succeeded. A caller that must see all DDL committed so far (Settle) needs no
 	// refresh of its own if one that began after its call has succeeded.
@@ -49,7 +51,7 @@ func NewCache(conn *own.Conn, version func() Version, changes Log, log *slog.Log
 	return c
 }
 
-// Reads reports whether the Cache reads the catalog at all.
+// Reads reports whether the Cache was given the means to load function and trigger definitions from PostgreSQL. If not, it stays empty.
 func (c *Cache) Reads() bool { return c.conn != nil && c.version != nil }
 
 // Known returns the last Snapshot that was read, which may be out of date. It does not block.
@@ -81,7 +83,8 @@ func (c *Cache) Current() *Snapshot {
 	return known
 }
 
-// Settle returns a Snapshot with all DDL that is committed now, including DDL that the Version does not reflect yet.
+// Settle returns the definitions of functions, views and triggers with all DDL that is committed now, even DDL too recent to have invalidated the
+// cache.
 func (c *Cache) Settle() *Snapshot {
 	before := c.begun.Load()
 	return c.read(func(*Snapshot) bool { return c.flushed.Load() > before })
@@ -137,7 +140,8 @@ func (c *Cache) changesSince(ctx context.Context, mark mtm.CatalogMark) (_ []mtm
 	return changes, next, whole && err == nil
 }
 
-// Private reads the objects of a session's temporary schema. It returns nil if they could not be read.
+// Private loads a session's temporary objects, which the shared cache lacks, so that a commit can predict which tables it used. It returns nil on
+// failure, and the commit then reads pg_locks instead.
 func (c *Cache) Private(schema uint32) *Private {
 	private, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Private, error) {
 		return c.Known().readPrivate(ctx, conn, schema)
@@ -168,7 +172,8 @@ func (c *Cache) Events() graph.Facts {
 	return graph.Facts{Fired: known.events(), Commands: statement.Unlisted}
 }
 
-// Lessons is what the gateway infers when PostgreSQL refuses to prepare a transaction for a reason that the cached catalog did not predict.
+// Lessons holds the likely causes, such as a function or a trigger's NOTIFY, of a PREPARE TRANSACTION that PostgreSQL unexpectedly refused. Other
+// sessions use them to recognize transactions that must commit without being prepared.
 type Lessons struct {
 	// Suspects are the functions that the refused transaction called, one of which presumably made PREPARE TRANSACTION fail. Until the catalog
 	// changes, transactions that call them are not prepared, but stay open until the cluster has decided their commit.
@@ -178,7 +183,8 @@ type Lessons struct {
 	Wary bool
 }
 
-// Learn records in the shared catalog cache why PostgreSQL unexpectedly refused a PREPARE TRANSACTION, so that other sessions avoid the same failure.
+// Learn records the likely causes of an unexpectedly refused PREPARE TRANSACTION. Transactions that call the suspected functions then commit without
+// being prepared. After a NOTIFY, the catalog is read again to find the trigger that sent it.
 func (c *Cache) Learn(l Lessons) {
 	for len(l.Suspects) > 0 || l.Wary {
 		old := c.Known()
@@ -193,8 +199,7 @@ func (c *Cache) Learn(l Lessons) {
 	}
 }
 
-// Check says which commits call the SQL function mtm.check_commit(), which detects a transaction's writes to system catalogs so that they can be
-// audited.
+// Check says which commits call mtm.check_commit() to detect writes to system catalogs. A write that would make the nodes differ is refused.
 type Check uint8
 
 // The sets of commits that are checked for writes to system catalogs: none, some or all.
@@ -202,16 +207,16 @@ const (
 	// CheckNone means that no commit is checked for writes to system catalogs, because the SQL function that detects them, mtm.check_commit(), does
 	// not exist before the cluster is created.
 	CheckNone Check = iota
-	// CheckSuspect means that a commit calls mtm.check_commit(), which detects writes to system catalogs, only if its transaction may have made such
-	// a write. This is the normal case.
+	// CheckSuspect is the normal case: mtm.check_commit() looks for unreplicated writes to system catalogs only in transactions that did more than
+	// read and write rows, such as ALTER or DO, or that would commit on this node alone.
 	CheckSuspect
-	// CheckAll means that every commit calls mtm.check_commit() to detect writes to system catalogs. It applies while the SQL functions in schema mtm
-	// are of an older version, which does not support checking only some commits.
+	// CheckAll means that every commit, even of plain DML, calls mtm.check_commit() to look for unreplicated writes to system catalogs. An older
+	// version of schema mtm requires that.
 	CheckAll
 )
 
-// Check returns which commits must call mtm.check_commit() to detect writes to system catalogs. That depends on the version of the SQL functions in
-// schema mtm, so Check queries PostgreSQL on every call until it finds them upgraded.
+// Check returns which commits must look for unreplicated writes to system catalogs: none without schema mtm, all with an older version of it, and
+// otherwise only suspect ones. Check queries PostgreSQL on every call until it finds the current version.
 func (c *Cache) Check() Check {
 	if c.conn == nil {
 		return CheckNone

@@ -17,22 +17,24 @@ import (
 
 // PostgreSQL runs the query of a cursor WITH HOLD during COMMIT, too late for its writes to be replicated. The gateway therefore makes the
 // transaction read-only first, but a function that traps errors would hide that it could not write. So such a COMMIT is refused unless each query is
-// known not to reach both an exception handler and a write.
+// known not to run, even indirectly, both an exception handler and a write.
 //
-// PostgreSQL supplies the text of each cursor's query, whoever declared it. The code that a query reaches is looked up in the committed catalog. If
-// the transaction has itself changed code, that catalog is out of date, so the queries are assumed to reach everything.
+// PostgreSQL supplies the text of each cursor's query, whoever declared it. The code that a query may run is looked up in the committed catalog. If
+// the transaction has itself changed code, that catalog is out of date, so the queries are assumed to run any function.
 
 // heldCursors is the decoded result of HeldCursorsSQL: the open transaction's cursors WITH HOLD, and the definitions that it has changed.
 type heldCursors struct {
 	// Texts has, in hexadecimal, the query string that declared each cursor, which may contain other statements too. An entry is nil if the string
 	// is too long to analyze.
 	Texts []*string
-	// Touched has the types that the transaction has changed, and the objects on which its new tables, defaults, triggers and the like depend. The
-	// cached catalog lacks these uncommitted dependencies, so a cursor's query is assumed to run the code of all of them.
+	// Touched has the types that the transaction has changed, and the objects on which its new tables, defaults and triggers depend. The cached
+	// catalog lacks these links, so the commit is refused if their code could let a cursor WITH HOLD lose a write.
 	Touched []address
-	// ChangesCode is true if the transaction has created, altered or dropped something other than tables and their parts.
+	// ChangesCode is true if the transaction has changed objects such as functions or views, and not just tables, defaults or triggers. Its cursors
+	// WITH HOLD are then assumed to run any function.
 	ChangesCode bool
-	// AddsHandlers is true if the transaction has defined a function in a procedural language, which may have an exception handler.
+	// AddsHandlers is true if the transaction has defined a procedural function, whose exception handler could hide a failed write of a cursor WITH
+	// HOLD during COMMIT. The commit is then refused.
 	AddsHandlers bool
 	// Temporary is the OID of the session's temporary schema, or 0 if it has none.
 	Temporary uint32
@@ -47,16 +49,17 @@ var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
-// tableParts lists the system catalogs that describe tables and their parts, such as defaults and triggers, and large objects. If a transaction's DDL
-// changed only these, the cached catalog still shows what code its cursors WITH HOLD can run, given the objects that the new rows depend on.
+// tableParts lists the system catalogs for tables, their defaults, triggers and the like, and large objects. After DDL that changed only these, the
+// gateway can still work out whether a cursor WITH HOLD may run a function that writes during COMMIT, too late for replication.
 const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
 	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace,pg_catalog.pg_largeobject}'::pg_catalog.regclass[]::pg_catalog.oid[]"
 
 // ownRow is an SQL condition for the catalog rows that the current transaction has written. The cheap tests come first.
 const ownRow = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND pg_catalog.age(xmin) OPERATOR(pg_catalog.<=) 0 AND mtm.is_own(xmin)"
 
-// HeldCursorsSQL returns a heldCursors as JSON. It detects dropped objects by the locks that the transaction holds on them. A dropped constraint
-// always counts as a change of code, because its lock does not show whether it belonged to a table or a domain.
+// HeldCursorsSQL returns, as JSON, the transaction's cursors WITH HOLD and whether its DDL may have changed the code that they run at COMMIT. Dropped
+// objects are detected by their locks. Any dropped constraint counts as such a change, because its lock does not show whether it belonged to a table
+// or a domain.
 var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg_catalog.pg_depend WHERE ` + ownRow + `),
 		functions AS (SELECT prolang FROM pg_catalog.pg_proc WHERE ` + ownRow + `),
 		types AS (SELECT tableoid AS class, oid, typrelid FROM pg_catalog.pg_type WHERE ` + ownRow + `),
@@ -139,8 +142,8 @@ func (h heldCursors) mayLoseWrites(known *Snapshot) bool {
 	return found.LosesWrites()
 }
 
-// ofCursors returns the possible effects of the cursors WITH HOLD that a hex-encoded query string declares. If their declarations cannot be
-// isolated, it returns the effects of the whole string.
+// ofCursors returns what the cursors WITH HOLD declared in a hex-encoded query string may do at COMMIT, such as writing or trapping errors. If the
+// string cannot be split reliably, all its statements count.
 func (r *Snapshot) ofCursors(hexadecimal string) (found graph.Facts) {
 	raw, err := hex.DecodeString(hexadecimal)
 	if err != nil {

@@ -60,7 +60,8 @@ const (
 	virtual   graph.Kind = 'V'
 )
 
-// traitKinds maps the rows of objects.sql that state a property of a table, such as having a deferrable trigger, to the flag that records it.
+// traitKinds maps the catalog query's codes for two properties of a table to flags: a deferrable trigger, which a commit must fire first, and a
+// virtual generated column, which needs a workaround before UPDATE or DELETE.
 var traitKinds = map[graph.Kind]graph.Traits{defers: graph.Defers, virtual: graph.Virtual}
 
 type nameRow struct {

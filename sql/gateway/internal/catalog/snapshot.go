@@ -12,14 +12,16 @@ import (
 // Snapshot describes the user's code and relations at one point in time. It is immutable once it is shared.
 type Snapshot struct {
 	*Index
-	// Redefined is a counter that increases when a function, type or operator is altered or dropped.
+	// Redefined increases when a function, type or operator is altered or dropped. If that happens during a transaction, its commit cannot predict
+	// which tables it used, and reads pg_locks instead.
 	Redefined int
 
 	// current reports whether the catalog is unchanged since the Snapshot was read.
 	current func() bool
-	// settled reports whether the catalog is unchanged and no DDL is being committed either. It is nil if that cannot be known.
+	// settled reports whether no DDL has committed since the Snapshot was read, and none is committing, so that the Snapshot describes all code that
+	// ran meanwhile. It is nil if that cannot be known.
 	settled func() bool
-	// version is the catalog's Version when the Snapshot was read.
+	// version is the node's marker of function and trigger changes when the Snapshot was read. Once the marker differs, the Snapshot is out of date.
 	version Version
 	mark    mtm.CatalogMark
 	// unseen has the logged catalog changes whose transactions were not yet visible when the Snapshot was read. The next refresh reads their objects
@@ -30,8 +32,8 @@ type Snapshot struct {
 	// builtins has the side effects of PostgreSQL's built-in functions, such as sending a notification, by OID. It is nil if the catalog was never
 	// read.
 	builtins map[uint32]statement.Effects
-	// suspects names the functions that a transaction had called when PostgreSQL unexpectedly refused to prepare it. Other callers of these functions
-	// are assumed to be unpreparable too.
+	// suspects names the functions that a transaction had called when PostgreSQL unexpectedly refused to prepare it. Later transactions that call
+	// them skip PREPARE TRANSACTION, and stay open until the cluster has decided.
 	suspects []string
 	// lockingViews has the locking clauses of views and rules, by relation name.
 	lockingViews map[string]statement.Clauses
@@ -40,7 +42,8 @@ type Snapshot struct {
 // Index is the dependency graph of the user's functions, views and triggers, with a cache of what is reachable from each node.
 type Index struct {
 	*graph.Graph
-	// reached caches, for each graph.Node that was looked up, the code and relations that it leads to (a *graph.Reach).
+	// reached caches, for each function, relation or name, the side effects and tables that using it may involve indirectly (a *graph.Reach), so that
+	// the dependencies are not searched for every statement.
 	reached sync.Map
 }
 
@@ -75,11 +78,12 @@ func (x *Index) with(objects map[uint32]*graph.Object) *Index {
 // triggers that r describes, and predictions from r hold.
 func (r *Snapshot) Settled() bool { return r.Follows() && r.settled() }
 
-// Follows reports whether r is kept up to date from the WAL's record of all catalog changes, and its last refresh succeeded. If not, r may lack
-// relations, such as those created on a direct connection, and cannot predict which ones a transaction uses.
+// Follows reports whether the cached catalog r is kept up to date from the WAL, and its last refresh succeeded. If not, r may lack relations, such as
+// those created on a direct connection, and a commit must read pg_locks to learn which tables it used.
 func (r *Snapshot) Follows() bool { return r.settled != nil && !r.unread }
 
-// Outdated reports whether the catalog may have changed since r was read. It returns false for a nil or never-read Snapshot.
+// Outdated reports whether the catalog may have changed since r was read, as after a failed refresh. It returns false for nil, and for the empty
+// Snapshot with which a Cache starts.
 func (r *Snapshot) Outdated() bool { return r != nil && (r.unread || r.version != nil && !r.current()) }
 
 // Has reports whether the user has a function of that name.
@@ -118,5 +122,6 @@ func (x *Index) Unprepares(oid uint32, how graph.Kind) bool {
 
 func (r *Snapshot) events() statement.Effects { return r.At(graph.Node{Kind: graph.Events}).All() }
 
-// EventsSet reports whether an event trigger may change a setting for its session.
+// EventsSet reports whether an event trigger, such as one on login, may change a session's settings. If so, the gateway may not know the values to
+// restore after an aborted commit.
 func (r *Snapshot) EventsSet() bool { return r.events()&(statement.Sets|statement.Obscure) != 0 }

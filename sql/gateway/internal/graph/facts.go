@@ -5,14 +5,15 @@ import "mtm/sql/statement"
 // Facts describe the side effects that a piece of SQL code may have, such as writing, taking an advisory lock or sending a notification. They include
 // those of all functions, views and triggers that the code may run.
 type Facts struct {
-	// Direct has the side effects, such as writing or taking an advisory lock, that the SQL code is likely to have: its own, and those of the
-	// functions that it calls and the views that it reads. Those of the triggers that it may fire are kept apart, in Fired.
+	// Direct has the side effects, such as writing, of the SQL code itself and of the functions and views that it names, but not of triggers. A
+	// SELECT with a write among these gets a writable transaction from the start.
 	Direct statement.Effects
-	// Fired has the side effects, such as sending a notification, that a statement or function may have but often does not. They come from the
-	// triggers, rules and defaults of the tables that it writes, and from views whose name appears where it may just as well be a column's.
+	// Fired has the side effects that SQL code may have but often does not: those of triggers, rules and defaults, and of views whose name may just
+	// as well mean a column. A write among these does not make the gateway treat a SELECT as a write.
 	Fired    statement.Effects
 	Commands statement.Commands
-	// Refused is true if the code may call a built-in function that fails in a read-only transaction.
+	// Refused is true if the code may call a built-in function that fails in a read-only transaction. Code that also traps errors could hide that
+	// failure, and so must get a writable transaction.
 	Refused bool
 }
 

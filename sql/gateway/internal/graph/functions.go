@@ -61,15 +61,15 @@ func (f Function) Read(source string) (code statement.Code) {
 		}
 	case slices.Contains(knownSymbols, source):
 		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" {
-			// The contrib triggers autoinc and check_primary_key use relations that their trigger arguments name. The gateway does not read those
-			// arguments, so it cannot predict which relations are used.
+			// The contrib triggers autoinc and check_primary_key use relations that their arguments name. The gateway does not read those, so a
+			// commit must find the relations in pg_locks.
 			code.Commands = statement.Unlisted
 		}
 	case strings.HasPrefix(source, "dblink_"): // dblink runs SQL in another session, which a rollback does not undo
 		code.Effects = statement.Lingers
 	case f.Parallel != 's' && (volatile || f.Volatility == 's' && f.TakesText):
 		code.Effects = statement.Obscure
-	case f.Volatility != 'i' && f.TakesText: // the C function may read a table whose name it is passed
+	case f.Volatility != 'i' && f.TakesText: // the C function may read any table, so a commit must consult pg_locks
 		code.Commands = statement.Unlisted
 	}
 	return code
@@ -86,7 +86,7 @@ func builtin(name string, volatile bool) statement.Code {
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite":
-		// These functions run a query that is passed or built at run time.
+		// These functions run a query that is passed or built at run time, so assume that they may do anything.
 		code.Effects = statement.Obscure
 	case volatile && !slices.ContainsFunc(repeatable, func(start string) bool { return strings.HasPrefix(name, start) }):
 		code.Effects |= statement.Lingers
@@ -94,8 +94,8 @@ func builtin(name string, volatile bool) statement.Code {
 	return code
 }
 
-// Object builds the entry of function f in the dependency graph, given code, the analysis of its body. The entry has edges from f's name to f, so
-// that SQL which mentions the name is assumed to run f.
+// Object builds the entry of function f in the graph from which the gateway predicts a statement's side effects and tables. code is the analysis of
+// f's body. Any SQL that mentions f's name is assumed to run f.
 func (f Function) Object(code statement.Code) *Object {
 	o := &Object{Code: &code, Traits: TraitsOf(code.Effects), Refused: f.Compiled() && f.Volatility == 'v' && f.Parallel == 'u'}
 	if !f.Trigger && (!f.Compiled() && code.Effects&(statement.Undoes|statement.Obscure) != 0 || code.Effects&statement.WritesLarge != 0) {
@@ -103,13 +103,13 @@ func (f Function) Object(code statement.Code) *Object {
 	}
 	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
 	if f.Language == "" {
-		// A built-in exists in every database, so a property such as taking advisory locks is recorded on the user's objects that call it instead.
-		// Otherwise every database would seem to have such code.
+		// Record a property such as taking advisory locks on the user's objects that call a built-in, not on the built-in. Otherwise every database
+		// would seem to have such code, and commits would check for those locks needlessly.
 		o.Traits = 0
 		switch name {
 		case "set_config", "pg_logical_emit_message":
-			// A call of set_config or pg_logical_emit_message is not looked up by name, because the lexer derives its side effects from its
-			// arguments.
+			// Do not link these names to fixed side effects. The lexer reads from each call's arguments what it does, such as which setting it
+			// changes.
 			return o
 		case "nextval":
 			n = NamedDraw
@@ -124,8 +124,8 @@ func (f Function) Object(code statement.Code) *Object {
 	return o
 }
 
-// TraitsOf converts the side effects of a function's code to the flags that the graph counts per object: may run LOCK TABLE, may take an advisory
-// lock, may make PREPARE TRANSACTION fail.
+// TraitsOf converts the side effects of a function's code to flags: may run LOCK TABLE, take an advisory lock, or make PREPARE TRANSACTION fail. If
+// no object in the database has a flag, commits can skip the check for it.
 func TraitsOf(effects statement.Effects) (traits Traits) {
 	for effect, trait := range map[statement.Effects]Traits{
 		statement.LocksTable: LocksTables, statement.SessionLock | statement.TransactionLock: TakesAdvisory, statement.Unpreparable: Unprepares,
@@ -137,19 +137,21 @@ func TraitsOf(effects statement.Effects) (traits Traits) {
 	return traits
 }
 
-// Pseudo-functions, which represent effects that belong to no real function. No real function has these OIDs.
+// Pseudo-functions, which let the search through a statement's function calls also find effects such as access to a foreign server. No real function
+// has these OIDs.
 var (
 	// NamedDraw is the dependency graph's node for nextval() with a constant sequence name. Unlike nextval() of a computed name, it still lets the
 	// gateway predict which sequences a transaction uses.
 	NamedDraw = Node{Kind: Call, OID: 1}
-	// ForeignServer represents access to a foreign server. Every foreign table has an edge to it.
+	// ForeignServer is a pseudo-function that any use of a foreign table is taken to call. Such a statement is not retried, and its transaction
+	// cannot be prepared.
 	ForeignServer = Node{Kind: Call, OID: 2}
 	// anySetting represents a write to pg_settings, which may change any setting.
 	anySetting = Node{Kind: Call, OID: 3}
 )
 
-// Given returns the artificial objects that every dependency graph contains. They represent nextval() on a known sequence, access to a foreign
-// server, and the view pg_settings, whose update may change any setting.
+// Given returns the pseudo-objects by which the gateway predicts three side effects that no function body shows: nextval() on a known sequence,
+// access to a foreign server, and an update of pg_settings, which may change any setting.
 func Given() map[uint32]*Object {
 	const settingsView = 4
 	return map[uint32]*Object{

@@ -28,10 +28,11 @@ const (
 	// Use is the kind of dependency graph node for a relation that SQL code mentions in any way. Its edges lead to what may run then: the relation's
 	// view query, its policies and the code of its columns' types.
 	Use Kind = 'u'
-	// Write is a relation whose rows are written. It leads to the relation's triggers, rules and checks, and the functions in its defaults.
+	// Write is the kind of dependency graph node for a relation whose rows are written. Its edges lead to the code that a write may run: triggers,
+	// rules, checks and the functions in defaults.
 	Write Kind = 'w'
-	// Fill is the kind of dependency graph node for a table that SQL code names as the target of a write. Its edges lead to the sequences that the
-	// table's column defaults may use.
+	// Fill is the kind of dependency graph node for a table that SQL code names as the target of a write. Its edges lead to the sequences in the
+	// table's defaults, whose use a commit may have to report to the other nodes.
 	Fill Kind = 'd'
 	// Change is the kind of dependency graph node for a table whose rows are updated or deleted. Its edges lead to the tables that reference it by
 	// foreign keys, which PostgreSQL then reads or writes too.
@@ -66,7 +67,8 @@ type Node struct {
 	Name string
 }
 
-// Edge is a dependency between two catalog objects or names: using From may run or access To, as a write to a table runs its trigger function.
+// Edge says that using From may run or access To, as a write to a table runs its trigger function, or a name in SQL text means a function. The
+// gateway follows edges to predict a statement's side effects.
 type Edge struct{ From, To Node }
 
 // Traits are flags for the properties of a relation or function that matter to the gateway, such as being temporary or taking advisory locks.
@@ -75,16 +77,16 @@ type Traits uint16
 // The properties that a relation or function can have.
 const (
 	Sequence  Traits = 1 << iota // a sequence
-	Cached                       // a sequence with CACHE above 1
-	Temporary                    // a temporary relation
-	Defers                       // a relation with a deferrable user trigger
+	Cached                       // a sequence with CACHE above 1, whose use may not show in the statistics counters
+	Temporary                    // a temporary relation, whose use makes PREPARE TRANSACTION fail
+	Defers                       // a relation with a deferrable user trigger, which the gateway must fire before it commits
 	// Traps marks code that could hide a write in a read-only transaction: it may catch the error, or write a large object, which raises none in
 	// PostgreSQL 15.
 	Traps
 	LocksTables   // code that may run LOCK TABLE
-	TakesAdvisory // code that may take an advisory lock
+	TakesAdvisory // code that may take an advisory lock, which a commit must then report to the other nodes
 	Unprepares    // code that may make PREPARE TRANSACTION fail
-	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL
+	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL, whose updates need a workaround
 )
 
 // Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at
@@ -92,15 +94,15 @@ const (
 type Object struct {
 	Edges  []Edge
 	Traits Traits
-	Code   *statement.Code // the summary of a function's body; nil for other objects
-	// Refused is true for a built-in or C function, such as nextval(), that PostgreSQL presumably refuses in a read-only transaction. Its body cannot
-	// be analyzed, so that is inferred from its being volatile and parallel unsafe.
+	Code   *statement.Code // a function body's own side effects, and the functions and tables that it names; nil for other objects
+	// Refused is true for a built-in or C function, such as nextval(), that is volatile and parallel unsafe, and so presumably fails in a read-only
+	// transaction. A caller that traps errors could hide that failure, and so gets a writable transaction.
 	Refused bool
 }
 
 // Replaces reports whether putting o in the place of old, the cached object with the same OID, redefines a user's function, type or operator.
-// PostgreSQL alters those without waiting for their users, so the caller must distrust its predictions for open transactions. For a type, Replaces
-// also copies the old names to o, because an already compiled function keeps using the type under them. Both o and old may be nil.
+// PostgreSQL alters those without waiting for their users, so the tables that open transactions have used must then be read from pg_locks. For a
+// type, Replaces also copies the old names to o, because an already compiled function keeps using the type under them. Both o and old may be nil.
 func (o *Object) Replaces(oid uint32, old *Object) (code bool) {
 	if old == nil || oid < firstUserOID {
 		return false

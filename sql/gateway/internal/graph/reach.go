@@ -10,15 +10,15 @@ import (
 // effects, and the relations and sequences that may be used.
 type Reach struct {
 	Facts
-	// Settings names the settings that the code is known to change for the session.
+	// Settings names the settings that using the function or relation is known to change for the session, and that an aborted commit must restore.
 	Settings []string
 	// Relations has the OIDs of the tables and views that using one function or relation may access in turn, by kind of access, such as read or
 	// write. The lists are incomplete if some code on the way computes relation names (statement.Unlisted) or cannot be analyzed (statement.Obscure).
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
-	// Traits combines the properties of all relations that using one function or relation may access in turn. From them a commit learns whether to
-	// expect temporary tables or deferred triggers. A deferrable trigger (Defers) counts only if its table may be written.
+	// Traits is the union of the properties of all relations that may be accessed. From it a commit learns whether a temporary table prevents PREPARE
+	// TRANSACTION, or deferred triggers must be fired. Those count only if their table may be written.
 	Traits Traits
 }
 
@@ -65,7 +65,8 @@ func (n Node) stored() Node {
 	return n
 }
 
-// Knows reports whether n may refer to a catalog object, so that a search from n is worthwhile. Most words of a statement name no object.
+// Knows reports whether n, a name from SQL text or an OID, may mean a catalog object whose side effects are worth looking up. Most words of a
+// statement name no object.
 func (g *Graph) Knows(n Node) bool {
 	return n.OID != 0 && (n.Kind == Call || n.Kind.ofRelation()) || n.Name == statement.AnyName || len(g.links.get(n.stored())) > 0
 }
@@ -86,22 +87,22 @@ func sorted[T uint32 | string](list []T) []T {
 	return slices.Clip(slices.Compact(list))
 }
 
-// way says how a search through the dependencies of SQL code arrived at a function or relation, such as by a direct call or through a trigger, and
-// thus how certain it is to be used. Each value is one bit.
+// way says how SQL code comes to run a function, such as by a direct call or through a trigger. Only a direct call's write makes the gateway give a
+// SELECT a writable transaction from the start. Each value is one bit.
 type way uint8
 
 const (
 	direct way = 1 << iota
-	// anywhere marks code that any statement may run without naming it, such as a user-defined cast. A write in such code is not predicted, or else
-	// the gateway would wrap every read in a writable transaction block to replicate it. default_transaction_read_only catches that write instead.
+	// anywhere marks code that any statement may run without naming it, such as a user-defined cast. Its writes count as unlikely, or else every read
+	// would need a writable transaction. A read that does write fails with a read-only error, and is repeated in a writable one.
 	anywhere
-	// fired marks code that only possibly runs: the triggers and rules of a written table, or an object that is matched only by a name computed at
-	// run time, or by a word that may just as well name a column.
+	// fired marks code that only possibly runs: a written table's triggers and rules, or an object matched by a computed name or by what may be a
+	// column name. Its writes do not make the gateway treat a SELECT as a write.
 	fired
 )
 
-// As returns f, the side effects of an object whose name appears in some SQL text, unchanged if the name likely means that object. Otherwise it
-// downgrades them from likely (Direct) to merely possible (Fired), which are too uncertain to make the gateway run a read as a write.
+// As returns the side effects f of an object whose name appears in SQL text. If likely is false, as when the name may be a column's, they are
+// downgraded to merely possible, so that a SELECT does not get a writable transaction for them.
 func (f Facts) As(likely bool) Facts {
 	if likely {
 		return f
@@ -136,7 +137,8 @@ func (w *walker) visit(n Node, by way) {
 	}
 	for _, l := range w.links.get(n.stored()) {
 		if n.OID == 0 && n.Kind.ofRelation() && n.Kind != Use {
-			// n is a name that is read or written as a table. Skip any type of that name, and pass the kind of access on to the relations.
+			// The SQL reads or writes a table of this name. Skip any type of that name, and visit each such relation as read or written, since that
+			// decides which code, such as triggers, may run.
 			if l.to.Kind != Use {
 				continue
 			}

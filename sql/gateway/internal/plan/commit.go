@@ -17,8 +17,8 @@ type Request struct {
 	Age uint64
 	// TwoPhase is true if the transaction is part of a client's own two-phase commit. It then goes to all nodes, whatever it has written.
 	TwoPhase bool
-	// Prelude is set for a client's own PREPARE TRANSACTION. It prepares the client's transaction locally; the cluster then commits a second
-	// transaction, which announces the prepared one to the other nodes.
+	// Prelude, if not nil, supplies the SQL for a client's own PREPARE TRANSACTION. That SQL prepares the client's transaction locally, and begins a
+	// second one, whose commit tells the other nodes of the first.
 	Prelude Prelude
 	// Order, if not nil, tells all nodes to commit or roll back a transaction that a client has prepared earlier (COMMIT PREPARED or ROLLBACK
 	// PREPARED). The committing transaction then does nothing else.
@@ -30,8 +30,8 @@ type Request struct {
 type Prelude interface {
 	// Prepare returns the steps that prepare the client's open block.
 	Prepare(gid mtm.GID) []Step
-	// Announce returns the statements that begin a second transaction, since the client's is prepared and can run nothing more. Its commit on all
-	// nodes tells them that the client's transaction is prepared, and under which name.
+	// Announce returns the statements that begin a second transaction after the client's own PREPARE TRANSACTION. The first must stay prepared, so
+	// the second's commit on all nodes is what tells them of it and its name.
 	Announce(gid mtm.GID) []Step
 	// Undo returns the step that rolls back the transaction that Prepare has prepared.
 	Undo(gid mtm.GID) Step
@@ -49,8 +49,8 @@ const (
 	Everywhere
 	// Here commits on this node alone.
 	Here
-	// Sealed commits a transaction that has written nothing replicated on this node alone, after SET TRANSACTION READ ONLY. Otherwise cursors WITH
-	// HOLD or re-deferred triggers could still write during COMMIT, and the other nodes would never get that write.
+	// Sealed is a local commit, after SET TRANSACTION READ ONLY, of a transaction that has written no replicated data. Otherwise a cursor WITH HOLD
+	// or a still deferred trigger could write during COMMIT, and the other nodes would never get that write.
 	Sealed
 )
 
@@ -60,7 +60,8 @@ func (s *State) OnlyReads() bool {
 	return b.ReadOnly && !b.saw(tagWrote) && !b.DDL && (s.Settings.StrictReadOnly || !b.saw(tagRan|tagForgot))
 }
 
-// Mode returns how the open block must commit, as far as the command tags of its statements show.
+// Mode returns whether the open block must commit on all nodes or only on this one, or Unknown if command tags such as "UPDATE 1" do not show whether
+// it wrote a replicated table.
 func (s *State) Mode() Mode {
 	switch b := &s.Block; {
 	case s.OnlyReads():
@@ -71,17 +72,18 @@ func (s *State) Mode() Mode {
 	return Unknown
 }
 
-// Wrote classifies what a transaction has written. It is the result of the query from State.Writes.
+// Wrote is PostgreSQL's answer to what a transaction has written, such as a replicated table or nothing. It decides whether the commit goes to all
+// nodes.
 type Wrote string
 
 // What a transaction may have written.
 const (
 	WroteNothing Wrote = "nothing" // the transaction has no transaction ID
 	WroteTable   Wrote = "table"   // the transaction wrote a replicated table, or ran DDL in a function
-	// WroteLarge means that the transaction has written something that must be replicated, and that the session's statistics counters also suggest a
-	// write to a large object. The counters may include earlier transactions.
+	// WroteLarge means that the transaction must commit on all nodes, and must first be searched for changes to large objects. The statistics
+	// counters suggest some, but may include earlier transactions.
 	WroteLarge  Wrote = "large"
-	WroteCursor Wrote = "holds" // the transaction has declared a cursor WITH HOLD
+	WroteCursor Wrote = "holds" // nothing to replicate yet, but a cursor WITH HOLD could still write during COMMIT
 	WroteElse   Wrote = "else"
 )
 
@@ -102,10 +104,10 @@ const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 // ownLocks is a FROM item with a WHERE clause that selects the session's own rows of pg_locks, under the alias l.
 const ownLocks = "pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid()"
 
-// wroteSQL is an SQL expression for what the open transaction has written, such as 'table' or 'nothing' (a Wrote). It checks the statistics counters
-// of the tables that the gateway predicts were used (Reach.written). Without a prediction, it searches pg_locks for a lock that only a write takes.
-// It ignores ShareUpdateExclusiveLock, which creating a temporary child table takes, and DML never does. It asks PostgreSQL's caches whether a table
-// is replicated, since the snapshot may be older than the table.
+// wroteSQL is an SQL expression for what the open transaction has written, such as 'table' or 'nothing', which decides whether it commits on all
+// nodes. It checks the statistics counters of the tables that the statements may use or, if those are unknown, searches pg_locks for a lock that only
+// a write takes. It ignores ShareUpdateExclusiveLock, which creating a temporary child table takes, and DML never does. It asks PostgreSQL's caches
+// whether a table is replicated, since the snapshot may be older than the table.
 var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND (COALESCE(pg_catalog.current_setting('mtm.ddl_nested', true), '') = 'on' ` +
 	`OR CASE WHEN ` + Listed + ` THEN (SELECT $3::pg_catalog.bool) OR EXISTS (SELECT FROM ` + Among(2) + ` WHERE CASE WHEN ` + Changed +
 	` THEN pg_catalog.pg_relation_is_publishable(r) END) ELSE EXISTS (SELECT FROM ` + ownLocks + ` AND l.locktype = 'relation' ` +
@@ -177,21 +179,23 @@ var (
 
 	writes        = Declare("locks", "SELECT "+wroteSQL)
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
-	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. Using a sequence counts as a write to a table
-	// if mtm.drawn() has something to report to the other nodes, such as a setval().
+	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. A change of a sequence that the other nodes
+	// must follow, such as a setval(), counts as a write to a table.
 	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
-	// fireAgain runs the triggers that a user's trigger deferred anew while SET CONSTRAINTS ALL IMMEDIATE ran it. mtm.fire_deferred() writes, and so
-	// gives even a reading transaction an ID; the call is therefore skipped unless a deferrable user trigger may have fired.
+	// fireAgain runs triggers that are still pending after SET CONSTRAINTS ALL IMMEDIATE, because a trigger deferred them again. At COMMIT, their
+	// writes would be too late to replicate. The call gives even a reading transaction an ID, so it is skipped unless a deferrable user trigger may
+	// have fired.
 	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
 		` AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0)) END`))
 
-	// doubt checks whether the transaction ran code that makes PREPARE TRANSACTION fail. $3 lists the tables whose triggers are such code. The result
-	// is "t" if the gateway is sure already ($2), or one of those tables was changed. It is "f" if only foreign key actions could write those tables
-	// ($4), and none was scanned. Otherwise it lists the OIDs of the locked relations, prefixed with u (read) or w (written), for Holds to look up.
+	// doubt checks whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must commit unprepared. $3 lists the tables with
+	// such triggers. The result is "t" if that is known ($2), or one of them was changed. It is "f" if only foreign key actions, which scan a table,
+	// could write them ($4), and none was scanned. Otherwise it lists the locked relations' OIDs, prefixed with u (read) or w (written), for a
+	// catalog lookup.
 	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'f' `+
 		`WHEN (SELECT $2::pg_catalog.bool) OR EXISTS (SELECT FROM `+Among(3)+` WHERE `+Changed+`) THEN 't' `+
 		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
@@ -220,7 +224,8 @@ func (s *State) LastWrites(check catalog.Check) []Step {
 	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
 
-// FireDeferred runs the triggers that were deferred again during SET CONSTRAINTS ALL IMMEDIATE. It makes PostgreSQL assign a transaction ID.
+// FireDeferred runs the triggers that are still pending after SET CONSTRAINTS ALL IMMEDIATE, because a trigger ran SET CONSTRAINTS DEFERRED. It
+// writes, and so gives even a reading transaction an ID.
 var FireDeferred = Declare("fire_deferred", "SELECT FROM mtm.fire_deferred() f WHERE f IS NULL")
 
 // runDeferred returns the steps that run all deferred triggers, including those that a trigger defers again.
@@ -228,22 +233,23 @@ func (r *Reach) runDeferred() []Step {
 	return []Step{Immediate, fireAgain.With(r.Condition(r.Traits&graph.Defers == 0))}
 }
 
-// Unpreparable returns a query for sessions with temporary objects. Its result is "open" if PostgreSQL would refuse to prepare the open block.
+// Unpreparable returns a query for sessions with temporary objects. Its result is "open" if PostgreSQL would refuse to prepare the transaction, which
+// must then stay open until the cluster has decided its commit.
 func (s *State) Unpreparable() Step {
 	r := s.Reach()
 	return unpreparable.With(r.Condition(!r.Defines && !r.Runs(statement.OpensSequence)), strconv.FormatBool(r.Traits&graph.Temporary != 0))
 }
 
-// NoteEvents adds the possible side effects of the user's event triggers, such as notifications or changed settings, to those of the open
-// transaction, whose DDL may have fired them. The commit then allows for these effects.
+// NoteEvents adds the possible side effects of the user's event triggers to those of the open transaction, whose DDL may have fired them. The commit
+// then checks, for example, for the locks that they may have taken.
 func (s *State) NoteEvents(events graph.Facts) {
 	s.noteUnnamed(events.All())
 	s.Block.ran.unlisted = s.Block.ran.unlisted || events.Runs(statement.Unlisted)
 }
 
-// Doubt returns a query that decides whether the transaction must skip PREPARE TRANSACTION, and stay open until the cluster has decided its commit:
-// it may have done something that PostgreSQL cannot prepare, or changed settings that cannot be restored. Pass the query's result to Holds. events is
-// what its event triggers may have done, such as NOTIFY. The second result is false if the transaction can be prepared without asking.
+// Doubt returns a query, to be evaluated by Holds, that decides whether the transaction must stay open instead of being prepared: PostgreSQL may
+// refuse to prepare it, or PREPARE would keep SETs that the gateway could not undo after an abort. events is what its event triggers may have done,
+// such as NOTIFY. The second result is false if the transaction can be prepared without asking.
 func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	r := s.Reach()
 	certain := s.unpreparable(s.Block.Effects|events.All()) || !s.restorable()
@@ -257,8 +263,8 @@ func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	return doubt.With(r.Condition(true), strconv.FormatBool(certain), OIDs(watched), strconv.FormatBool(onlyByKeys)), true
 }
 
-// Holds reports whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must stay open while the other nodes prepare its
-// changes. answer is the result of the query from Doubt: "t" (it did), "f" (it did not), or the locked relations, whose triggers and views decide.
+// Holds reports whether the transaction cannot be prepared, and must stay open while the other nodes prepare its changes. answer, from the query of
+// State.Doubt, is "t", "f", or the locked relations, whose triggers and views are then searched for code such as NOTIFY.
 func (s *State) Holds(answer string) bool {
 	for lock := range strings.FieldsSeq(answer) {
 		if oid, err := strconv.ParseUint(lock[1:], 10, 32); err == nil && s.Node.Catalog.Unprepares(uint32(oid), graph.Kind(lock[0])) {
@@ -271,9 +277,9 @@ func (s *State) Holds(answer string) bool {
 // Prepare returns the PREPARE TRANSACTION statement for gid.
 func Prepare(gid mtm.GID) Step { return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | UsersCode) }
 
-// Hold returns the steps that replace PREPARE TRANSACTION for a transaction that stays open during its commit. They emit a logical message that makes
-// PostgreSQL decode the transaction at once, and return the transaction's ID. mtm.allow_streaming() first inserts a row, because an upsert that
-// failed halfway leaves an incomplete change, and PostgreSQL streams nothing of the transaction until its next insert.
+// Hold returns the steps that replace PREPARE TRANSACTION where PostgreSQL would refuse it. They emit a logical message that has the still open
+// transaction decoded at once, and return its ID. mtm.allow_streaming() first inserts a row: if a client's upsert failed halfway under a savepoint,
+// PostgreSQL streams nothing of the transaction until its next insert.
 func Hold(gid mtm.GID) []Step {
 	return []Step{Once("SELECT mtm.allow_streaming()"), hold.With(gid.String()), Seal}
 }
@@ -293,8 +299,8 @@ type Closing struct {
 	// Before has the statements that run first when a transaction is about to be prepared. They precede the gateway's pg_logical_emit_message(),
 	// which ensures that logical decoding sees the transaction even if it changed no row.
 	Before []Step
-	// After has the last statements before PREPARE TRANSACTION. The gateway keeps only the last row that its statements return, which normally has
-	// the isolation level; a statement here may return another, such as what a serializable transaction has read.
+	// After has the last statements before PREPARE TRANSACTION. The last row returned feeds the check for serialization conflicts between nodes:
+	// normally the isolation level, unless a statement here returns what a serializable transaction has read.
 	After []Step
 	// Prepared, if not nil, is called once the transaction is prepared, before the cluster is told. answer is the result of the last query before
 	// PREPARE TRANSACTION: the isolation level, or what a serializable transaction has read. Prepared may return a warning for the client.
@@ -308,9 +314,9 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}
-	// Call mtm.check_commit() too if the transaction may have written system catalog rows that are rightly local to this node: those of a temporary
-	// schema (held), or of a database's settings (ALTER, DO or CALL). The function reports these rows, so that mtm does not refuse the transaction
-	// for changing a catalog without replication. An older schema mtm needs the call at every commit (CheckAll).
+	// Call mtm.check_commit() too if the transaction may have written catalog rows that are rightly local: for temporary objects, if it cannot be
+	// prepared, or for a database's settings, after ALTER, DO or CALL. The function marks these rows in the WAL, so that they are not refused as
+	// unreplicated changes. An older version of schema mtm needs the call at every commit.
 	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
 		return append(append(c.Before, emitChecked), c.After...)
 	}
@@ -320,21 +326,21 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 // Suspects returns the user functions that the block has called. They are blamed if PostgreSQL unexpectedly refuses to prepare the block.
 func (b *Block) Suspects() []string { return b.called }
 
-// Refused records that PREPARE TRANSACTION failed with e, of SQLSTATE 0A000, and returns the likely causes, so that other sessions can avoid the
-// failure. suspects are the functions that the block called. level is its isolation level or, if serializable, perhaps the list of its reads.
-// catalogs is true if the gateway reads the catalog, and so can find the triggers that notify.
+// Refused records that PREPARE TRANSACTION failed with e (0A000), and returns the likely causes, so that similar transactions commit unprepared.
+// suspects are the functions that the block called. level is the last query result before PREPARE, which shows whether it was serializable. catalogs
+// is true if the gateway reads the catalog, and so can find the triggers that notify.
 func (s *State) Refused(e *mtm.Error, suspects []string, level string, catalogs bool) (l catalog.Lessons) {
 	l.Wary = catalogs && strings.Contains(e.Msg, "NOTIFY")
 	if l.Wary && (level == "serializable" || strings.HasPrefix(level, AccessPrefix)) {
-		// Finding the trigger that notifies would not help a retry, because a serializable transaction cannot commit on all nodes without PREPARE
-		// TRANSACTION.
+		// Do not look for the trigger whose NOTIFY made PREPARE TRANSACTION fail. Knowing it would let a retry commit unprepared, but a serializable
+		// transaction cannot do that.
 		return catalog.Lessons{}
 	}
 	if strings.Contains(e.Msg, "PREPARE") {
 		l.Suspects = suspects
 	}
-	// If a NOTIFY made PREPARE TRANSACTION fail, only this transaction's retry is expected to fail too. After any other cause, such as a temporary
-	// table, every later commit of the session first checks whether it can be prepared.
+	// Have this transaction's retry commit without PREPARE TRANSACTION. Unless the cause was a NOTIFY, it may be a temporary table, so every later
+	// commit of the session first checks whether it can be prepared.
 	s.Temporary, s.Block.Temporary = s.Temporary || !l.Wary, true
 	return l
 }

@@ -46,8 +46,8 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Scanned, code.Scanned)
 }
 
-// keptCode summarizes SQL that only one session knows, such as its prepared statements or uncommitted functions, and which the gateway's cached
-// catalog therefore lacks. It also caches the side effects that this SQL may have, such as writes or notifications.
+// keptCode lists the functions, tables and side effects in SQL that only one session knows, such as its prepared statements or uncommitted functions.
+// The shared catalog cache lacks this SQL, which the gateway needs to predict whether a statement writes or notifies.
 type keptCode struct {
 	code statement.Code
 	any  bool
@@ -91,12 +91,13 @@ func runsCode(st *statement.Statement) bool {
 	}
 }
 
-// mayRunDefined reports whether st may run functions, triggers or rules that its own transaction has created.
+// mayRunDefined reports whether st may run functions, triggers or rules that its own transaction has created, whose side effects then count as st's.
 func (s *State) mayRunDefined(st *statement.Statement) bool {
 	return st.ReadsOrWrites() && st.Verb == "" && s.Block.defined.any
 }
 
-// lasting has the effects that may survive a rollback or a PREPARE TRANSACTION.
+// lasting has the side effects that may outlive an aborted transaction: actions that no rollback undoes, such as dblink calls, changed settings, and
+// whatever unanalyzable code does.
 const lasting = statement.Lingers | statement.Sets | statement.Obscure
 
 // factsOf returns the possible effects of running st, according to the committed catalog and the session's own objects.
@@ -106,8 +107,8 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	case st == LargeCall.Statement:
 		return graph.Facts{}
 	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any):
-		// The gateway could not read the statement's text, for example because it is too long, so assume every side effect. The exception is a Bind
-		// of a statement that SQL's PREPARE has defined, whose text was read then.
+		// The gateway could not read the statement's text, for example because it is too long, so assume every side effect. A Bind of a statement
+		// that SQL's PREPARE has defined does not get here, because its text was read then.
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
 		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
@@ -131,7 +132,8 @@ func (s *State) Facts(st *statement.Statement) graph.Facts {
 	return s.factsOf(st)
 }
 
-// MayDo returns the effects that st may have directly, that is, without those of the triggers that it fires.
+// MayDo returns the side effects, such as advisory locks or large-object writes, that st may have by itself or through functions, but not through
+// triggers.
 func (s *State) MayDo(st *statement.Statement) statement.Effects { return s.Facts(st).Direct }
 
 func (s *State) noteEffects(st Statement) {
@@ -150,8 +152,8 @@ func (s *State) noteEffects(st Statement) {
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
 		if st.Kind != statement.Session {
-			// Remember the function, trigger or view that the statement defines, since this transaction may run it before the cached catalog has it.
-			// SQL's PREPARE (of kind Session) is skipped, because Planner.Read has already recorded its query for EXECUTE.
+			// Remember the code that the statement defines, so that its side effects count if this transaction runs it before it is committed. SQL's
+			// PREPARE is skipped, because Planner.Read has already recorded its query.
 			b.defined.add(st.Body)
 		}
 		return
@@ -163,7 +165,7 @@ func (s *State) noteEffects(st Statement) {
 	}
 }
 
-// noteSetters records the settings that st may change.
+// noteSetters records the settings that st may change, so that they can be restored if the cluster aborts the transaction after it was prepared.
 func (s *State) noteSetters(st Statement) {
 	known := s.Node.Catalog
 	if s.noteSettings(known.Settings(st.Body)...); st.Kind == statement.Session {
@@ -186,13 +188,14 @@ func (s *State) noteFacts(facts graph.Facts) {
 	s.Temporary = s.Temporary || facts.Direct&statement.MakesTemporary != 0
 	s.SessionLocks = s.SessionLocks || facts.All()&statement.SessionLock != 0
 	if facts.Direct&statement.Emits != 0 {
-		// A logical message must reach the other nodes, but takes no table lock by which the commit would notice a write. So force a commit on all
+		// A logical message must reach the other nodes, but the commit's check for writes looks only at tables. These flags force a commit on all
 		// nodes.
 		b.tags |= tagWrote | tagForgot
 	}
 }
 
-// noteUnnamed records the effects of code that no statement names: event triggers, and the types of parameters.
+// noteUnnamed adds to the transaction the side effects, such as locks, of code that no statement names: event triggers, and the domain checks of
+// parameters. The commit must check for those too.
 func (s *State) noteUnnamed(effects statement.Effects) {
 	if s.noteFacts(graph.Facts{Fired: effects}); effects&statement.Sets != 0 {
 		s.noteSettings(statement.AnyName)
@@ -251,14 +254,14 @@ func (s *State) mayWrite(read Statement) bool {
 // privateCode summarizes the SQL in a session's temporary functions, views, triggers and defaults, which the gateway's cached catalog lacks. The
 // gateway does not track which statement uses which of these objects, and so assumes that any statement of the session may run them.
 type privateCode struct {
-	// named has the side effects, functions and tables of every statement of the session that may have created a temporary object. It shows whether a
-	// read could, through such an object, try to write and hide the read-only error.
+	// named summarizes every statement of the session that may have created a temporary object. If such an object could write and trap the error of a
+	// read-only transaction, the session's reads get writable transactions instead.
 	named keptCode
-	// stored has the side effects, functions and tables of the session's temporary views, functions, triggers and defaults. What they may do beyond a
-	// rollback, such as changing a setting or using a sequence, is attributed to each query of the session.
+	// stored summarizes the session's temporary views, functions, triggers and defaults. Any query is assumed to have their effects that no rollback
+	// undoes, such as using a sequence, which its commit then checks for or which prevent its retry.
 	stored keptCode
-	// traps is true if one of the session's temporary functions has an exception handler, which could hide the error of a write in a read-only
-	// transaction. All of the session's reads then run in writable transactions.
+	// traps is true if a temporary function of the session has an exception handler, which could hide the read-only error by which the gateway
+	// notices that a SELECT writes. All of the session's reads then run in writable transactions.
 	traps bool
 }
 

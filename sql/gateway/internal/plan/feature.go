@@ -9,7 +9,7 @@ type Feature interface {
 	Statement(p *Plan)
 	// Closing may add steps that a transaction runs just before it is prepared.
 	Closing(c *Closing)
-	// Observe notifies the feature of an event in the session.
+	// Observe tells this plug-in of the session, such as cluster-wide locking, that a statement has completed, a transaction has ended, or the like.
 	Observe(e Event)
 	// Chore returns housekeeping work that is due at the given moment, or nil. The session ignores the Job's error.
 	Chore(s *State, at Moment) Job
@@ -34,7 +34,7 @@ const (
 	Notified                    // a notification has come on the channel Text
 )
 
-// Moment is a point in a session at which a plug-in (Feature) may run housekeeping work.
+// Moment is a point in a session at which a plug-in may do follow-up work, such as releasing the cluster-wide locks of an ended transaction.
 type Moment uint8
 
 // The points in a session at which housekeeping work may run.

@@ -10,14 +10,14 @@ import (
 // Settings holds the PostgreSQL parameters that the gateway depends on, as reported by ParameterStatus messages.
 type Settings struct {
 	Encoding string // client_encoding
-	GuardOff bool   // default_transaction_read_only is off
+	GuardOff bool   // default_transaction_read_only is off, and must be turned on again to prevent unreplicated writes
 	Escapes  bool   // standard_conforming_strings is off
 	// StrictReadOnly is true from PostgreSQL 16 on, where a READ ONLY transaction can neither write large objects nor become writable by RESET.
 	StrictReadOnly bool
 }
 
-// Guard names the setting that the gateway keeps on in every session, so that no write commits without replication. Its ParameterStatus messages
-// are not forwarded to the client.
+// Guard names the setting that the gateway keeps on in every session, so that writes succeed only in the transactions that it begins READ WRITE and
+// replicates. Its ParameterStatus messages are not forwarded to the client.
 const Guard = "default_transaction_read_only"
 
 // Set records a ParameterStatus.
@@ -52,7 +52,7 @@ func (s *Settings) Misread(text string) bool {
 type ReadOnlyDefault struct {
 	Current bool
 	atStart bool // the value at session start, which RESET and DISCARD ALL restore
-	atIdle  bool // the value before the open transaction, which a rollback restores
+	atIdle  bool // the client's default_transaction_read_only before the open transaction, which a rollback restores
 }
 
 // NewReadOnlyDefault starts to track the client's own value of default_transaction_read_only, which is on at the start of the session if on is true.
@@ -61,8 +61,8 @@ func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on
 // Undo reverts the client's default_transaction_read_only to its value from before the open transaction, as a rollback does.
 func (r *ReadOnlyDefault) Undo() { r.Current = r.atIdle }
 
-// EndTransaction keeps the client's default_transaction_read_only as the last transaction set it, or reverts it after a rollback. It also notices
-// if the transaction turned the setting off by set_config().
+// EndTransaction keeps or, after a rollback, reverts the value of default_transaction_read_only that the client asked for. The gateway tracks that
+// value because it forces the real setting on. If set_config() has turned the real one off, the client's value becomes off too.
 func (s *State) EndTransaction() {
 	r := &s.ReadOnly
 	if s.Undone {

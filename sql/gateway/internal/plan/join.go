@@ -13,13 +13,12 @@ import (
 // statement can be locked in advance.
 const maxJoined = 500
 
-// AreLight returns "t" if consecutive ENABLE and DISABLE TRIGGER statements may be replicated as one, by their text alone: the session has no
-// temporary schema, schema mtm is new enough to support that (mtm.begin_light), and the user has no enabled event trigger.
+// AreLight returns "t" if consecutive ENABLE and DISABLE TRIGGER statements may be replicated together instead of one by one. Their text must be all
+// that other nodes need, so there must be no temporary schema and no enabled user event trigger. Schema mtm must have mtm.begin_light.
 var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 AND pg_catalog.to_regproc('mtm.begin_light') IS NOT NULL "+
 	"AND NOT ("+catalog.EventTriggersSQL+")").Flagged(Pinned)
 
-// Joinable returns how many leading statements of stmts only enable or disable triggers, and so can be merged by Join. stmts must come from one
-// Query.
+// Joinable returns how many leading statements of one Query only enable or disable triggers, and so can be locked and replicated as one statement.
 func Joinable(stmts []Statement) (n int) {
 	for n < min(len(stmts), maxJoined) && stmts[n].Has(statement.SwitchesTriggers) && stmts[n].Locks != nil {
 		n++

@@ -22,12 +22,13 @@ const (
 	// ChecksLikely looks for changes to large objects, in order to replicate them, only in transactions whose statements or functions may have made
 	// any.
 	ChecksLikely
-	// ChecksAll looks for changes to large objects at every commit, because the gateway once failed to predict such a change on this node, and the
-	// transaction had to be refused.
+	// ChecksAll looks for changes to large objects at every commit. It applies once this node has had to refuse a transaction whose changes to them
+	// went unnoticed until it was too late to replicate them.
 	ChecksAll
 )
 
-// mayHaveWrittenLarge is the condition that the session has lately written pg_largeobject, its metadata, a comment or a security label.
+// mayHaveWrittenLarge is the SQL condition for searching a transaction for changes to large objects: the session's unflushed statistics show a write
+// to a catalog that holds their data, metadata, comments or security labels.
 var mayHaveWrittenLarge = func() string {
 	terms := []string{"pg_catalog.current_setting('track_counts') <> 'on'"}
 	for _, catalog := range []string{"2613", "2995", "2609", "3596"} {
@@ -48,8 +49,8 @@ var (
 // first, because those may write one too.
 func (s *State) LargeWriter() []Step { return append(s.Reach().runDeferred(), largeWriter) }
 
-// ChecksLarge reports whether the commit must ask PostgreSQL for the transaction's changes to large objects, in order to replicate them. shown is
-// true if the commit has already seen, in the statistics counters, writes to system catalogs such as pg_largeobject.
+// ChecksLarge reports whether the commit must ask PostgreSQL for changes to large objects, in order to replicate them: by the node's policy never,
+// always, or only if likely. shown is true if an earlier query saw signs of writes to catalogs such as pg_largeobject.
 func (s *State) ChecksLarge(shown bool) bool {
 	likely := shown || s.Block.Effects&statement.WritesLarge != 0
 	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely

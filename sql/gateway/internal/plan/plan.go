@@ -20,7 +20,8 @@ const (
 	Wrapping
 	// Implicit is a block that the gateway has opened within a Query, where PostgreSQL would use an implicit transaction block.
 	Implicit
-	// Pipeline is a block that the gateway has opened within an extended-protocol batch. Like a client's block, it allows savepoints and AND CHAIN.
+	// Pipeline is a block that the gateway has opened within an extended-protocol batch, to replicate its writes. Unlike one opened within a simple
+	// Query, it allows savepoints and AND CHAIN.
 	Pipeline
 	// Explicit means that the statement runs in a transaction block that the client has opened with BEGIN.
 	Explicit
@@ -78,7 +79,8 @@ type Plan struct {
 	// Early, if not nil, is work of the gateway that runs before any statement of the client's request. If it returns an error, the statement is
 	// refused.
 	Early Job
-	// Before and After run around the statement, in its transaction.
+	// Before and After are the gateway's own SQL or Go code around the client's statement, in its transaction, for example to lock tables on other
+	// nodes.
 	Before []Step
 	After  []Step
 	// Trial, if not nil, checks each run of the statement, and may have it undone and repeated, as when SELECT FOR UPDATE has locked a row that
@@ -113,8 +115,8 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		return
 	}
 	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) {
-		// A DO block may run CREATE ROLE or ALTER ROLE through a function that it calls, and no event trigger reports those. Treat the block as DDL
-		// on roles, so that the resulting state of the roles is sent to the other nodes.
+		// This DO block may run CREATE ROLE or ALTER ROLE through a function, and no event trigger reports those. Treat it as DDL on roles, so that
+		// the other nodes are sent the roles' resulting definitions.
 		p.Statement.Statement = &statement.Statement{Kind: statement.DDL, Flags: st.Flags | statement.Roles, Start: st.Start, End: st.End, Body: st.Body}
 	}
 	p.control()
@@ -132,7 +134,7 @@ func (p *Plan) Refuse(e *mtm.Error) { p.Action, p.Refusal = Refuse, e }
 // Replace makes the session run job instead of the statement, and answer with the command tag tag.
 func (p *Plan) Replace(tag string, job Job) { p.Action, p.Tag, p.Instead = Replace, tag, job }
 
-// Admits reports whether the statement may run only on a node that is up to date.
+// Admits reports whether the statement must be refused on a node that may lack commits of the cluster, as when it is cut off or catching up.
 func (st Statement) Admits() bool {
 	return st.ReadsOrWrites() || st.Kind == statement.PrepareTx || st.Kind == statement.FinishPrepared
 }
@@ -220,9 +222,9 @@ func (p *Plan) control() {
 	}
 }
 
-// inFailedBlock plans a statement in an aborted block, where PostgreSQL accepts only those that end the block or roll back to a savepoint. There AND
-// CHAIN gives the next block the session's defaults, which the gateway keeps read-only to prevent unreplicated writes. So the gateway emulates AND
-// CHAIN, unless the failed block itself came from an AND CHAIN that PostgreSQL ran, whose modes survive the error.
+// inFailedBlock plans a statement in an aborted block, where PostgreSQL accepts only those that end the block or roll back to a savepoint. The error
+// has reset the block's modes to the gateway's read-only default, so the gateway replaces AND CHAIN with ROLLBACK and its own BEGIN. A block that
+// PostgreSQL itself began by AND CHAIN keeps its modes, and does not need that.
 func (p *Plan) inFailedBlock() {
 	b := &p.State.Block
 	switch chain := p.Has(statement.Chain); {

@@ -20,18 +20,20 @@ import (
 // concurrent DDL changes the catalog more often, the commit finds those relations in pg_locks instead.
 const maxSnapshots = 8
 
-// ran records the code that a transaction block has run, from which Reach lists the relations that the block may have used.
+// ran records the code that a transaction block has run, so that its commit can tell which tables it may have written without reading pg_locks.
 type ran struct {
 	code  statement.Code
-	types []uint32            // the OIDs of the user-defined types of parameters in the transaction's Parse messages
-	by    []*catalog.Snapshot // the catalog snapshots whose definitions PostgreSQL may have used
-	// queries is true once the transaction has run a query, a write, or any other statement that may run user code, as opposed to only plain DDL.
+	types []uint32 // the OIDs of the user-defined types of parameters in the transaction's Parse messages
+	// by has each version of the cached catalog whose functions and triggers the transaction may have run, since DDL can commit while it is open.
+	by []*catalog.Snapshot
+	// queries is true once the transaction has run anything that may execute user code. Any DDL after that makes the commit read pg_locks to find the
+	// tables used.
 	queries bool
-	// defines is true if the transaction began with DDL that executes no user code, such as DROP or GRANT. Its commit can then assume that no
-	// function ran and no sequence was used, unless a query follows, which may use definitions that the cached catalog lacks.
+	// defines is true if the transaction began with DDL that executes no user code, such as DROP or GRANT. Its commit then need not ask which
+	// sequences it used, unless a query follows, which may use definitions that the cached catalog lacks.
 	defines  bool
-	fills    bool // a statement has named a table as the target of a write
-	executes bool // the block has run a statement that PREPARE has defined
+	fills    bool // a statement writes a table, whose defaults may use a sequence
+	executes bool // the block has run EXECUTE, so the tables of all prepared statements count as possibly used
 	unlisted bool
 }
 
@@ -41,8 +43,8 @@ func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	switch n := len(r.by); {
 	case n > 0 && r.by[n-1] == known:
 	case n > 0 && r.by[n-1].Redefined != known.Redefined:
-		// A function, type or operator was redefined between the last recorded version of the catalog and this one, perhaps more than once. The
-		// transaction may have run a definition that neither has, so its relations cannot be predicted.
+		// A function, type or operator was redefined while the transaction ran, perhaps more than once. It may have run a definition that the gateway
+		// never saw, so its commit must find the tables used in pg_locks.
 		r.unlisted = true
 	case n > 1 && r.by[n-1].Index == known.Index && r.by[n-1].Follows():
 		// The last recorded version of the catalog has the same definitions as the new one, so replace it. The transaction's first version always
@@ -55,12 +57,12 @@ func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	}
 }
 
-// Begins records the gateway's cached catalog at the start of a transaction block, for the commit's prediction of the relations that the block used.
-// A backend reloads a changed function only when it takes a lock, so the block may still run the definitions of this moment later on.
+// Begins records the cached catalog at the start of a transaction block, from which the commit works out which tables the block may have written. A
+// backend reloads a changed function only when it takes a lock, so the block may still run these definitions later on.
 func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 
-// noteReach adds the functions and tables that st names to the open transaction's record, from which the commit predicts the relations that it may
-// have used. facts are the statement's side effects, some of which make that prediction impossible.
+// noteReach records the functions and tables that st names, so that the commit knows which tables to check for writes. If facts, the statement's side
+// effects, make those unpredictable, the commit reads pg_locks instead.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
 	switch {
@@ -87,12 +89,12 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 	}
 }
 
-// Readies counts a statement that is parsed or bound, but not executed at once, in the prediction of which relations the transaction has used. Its
-// functions may run anyway: PostgreSQL checks its parameters, and FETCH can run its portal.
+// Readies records a statement that is parsed or bound, but not executed at once, so that the commit checks its tables for writes too. Its functions
+// may run anyway: PostgreSQL checks its parameters, and FETCH can run its portal.
 func (s *State) Readies(st Statement) { s.noteReach(st, s.Facts(st.Statement)) }
 
-// unlisted reports whether SQL with the given side effects may use relations that the gateway cannot predict, or that PostgreSQL's statistics
-// counters do not show, as with LOCK TABLE or a new temporary table. The commit must then read pg_locks.
+// unlisted reports whether a commit must read pg_locks to learn which relations SQL with the given side effects has used. That is so if their names
+// are computed, or the statistics counters do not show the use, as with LOCK TABLE or a new temporary table.
 func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
@@ -114,11 +116,11 @@ func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables [
 	return slices.DeleteFunc(found.Relations(graph.Change), func(oid uint32) bool { return known.Traits(oid)&trait == 0 }), true
 }
 
-// Defines reports whether the block has run any DDL statement, even one that changed nothing.
+// Defines reports whether the block has run any DDL statement, even one that changed nothing, and so may have fired event triggers.
 func (b *Block) Defines() bool { return b.DDL || b.ran.defines }
 
-// onlyDefines reports whether a DDL statement is known to take no value from a sequence, and to run no code except the operators and casts that
-// compare the columns of a key constraint, such as a foreign key.
+// onlyDefines reports whether a commit need not ask which sequences a DDL statement used: it is known to use none, and to run no code except the
+// operators and casts of a key constraint, such as a foreign key.
 func onlyDefines(st *statement.Statement) bool {
 	clauses := strings.Fields(st.Clauses)
 	switch {
@@ -134,8 +136,8 @@ func onlyDefines(st *statement.Statement) bool {
 type temporary struct {
 	schema  uint32 // the OID of the temporary schema, or 0 if the session is not known to have one
 	objects *catalog.Private
-	stale   bool // the temporary objects may have changed since they were read
-	used    bool // the session has had temporary objects, although DISCARD ALL may have dropped them
+	stale   bool // the session's temporary objects may have changed, so a commit must reload them or read pg_locks
+	used    bool // the session has had temporary objects, even if discarded since, so they are worth reloading
 }
 
 // discard records a DISCARD ALL, which empties the temporary schema. had is true if the session may have had temporary objects.
@@ -143,33 +145,36 @@ func (t *temporary) discard(had bool) {
 	*t = temporary{schema: t.schema, stale: t.stale && t.schema == 0, used: t.used || had}
 }
 
-// TemporarySchema returns the OID of the session's temporary schema, as input for KnowsTemporary.
+// TemporarySchema returns the OID of the session's temporary schema, so that the gateway can load the definitions of the objects in it.
 var TemporarySchema = Declare("temporary_schema", "SELECT pg_catalog.pg_my_temp_schema()")
 
-// LacksTemporary reports whether the gateway should reload the definitions of the session's temporary objects before the commit. It needs them to
-// predict which relations the transaction has used, and they may have changed.
+// LacksTemporary reports whether the gateway should reload the session's temporary objects, which may have changed, before the commit. Without them,
+// the commit needs the costlier pg_locks to find which tables the transaction used.
 func (s *State) LacksTemporary() bool {
 	t, r := &s.temporary, &s.Block.ran
 	return t.stale && (t.used || s.Temporary) && !r.unlisted && !r.defines && s.Node.Catalog.Follows()
 }
 
-// KnowsTemporary records what is committed in the session's temporary schema. objects is nil if that could not be read.
+// KnowsTemporary stores the session's committed temporary objects, so that commits can tell which tables were used through them. objects is nil if
+// they could not be read.
 func (s *State) KnowsTemporary(schema uint32, objects *catalog.Private) {
 	if objects != nil {
 		s.temporary = temporary{schema: schema, objects: objects, used: true}
 	}
 }
 
-// Reach describes the effects that a transaction block's code may have had, and the relations and sequences that it may have used.
+// Reach lists the side effects, such as locks or notifications, and the relations and sequences that a transaction's code may involve. The commit
+// asks PostgreSQL only about those.
 type Reach struct {
 	graph.Facts
-	// Traits has the properties of all relations that the transaction may have used, such as being temporary or having a deferrable trigger.
+	// Traits is the union of the properties of the relations that the transaction may have used. It shows, for example, whether a temporary table
+	// prevents PREPARE TRANSACTION.
 	Traits graph.Traits
-	// Listed is true if the gateway could predict, from the transaction's code, all relations and sequences that it may have used; queries must still
-	// test the SQL condition Listed. If false, the lists are empty, and the commit must read pg_locks instead.
+	// Listed is true if the transaction's code shows all relations and sequences that it may have used; if not, the lists are empty, and the commit
+	// reads pg_locks. Even if true, queries must check that track_counts is on and the temporary schema is unchanged (the constant Listed).
 	Listed bool
-	// Defines is true if the transaction has run nothing but DDL that executes no user code. The gateway does not work out which relations such DDL
-	// locks, so a commit that needs to know them must read pg_locks.
+	// Defines is true if the transaction has run only DDL that executes no user code, such as DROP or GRANT. The gateway does not work out which
+	// relations that affects, so the commit's check for written tables must read pg_locks.
 	Defines bool
 
 	ran    ran
@@ -202,8 +207,8 @@ func (s *State) reachOf(r ran) *Reach {
 	}
 	var objects *catalog.Private
 	if t := &s.temporary; !t.stale {
-		// Use the definitions of the session's temporary objects only if they are current. Otherwise found.schema stays 0, which makes the commit's
-		// queries read pg_locks if the session has a temporary schema, instead of trusting the relations that are predicted here (see Listed).
+		// Use the session's temporary objects to list the transaction's tables only if their definitions are current. Otherwise found.schema stays 0,
+		// so that the commit reads pg_locks instead if the session has a temporary schema.
 		objects, found.schema = t.objects, t.schema
 	}
 	for _, known := range r.by {
@@ -233,7 +238,8 @@ func (r *Reach) note(part *graph.Reach, likely bool) {
 	}
 }
 
-// Relations returns the sorted OIDs of the permanent relations that the block may have accessed in the given way.
+// Relations returns the sorted OIDs of the permanent relations that, judging by its code, the block may have accessed as how says, such as by a
+// write. The commit checks their statistics counters.
 func (r *Reach) Relations(how graph.Kind) []uint32 {
 	return r.list(func(part *graph.Reach) []uint32 { return part.Relations[how] })
 }
@@ -254,17 +260,18 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 	return slices.Compact(oids)
 }
 
-// Counted reports whether PostgreSQL's statistics counters cover all that the block did, that is, its code cannot have turned track_counts off.
+// Counted reports whether the statistics counters reliably show which tables and sequences the block used: its code cannot have turned track_counts
+// off.
 func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
-// MayHave reports whether the transaction may have had any of the given side effects, such as taking an advisory lock. trait is the flag of functions
-// and tables that cause those effects. If the relations that the transaction used are unknown, any such object in the database counts.
+// MayHave reports whether the commit must check for any of the given side effects, such as LOCK TABLE. If it is unknown what code the transaction
+// ran, that is so if any object in the database has trait, the flag for causing them.
 func (r *Reach) MayHave(effects statement.Effects, trait graph.Traits) bool {
 	return r.All()&effects != 0 || !r.Listed && r.latest.Any(trait)
 }
 
-// Outgrown reports whether concurrent DDL lets the transaction use more sequences than r lists. r is the complete prediction (Listed) from which the
-// commit chose the sequences and tables to check, so that check may have missed one. If tables is true, additional tables count too.
+// Outgrown reports whether concurrent DDL may have let the transaction use sequences, or also tables if tables is true, that r does not list. The
+// commit has reported only the use of those in r to the other nodes, and so must then fail.
 func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
@@ -276,15 +283,15 @@ func (s *State) Outgrown(r *Reach, tables bool) bool {
 	return grown
 }
 
-// ErrRedefined aborts a transaction that concurrent DDL may have let use a sequence or table which its commit did not check for use. If that is
-// noticed only after the transaction's last query, the check cannot be repeated.
+// ErrRedefined aborts a transaction that concurrent DDL may have let use a sequence or table of which its commit has not told the other nodes. That
+// is noticed after the transaction's last query, too late to add it.
 var ErrRedefined = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "could not serialize access because a table or function of this transaction was altered concurrently",
 	Hint: "The transaction might succeed if retried.",
 }
 
-// Unsettled reports whether DDL, such as a new trigger, may have committed while the transaction ran, and so led it to tables that the cached catalog
-// does not predict. If so, the commit's later queries read pg_locks instead of trusting the prediction.
+// Unsettled reports whether DDL, such as a new trigger, may have committed while the transaction ran, and made it write tables that the gateway does
+// not expect. If so, the commit's later queries find the written tables in pg_locks.
 func (s *State) Unsettled() bool {
 	r := &s.Block.ran
 	if r.unlisted || !slices.ContainsFunc(r.by, func(known *catalog.Snapshot) bool { return known.Follows() && !known.Settled() }) {
@@ -294,14 +301,14 @@ func (s *State) Unsettled() bool {
 	return true
 }
 
-// Listed is the SQL condition under which a query may trust the gateway's prediction of the relations that a transaction used, instead of reading
-// pg_locks: track_counts is on, and the session's temporary schema is the expected one. $1 comes from Reach.Condition. Queries that use Listed put
-// each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
+// Listed is the SQL condition under which a commit may find the relations that it used by the statistics counters of a list of candidates, instead of
+// by pg_locks: track_counts is on, and the session's temporary schema is $1, the one that the list covers (Reach.Condition). Queries that use Listed
+// put each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
 const Listed = "(SELECT pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid)"
 
-// Condition returns the parameter $1 of the SQL condition Listed, by which a commit's query either trusts the gateway's prediction of the
-// transaction's relations, or searches pg_locks. The value is the OID of the temporary schema that the prediction covers, which must still be the
-// session's. If the prediction is incomplete, or holds is false, the value forces the search of pg_locks.
+// Condition returns the query parameter ($1 of Listed) that chooses how a commit finds the relations that it used. The OID of the session's temporary
+// schema selects the statistics counters of those in r. If r is incomplete, or the caller's own precondition holds is false, the value selects
+// pg_locks.
 func (r *Reach) Condition(holds bool) string {
 	if !r.Listed || !holds {
 		return "1" // no schema has this OID

@@ -15,7 +15,7 @@ type Statement struct {
 	Source string
 	// Types has the OIDs of the user-defined types that the Parse message declares for parameters.
 	Types []uint32
-	// Writable is true for a BEGIN to which the gateway appends READ WRITE before it goes to PostgreSQL.
+	// Writable is true for a BEGIN without an access mode to which the gateway appends READ WRITE, since it keeps the session's default read-only.
 	Writable bool
 }
 
@@ -25,7 +25,8 @@ var (
 	// Unread stands for a statement that the gateway cannot analyze, such as a text that is too long, or a fast-path FunctionCall. It is assumed to
 	// write, and its text is sent in a way that lets PostgreSQL accept only one statement.
 	Unread = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
-	// LargeCall is a call of a function for large objects, by the fast-path interface.
+	// LargeCall stands for a fast-path call of a large-object function, which has no SQL text. It is assumed to write large objects, and to run no
+	// user code.
 	LargeCall = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
 	// Empty represents an empty query string.
 	Empty = Statement{Statement: &statement.Statement{Kind: statement.Session}}
@@ -68,7 +69,8 @@ func (pl *Planner) Read(stmts []Statement, text string, split Splitter) (_ []Sta
 		return append(stmts, Statement{Statement: Empty.Statement, Source: text}), true
 	}
 	for _, st := range found {
-		if st.Timing == statement.Stored && st.Kind == statement.Session { // PREPARE, which an EXECUTE in the same request may run
+		if st.Timing == statement.Stored && st.Kind == statement.Session {
+			// Record what a PREPARE's query may do now, since an EXECUTE in the same request may be planned before the PREPARE has run.
 			pl.Prepares(st.Body)
 		}
 		stmts = append(stmts, Statement{Statement: st, Source: text})
@@ -100,7 +102,8 @@ func (s *State) NeedsReadWrite(st Statement) bool {
 	return st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.ReadOnly.Current
 }
 
-// Patches returns the edits to apply to st.Source before it is sent to PostgreSQL, ordered by position.
+// Patches returns the gateway's edits to the client's SQL, ordered by position. They add READ WRITE to a BEGIN, hide mtm's objects from catalog
+// queries, or support cluster-wide locks.
 func (s *State) Patches(st Statement) []statement.Patch {
 	hide := st.Hide
 	if len(hide) > 0 && s.Node.Catalog.Has("setval") {
@@ -133,8 +136,8 @@ func (st Statement) Kept() Statement {
 // statement, or for a prepared query or DML statement whose text was not stored (Kept).
 func (st Statement) Own() string {
 	if st.End > len(st.Source) {
-		// Texts that differ only in the digits of their constants share one cached analysis, so the statement's offsets may belong to a longer text
-		// than this one.
+		// The offsets come from the cached analysis of a longer text that differs only in the digits of its constants. Return this whole text
+		// instead.
 		return st.Source
 	}
 	return st.Text(st.Source)

@@ -7,7 +7,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn returns an SQL FROM item whose column d has what the other nodes must learn of the transaction's use of sequences (the result of mtm.drawn).
+// Drawn returns an SQL FROM item whose column d says how far the transaction has advanced sequences, so that the other nodes can follow (mtm.drawn).
 // The item has no row if the session's statistics show that it has read none of the sequences that its statements may use. $1 says whether the
 // gateway could predict those sequences (Reach.Condition), and the three parameters from $n on describe them (State.Draws).
 //
@@ -20,10 +20,9 @@ func Drawn(n int, standing, mayLock string) string {
 		`FROM (%s OFFSET 0) s (used) WHERE used <> '{}' OFFSET 0) m (d)`, standing, mayLock, used))
 }
 
-// Draws returns three parameters for the query that asks PostgreSQL which sequences the transaction has used (see Drawn). The first is false if the
-// transaction may have called setval(), whose sequence cannot be predicted. The second lists the sequences that it may have used, and whose use would
-// show in the statistics, because nextval() fetches the sequence's page. The third lists those for which that is not sure, as with CACHE above 1,
-// where values come from the session's memory.
+// Draws returns three parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
+// after a possible setval(), whose sequence cannot be predicted. The second lists candidates that are examined only if the statistics show a page
+// fetch. The third lists those that are always examined, as with CACHE above 1, where values come from the session's memory.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
 	for _, oid := range r.Sequences() {
@@ -36,8 +35,8 @@ func (s *State) Draws(r *Reach) []string {
 	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent)}
 }
 
-// DrawsNothing reports whether the open transaction is known to have used no sequence, so that its commit can skip the query for the sequence values
-// that the other nodes must learn of.
+// DrawsNothing reports whether the transaction's code shows that it used no sequence. Its commit can then skip reporting sequence positions, which
+// keep values from going back when another node writes next.
 func (s *State) DrawsNothing(r *Reach) bool {
 	return r.Listed && !s.temporary.stale && !s.setsSequence() && len(r.Sequences()) == 0
 }
@@ -49,11 +48,12 @@ var noteSetval = Declare("note_setval", "SELECT FROM pg_catalog.set_config('mtm.
 var noteSnapshot = Declare("note_snapshot", Qualify(`SELECT FROM pg_catalog.set_config('mtm.old_snapshot', `+
 	`(pg_catalog.current_setting('transaction_isolation') <> 'read committed')::pg_catalog.text, true) v WHERE v IS NULL`))
 
-// Overtaken reports whether DDL has been committed since the block's first statement, so that its snapshot may lack an object.
+// Overtaken reports whether DDL may have committed since the block's first statement. The block's MVCC snapshot may then lack a sequence or index
+// that it used, which the commit's catalog queries must allow for.
 func (s *State) Overtaken() bool { return s.Block.firstCatalog.Outdated() }
 
-// NoteSequences appends SQL statements that pass two hints to mtm.drawn(), which reports a transaction's use of sequences to the other nodes. One
-// hint makes it check for a sequence that is newer than the transaction's snapshot, and the other for a setval(). Each is added only if it applies.
+// NoteSequences appends the hints, if any, for mtm.drawn(), which reports sequence positions to the other nodes. One makes it fail the commit if a
+// used sequence is too new for the transaction's snapshot. The other tells it of a setval(), which may leave no trace.
 func (s *State) NoteSequences(steps []Step) []Step {
 	if s.Overtaken() {
 		steps = append(steps, noteSnapshot)
@@ -67,8 +67,8 @@ func (s *State) NoteSequences(steps []Step) []Step {
 	return steps
 }
 
-// MayHaveDrawn reports whether the open transaction's statements, functions or defaults may have used a sequence, which the other nodes may have to
-// learn of. That needs no transaction ID, so a transaction without one may still have something to replicate.
+// MayHaveDrawn reports whether the transaction's statements, functions or defaults may have advanced a sequence, whose position the other nodes may
+// have to follow. That needs no transaction ID, so even a transaction without one may have something to replicate.
 func (s *State) MayHaveDrawn() bool {
 	r := s.Reach()
 	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || len(r.Sequences()) > 0 || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)

@@ -24,10 +24,11 @@ type savedSettings struct {
 	values map[string]string
 	// changed is true if the session may have changed a setting since the gateway last read and saved their values, so that it must read them again.
 	changed bool
-	// stale is true if the saved values of the session's settings may be out of date, because a transaction that has already ended may have changed
-	// one. They cannot be used to undo an aborted transaction's SETs then.
+	// stale is true if a setting may have changed since the gateway saved the values between transactions. The gateway then cannot undo a
+	// transaction's SETs, which survive an abort after PREPARE TRANSACTION, and so avoids preparing it.
 	stale bool
-	// partial is true if the session may have changed settings whose names the gateway does not know, and whose values it therefore has not saved.
+	// partial is true if the session may have changed settings whose names the gateway does not know. A setting that is missing from values may then
+	// have an earlier value, which an aborted commit could not restore.
 	partial bool
 }
 
@@ -39,13 +40,13 @@ func ErrSettingsKept(e *mtm.Error) *mtm.Error {
 	}
 }
 
-// noteSettings records that the open transaction may change the named settings.
+// noteSettings records that the open transaction may change the named settings, which the gateway must restore if it is aborted after PREPARE.
 func (s *State) noteSettings(names ...string) {
 	v, b := &s.saved, &s.Block
 	if v.changed = true; v.values == nil {
 		v.values = map[string]string{}
 	}
-	// A login event trigger may have changed settings before the first statement.
+	// A login event trigger may have changed settings unseen, so that the gateway would not know which values to restore after an abort.
 	partial := v.partial || s.Node.Catalog.EventsSet()
 	for _, name := range names {
 		switch _, known := v.values[name]; {
@@ -69,7 +70,8 @@ func (s *State) CustomSettings() []string {
 	})
 }
 
-// restorable reports whether the gateway knows the earlier value of every setting that the block may have changed.
+// restorable reports whether the gateway knows the earlier value of every setting that the block may have changed. If not, it avoids PREPARE
+// TRANSACTION, after which an abort would not undo the SETs.
 func (s *State) restorable() bool {
 	return !s.Block.setsUnknown && (len(s.Block.sets) == 0 || !s.saved.stale)
 }

@@ -27,25 +27,29 @@ type State struct {
 	Status Status
 	// Began is true while PostgreSQL is in a transaction block, even if no ReadyForQuery has reported that yet.
 	Began bool
-	// Undone is true if the last statement failed or was a rollback.
+	// Undone is true if the last statement failed or was a rollback, so that the SETs of a transaction that ends now count as reverted.
 	Undone bool
 	Block  Block
 
-	// Temporary is true if the session has done something that makes PREPARE TRANSACTION fail, usually creating a temporary object. A later
-	// transaction fails only if it uses such an object, so each commit must check. Temporary and all fields below it persist across transactions.
+	// Temporary is true if the session has done something that makes PREPARE TRANSACTION fail, usually creating a temporary object. Each commit then
+	// checks whether it used one, and if so commits unprepared. Temporary and all fields below it persist across transactions.
 	Temporary bool
 	// SessionLocks is true if the session may hold session-level advisory locks.
 	SessionLocks bool
-	// Lingered is true if the last attempt of a request may have done something that a rollback does not undo.
+	// Lingered is true if the last attempt of a request may have done something that no rollback undoes, such as a dblink call, and so forbids a
+	// retry.
 	Lingered bool
-	// SetCount increases whenever a setting may have been set, even to the value that it already had.
+	// SetCount increases whenever a setting may have been set, even to the same value. DDL replication reuses its list of the session's settings
+	// while the count is unchanged, since reading pg_settings is slow.
 	SetCount int
-	// prepared has the code of the statements that PREPARE has defined.
+	// prepared has the functions, tables and side effects of all statements that PREPARE has defined, from which the gateway predicts what an EXECUTE
+	// does.
 	prepared  keptCode
 	saved     savedSettings
 	private   privateCode
 	temporary temporary
-	// hidesPrepared is true if a function may have run PREPARE, so that the field prepared may lack the code that an EXECUTE runs.
+	// hidesPrepared is true if a function may have run a PREPARE that the gateway did not see. After an EXECUTE, a commit must then find the tables
+	// used in pg_locks.
 	hidesPrepared bool
 }
 
@@ -53,7 +57,7 @@ type State struct {
 type Node struct {
 	Catalog      *catalog.Snapshot
 	ClusterLocks bool // advisory locks, row locks and SERIALIZABLE are enforced across nodes
-	LastingLocks bool // the session holds a cluster-wide session-level advisory lock
+	LastingLocks bool // the session holds a cluster-wide session-level advisory lock, and so is favored in conflicts
 	// Refuses is true if the node currently refuses this client's reads and writes.
 	Refuses      bool
 	LargeObjects Sending
@@ -64,51 +68,55 @@ type Node struct {
 type Block struct {
 	// ReadOnly is true if the block was begun READ ONLY, and nothing has run that could have made it writable.
 	ReadOnly bool
-	// Native is true if PostgreSQL itself began the block, by AND CHAIN.
+	// Native is true if PostgreSQL itself began the block, by AND CHAIN. Its modes then survive an error, so the gateway need not emulate the next
+	// AND CHAIN.
 	Native bool
-	// Chain has the isolation level and modes with which the gateway began the block, if it did so to emulate AND CHAIN.
+	// Chain has the isolation level and modes of a block that the gateway began in place of a COMMIT AND CHAIN. If the block fails, a ROLLBACK AND
+	// CHAIN begins the next one with them.
 	Chain string
 	// DDL is true if the block has run a DDL statement that the other nodes must run too.
 	DDL bool
 	// Temporary is true if PostgreSQL is expected to refuse to prepare the block.
 	Temporary bool
-	// Locked is true if the block has run LOCK TABLE.
+	// Locked is true if the block has run LOCK TABLE, so that its commit must report its table locks to the other nodes.
 	Locked  bool
 	Effects statement.Effects
-	// Commands flags the commands that need special handling, such as LISTEN or setval(), that the transaction's statements, functions or triggers
-	// contain.
+	// Commands flags commands such as setval() in the transaction's statements, functions or triggers. After a setval(), the commit must find the
+	// sequence that was set, and report it to the other nodes.
 	Commands statement.Commands
 
 	tags    tags
 	defined keptCode // the code of the functions, triggers and rules that the block has created
-	called  []string // the user functions that the block's statements call by name
-	// fired has the side effects, such as notifications, that the transaction may have had indirectly, through triggers and the like.
+	called  []string // the user functions that the block calls by name, which are blamed if PREPARE TRANSACTION fails
+	// fired has the side effects, such as advisory locks, that the transaction may have had through triggers and the like. Its commit checks for
+	// them.
 	fired        statement.Effects
-	firstCatalog *catalog.Snapshot // the catalog snapshot at the block's first read or write
+	firstCatalog *catalog.Snapshot // the cached catalog at the block's first read or write, to detect DDL committed since
 	ran          ran
 
-	sets []string // the settings that the block may have changed for the session
+	sets []string // the settings that the block may have changed, to be restored if it is aborted after PREPARE
 	// setsUnknown is true if the transaction may have changed settings whose names the gateway does not know, and so cannot restore after an abort.
 	setsUnknown bool
 }
 
-// tags is a set of flags that summarize which kinds of statements a block has run, mostly taken from their command tags.
+// tags records which kinds of statements a block has run, mostly from their command tags, so that its commit can often tell without a query whether
+// it must go to all nodes.
 type tags uint8
 
 const (
 	tagRan   tags = 1 << iota // the transaction has run a statement that may have written
 	tagWrote                  // the transaction has run a statement that is known to have written
-	// tagForgot means that the transaction has run RESET. That may have cleared the setting mtm.ddl_nested, by which the commit learns that a
-	// function has run DDL. If the transaction has an ID, it therefore commits on all nodes to be safe.
+	// tagForgot means that the transaction has run RESET, which may have cleared mtm.ddl_nested, the setting that records DDL run by a function. If
+	// the transaction has an ID, it therefore commits on all nodes to be safe.
 	tagForgot
-	tagAlters // the transaction has run ALTER, DO or CALL, which may write system catalogs
-	tagLocks  // the transaction has run TRUNCATE or LOCK TABLE
+	tagAlters // the transaction has run ALTER, DO or CALL, so its commit checks for writes to system catalogs
+	tagLocks  // the transaction has run TRUNCATE or LOCK TABLE, and so is favored in conflicts between nodes
 	tagSet    // the transaction has run a statement that may have changed a setting
 )
 
 func (b *Block) saw(t tags) bool { return b.tags&t != 0 }
 
-// Ran reports whether a statement has run that may have written.
+// Ran reports whether the block has run a statement that may have written, and so may have fired triggers.
 func (b *Block) Ran() bool { return b.saw(tagRan) }
 
 // LocksTables reports whether the block has run DDL, TRUNCATE or LOCK TABLE.
@@ -134,13 +142,15 @@ func (s *State) Completed(tag string, chain bool) (begun bool) {
 		begun, s.Began = !s.Began, true
 		s.Begins()
 	case "COMMIT", "PREPARE TRANSACTION":
-		// The transaction has ended. The tag ROLLBACK does not prove that, because ROLLBACK TO SAVEPOINT has it too, so it has no case here.
+		// The transaction has ended and kept its SETs, so any saved values of those settings are out of date. The tag ROLLBACK may come from ROLLBACK
+		// TO SAVEPOINT, so a rollback is noticed only at ReadyForQuery.
 		begun, s.Began, s.saved.stale = true, chain, s.saved.stale || s.saved.changed
 	}
 	return begun
 }
 
-// NoteTag records what the block did, according to the command tag of a client's statement. read is true if the statement looks like a read.
+// NoteTag records from the command tag of a client's statement whether the block wrote or locked tables, which decides whether it commits on all
+// nodes. read tells COPY TO from COPY FROM, whose tags are the same.
 func (s *State) NoteTag(tag string, read bool) {
 	seen := tagRan
 	switch word, count, _ := strings.Cut(tag, " "); word {
@@ -189,8 +199,8 @@ func (s *State) Runs(st Statement) {
 		b.tags |= tagRan
 	}
 	if st.Has(statement.Temporary) {
-		// This transaction cannot be prepared. A temporary object also makes the session's later commits check for that. LISTEN, UNLISTEN and NOTIFY
-		// do not, because every connection pool sends UNLISTEN.
+		// This transaction must commit without PREPARE TRANSACTION. After a temporary object, the session's later commits check whether they must
+		// too, but not after LISTEN, UNLISTEN or NOTIFY, because every connection pool sends UNLISTEN.
 		s.Temporary, b.Temporary = s.Temporary || st.Kind != statement.Session, true
 	}
 	b.Locked = b.Locked || st.Locks != nil && st.Locks.Explicit

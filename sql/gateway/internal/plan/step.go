@@ -13,7 +13,7 @@ import (
 	"mtm/sql/gateway/internal/catalog"
 )
 
-// Step is an internal SQL statement that the gateway runs in the client's session, or a Job. The client does not see its result.
+// Step is an SQL statement, or a Go function (Job), that the gateway runs for itself in the client's session. The client does not see its result.
 type Step struct {
 	// Name is the name under which the statement stays prepared in the session. If it is empty, the statement is parsed for each run.
 	Name   string
@@ -44,11 +44,12 @@ const (
 	UsersCode
 	// Silent marks a statement of the gateway's whose notices and warnings from PostgreSQL are not forwarded to the client.
 	Silent
-	// ParseOnly has PostgreSQL parse the step without running it.
+	// ParseOnly has PostgreSQL parse a statement without running it, to check the syntax of a command that the gateway carries out in another way.
 	ParseOnly
-	// Deallocate marks a pseudo-step that closes all of the gateway's prepared statements.
+	// Deallocate runs no SQL, but closes all of the gateway's prepared statements, before a client's query would see them in pg_prepared_statements.
 	Deallocate
-	// Pinned runs the step under fixed planner settings (see Pin), because it joins, sorts, or reads a whole catalog.
+	// Pinned runs a gateway query that joins, sorts or reads a whole catalog under fixed planner settings (Pin). Otherwise a client's setting such as
+	// enable_nestloop = off could have it JIT-compiled at each run.
 	Pinned
 )
 
@@ -133,15 +134,15 @@ type Job func(ctx context.Context, c Conn) *mtm.Error
 type Conn interface {
 	// Ask runs steps followed by a Sync, and returns the first column of the last row. The client sees neither results nor errors.
 	Ask(steps ...Step) (string, *mtm.Error)
-	// Probe runs the gateway's own SQL statements between the client's messages, without a Sync, and returns the first column of the last row. If a
-	// statement fails, the client receives that error.
+	// Probe runs the gateway's own SQL statements between the client's messages, without a Sync, which would end the client's implicit transaction.
+	// It returns the first column of the last row. If a statement fails, the client receives that error.
 	Probe(steps ...Step) (string, *mtm.Error)
 	// Commit commits the open block. If it returns an error, the block has been rolled back.
 	Commit(Request) *mtm.Error
 	// Rollback ends the open block, if there is one.
 	Rollback()
-	// Restart must precede each attempt of a transaction that a plug-in runs on its own in the session. It waits for the transactions against which
-	// the last attempt lost a conflict, and then returns an error if the node may not run statements now.
+	// Restart must precede each attempt of a transaction that the gateway runs for itself in the session, as for CREATE INDEX CONCURRENTLY. It waits
+	// for the transactions that won against the last attempt, and returns an error if the node may not run statements now.
 	Restart() *mtm.Error
 	// Await runs w, a wait that happens outside PostgreSQL. The wait ends early on a cancel request, an abort or the end of the session. It also
 	// ends with ctx, whose cause is then the error.

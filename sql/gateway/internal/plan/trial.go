@@ -11,7 +11,7 @@ import (
 // and repeats the run until Judge accepts it. The methods that take no context must not block.
 type Trial interface {
 	// Steps returns the gateway's SQL statements that run before and after each execution of the client's statement, to find out which rows it
-	// locked. before must have a result callback (Step.Note), because the session calls it without checking for nil.
+	// locked. before.Note, the callback for the first one's result, must not be nil.
 	Steps() (before, behind Step)
 	// Judge is called after each execution of a statement such as SELECT FOR UPDATE, to check its row locks against those of other nodes. It returns
 	// nil to let the client have the result, or ErrAgain to have the statement undone and repeated.
@@ -39,12 +39,13 @@ const (
 	// Rehearsal is an execution of a statement such as SELECT FOR UPDATE whose response was discarded, being too long to buffer while its row locks
 	// are checked against other nodes. If none conflicts, the statement runs one last time, and that response streams to the client.
 	Rehearsal
-	// Erring is an execution of a statement such as SELECT FOR UPDATE that has failed and was undone. The error may come from a row that another node
-	// was changing, so Trial.Judge may have the statement repeated. If Judge returns nil, the client gets the error.
+	// Erring is an execution of a statement such as SELECT FOR UPDATE that has failed, and was rolled back to a savepoint. The error may come from a
+	// row that another node was changing, so the check of its row locks (Trial.Judge) either has it repeated, or returns nil to let the client get
+	// the error.
 	Erring
 )
 
-// ErrAgain is returned by Trial.Judge to have the statement's run undone and repeated.
+// ErrAgain has a statement such as SELECT FOR UPDATE undone and repeated. Trial.Judge returns it if another node has locked one of the same rows.
 var ErrAgain = &mtm.Error{Code: "XX000", Msg: "the statement is to run again"}
 
 // The savepoint commands with which the session undoes or keeps one run of a statement that it may have to repeat, such as SELECT FOR UPDATE.

@@ -86,7 +86,8 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	return Wrapped
 }
 
-// needsSteps reports whether the statement, one of n in its request, cannot go to PostgreSQL together with the others.
+// needsSteps reports whether the request's n statements must be sent one at a time, because the gateway must act before or after this one, as for a
+// COMMIT or DDL.
 func (p *Plan) needsSteps(form Form, n int) bool {
 	switch {
 	case p.Action != Send, p.Controls():
@@ -96,7 +97,8 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 	case p.Kind == statement.DDL:
 		return form == Batch || !p.Alone
 	case p.Kind == statement.CopyFrom && form == Batch:
-		// Send the COPY separately from the messages after it, because PostgreSQL ignores a Sync that arrives during COPY FROM STDIN.
+		// Send the statements one at a time. PostgreSQL ignores a Sync that arrives during COPY FROM STDIN, so the session would wait for its answer
+		// in vain.
 		return true
 	case p.State.Status == Idle:
 		return n > 1 && (p.Kind == statement.Read && p.Locks != nil ||
@@ -105,12 +107,12 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 	return len(p.Before) > 0 || len(p.After) > 0
 }
 
-// runsGuarded reports whether st, one of n statements in its request, may first be tried without a transaction block, in read-only mode. If it then
-// turns out to write, the gateway repeats the request in a block that it commits on all nodes.
+// runsGuarded reports whether st, one of n statements in its request, looks like a read and may be tried in read-only mode, which saves a BEGIN and a
+// COMMIT. If the request turns out to write, the gateway repeats all of it in a block that it commits on all nodes.
 func (s *State) runsGuarded(st Statement, form Form, n int) bool {
 	if n > 1 && (st.Has(statement.Lasting) || st.Kind == statement.Local && form == Query) {
-		// Use a writable block from the start. If another statement failed in read-only mode, the request would have to be repeated, and this one,
-		// such as a FETCH or a PREPARE, must not run twice.
+		// A statement such as FETCH or PREPARE must not run twice. So do not try the request in read-only mode first, where a write by another of its
+		// statements would force a repeat.
 		return false
 	}
 	return Plain(st)
@@ -128,7 +130,8 @@ func Plain(st Statement) bool {
 	return false
 }
 
-// Attempt holds the options for the next run of a request that the gateway wraps in its own transaction block.
+// Attempt says how to run an autocommit write in a transaction block of the gateway's, such as with or without PREPARE TRANSACTION. The options may
+// change for a retry after a failed commit.
 type Attempt struct {
 	// AtOnce sends PREPARE TRANSACTION together with the client's statement, which saves a round trip. The node's commit coordinator must then admit
 	// the commit before the statement runs, and any change of cluster membership has to wait for the statement.
@@ -138,9 +141,11 @@ type Attempt struct {
 	// Hold is true if PostgreSQL would refuse to prepare the transaction, so that the session must hold it open during the commit.
 	Hold bool
 
-	temporary bool // the session was known to use temporary objects
-	// bare is true if the retry avoids temporary objects, which PREPARE TRANSACTION refuses: a function is created without checking its body, or
-	// REFRESH MATERIALIZED VIEW runs without CONCURRENTLY.
+	// temporary is true if the request is already expected to use temporary objects, so that a plain retry would not help a failed PREPARE
+	// TRANSACTION.
+	temporary bool
+	// bare is true if DDL whose commit failed over a temporary object is retried in a form that avoids it: CREATE FUNCTION without
+	// check_function_bodies, which opens the tables in the body, or REFRESH MATERIALIZED VIEW without CONCURRENTLY.
 	bare bool
 }
 
@@ -157,8 +162,8 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
 		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
-	// PREPARE TRANSACTION is never sent together with a statement that the gateway sees for the first time. A statement sent that way blocks changes
-	// of cluster membership, so a slow one is cancelled and repeated, which wastes the sequence values that it took.
+	// Send PREPARE TRANSACTION together with a statement only if it has run before and was not slow. Its commit is then admitted in advance, and
+	// changes of cluster membership wait for admitted commits. So a slow one is cancelled and repeated, which wastes its sequence values.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
@@ -168,8 +173,8 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	return a
 }
 
-// Steps returns the gateway's SQL to run before first, the request's first statement. That SQL turns check_function_bodies off when a CREATE FUNCTION
-// is retried, because checking a body that names a temporary object made the transaction impossible to prepare or to apply on other nodes.
+// Steps returns the gateway's SQL to run before the request's first statement. It turns check_function_bodies off to retry a CREATE FUNCTION whose
+// commit failed because the body names a temporary object, which PREPARE TRANSACTION refuses and the other nodes lack.
 func (a *Attempt) Steps(first Statement) []Step {
 	if a.bare && first.Has(statement.Routine) {
 		return []Step{noBodies}
@@ -177,16 +182,16 @@ func (a *Attempt) Steps(first Statement) []Step {
 	return nil
 }
 
-// Fallback reports whether a request whose commit failed with e should be retried in another way, and adjusts a for that retry. If first is DDL,
-// Fallback may change its Source. The fallbacks are tried in this order:
+// Fallback reports whether a request whose commit failed with e, usually since PREPARE TRANSACTION refuses temporary objects, should be retried in
+// another way, and adjusts a for that retry. If first is DDL, Fallback may rewrite its text. The fallbacks are tried in this order:
 //
-//   - The request is simply repeated, since the gateway has only now learned that it uses temporary objects, and will allow for them.
+//   - The request is simply repeated, since the gateway has only now learned that it uses temporary objects, and will check for them.
 //   - A function whose body names a temporary object is created with check_function_bodies off; the failed attempt has checked the body.
 //     REFRESH runs without CONCURRENTLY, and then needs no temporary table.
 //   - The transaction is not prepared, but stays open in the session until the cluster has decided its commit.
 func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
-	// A function whose body names a temporary object fails on the other nodes, which lack that object. Their error, of class 42, comes back as the
-	// error of the commit, and calls for a retry without the check of the body.
+	// A CREATE FUNCTION whose body names a temporary object fails on the other nodes, which lack that object. Their error, of class 42, fails the
+	// commit, and the gateway then retries the statement with check_function_bodies off.
 	bodyNamesOne := a.temporary && first.Has(statement.Routine) && strings.HasPrefix(e.Code, "42")
 	switch {
 	case e.Code != mtm.CodeNotSupported && !bodyNamesOne:
@@ -203,14 +208,14 @@ func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
 	return again
 }
 
-// NeedsBlock reports whether the gateway must open a transaction block for the next statements of a request that it sends one by one, up to the next
-// transaction control statement. Only in such a block can a write be committed on all nodes. complete is true if no more messages follow. ended is
-// true if a transaction has ended in this request, which may have committed a change of default_transaction_read_only.
+// NeedsBlock reports whether the gateway must open a transaction block for the next statements of a pipeline, up to the next transaction control
+// statement. Only in such a block can a write be committed on all nodes. complete is true if no more messages follow. ended is true if an earlier
+// transaction of the pipeline may have turned default_transaction_read_only off, so that nearly any statement needs a block.
 //
-// Even a read needs a block, because it may turn out to write, and such a request is never retried.
+// Even a read needs a block, because it may turn out to write, and a pipeline that is sent statement by statement cannot be retried.
 func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
-	// begun means that PostgreSQL has started a transaction, read-only by the gateway's default, and taken a snapshot, after which BEGIN READ WRITE
-	// would fail. bound means that a Bind has not been executed yet.
+	// begun means that PostgreSQL has taken a snapshot, after which the client's BEGIN could not make the transaction READ WRITE; the gateway keeps
+	// the default read-only. bound means that a Bind has not been executed yet. Either may require opening a writable block beforehand.
 	begun, bound := false, false
 	read := false
 	for use, st := range next {

@@ -43,16 +43,17 @@ const (
 type Buffer struct {
 	// Leased is true if the output has results of a read, which may be sent only while the node holds its lease (its permission to serve reads).
 	Leased bool
-	// Calm is true during a commit. Output below WriteAt then stays buffered, to avoid waking the client before the commit's result.
+	// Calm is true during a commit. Fewer than WriteAt bytes of output then stay buffered, so that they reach the client in one write with the
+	// commit's result.
 	Calm bool
 
 	buf []byte
 	// free is the number of bytes at the start of buf that are not held back.
 	free int
 	hold Hold
-	// holding is true while newly added output is held back.
+	// holding is true while new output is kept from the client, so that the request can still be retried unnoticed.
 	holding bool
-	// spilled is true if output that should have been held back was released early.
+	// spilled is true if part of a response had to go to the client early, so that the request can no longer be retried unnoticed.
 	spilled bool
 	// extra raises the limit on how many bytes of a response are held back from the client. It is set when the gateway is about to cancel the
 	// statement, so that the statement can still be retried unnoticed.
@@ -195,8 +196,8 @@ func (b *Buffer) overfull(more int) bool {
 	return len(b.buf)-b.free+more > limit+b.extra
 }
 
-// HoldMore raises the limit on held-back output, so that a statement's rows do not reach the client before a cancel request takes effect. It
-// returns false if part of the response was already released.
+// HoldMore lets more of a response be buffered while the gateway cancels a slow statement, so that the client sees no rows and the statement can be
+// retried. It returns false if part of the response was already released.
 func (b *Buffer) HoldMore() bool {
 	if !b.spilled {
 		b.extra = cancelHold
@@ -225,7 +226,8 @@ func (b *Buffer) DropResults() {
 		}
 	}
 	b.buf = b.buf[:first]
-	// Results of reads may be sent only while the node holds its lease. Lift that condition if the client gets no results now that these are dropped.
+	// Query results may be sent only while a majority permits the node to serve reads (its lease). If all results were dropped, the rest needs no
+	// lease.
 	b.Leased = b.Leased && (left || !b.Intact())
 }
 

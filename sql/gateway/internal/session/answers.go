@@ -265,8 +265,8 @@ func (s answers) keep(owner backend.Owner, cause *mtm.Error, msg []byte) {
 		r.err, r.raw = cause, msg
 	}
 	if s.trial != nil {
-		// The statement may be undone and run again, so the client does not get the error yet. If the error turns out to be final, trial.fail sends
-		// it.
+		// A statement such as SELECT FOR UPDATE may be repeated after a conflict with another node's row locks, so withhold its error until that is
+		// final (trial.fail).
 		return
 	}
 	if (owner == backend.Client || owner == backend.Exposed && first) && (!r.catch || !first || !s.out.Intact()) {

@@ -22,7 +22,7 @@ type commit struct {
 	s *Session
 	plan.Request
 	chain    bool // the client said COMMIT AND CHAIN
-	forwards bool // the caller can forward the client's own COMMIT to PostgreSQL
+	forwards bool // the client sent a COMMIT, which can simply be forwarded if the commit is local
 	next     func(outcome)
 
 	characteristics string
@@ -33,7 +33,8 @@ type commit struct {
 type outcome struct {
 	verdict verdict
 	err     *mtm.Error
-	// held is true if the transaction stayed open during its commit on all nodes, because PostgreSQL could not prepare it.
+	// held is true if PostgreSQL could not prepare the transaction, so that it stayed open while the other nodes prepared its changes. A later run of
+	// the same statement is then not sent together with PREPARE TRANSACTION.
 	held   bool
 	answer result // the response to a failed PREPARE TRANSACTION
 }
@@ -44,7 +45,7 @@ const (
 	// The zero verdict means that the transaction has been committed or, if the outcome has an error, rolled back. The caller must send the client the
 	// CommandComplete or that error.
 	_ verdict = iota
-	// forward means that the block is still open and needs no other node, so the caller must forward the client's COMMIT.
+	// forward means that the client's transaction has nothing to replicate and is still open, so the caller must forward the client's COMMIT.
 	forward
 	// skipped means that the COMMIT was not carried out, because the client's Parse or Bind of it has failed. The client has that error, and its
 	// transaction block stays open in the failed state.
@@ -121,8 +122,8 @@ func (c *commit) choose() {
 	}
 }
 
-// lastWrites runs the deferred triggers, and asks PostgreSQL whether the transaction wrote any of the tables that the gateway predicts it used. If
-// concurrent DDL, such as a new trigger, may have led it to other tables, lastWrites asks a second time, by pg_locks.
+// lastWrites runs the deferred triggers, and asks PostgreSQL whether the transaction wrote a replicated table, and so must commit on all nodes. It
+// first checks only the tables that the code names. If concurrent DDL, such as a new trigger, may have added others, it asks again by pg_locks.
 func (c *commit) lastWrites(check catalog.Check) {
 	c.ask(func(value string) {
 		if !strings.HasPrefix(value, string(plan.WroteTable)) && c.s.plan.Unsettled() {
@@ -191,7 +192,8 @@ func (c *commit) here(mode plan.Mode) {
 	}, plan.End)
 }
 
-// everywhere commits on all nodes. catalogs is true if the block may have written a system catalog, and so perhaps a large object.
+// everywhere commits on all nodes. catalogs is true if the block may have written a system catalog, so that it is first searched for changed large
+// objects.
 func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
 
 // inspect checks whether temporary objects or cursors would make PostgreSQL refuse to prepare the transaction. If so, it stays open while the other
@@ -217,8 +219,8 @@ func (c *commit) inspect() {
 	})
 }
 
-// doubt prepares the transaction, unless its functions or triggers may have done something that PostgreSQL cannot prepare, such as NOTIFY. In that
-// case it stays open while the other nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.
+// doubt prepares the transaction, unless a query shows that its functions or triggers may have done something that PostgreSQL cannot prepare, such as
+// NOTIFY. It then stays open while the other nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.
 func (c *commit) doubt() {
 	prepare := func() { c.distribute(&distribution{suspects: c.s.plan.Block.Suspects()}) }
 	step, asks := c.s.plan.Doubt(c.inspected.Events)
@@ -255,8 +257,8 @@ func (c *commit) distribute(d *distribution) {
 	c.s.distribute(d)
 }
 
-// abort rolls back the block, whose commit has failed with e before it was prepared. It first waits for the responses to the client's Parse and
-// Bind of the COMMIT: if one of those fails, PostgreSQL would have skipped the COMMIT, so the block must remain.
+// abort rolls back a transaction whose commit has failed with e before it was prepared. It first waits for the responses to the client's Parse and
+// Bind of the COMMIT: if one fails, PostgreSQL would have skipped the COMMIT, so the transaction must stay open in the failed state.
 func (c *commit) abort(e *mtm.Error) {
 	s := c.s
 	if s.result.shown {

@@ -30,19 +30,23 @@ type conflict struct {
 	rollbackDue     bool
 	replacing       bool // the ROLLBACK of an aborted idle block was sent, and is not answered yet
 	unreportedError *mtm.Error
-	// stalled is when the gateway first tried to abort the running COPY FROM STDIN, which ignores cancel requests while it waits for data.
+	// stalled is when the gateway first tried to abort the running COPY FROM STDIN, which ignores cancel requests while it waits for data. After
+	// copyPatience, the session is disconnected instead.
 	stalled time.Time
 
-	// since is the age (start time) of the client's first attempt if its last attempt lost a conflict, and otherwise 0.
+	// since is the timestamp of the client's first attempt if its last attempt lost a conflict, and otherwise 0. A retry keeps it, since the older
+	// transaction wins.
 	since uint64
 	// lostAt is when the client last lost a conflict.
 	lostAt time.Time
-	// losses counts the conflicts with other nodes that the client has lost in a row. Repeated losses postpone the abort of its next attempt.
+	// losses counts the conflicts with other nodes that the client has lost in a row. After several, a remote transaction that needs its locks must
+	// wait a few milliseconds for each loss before aborting it.
 	losses int
-	// lostTo names a transaction whose rows the client's retry will need: the remote winner if that aborted the client's transaction, or the client's
-	// own if its commit failed. The retry first waits for the remote transactions that change those rows (Session.yield), and then clears lostTo.
+	// lostTo identifies, by a transaction that changed them, the rows over which the client lost a conflict: the remote winner, or its own failed
+	// commit. The retry first waits for remote transactions that change those rows (Session.yield), and then clears lostTo.
 	lostTo mtm.GID
-	// yieldTimedOut is true if the last wait for conflicting remote transactions timed out.
+	// yieldTimedOut is true if other nodes kept changing the client's rows for as long as its retry could wait. The retry is then briefly protected
+	// from aborts.
 	yieldTimedOut bool
 	// sparedTo is the time until which remote transactions may not abort the open one. A client that keeps losing conflicts gets this time to reach
 	// its commit.
@@ -62,8 +66,8 @@ const (
 
 func (c *conflict) aborting() bool { return c.rollbackDue && c.cause != nil }
 
-// takeCause clears a request to abort the session's transaction, usually for a remote one that needs its locks, and returns the error for the client,
-// or nil if there is no request. It records the loss with age, the transaction's timestamp, so that a retry keeps its priority.
+// takeCause returns and clears the error with which the session's transaction is to be aborted, usually for a remote one that needs its locks, or
+// returns nil. It remembers age, the transaction's timestamp, so that the client's retry ranks as equally old in conflicts.
 func (c *conflict) takeCause(age uint64, now time.Time) *mtm.Error {
 	e := c.cause
 	c.cause, c.rollbackDue = nil, false
@@ -97,9 +101,9 @@ func (c *conflict) lostLately(now time.Time) bool {
 	return c.since > 0 && now.Sub(c.lostAt) < retryWithin
 }
 
-// spared reports whether the transaction may run a moment longer, although the remote transaction by needs its locks. It can then reach its commit,
-// where the older of the two wins. The client's first attempt must be older than by. The client must also have lost more than once recently, or have
-// waited in vain, before this retry, for other nodes to stop changing its rows.
+// spared reports whether the transaction may run up to patienceMax longer, although the remote transaction by needs its locks, to reach its commit,
+// where the older one wins. The client's first attempt must be older than by. It must also have lost repeatedly, or its retry must have begun while
+// other nodes were still changing the same rows.
 func (c *conflict) spared(by Winner, now time.Time) bool {
 	if c.losses < 2 && !c.yieldTimedOut || !c.lostLately(now) || c.since >= by.Age {
 		return false
@@ -120,8 +124,8 @@ func (c *conflict) stalls(now time.Time) bool {
 }
 
 // mustReport reports whether st must fail with the error of a conflict that aborted the transaction while the client was idle. A ROLLBACK need not,
-// since the client would send that after the error anyway. In a block that had already failed, only the statements that PostgreSQL accepts there get
-// the error: otherwise the client would take its COMMIT as done.
+// since the client would send that after the error anyway. In a block that had already failed, only COMMIT, savepoint commands and the like get the
+// error, since PostgreSQL refuses all others by itself.
 func (c *conflict) mustReport(st plan.Statement, status plan.Status) bool {
 	return c.unreportedError != nil && st.Kind != statement.Rollback && (status != plan.Failed || st.EndsBlock() || st.Kind == statement.Savepoint)
 }
@@ -138,9 +142,9 @@ func (c *conflict) takeUnreported(st plan.Statement, status plan.Status) (e *mtm
 	return e
 }
 
-// needsNoCancel reports whether the outstanding messages will finish quickly, so that an abort need not cancel them. In PostgreSQL, a Parse never
-// fails because of other transactions, so it is spared at first. It may be waiting for a lock, though, so it is cancelled if the abort is requested
-// again.
+// needsNoCancel reports whether the outstanding messages will finish quickly, so that aborting their transaction needs no cancel request. Clients
+// expect no conflict error from a Parse, so it is spared at first. If the remote transaction is still blocked (again), the Parse may be waiting for a
+// lock, and is cancelled.
 func needsNoCancel(owed []backend.Expect, again bool) bool {
 	brief := func(e backend.Expect) bool { return e.Traits&backend.Brief != 0 }
 	other := func(e backend.Expect) bool { return !brief(e) && e.Op != 'C' && e.Op != 'S' }
@@ -205,12 +209,12 @@ type Pace struct {
 // After returns the new moving average for p.Commit, after one more commit that took d.
 func (p Pace) After(d time.Duration) time.Duration { return p.Commit + (d-p.Commit)/16 }
 
-// yieldQuiet and yieldMax time the retry after a lost conflict. The retry waits until no other node has changed the contested rows for yieldQuiet,
-// but at most for yieldMax. Both times are extended if commits are slow (Pace.Turn).
+// yieldQuiet and yieldMax delay the retry after a lost conflict, which would only lose again if it ran at once. It waits until no remote transaction
+// on the same rows has been in progress here for yieldQuiet, but at most for yieldMax. Both times grow if commits are slow.
 const yieldQuiet, yieldMax = 10 * time.Millisecond, 200 * time.Millisecond
 
-// Turn returns how long a client waits before it retries a transaction that has lost a conflict with another node. It waits until no other node has
-// changed the contested rows for the time quiet, but no longer than limit.
+// Turn returns how long the gateway delays the retry of a transaction that has lost a conflict: until no other node has changed the same rows for the
+// time quiet, but no longer than limit.
 func (p Pace) Turn() (quiet, limit time.Duration) {
 	return min(max(2*p.Commit, yieldQuiet), 10*yieldQuiet), min(max(10*p.Commit, yieldMax), 5*yieldMax)
 }
@@ -219,5 +223,6 @@ func (p Pace) Turn() (quiet, limit time.Duration) {
 // ranked by its start instead of by its commit.
 func (p Pace) Long() time.Duration { return min(max(4*p.Commit, 100*time.Millisecond), time.Second) }
 
-// slow returns the threshold for a slow operation: the average duration of a commit, clamped between least and 25 times least.
+// slow returns how long a statement or PREPARE TRANSACTION that blocks others may run before it is cancelled: the average duration of a commit,
+// clamped between least and 25 times least.
 func (p Pace) slow(least time.Duration) time.Duration { return min(max(p.Commit, least), 25*least) }

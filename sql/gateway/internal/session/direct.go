@@ -22,8 +22,8 @@ func (s direct) start() {
 		s.send()
 		return
 	}
-	// This statement is to run outside a transaction block with the read-only default off, where a write by a user's event trigger would commit
-	// without replication. If such a trigger exists, run the statement in a block that the gateway commits.
+	// PostgreSQL refuses this statement in read-only mode, so it would run without the gateway's protection against unreplicated writes, and could
+	// fire an event trigger that writes. If the user has one, run the statement in a block that the gateway replicates.
 	s.ask(func() {
 		if s.result.value == "f" {
 			s.send()
@@ -111,8 +111,8 @@ func (s direct) answered() {
 	s.finish()
 }
 
-// replace runs the gateway's own code (Plan.Instead) in place of the request's only statement. The messages before that statement, such as its Parse
-// and Bind, still go to PostgreSQL.
+// replace runs Go code (Plan.Instead) in place of the request's only statement, one such as CREATE INDEX CONCURRENTLY that cannot be replicated as it
+// is. The messages before that statement, such as its Parse and Bind, still go to PostgreSQL.
 func (s direct) replace() {
 	r := &s.request
 	sender{s.Session}.sendAll(r.messages[:len(r.messages)-1], func() {
@@ -129,8 +129,8 @@ func (s direct) replace() {
 func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
 	case plan.ErrDeclined:
-		// The gateway's own implementation of this statement has chosen to do nothing, so send the client's statement to PostgreSQL after all. It
-		// goes as a simple Query, whose response looks like that to an Execute and a Sync.
+		// The Go code that was to replace a statement such as CLUSTER has declined, so run the client's statement in the ordinary way. It goes as a
+		// simple Query, whose response looks like that to an Execute and a Sync.
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
 		r.plans[0].Action = plan.Send
 		if way := s.plan.Way(r.form, r.plans, false); way == plan.Unguarded || way == plan.Forward {

@@ -26,7 +26,7 @@ type distribution struct {
 	inspected Result
 	suspects  []string
 	holds     bool // PostgreSQL would refuse to prepare the transaction, so it is held open
-	cursors   bool // the held-open transaction has declared a cursor WITH HOLD
+	cursors   bool // the unprepared transaction has a cursor WITH HOLD, whose query runs during COMMIT and may be cancelled
 	// statement, if not nil, queues a client's autocommit statement that has not run yet. It is called once the commit coordinator has admitted the
 	// commit and assigned its GID, so that the statement and PREPARE TRANSACTION reach PostgreSQL in one round trip.
 	statement func(next func())
@@ -34,8 +34,8 @@ type distribution struct {
 
 	gid   mtm.GID
 	phase phase
-	// since is the start of the commit's current wait, for its timeouts. It is set when the commit coordinator admits the commit, and again when the
-	// session tells the coordinator that the transaction is ready, and starts to wait for the cluster's decision.
+	// since is when the commit got its GID, and later when it began to wait for the cluster's decision. It times the cancelling of a stuck PREPARE
+	// TRANSACTION, and the abort of a commit whose client has left.
 	since   time.Time
 	closing plan.Closing
 	slow    slowWatch
@@ -43,10 +43,10 @@ type distribution struct {
 
 	restore    []plan.Step // the steps that undo the transaction's SETs if it is aborted
 	restorable bool
-	// redefined is true if concurrent DDL may have let the transaction use a sequence, or if serializable a table, that its commit did not check for
-	// use. The other nodes would not learn of that use, so the commit fails.
+	// redefined is true if concurrent DDL may have let the transaction advance a sequence, or if serializable access a table, that its commit has not
+	// reported to the other nodes. They could then miss a sequence value or a conflict, so the commit fails.
 	redefined bool
-	prepared  bool // PostgreSQL has prepared the transaction, and so has kept its SETs
+	prepared  bool // PREPARE TRANSACTION has succeeded, so after an abort the gateway must undo the SETs itself
 
 	held
 }
@@ -58,7 +58,7 @@ const (
 	// permitted means that the commit coordinator has admitted the commit and assigned its GID. That happens in advance for a statement that is sent
 	// together with its PREPARE TRANSACTION, so the statement may still be running.
 	permitted phase = iota
-	preparing       // the client's statements are done, and PREPARE TRANSACTION is next or running
+	preparing       // PREPARE TRANSACTION is next or running, so a conflict no longer cancels the transaction
 	// waiting means that the transaction awaits the cluster's decision: prepared or, if PostgreSQL cannot prepare it, still open in the session.
 	waiting
 )
@@ -68,15 +68,17 @@ const (
 type history struct {
 	// beganAt is when the open transaction began.
 	beganAt time.Time
-	// onlyBegan is true if the last request was a lone BEGIN, which takes no snapshot.
+	// onlyBegan is true if the last request was a lone BEGIN. Serializable checks then count the transaction's snapshot from the next request.
 	onlyBegan bool
 	// opening is the BEGIN of the open transaction, as long as nothing else has run in it, and is zero afterwards. A first statement such as SELECT
 	// FOR UPDATE can then be undone by ROLLBACK and this BEGIN, without a savepoint.
 	opening plan.Step
-	// retreated is when the session last undid a statement such as SELECT FOR UPDATE, in order to release its row locks and run it again.
+	// retreated is when the session last undid a statement such as SELECT FOR UPDATE to release its row locks. A lock wait that was seen earlier is
+	// no reason to abort the session.
 	retreated time.Time
 	committed mtm.GID
-	// live is the last transaction that committed or may have committed.
+	// live is the session's last transaction that may have committed. All nodes must finish it before another session gets this one's cluster-wide
+	// locks.
 	live mtm.GID
 
 	// staleSnapshot is true if the open transaction may have taken its snapshot while the node was not allowed to serve reads (had no lease). The
@@ -100,8 +102,9 @@ func (d *distribution) request() {
 	d.s.call(Permit{d.Age, d.Order}, d.permitted)
 }
 
-// age returns the timestamp by which the transaction is ranked in conflicts, where the older one wins. A retry keeps the age of its first attempt.
-// A long-running transaction counts from its start. One with table locks or cluster-wide session locks is hard to retry, and gets a head start.
+// age returns the timestamp that ranks the transaction in conflicts, where the older one wins: normally that of its commit, or its start if it is
+// long-running. A retry keeps its first attempt's. One with table locks or cluster-wide session locks is hard to retry, and is backdated to beat all
+// others.
 func (d *distribution) age(now time.Time) uint64 {
 	s, c := d.s, &d.s.conflict
 	age := cmp.Or(d.Age, uint64(now.UnixMicro()))
@@ -160,8 +163,8 @@ func (d *distribution) close(next func(), last ...plan.Step) {
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, func() { d.recheck(asked, known, next) }) })
 }
 
-// recheck finds out whether concurrent DDL let the transaction use relations that its final queries did not check, and sets d.redefined if so. asked
-// lists the checked relations, which were predicted from the cached catalog known. The prediction can be outdated if a statement waited for the DDL.
+// recheck makes the commit fail (d.redefined) if concurrent DDL let the transaction use sequences or tables that it has not reported to the other
+// nodes. asked lists those that it examined, according to the cached catalog known, which can be outdated if a statement waited for the DDL.
 func (d *distribution) recheck(asked *plan.Reach, known *catalog.Snapshot, next func()) {
 	s := d.s
 	if s.result.err != nil || !asked.Listed || asked.Defines || known.Settled() {
@@ -332,8 +335,8 @@ func (d *distribution) restoreSettings(o outcome, left int) {
 // giveUp requests that the cluster abort the commit in progress, if it is not decided yet. The client has cancelled or disconnected.
 func (d *distribution) giveUp() { d.givenUp, d.s.cancel.signals.GiveUp = true, d.gid }
 
-// beyondAbort reports whether the transaction has finished its statements, so that a conflict no longer cancels it, and is left to the commit
-// protocol.
+// beyondAbort reports whether the transaction has finished its statements. A conflict then no longer cancels it here; the commit protocol aborts one
+// of the two.
 func (d *distribution) beyondAbort() bool { return d.phase != permitted || d.s.result.done }
 
 // stuckAfter is the minimum time for which a PREPARE TRANSACTION may block another transaction before it can be cancelled.
@@ -345,7 +348,7 @@ func (d *distribution) stuck(now time.Time) bool {
 	return d.phase != waiting && d.beyondAbort() && s.pg.Syncs() > 0 && s.result.tag != tagPrepared && now.Sub(d.since) > s.env.Pace().slow(stuckAfter)
 }
 
-// goneAfter is how long a commit waits for its outcome before it is given up, if its client has disconnected.
+// goneAfter is how long a commit whose client has disconnected waits for its outcome, before the session asks the cluster to abort it.
 const goneAfter = 30 * time.Millisecond
 
 func (d *distribution) deadline() time.Time {

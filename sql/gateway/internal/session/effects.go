@@ -15,7 +15,8 @@ import (
 // at its own pace.
 type Effects struct {
 	Signals
-	// Call is the blocking operation to perform, or nil. The driver passes its result to Session.Return.
+	// Call is a blocking operation, such as waiting for a commit's outcome, or nil. The code that does the session's I/O performs it, and passes the
+	// result to Session.Return.
 	Call Call
 }
 
@@ -25,8 +26,8 @@ type Signals struct {
 	Disconnect bool // close the connection to PostgreSQL
 	// Cancels is the number of cancel requests to send to PostgreSQL. The driver calls CancelSent after each.
 	Cancels int
-	// Slow is true if one of the cancel requests is for a statement that was sent together with its PREPARE TRANSACTION, and has blocked changes of
-	// cluster membership for too long. Only a few such requests may be in flight (Env.MayCancelSlow), so the sender must record when this one is
+	// Slow is true if one of the cancel requests is for a slow statement whose commit was admitted in advance, and for which changes of cluster
+	// membership must wait. Cancelling is costly, so the node limits such requests (Env.MayCancelSlow), and the sender must record when this one is
 	// done.
 	Slow bool
 	// GiveUp, if not zero, names the session's committing transaction, whose client has cancelled or disconnected. The commit coordinator is to abort
@@ -35,7 +36,7 @@ type Signals struct {
 }
 
 // Call is a blocking operation, such as waiting for a commit's outcome, that is performed for the session's state machine, which does no I/O itself.
-// There is one at a time, except that a plug-in's running Job may cause nested calls.
+// There is one at a time, except that Go code that runs SQL in the session (a plan.Job) may cause nested calls.
 type Call interface{ call() }
 
 // The blocking operations that a session can ask to have performed for it.
@@ -45,7 +46,7 @@ type (
 	Admit struct {
 		Lease, Write, DDL, Catalog bool
 
-		// Snapshot asks whether the node may serve reads (holds its lease) now, without another check when the response is sent. It is for a message
+		// Snapshot asks whether a majority permits the node to serve reads now; sending the response needs no such permission. It is for a message
 		// such as Parse, which returns no rows, but takes a snapshot that the transaction's later statements may read from.
 		Snapshot bool
 		// Brief shortens the wait for the node's permission to serve reads (its lease) before a snapshot is taken. It is set for queries such as
@@ -55,19 +56,20 @@ type (
 	// CatchUp waits until the node has finished the commits that it lags behind on. Optional is true if the request may run even without that,
 	// because it reads no table and keeps no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect readies the cached catalog for a commit. Result.Check says whether to check for writes to system catalogs, and Result.OK is true if the
-	// gateway reads the catalog at all. If the transaction ran DDL, Result.Events has the side effects of event triggers, and the cache is refreshed
-	// only if there are any, so that a series of DDL does not reload it at each commit.
+	// Inspect refreshes the cached function and trigger definitions before a commit. Result.Check says whether to look for writes to system catalogs,
+	// and Result.OK is false if the cache is disabled. After DDL, Result.Events has the side effects of event triggers, and the refresh is skipped if
+	// there are none, so that a series of DDL does not reload the cache at each commit.
 	Inspect struct{ DDL bool }
 	// Settle refreshes the gateway's cached catalog with all DDL that PostgreSQL has committed, even DDL that is too recent to have invalidated the
 	// cache.
 	Settle struct{}
-	// ReadTemporary reads the objects of the session's temporary schema into Result.Private.
+	// ReadTemporary loads the session's temporary objects into Result.Private, so that a commit can tell which tables were used through them.
 	ReadTemporary struct{ Schema uint32 }
-	// Audit checks whether a transaction that is about to commit on this node alone has changed system catalogs in a way that concerns the other
-	// nodes. Result.OK is true if it has, and so must commit on all nodes instead. Result.Err refuses the transaction.
+	// Audit checks the system catalog writes of a transaction that is about to commit on this node alone. Result.OK is true if it has changes to
+	// replicate after all, such as to large objects. Result.Err refuses a write that would make the nodes' catalogs differ.
 	Audit struct{ XID uint32 }
-	// LargeObjects returns the transaction's changes to large objects in Result.Parts, which is nil if there are none.
+	// LargeObjects requests the transaction's changes to large objects, for replication. Result.Parts iterates over them, and is nil if there are
+	// none.
 	LargeObjects struct{ XID uint32 }
 	// NextPart fetches the next chunk of a transaction's changes to large objects from the iterator Of, so that the session can write it to the WAL
 	// for the other nodes. The chunk is in Result.Value, which is empty after the last one.
@@ -79,19 +81,19 @@ type (
 	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
 		Age uint64
-		// Order, if not nil, is a client's COMMIT PREPARED or ROLLBACK PREPARED. The gateway carries it out by committing a small transaction of its
-		// own, the one that asks for permission here, which tells all nodes to end the client's prepared transaction.
+		// Order, if not nil, is a client's COMMIT PREPARED or ROLLBACK PREPARED. The transaction that is about to commit is then a small one of the
+		// gateway's own, which tells all nodes to end the client's prepared transaction.
 		Order *mtm.Order
 	}
-	// Report tells the commit coordinator, which has admitted the commit GID, how its PREPARE TRANSACTION ended. Err is the failure, or nil if the
-	// transaction is prepared. The call's own result (Result.Err) is only a warning for the client.
+	// Report tells the node's commit coordinator how the PREPARE TRANSACTION of GID ended: Err is the failure, or nil. Reporting cannot fail;
+	// Result.Err only passes on a warning from Before.
 	Report struct {
 		GID mtm.GID
 		Err *mtm.Error
 		// Unknown is true if the transaction may be prepared despite Err, for example because the connection broke before PostgreSQL answered.
 		Unknown bool
-		// Before, if not nil, is called just before the commit coordinator is told that the transaction is prepared. It returns a warning for the
-		// client, or nil.
+		// Before, if not nil, runs just before the commit coordinator is told that the transaction is prepared, and starts the check for
+		// serialization conflicts between nodes. It may return a warning for the client that this check is off.
 		Before  func() *mtm.Error
 		Lessons catalog.Lessons
 	}
@@ -101,22 +103,22 @@ type (
 		GID mtm.GID
 		XID uint64
 	}
-	// Obeyed tells the commit coordinator that the session has confirmed, committed or rolled back its transaction, as ordered. Such orders are given
-	// for a transaction that PostgreSQL cannot prepare, and that therefore stays open during its commit on all nodes.
+	// Obeyed tells the commit coordinator that the session has committed its transaction, rolled it back, or verified that it is still open, as
+	// ordered. Such orders are for a transaction that PostgreSQL cannot prepare, and that stays open during its commit on all nodes.
 	Obeyed struct {
 		GID   mtm.GID
 		Order Order
 	}
-	// Gone tells the commit coordinator that an error or a broken connection has ended a transaction which stayed open, unprepared, during its commit
-	// on all nodes. Unless RolledBack is set, it is unknown whether the transaction committed in the local PostgreSQL.
+	// Gone tells the commit coordinator to send no more orders for a transaction that PostgreSQL could not prepare: an error or a broken connection
+	// has ended it during its commit on all nodes. Unless RolledBack is set, it is unknown whether it committed locally.
 	Gone struct {
 		Held
 		RolledBack bool
 	}
-	// Outcome waits for the outcome of a commit.
+	// Outcome waits until the cluster has committed or aborted the transaction GID.
 	Outcome struct {
 		GID   mtm.GID
-		Since time.Time // when the transaction was reported as prepared or held open
+		Since time.Time // when the wait for the cluster's decision began, for the average duration of commits
 	}
 
 	// Yield waits for the transactions of other nodes that change the same rows as GID did. Result.OK is true if they have finished, and false
@@ -183,11 +185,12 @@ type Result struct {
 	Parts   Parts
 }
 
-// Parts iterates over a transaction's changes to large objects. Each call returns the next piece to write to the WAL (plan.SendLarge), or "" after
-// the last.
+// Parts iterates over a transaction's changes to large objects, which logical decoding omits. Each call returns the next piece to emit as a logical
+// message for the other nodes, or "" after the last.
 type Parts func(context.Context) (string, error)
 
-// Order is the coordinator's instruction to a session about a transaction that the session holds open during its commit.
+// Order is the commit coordinator's instruction to commit, roll back or verify a transaction that stays open in its session because PostgreSQL cannot
+// prepare it.
 type Order uint8
 
 // The instructions for a transaction that stays open during its commit, because PostgreSQL cannot prepare it.
@@ -217,8 +220,8 @@ const (
 	Counters // the number of counters
 )
 
-// calls tracks the blocking operations that the session has requested and that have not returned yet. There is either a single one, or a plug-in's
-// running Job and one operation on that Job's behalf.
+// calls tracks the blocking operations that the session has requested and that have not returned yet. There is either a single one, or running Go
+// code that uses the session (a plan.Job), such as a cluster-wide table lock, and one operation on its behalf.
 type calls struct {
 	due     Call
 	returns []func(Result)
@@ -283,7 +286,7 @@ type View struct {
 	Runs        bool // PostgreSQL has yet to send a response
 	// LastAnswer is true if the next ReadyForQuery from PostgreSQL will end all its responses, because nothing is queued behind it.
 	LastAnswer   bool
-	SessionLocks bool // the session may hold advisory locks beyond its transactions
+	SessionLocks bool // the session may hold session-level advisory locks, which an abort would not release
 }
 
 // View returns the session's current View.
@@ -317,8 +320,9 @@ func (s *Session) Waiting() string {
 // Standing describes a session's transaction to the code that resolves lock conflicts between nodes: its age, its kinds of locks, and how far its
 // commit has come.
 type Standing struct {
-	TableLock bool // the open transaction has run DDL, TRUNCATE or LOCK TABLE
-	// HasPermit is true from when the node permits the session's commit until the transaction is reported as prepared, or as failed.
+	TableLock bool // the transaction has run DDL, TRUNCATE or LOCK TABLE, and so is favored in conflicts
+	// HasPermit is true from when the commit gets its GID until it is reported as prepared or failed. Changes of cluster membership wait for it
+	// meanwhile, so it loses a conflict if it is itself waiting for a lock.
 	HasPermit bool
 	// FirstTry is the timestamp of the client's first attempt, in Unix microseconds, if the transaction is a retry after a lost conflict, or else 0.
 	// The older transaction wins a conflict.
@@ -326,15 +330,17 @@ type Standing struct {
 	Commit   mtm.GID // the commit that is in progress
 	// Held names the committing transaction if it stays open in the session because PostgreSQL cannot prepare it. Otherwise Held is zero.
 	Held     mtm.GID
-	Last     mtm.GID // the last transaction that committed
-	LastLive mtm.GID // the last transaction that committed or may have committed
+	Last     mtm.GID // the session's last commit on all nodes, whose GID the client can ask for
+	LastLive mtm.GID // the session's last possible commit, which the next holder of its cluster-wide locks must see
 
 	// Tentative is true if a conflict with a remote transaction would not fail the running statement, such as SELECT FOR UPDATE, but make it release
 	// its row locks and run again.
 	Tentative bool
-	Retreated time.Time // when the session last undid a statement to release its locks, or lost a conflict
-	Aborted   bool      // the open transaction is being aborted
-	Cancelled bool      // the client has cancelled the request
+	// Retreated is when the session last undid a statement or lost a conflict. A remote transaction that was seen waiting for its locks before then
+	// may no longer be blocked.
+	Retreated time.Time
+	Aborted   bool // the open transaction is being aborted
+	Cancelled bool // the client has cancelled the request
 }
 
 // Standing returns what the resolution of lock conflicts between nodes needs to know about the session's transaction at this moment.

@@ -25,8 +25,8 @@ type held struct {
 func (d *distribution) obey() {
 	s := d.s
 	if s.end.stopping {
-		// The daemon is stopping, so no order to commit or roll back the open transaction will come. Disconnect to free its locks. After its restart,
-		// the daemon asks PostgreSQL whether the transaction committed.
+		// The daemon is stopping, so the cluster's decision on this unprepared transaction will not reach the session. Disconnect, which rolls it
+		// back and frees its locks. The daemon finds out the transaction's outcome after its restart.
 		d.abandon()
 		d.awaitOutcome()
 		return
@@ -69,8 +69,8 @@ func (d *distribution) obeyed(order Order) {
 // transaction back, and tells the commit coordinator that this node no longer has it.
 func (d *distribution) rolledBack() { d.s.rollback(func() { d.gone(true) }) }
 
-// broken handles the loss of the connection to PostgreSQL during the commit on all nodes of a transaction that could not be prepared, and so ends
-// with its connection. If COMMIT was already sent, its result is unknown.
+// broken handles the loss of the connection to PostgreSQL, which ends an unprepared transaction during its commit on all nodes. If COMMIT was already
+// sent, its local result is unknown. The cluster may still commit the transaction, so the session waits for the outcome.
 func (d *distribution) broken() {
 	d.abandon()
 	d.gone(!d.sentCommit)
@@ -100,8 +100,8 @@ func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,
 		})
 	case e.Code == mtm.CodeConnectionLost:
-		// The local COMMIT failed, and the transaction had changed nothing that is replicated, so no other node has prepared it and nothing can
-		// restore it. Report the error of the COMMIT.
+		// The local COMMIT failed, and the transaction had no replicated changes that could be applied from the journal instead. Report the error of
+		// the COMMIT.
 		return d.failure
 	}
 	return e

@@ -45,7 +45,8 @@ func (s *Session) BackendGone(err error) {
 	s.advance()
 }
 
-// Return delivers the result of the most recent Call, and resumes the state that waits for it.
+// Return delivers the result of the blocking operation that the session last requested, such as a wait for a commit's outcome, and resumes the
+// session.
 func (s *Session) Return(r Result) {
 	c := &s.calls
 	next := c.returns[len(c.returns)-1]
@@ -56,8 +57,8 @@ func (s *Session) Return(r Result) {
 	s.advance()
 }
 
-// Order delivers the commit coordinator's order to confirm, commit or roll back the transaction gid, which stays open in this session because
-// PostgreSQL cannot prepare it. An order for any other transaction is ignored.
+// Order delivers the commit coordinator's order to commit, roll back or check the health of the transaction gid, which stays open in this session
+// because PostgreSQL cannot prepare it. An order for any other transaction is ignored.
 func (s *Session) Order(gid mtm.GID, o Order) {
 	if d := s.commit; d != nil && d.gid == gid {
 		d.orders = append(d.orders, o)
@@ -87,8 +88,8 @@ type cancellation struct {
 	signals  Signals
 	inFlight int  // the number of cancel requests that have not reached PostgreSQL yet
 	byClient bool // the client has cancelled the current request
-	// slow is true if the gateway has cancelled the statement for running too long. That happens only to a statement that was sent together with its
-	// PREPARE TRANSACTION, because changes of cluster membership must wait for it.
+	// slow is true if the gateway has cancelled a statement that ran too long after its commit was admitted in advance, since changes of cluster
+	// membership wait for admitted commits. The statement is then retried with a separate commit.
 	slow bool
 }
 
@@ -120,7 +121,7 @@ func (s *Session) TakeCancel() bool {
 	return true
 }
 
-// CancelSent records that one of the requests in Signals.Cancels has reached PostgreSQL.
+// CancelSent records that a cancel request has reached PostgreSQL. Once none is in flight, the session may send statements again.
 func (s *Session) CancelSent() {
 	s.cancel.inFlight--
 	s.advance()
@@ -157,8 +158,8 @@ func (s *Session) Abort(by Winner) bool {
 	c.cause, c.lostTo = by.Cause, by.GID
 	switch {
 	case needsNoCancel(s.pg.Owed(), again):
-		// The outstanding messages, such as a BEGIN or a Parse, finish quickly. Once they are answered, the session rolls the transaction back, which
-		// frees its locks for the remote one.
+		// Do not cancel quick messages such as a BEGIN or a Parse. Once they are answered, the session rolls the transaction back, which frees its
+		// locks for the other node's transaction.
 	case s.pg.Mode == backend.CopyIn && c.stalls(now):
 		closer{s}.cut(by.Cause)
 		s.advance()
@@ -177,7 +178,7 @@ func (s *Session) AbortIfStuck(cause *mtm.Error) {
 }
 
 // Evict ends the session with e, as PostgreSQL's fast shutdown would. No new commit starts, but one that is in progress first learns its outcome.
-// stopping is true if the node is shutting down, so that no more orders for a held-open transaction will arrive.
+// stopping is true if the node is shutting down, so that a transaction that waits unprepared for the cluster's decision must stop waiting.
 func (s *Session) Evict(e *mtm.Error, stopping bool) {
 	if s.end.eviction == nil {
 		s.end.eviction = e

@@ -14,8 +14,8 @@ type Jobs struct{ s *Session }
 // Jobs returns the interface through which a plug-in's blocking work (a plan.Job) runs SQL, commits or rolls back in the session s.
 func (s *Session) Jobs() Jobs { return Jobs{s} }
 
-// jobState says whether a plug-in's blocking work (a plan.Job) is running by itself, waits for the session to serve a request, or has its answer
-// ready.
+// jobState tracks Go code that runs its own SQL in the session (a plan.Job): the code is running, waits for its query or commit, or can fetch the
+// result.
 type jobState uint8
 
 const (
@@ -27,8 +27,8 @@ const (
 // errLost is the result of a Job's request when the connection to PostgreSQL has ended.
 var errLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost"}
 
-// serve has the session run the function state next, on behalf of blocking Go code (a plan.Job) that wants it to run SQL, commit or roll back. The
-// request fails if the connection to PostgreSQL is gone.
+// serve has the session run state, a function that carries out a query, commit or rollback for the gateway's blocking Go code (a plan.Job). That code
+// gets an error instead if the connection to PostgreSQL is gone.
 func (j Jobs) serve(state func()) {
 	j.s.calls.job, j.s.history.opening = jobAsks, plan.Step{}
 	if j.s.then(state); j.s.end.cause != nil {
@@ -56,7 +56,8 @@ func (j Jobs) Answer() (Result, bool) {
 	return j.s.calls.answer, true
 }
 
-// Ask starts to run SQL statements for a plug-in's Job, followed by a Sync. The client sees neither results nor errors (plan.Conn.Ask).
+// Ask starts to run the gateway's own SQL statements, followed by a Sync. The caller fetches the result or error with Answer; the client sees
+// neither.
 func (j Jobs) Ask(steps []plan.Step) { j.serve(func() { j.s.ask(j.answerAsked, steps...) }) }
 
 // Probe starts to run SQL statements for blocking Go code (a plan.Job) in the middle of the client's pipeline, without a Sync, which would end an
@@ -78,7 +79,8 @@ func (j Jobs) Commit(r plan.Request) {
 // Rollback starts plan.Conn.Rollback: it rolls back the open block, if there is one.
 func (j Jobs) Rollback() { j.serve(func() { j.s.rollback(func() { j.answerWith(nil) }) }) }
 
-// Restart starts plan.Conn.Restart: it waits for the winners of the last conflict, and checks that the node may run another attempt.
+// Restart precedes each attempt of a transaction that the gateway runs for itself (plan.Conn.Restart). It waits for remote transactions on the rows
+// of the last lost conflict, and fails if the node may not serve clients now.
 func (j Jobs) Restart() {
 	j.serve(func() {
 		j.s.conflict.cause, j.s.plan.Block = nil, plan.Block{}
@@ -92,7 +94,7 @@ func (j Jobs) Restart() {
 	})
 }
 
-// BeginWait marks the start of a Job's wait in plan.Conn.Await, which a cancel request or an abort may interrupt.
+// BeginWait marks the start of a wait outside PostgreSQL, such as for another node's lock, which a cancel request or an abort may interrupt.
 func (j Jobs) BeginWait() { j.s.calls.interruptible = true }
 
 // EndWait marks the end of a Job's wait in plan.Conn.Await. It returns an error if the transaction was aborted or the session ended meanwhile.

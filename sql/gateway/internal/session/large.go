@@ -7,7 +7,8 @@ import (
 )
 
 // sendLarge writes the transaction's changes to large objects into the logical decoding stream, if it may have made any. That can take long, so it
-// happens before the commit permit is requested. shown is true if an earlier query found signs of such changes.
+// precedes the commit's admission, after which changes of cluster membership would wait. shown is true if the statistics counters suggest such
+// changes.
 func (c *commit) sendLarge(shown bool, next func()) {
 	if !c.s.plan.ChecksLarge(shown) {
 		next()

@@ -31,14 +31,15 @@ type request struct {
 	script  *script
 	finally []plan.Job
 
-	// apart is true if the request is a pipeline's first statement, which runs by itself without a Sync from the client (see runsApart).
+	// apart is true if the request is a pipeline's first statement, such as VACUUM, that must run outside a transaction block. The gateway adds a
+	// Sync of its own, so the client gets no ReadyForQuery.
 	apart bool
 	// skipped is true after a pipeline's first statement, such as VACUUM, has run by itself and failed. The client's messages up to the next Sync are
 	// then dropped, as PostgreSQL would do.
 	skipped bool
 }
 
-// end says why the session stopped gathering the messages of a request.
+// end says why the session stopped buffering a client's messages and began to run them, and so whether more of the same request may follow.
 type end byte
 
 const (
@@ -64,7 +65,7 @@ type message struct {
 	source string
 	// prepared is the statement that a Parse defines, or that a Bind or Execute runs.
 	prepared *backend.Prepared
-	// was is the statement to which the portal of a Bind was bound before.
+	// was is the statement to which the portal of a Bind was bound before, and stays bound if the Bind fails as a duplicate.
 	was *backend.Prepared
 }
 
@@ -79,7 +80,7 @@ func (r *request) sent() {
 	r.bytes, r.size, r.messages, r.stmts, r.plans, r.vetoes = r.bytes[:0], 0, r.messages[:0], r.stmts[:0], r.plans[:0], nil
 }
 
-// reset clears the request, so that the next message begins a new one.
+// reset forgets the client's Query, or its messages up to a Sync, so that the next message begins a new request.
 func (r *request) reset() {
 	r.sent()
 	r.begun, r.script, r.finally, r.apart = false, nil, nil, false
@@ -353,7 +354,8 @@ func (s sender) send(m *message) {
 	}
 }
 
-// runs records the side effects that stmts may have, as they are about to be sent. It returns flags for their message, such as that it only reads.
+// runs adds the possible side effects of stmts, which are about to be sent, to those that the transaction's commit must check for. It returns flags
+// for handling their response, such as that they only read.
 func (s sender) runs(stmts []plan.Statement) backend.Traits {
 	traits := backend.Reads
 	if len(stmts) > 1 || stmts[0].Kind != statement.Begin {

@@ -13,8 +13,8 @@ type loneBind struct {
 	bytes []byte
 }
 
-// noteBind saves a copy of m, which is about to be sent, if it is a client's Bind without its Execute, so that the statement can be repeated later.
-// Any other client message but a Describe discards the copy.
+// noteBind saves a copy of m if it is a client's Bind whose Execute comes in a later batch. Repeating a statement such as SELECT FOR UPDATE after a
+// conflict needs that Bind again. Any other client message but a Describe discards the copy.
 func (s *Session) noteBind(m *message) {
 	r := &s.request
 	switch {

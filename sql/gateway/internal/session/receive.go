@@ -13,7 +13,7 @@ import (
 const (
 	// batchLimit is the most bytes of a request that are kept for a retry, and the most bytes of messages that are planned together.
 	batchLimit = 64 << 10
-	// maxMessages is the most messages that are planned together.
+	// maxMessages is the most messages of a client's pipeline that are buffered before the session runs them. A longer pipeline runs in parts.
 	maxMessages = 1000
 )
 
@@ -61,8 +61,8 @@ func (s receiver) awaitInput() {
 func (s receiver) startPendingWork() bool {
 	c, st := &s.conflict, &s.plan.State
 	between := !s.request.begun
-	// Between requests, a conflict error that is still pending means that the cancel request came too late for its statement. The transaction must
-	// still be rolled back, to release its locks.
+	// If the gateway cancelled a statement because a remote transaction needs its locks, but the statement finished first, the error is still
+	// pending. The transaction must then be rolled back here, to release those locks.
 	cause, aborted := c.cause, c.rollbackDue && s.pg.Idle() || between && c.cause != nil && st.Status == plan.InBlock
 	if aborted || between {
 		c.cause, c.rollbackDue = nil, false
@@ -101,13 +101,13 @@ func (s receiver) startPendingWork() bool {
 	return false
 }
 
-// guardAgain turns default_transaction_read_only on again after the client has turned it off. Nothing may run before that, because a read that
-// writes would commit on this node alone.
+// guardAgain turns default_transaction_read_only on again after the client has turned it off, so that only transactions that the gateway begins READ
+// WRITE can write. Nothing may run before that, because a SELECT that writes would commit on this node alone.
 func (s receiver) guardAgain() {
 	s.askUntil(plan.GuardOn, func() bool { return !s.plan.Settings.GuardOff || s.plan.Status == plan.Failed }, func() {
 		if s.plan.Status == plan.Failed {
-			// The gateway's SET default_transaction_read_only = on has failed, and aborted the client's block. The rollback will undo the client's
-			// SET that turned it off, so no retry is needed, but the client must learn why the block failed.
+			// The client turned default_transaction_read_only off in its block, and the gateway's SET to turn it on again has failed and aborted the
+			// block. The rollback will restore the setting, but the client must learn why the block failed.
 			s.conflict.unreportedError = s.result.err
 		}
 		s.then(s.bound.receive)

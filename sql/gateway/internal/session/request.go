@@ -78,7 +78,8 @@ func (s *Session) admit(a Admit, next func(*mtm.Error)) {
 	})
 }
 
-// planAll plans the request's statements. If denied is not nil, it is the error for those statements that need an up-to-date node.
+// planAll decides how to handle each statement of the request, such as forwarding or refusing it. denied, if not nil, is the error for reads and
+// writes, because the node may lack commits or accepts no writes.
 func (s receiver) planAll(denied *mtm.Error) {
 	r := &s.request
 	binds := 0
@@ -91,8 +92,8 @@ func (s receiver) planAll(denied *mtm.Error) {
 	s.vet(0, s.denial(denied))
 }
 
-// vet checks whether the request's statements from index first on must be refused, and runs the gateway's work that must precede the request
-// (Plan.Early). In a simple Query, one refusal rejects all statements before any has run.
+// vet refuses the request's statements from index first on if they are unsupported or the node may not serve them. It also runs the gateway's work
+// that must precede the request (Plan.Early), as for LISTEN. In a simple Query, one refusal rejects all statements before any has run.
 func (s receiver) vet(first int, denied *mtm.Error) {
 	r := &s.request
 	for i := first; i < len(r.plans); i++ {

@@ -28,13 +28,14 @@ type script struct {
 	// lagging is set if the node lacks commits of other nodes, and the wait for them has failed. The first message that may read gets this error.
 	lagging *mtm.Error
 
-	// noJoin is true if this request's ENABLE or DISABLE TRIGGER statements cannot be replicated as one statement, for example because the user has
-	// an event trigger. It saves asking PostgreSQL again (plan.AreLight) for each of them.
+	// noJoin is true once PostgreSQL has shown that this request's ENABLE or DISABLE TRIGGER statements must be replicated one by one, instead of
+	// more cheaply as one, for example because a user's event trigger runs for each. It saves asking again.
 	noJoin bool
 	failed bool // the rest of the request is skipped
-	// fresh is true if the gateway has opened a transaction block for the request, and no statement has run in it yet.
+	// fresh is true until a statement runs in the block that the gateway has opened for the request. A pipeline's first statement may still be one
+	// that PostgreSQL refuses in a block, such as CREATE INDEX CONCURRENTLY.
 	fresh bool
-	ended bool // a block has ended in this request
+	ended bool // a transaction has ended in this request, and may have turned default_transaction_read_only off
 	// unconfirmed is true if messages were pipelined to PostgreSQL whose success is not known yet, so that an error may still arrive.
 	unconfirmed bool
 }
@@ -56,7 +57,7 @@ func (sc *script) start() {
 	sc.next()
 }
 
-// next sends the messages up to the next one that runs a statement.
+// next forwards the client's buffered messages, such as Parse and Bind, to PostgreSQL until one runs a statement, which the gateway must first plan.
 func (sc *script) next() {
 	s, r := sc.s, &sc.s.request
 	for ; sc.at < len(r.messages); sc.at++ {
@@ -134,8 +135,8 @@ func (sc *script) join() {
 	})
 }
 
-// confirm waits until the messages before the next statement are known to have succeeded, and then enters next. If one has failed, the rest of the
-// request is skipped. If all is true, confirm also waits for the statement's own Parse and Bind.
+// confirm calls next once the client's earlier messages have succeeded, because after an error the gateway must skip the rest of the request, as
+// PostgreSQL would. all also waits for the coming statement's Parse and Bind, as needed if the gateway carries it out itself.
 func (sc *script) confirm(all bool, next func()) {
 	s := sc.s
 	if !sc.unconfirmed && (s.pg.Idle() || !all && onlyOwn(s.pg.Owed(), s.request.messages[sc.at].prepared)) {
@@ -152,8 +153,8 @@ func (sc *script) confirm(all bool, next func()) {
 	})
 }
 
-// onlyOwn reports whether, of the messages that PostgreSQL has yet to answer (owed), only the last Bind and the Parse of p, the statement about to
-// run, may fail. If so, the session need not wait to learn whether an earlier statement has failed.
+// onlyOwn reports whether, of PostgreSQL's unanswered messages (owed), only the last Bind and the Parse of p, the statement about to run, may fail.
+// If so, the session can start p without a round trip to learn whether an earlier statement has failed.
 func onlyOwn(owed []backend.Expect, p *backend.Prepared) bool {
 	for i, e := range slices.Backward(owed) {
 		if e.Op == 'B' {
@@ -243,8 +244,8 @@ func (sc *script) act() {
 		}
 		return
 	}
-	// Before the gateway carries out a statement itself, it must know that the client's Parse and Bind of it have succeeded. It need not wait for
-	// them if it forwards the Execute too (BEGIN, ROLLBACK), or for a COMMIT, whose handling checks them later (commit.abort).
+	// Before the gateway carries out a statement itself, such as an emulated AND CHAIN, the client's Parse and Bind of it must have succeeded, or
+	// PostgreSQL would have skipped it. A forwarded BEGIN or ROLLBACK needs no such wait, and a COMMIT checks later (commit.abort).
 	passes := p.Action == plan.Begin || p.Action == plan.Abort || p.Action == plan.Commit
 	sc.confirm(!passes || p.Has(statement.Chain) || sc.where == plan.Implicit, func() {
 		if p.Warning != nil {
@@ -304,15 +305,15 @@ func (sc *script) sent() {
 	}
 }
 
-// synced continues the script after a ReadyForQuery, and takes the kind of block from the status that PostgreSQL reported.
+// synced goes on to the request's next statement after a ReadyForQuery, whose status says whether a transaction block is open, failed or absent.
 func (sc *script) synced() {
 	sc.failed, sc.unconfirmed = sc.s.result.err != nil, false
 	sc.moveTo(plan.PlaceOf(sc.s.plan.Status))
 	sc.next()
 }
 
-// moveTo records the kind of transaction block in which the next statement will run. A block that the gateway has opened keeps its kind (Implicit)
-// until it ends, although PostgreSQL reports it like a client's.
+// moveTo records the kind of transaction block in which the next statement will run. PostgreSQL reports a block that the gateway opened to replicate
+// autocommit writes like a client's, but it stays Implicit, so that the gateway commits it at the end of the request.
 func (sc *script) moveTo(where plan.Place) {
 	sc.ended = sc.ended || where == plan.Outside && sc.where != plan.Outside
 	if sc.where != plan.Implicit || where == plan.Outside {
@@ -340,12 +341,12 @@ func (sc *script) begin() {
 			sc.refuse(e)
 			return
 		}
-		// Reset only the block's modes. If another transaction ended earlier in this request, the flags for what it wrote stay set, which at worst
-		// makes this one's commit ask PostgreSQL needlessly what it has written.
+		// Reset only the access mode and the record of AND CHAIN. Flags for what an earlier transaction of this request wrote stay set, which at
+		// worst costs this one's commit a needless check for changes to replicate.
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
 		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
-			// A retry may have waited here for the transaction that beat it. Tell the plug-ins that the snapshot is still to be taken, so that
+			// A retry may have waited here for the remote transaction that won its last conflict. Announce that no snapshot is taken yet, so that
 			// serializable checks do not count the commits up to now as concurrent.
 			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 			s.history.opening = s.plan.Reopening(p.Statement)
@@ -389,8 +390,8 @@ func (sc *script) commit() {
 	s := sc.s
 	s.out.Hold(reply.None)
 	s.await(forTaken, func() {
-		// The wait above let earlier results go to the client, since they may be sent only while the node holds its lease (its permission to serve
-		// reads). They cannot hold up the commit's response now, which must reach the client even if the lease is lost.
+		// Earlier query results have now left the buffer. They may be sent only while a majority permits the node to serve reads, and so could have
+		// blocked the commit's response, which must reach the client regardless.
 		s.commitBlock(commit{Request: plan.Request{Age: sc.age}, chain: sc.plan.Has(statement.Chain), forwards: true, next: sc.committed})
 	})
 }
@@ -403,7 +404,7 @@ func (sc *script) committed(o outcome) {
 		sc.failed = true
 		sc.next()
 	default:
-		sc.where = plan.Explicit // if AND CHAIN has begun another block, that block is the client's
+		sc.where = plan.Explicit // after AND CHAIN, the client ends the next block, so the gateway must not commit it
 		sc.answer(o.err, "COMMIT")
 	}
 }
@@ -424,7 +425,8 @@ func (sc *script) replace() {
 	})
 }
 
-// endPart runs after the last gathered message. It finishes the request at a Sync, and otherwise goes back to read more messages.
+// endPart runs when all buffered messages of a pipeline have been handled. It finishes the request if they ended with a Sync, and otherwise reads
+// more.
 func (sc *script) endPart() {
 	s, r := sc.s, &sc.s.request
 	s.in.abandon()
@@ -435,8 +437,8 @@ func (sc *script) endPart() {
 	case r.end == atSync:
 		s.finish()
 	case sc.where == plan.Outside && !sc.failed:
-		// Later messages may need BEGIN READ WRITE, which PostgreSQL refuses once a Parse has taken a snapshot in the read-only implicit transaction.
-		// So end that transaction, which has done nothing yet. asyncpg needs this: it sends Parse, Describe and Flush before its first Bind.
+		// The gateway keeps sessions read-only by default, and cannot BEGIN READ WRITE for later messages once a Parse has taken a snapshot. So end
+		// the implicit transaction, which has done nothing yet. asyncpg needs this: it sends Parse, Describe and Flush before its first Bind.
 		sc.restart()
 	default:
 		if sc.unconfirmed = true; r.end == atFlush {
@@ -447,8 +449,8 @@ func (sc *script) endPart() {
 	}
 }
 
-// restart ends PostgreSQL's implicit transaction, which is read-only, with a Sync of the gateway's. The client's following messages are then planned
-// afresh, and can get a writable transaction. After an error, they are skipped instead.
+// restart sends a Sync to end the implicit transaction that a client's Parse has begun, which is read-only by the gateway's default. The following
+// messages can then get a writable transaction. After an error, they are skipped instead.
 func (sc *script) restart() {
 	s := sc.s
 	s.sync(backend.Exposed, func() {

@@ -21,8 +21,8 @@ type Env interface {
 	// Dismissal returns the error with which the session must end before it runs anything more, for example because the node is stopping, or nil.
 	// idle is true if the session has no transaction; a node that is being drained ends only those.
 	Dismissal(idle bool) *mtm.Error
-	// MayCancelSlow reports whether the session may now cancel a statement that has blocked changes of cluster membership for too long (see
-	// slowWatch). The node allows only a few such cancel requests at a time, and a true result reserves one of those slots.
+	// MayCancelSlow reports whether the session may now cancel a slow statement whose commit was admitted in advance, and for which changes of
+	// cluster membership must wait. Cancelling is costly, so the node allows only a few such requests at a time, and a true result reserves one.
 	MayCancelSlow() bool
 	Count(Counter)
 }
@@ -92,14 +92,14 @@ type wait uint8
 const (
 	forNothing wait = iota
 	forClient       // wait for more bytes from the client, or for pending work such as an abort
-	forTaken        // wait until all output that is due to the client has been taken for writing
+	forTaken        // wait until the I/O code has fetched all output that is ready for the client
 	forRelay        // wait until a long message of the client has been forwarded to PostgreSQL completely
 	forReady        // wait until PostgreSQL has sent every outstanding ReadyForQuery
 	forAnswers      // wait for all of PostgreSQL's responses, or for an error after which it skips the rest
 	forCopy         // wait for all of PostgreSQL's responses, an error, or the start of COPY FROM STDIN
-	forOrder        // wait for the commit coordinator's next order about a transaction that stays open during its commit
+	forOrder        // wait for the order to commit, roll back or verify a transaction that PostgreSQL cannot prepare
 	forCancels      // wait until all cancel requests have reached PostgreSQL
-	forReturn       // wait for the result of a blocking operation (Call)
+	forReturn       // wait for the I/O code to finish a blocking operation, such as a catalog lookup
 	forEver         // the session is closed, and never runs again
 )
 
@@ -167,7 +167,7 @@ type result struct {
 	err   *mtm.Error // the first error that PostgreSQL has returned, or nil
 	raw   []byte     // the first error, encoded as an ErrorResponse message
 	shown bool       // the first error was already forwarded to the client
-	catch bool       // withhold the client's first error while its whole response is held back, to allow a retry
+	catch bool       // withhold the client's first error while it has seen none of the response, so that a retry can drop it
 
 	done  bool   // a statement of the client is complete
 	tag   string // the command tag of the last statement that the gateway ran for itself

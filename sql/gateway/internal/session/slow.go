@@ -22,10 +22,10 @@ var errSlow = &mtm.Error{
 // statement has already done its work.
 const unreadLimit = 50
 
-// slowWatch cancels a statement that was sent together with its PREPARE TRANSACTION and runs too long, since changes of cluster membership wait for
-// it. It repeats the cancel request with backoff, because one that arrives before PostgreSQL starts the statement has no effect. Each cancellation
-// wastes the work done, and may make PostgreSQL fork a process to receive it. The threshold therefore scales with the duration of commits, and the
-// node sends only a few requests at a time; otherwise a slow machine would do nothing but cancel. The zero value is inactive.
+// slowWatch cancels a slow statement whose commit was admitted in advance to save a round trip, since changes of cluster membership wait for admitted
+// commits. The statement is then retried with a separate commit. The cancel request is repeated with backoff, because one that arrives before the
+// statement starts has no effect. Each wastes work and may make PostgreSQL fork, so the threshold scales with the duration of commits, and the node
+// sends only a few at a time. The zero value is inactive.
 type slowWatch struct {
 	due          time.Time
 	first, after time.Duration
@@ -52,6 +52,6 @@ func (w *slowWatch) tick(s *Session, now time.Time, unread bool) {
 		w.after = mtm.Backoff(w.first, time.Second, w.sent+1)
 	}
 	if w.due = now.Add(w.after); unread && w.ticks > 2*unreadLimit {
-		closer{s}.cut(nil) // PostgreSQL heeds no cancel request while it waits to send
+		closer{s}.cut(nil) // the client reads no rows, and PostgreSQL ignores cancel requests while it waits to send, so disconnect
 	}
 }

@@ -27,7 +27,8 @@ func (m message) takesSnapshot() bool {
 	return m.mayRead() && (m.prepared == nil || takesSnapshot(m.prepared.Statement))
 }
 
-// keepsSnapshot reports whether the request may take a snapshot for a transaction that outlasts it.
+// keepsSnapshot reports whether the request may take a snapshot that later requests read from. The node must then be up to date even if no rows are
+// read now.
 func (s *Session) keepsSnapshot() bool {
 	r := &s.request
 	open := s.plan.Status != plan.Idle || s.plan.Began || r.end != atSync ||
@@ -35,9 +36,8 @@ func (s *Session) keepsSnapshot() bool {
 	return open && (slices.ContainsFunc(r.stmts, takesSnapshot) || slices.ContainsFunc(r.messages, message.takesSnapshot))
 }
 
-// admitRequest checks that the node may run the client's buffered messages, and calls next with the refusal or nil. Messages that only take a
-// snapshot, such as a Parse, run even if the node may not serve reads (has no lease). The snapshot is then marked as stale, so that the transaction's
-// later reads are refused.
+// admitRequest checks that the node may run the client's buffered messages, and calls next with the refusal or nil. A Parse or mtm.status() must work
+// even on a node that is cut off or catching up. Its snapshot is then marked as stale, so that the transaction's later reads are refused.
 func (s *Session) admitRequest(next func(*mtm.Error)) {
 	r := &s.request
 	if len(r.stmts) > 0 && (r.stmts[0].Kind == statement.Rollback || r.stmts[0].Kind == statement.Commit) {

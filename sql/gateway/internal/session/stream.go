@@ -11,7 +11,7 @@ type input struct {
 	at           int  // the offset of the first unread byte in buf
 	need         int  // the number of bytes that the session is waiting for
 	gone         bool // the client will send nothing more
-	workMayBeDue bool // the session should check for pending work, although the client has sent nothing
+	workMayBeDue bool // a timer or notification may have made work due, such as ending a drained session
 
 	// rest is the number of bytes that remain of a long message, which is streamed and not buffered whole. Those bytes wait until flow says whether
 	// they are forwarded or dropped.

@@ -28,18 +28,19 @@ type trial struct {
 	next func()
 
 	undo    undo
-	opening plan.Step // the BEGIN with which the block can be restarted
+	opening plan.Step // the block's BEGIN, which is sent again after a ROLLBACK to repeat its first statement
 	phase   trialPhase
 	// last is true if the statement cannot be undone and repeated after a conflict with another node's row locks, for example because the client
 	// already has some of its rows.
 	last bool
-	// entered is true once PostgreSQL has reached the client's statement: its Parse and Bind have succeeded, and so has any savepoint that the
-	// gateway set in order to undo it.
+	// entered is true once the client's Parse and Bind, and any savepoint of the gateway's, have succeeded. Only an error after that comes from the
+	// statement's execution, which may be undone and repeated after a row lock conflict.
 	entered bool
-	// needsSavepoint is true if the statement failed without a savepoint, which aborted the transaction, so the gateway could not ask which rows it
-	// had locked. Those show whether a conflict with another node caused the error, so the statement is repeated under a savepoint.
+	// needsSavepoint is true if a transaction's first statement, such as SELECT FOR UPDATE, failed without a savepoint. It is repeated under one in a
+	// new transaction, so that the gateway can ask whether it locked rows that another node was changing, which may have caused the error.
 	needsSavepoint bool
-	// preemptedBy is the error with which the current run was cancelled in favor of a remote transaction, or nil.
+	// preemptedBy is the error with which the gateway cancelled the statement to free its row locks for a remote transaction, or nil. A statement
+	// that fails with it is repeated if possible.
 	preemptedBy *mtm.Error
 	// retreats counts how often the statement was cancelled and undone to release its row locks for a remote transaction. The pause before it is
 	// repeated grows with the count.
@@ -105,7 +106,8 @@ func (t *trial) save() {
 	t.s.add(backend.Gateway, plan.BeginTrial.Noting(func(*plan.State, string) { t.entered = true }))
 }
 
-// hasPortalBut reports whether the block may have a portal that the client needs, beside the one that m runs.
+// hasPortalBut reports whether the transaction may have a portal of the client's beside the one that m runs. If so, the gateway must not restart the
+// transaction to repeat m, since that would close the portal.
 func (n names) hasPortalBut(m *message) bool {
 	for name, p := range n.portals {
 		if (m.typ != 'E' || name != m.name) && (p == nil || p.Kind != statement.Begin) {
@@ -115,9 +117,8 @@ func (n names) hasPortalBut(m *message) bool {
 	return false
 }
 
-// run sends the client's statement to PostgreSQL once, between the gateway's queries that find out which rows it locks (plan.Trial.Steps). If another
-// node has locked one of them, the statement will be undone. rebind is true if an earlier execution has used up the portal, so the Bind is sent
-// again.
+// run sends a statement such as SELECT FOR UPDATE to PostgreSQL once, between queries that find out which rows it locks. If another node has locked
+// one, the statement is undone and run again. rebind is true if an earlier execution has used up the portal, so the Bind is sent again.
 func (t *trial) run(rebind bool) {
 	s := t.s
 	if s.result.done = false; !t.last {
@@ -147,8 +148,8 @@ func (t *trial) ran() {
 		t.phase = judged
 	}
 	if t.preemptedBy = nil; preemptedBy != nil && s.conflict.cause == preemptedBy {
-		// The cancel request, sent for a conflicting remote transaction, came too late to stop the statement. Drop the conflict; if the remote
-		// transaction is still blocked, the node asks again to abort this one.
+		// The statement finished before the cancel request that was to free its row locks for a remote transaction. Forget that abort; if the remote
+		// transaction is still blocked, the abort will be requested anew.
 		s.conflict.cause = nil
 	}
 	switch e := s.result.err; {
@@ -173,9 +174,9 @@ func dependsOnData(e *mtm.Error) bool {
 	return !slices.Contains([]string{"08", "0A", "25", "26", "34", "3F", "40", "42", "53", "54", "55", "57", "58", "XX"}, e.Code[:min(2, len(e.Code))])
 }
 
-// doubt handles a locking statement that failed with e, possibly because of a row that another node was changing. It rolls back to the savepoint, and
-// lets the check of the row locks (Trial.Judge) choose between a retry and the error. If there was no savepoint, the transaction is restarted, and
-// the statement first repeated under one.
+// doubt handles a statement such as SELECT FOR UPDATE that failed with e, perhaps on outdated values of a row that another node was changing. It
+// rolls back to the savepoint, and lets the check of the row locks choose between a retry and the error. A transaction's first statement has no
+// savepoint, and is first repeated under one.
 func (t *trial) doubt(e *mtm.Error) {
 	if t.undo == byRestart {
 		t.needsSavepoint = true
@@ -346,8 +347,9 @@ func (t *trial) fail(e *mtm.Error) {
 	}
 }
 
-// absorbs reports whether a conflict with the remote transaction by is resolved by undoing only the current statement, instead of aborting the whole
-// transaction. A running statement is cancelled anew on every call, because a cancel request that arrives between two statements is lost.
+// absorbs reports whether the remote transaction by, which needs a lock, can be served by undoing only the current statement, such as a SELECT FOR
+// UPDATE whose result the client has not seen. Each call while by stays blocked cancels anew, because a cancel request between two statements is
+// lost.
 func (t *trial) absorbs(by Winner) bool {
 	if t == nil || t.phase == settled || by.GID.IsZero() {
 		return false

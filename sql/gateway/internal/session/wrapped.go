@@ -23,8 +23,8 @@ type wrapped struct {
 	s          *Session
 	attempt    plan.Attempt
 	began      time.Time
-	sentBefore bool // an earlier attempt was sent, so the statements that the request prepares may already exist
-	opened     bool // the BEGIN of the current attempt has succeeded
+	sentBefore bool // an earlier attempt was sent, so the statements that it prepared must be closed before a retry
+	opened     bool // the gateway's BEGIN has succeeded, so the client's statements may have run, which can forbid a retry
 	repeated   bool // the request has been retried, for whatever reason
 	retries    int  // the number of retries after conflicts, which alone count against Config.Retries
 	// waits counts the retries that followed a wait for the conflicting transaction to end. They do not count against the limit Config.Retries.
@@ -72,8 +72,8 @@ func (w *wrapped) send(next func()) {
 	s, r := w.s, &w.s.request
 	s.out.Drop()
 	if s.out.Hold(reply.Complete); w.attempt.Once && r.replaces() {
-		// The request replaces a prepared statement that it uses, so it cannot be sent again. Pass its response to the client as it arrives, instead
-		// of holding it back for a retry.
+		// The request uses a prepared statement and then closes or redefines it, so it cannot be retried after a conflict. Pass its response to the
+		// client as it arrives, instead of holding it back.
 		s.out.Hold(reply.None)
 	}
 	s.result, s.conflict.cause, s.conflict.rollbackDue = result{catch: true}, nil, false
@@ -105,7 +105,8 @@ func (w *wrapped) ran() {
 	w.s.commitBlock(commit{Request: w.request(), next: w.committed})
 }
 
-// committedAtOnce handles the outcome of an attempt whose PREPARE TRANSACTION was sent together with its statement.
+// committedAtOnce handles the outcome of an autocommit statement that was sent together with its PREPARE TRANSACTION. An error may come from either,
+// and leaves a failed block to roll back.
 func (w *wrapped) committedAtOnce(o outcome) {
 	if o.answer.err == nil {
 		w.committed(o)
@@ -116,8 +117,8 @@ func (w *wrapped) committedAtOnce(o outcome) {
 
 func (w *wrapped) committed(o outcome) {
 	if o.held && plan.IsDML(w.s.request.plans) {
-		// PostgreSQL could not prepare this transaction, perhaps because a trigger ran NOTIFY, so it stayed open during its commit. Expect the same
-		// next time, and do not send PREPARE TRANSACTION together with the statement.
+		// PostgreSQL could not prepare this transaction, perhaps because a trigger ran NOTIFY. Expect the same next time, and do not try to save a
+		// round trip by sending PREPARE TRANSACTION together with the statement.
 		w.s.request.stmts[0].MarkSlow()
 	}
 	if o.err == nil || !w.again(o.err, true) {
@@ -184,8 +185,8 @@ func (w *wrapped) end(e *mtm.Error) {
 	s.finish()
 }
 
-// maxWaitPause bounds the extra pause before a retry, in milliseconds. The pause keeps retries from spinning when each conflict's winner has
-// already ended before it is waited for.
+// maxWaitPause bounds, in milliseconds, a pause that grows each time an autocommit request is retried after the end of a conflicting transaction.
+// Such retries are not limited in number, and would spin if those transactions always ended at once.
 const maxWaitPause = 100
 
 // again starts a retry of the request, which has failed with e, if one is possible and useful. It reports whether it did.
@@ -199,7 +200,7 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 		s.env.Count(Slow)
 		s.request.stmts[0].MarkSlow()
 		s.then(w.repeat)
-	case e.Code == codeNoStatement && s.pg.Forgotten() && !w.repeated: // the client has deallocated the gateway's statements
+	case e.Code == codeNoStatement && s.pg.Forgotten() && !w.repeated: // a DEALLOCATE removed the gateway's own prepared statements
 		s.then(w.repeat)
 	case mtm.SafeToRetry(e) && n < s.retries:
 		s.env.Count(Retried)
@@ -234,8 +235,8 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 	now := s.env.Now()
 	s.call(AwaitWinner{Lost: lost, Waited: w.awaited.begin(*lost.Winner, now), Passed: now.Sub(w.began)}, func(r Result) {
 		if s.conflict.since > 0 {
-			// A retry keeps the first attempt's priority only if it comes within retryWithin of the lost conflict. Restart that clock, so that the
-			// wait for the winning transaction does not count.
+			// The older transaction wins a conflict, and a retry keeps its first attempt's age only if it comes within retryWithin of the loss. Do
+			// not count the time just spent waiting for the winner to end.
 			s.conflict.lostAt = s.env.Now()
 		}
 		if r.Err != nil {
