@@ -35,8 +35,9 @@ type part struct {
 	// Comments has the TIDs, in pg_description, of the comments that the transaction has set on large objects.
 	Comments []string `json:"comments,omitempty"`
 	// Labels has the TIDs, in pg_seclabel, of the security labels that the transaction has set on large objects.
-	Labels []string     `json:"labels,omitempty"`
-	Blocks []wal.Blocks `json:"blocks,omitempty"` // the blocks of pg_largeobject that have new pages
+	Labels []string `json:"labels,omitempty"`
+	// Blocks has the ranges of disk blocks of pg_largeobject to which the transaction has added rows. Each row holds 2 kB of a large object's data.
+	Blocks []wal.Blocks `json:"blocks,omitempty"`
 }
 
 // step builds the argument for one call of mtm.send_large_objects.
@@ -209,8 +210,8 @@ const oldPagesSQL = `SELECT p.* FROM json_to_recordset($1::json) b (first int8, 
 	SELECT loid, pageno, xmax FROM pg_largeobject WHERE ctid >= format('(%s,0)', first)::tid AND ctid <= format('(%s,65535)', last)::tid AND xmax <> 0 OFFSET 0) p
 	ORDER BY 1, 2`
 
-// removedPages returns the argument for a call of mtm.send_large_objects that tells the other nodes which pages of large objects to delete: those in
-// the given blocks of pg_largeobject that one of xids has deleted or replaced. xids must be sorted.
+// removedPages returns the argument for a call of mtm.send_large_objects that tells the other nodes which pages of large objects (rows of
+// pg_largeobject) to delete: those in the given disk blocks that one of xids has deleted or replaced. xids must be sorted.
 func removedPages(ctx context.Context, conn *pgconn.PgConn, blocks []wal.Blocks, xids []uint32) (part, error) {
 	rows, err := queryWith(ctx, conn, oldPagesSQL, blocks)
 	if err != nil {

@@ -37,7 +37,7 @@ type LargeObjects struct {
 	Objects []struct{} `json:"objects,omitempty"`
 }
 
-// Removed lists removed pages, comments, security labels and large objects by their keys.
+// Removed lists removed pages (rows of pg_largeobject), comments, security labels and large objects by their keys.
 type Removed struct {
 	Pages   []PageRange `json:"pages,omitempty"`
 	Notes   []Note      `json:"notes,omitempty"`
