@@ -33,8 +33,8 @@ type TableFacts struct {
 	// Rechecks lists the table's deferrable exclusion constraints, in the syntax of SET CONSTRAINTS. If the table's indexes depend on session
 	// settings, the worker runs these deferred checks before the commit, under the settings with which the rows were written.
 	Rechecks string `json:"rechecks"`
-	// Aliases maps a column's name to where it has regclass or similar values: itself, array elements or composite fields. Such values need rewriting
-	// if their object is dropped, since OIDs differ between nodes.
+	// Aliases maps a column's name to where it has regclass or similar values: itself, array elements or composite fields. If such a value's object
+	// is dropped, only the origin's OID is left, which the applier changes to a number that names no object on this node.
 	Aliases map[string][]TypePath `json:"aliases"`
 }
 

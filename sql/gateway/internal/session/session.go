@@ -97,7 +97,7 @@ const (
 	forReady        // wait until PostgreSQL has sent every outstanding ReadyForQuery
 	forAnswers      // wait for all of PostgreSQL's responses, or for an error after which it skips the rest
 	forCopy         // wait for all of PostgreSQL's responses, an error, or the start of COPY FROM STDIN
-	forOrder        // wait for the order to commit, roll back or verify a transaction that PostgreSQL cannot prepare
+	forOrder        // wait for the order to commit or roll back a transaction that PostgreSQL cannot prepare, or to confirm that it is still open
 	forCancels      // wait until all cancel requests have reached PostgreSQL
 	forReturn       // wait for the I/O code to finish a blocking operation, such as a catalog lookup
 	forEver         // the session is closed, and never runs again
