@@ -31,6 +31,7 @@ var layers = []struct {
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/base", 2, "base"},
+	{"internal/pgconf", 2, "base"}, // outside internal/base, because released fields have its types, whose import path must stay
 	{"coordinator/journal", 3, "journal"},
 	{"dmq", 3, "dmq"},
 	{"logrep", 3, "logrep"},

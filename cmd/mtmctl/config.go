@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 )
 

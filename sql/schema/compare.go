@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 )
 
 // Compare checks what must be equal on all nodes, and what must not. Nodes must agree on how they compare and store text, or

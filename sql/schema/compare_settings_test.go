@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 )
 
 func TestCompareNamesSettings(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 )
 
 // Facts is what must be known of a PostgreSQL before it joins a cluster. It travels to the other nodes as JSON. Fields

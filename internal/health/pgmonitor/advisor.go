@@ -14,12 +14,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/movein"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/sql/schema"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgconf"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 )
 
 // An index is sorted by the collations that its server had when it was built. Under another version of the operating system's library it

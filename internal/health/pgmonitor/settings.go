@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgconf"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/sql/schema"
 )
 

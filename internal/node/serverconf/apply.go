@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgconf"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 )
 

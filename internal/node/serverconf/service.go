@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/base/pgconf"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
+	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/base/pgconf"
 	"mtm/internal/base/xidskip"
+	"mtm/internal/pgconf"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

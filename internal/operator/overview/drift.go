@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 )
 
 // Shared is what a node has of the things that should be the same on all.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgconf"
+	"mtm/internal/pgconf"
 )
 
 // CodePendingRestart says that a changed setting of PostgreSQL takes effect only then.
