@@ -33,9 +33,13 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" uses it only where pg_hba.conf demands it
 		cfg.BackendTLS = pg.TLSConfig
 	}
+	addresses := "setting listen"
+	if d.cfg.LeaderListen != "" {
+		cfg.LeaderListen, addresses = []string{d.cfg.LeaderListen}, "setting listen or leader_listen"
+	}
 	g, err := gateway.New(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("setting listen: %w", err)
+		return nil, fmt.Errorf("%s: %w", addresses, err)
 	}
 	home := d.engine.In(mtm.HomeDatabase)
 	g.SetFounder(d.home.admin)

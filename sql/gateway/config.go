@@ -18,6 +18,9 @@ type Config struct {
 	Database string      // the database that is replicated; sessions of others pass through. Empty: all are
 	Commits  Commits     // the rest of mtm
 	TLS      *tls.Config // for clients; nil: TLS is declined. Server sets its ALPN
+	// LeaderListen has further TCP addresses. A client that connects to one of them gets mtm.route = leader, unless its startup packet
+	// sets mtm.route.
+	LeaderListen []string
 	// BackendTLS is for the connection to PostgreSQL; nil: plain. PostgreSQL must then speak TLS. Its certificates are never shown.
 	BackendTLS *tls.Config
 	// Connect opens a superuser's connection to Database, by which the gateway reads pg_hba.conf, settings and the catalog. nil: it reads

@@ -21,8 +21,20 @@ type open struct {
 
 // connection serves one client from its first byte to its last.
 func (s *Server) connection(ctx context.Context, conn net.Conn) {
-	l := s.gate.Arrive(conn, relayed(conn))
+	s.welcome(ctx, s.gate.Arrive(conn, relayed(conn)))
+}
+
+// leaderConnection is connection for a client of an address in Config.LeaderListen.
+func (s *Server) leaderConnection(ctx context.Context, conn net.Conn) {
+	l := s.gate.Arrive(conn, nil)
+	l.AtLeaderPort = true
+	s.welcome(ctx, l)
+}
+
+// welcome reads the startup packet of a client that has arrived, serves the client, and closes its connection.
+func (s *Server) welcome(ctx context.Context, l *login.Login) {
 	defer l.Close()
+	conn := l.Conn
 	more, err := l.Greet(ctx)
 	client := l.Client.Addr.String() // the address may come from a load balancer's PROXY header
 	if l.Forwarded {

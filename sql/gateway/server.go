@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,7 @@ var taskAccept = retry.Task{
 type Server struct {
 	served // Config.Database
 
-	listeners []net.Listener
+	listeners []net.Listener // those of Config.Listen, and then those of Config.LeaderListen
 	gate      login.Gate
 	cache     *statement.Cache
 	databases Databases // nil: there are no others
@@ -70,7 +71,7 @@ func New(conf Config) (*Server, error) {
 		StartupTimeout: conf.StartupTimeout, Cluster: conf.Defaults, Log: conf.Log,
 		Own: s.lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
 	}
-	for _, addr := range conf.Listen {
+	for _, addr := range slices.Concat(conf.Listen, conf.LeaderListen) {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			s.Close()
@@ -106,11 +107,15 @@ func (s *Server) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, s.Close)
 	defer stop()
 	var conns sync.WaitGroup
-	for _, l := range s.listeners {
-		g.Go(func() error { return s.accept(ctx, l, &conns) })
+	for i, l := range s.listeners {
+		serve := s.connection
+		if i >= len(s.conf.Listen) {
+			serve = s.leaderConnection
+		}
+		g.Go(func() error { return s.accept(ctx, l, &conns, serve) })
 	}
 	if s.conf.Router != nil {
-		g.Go(func() error { return s.accept(ctx, s.conf.Router.Forwarded(), &conns) })
+		g.Go(func() error { return s.accept(ctx, s.conf.Router.Forwarded(), &conns, s.connection) })
 	}
 	err := g.Wait()
 	conns.Wait()
@@ -125,7 +130,7 @@ func (s *Server) Run(ctx context.Context) error {
 // acceptPause is how long accepting rests after a failure, such as too many open files.
 const acceptPause = 50 * time.Millisecond
 
-func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGroup) error {
+func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGroup, serve func(context.Context, net.Conn)) error {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -140,7 +145,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 			continue
 		}
 		s.count.accepted.Add(1)
-		conns.Go(func() { s.connection(ctx, socket.Wrap(conn)) })
+		conns.Go(func() { serve(ctx, socket.Wrap(conn)) })
 	}
 }
 

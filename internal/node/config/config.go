@@ -33,6 +33,7 @@ type Config struct {
 	DataDir       string
 	Postgres      string // libpq connection string of a superuser, to the replicated database
 	Listen        string // clients
+	LeaderListen  string // clients whose sessions run on the leader; empty: none
 	PeerListen    string
 	PeerAdvertise string
 	HTTPListen    string
@@ -85,6 +86,7 @@ var settings = []setting{
 	{"data_dir", "", "directory of the journal; used only by mtmd, on a disk that honours fsync"},
 	{"postgres", "", "connection string of a superuser to the replicated database on the local PostgreSQL"},
 	{"listen", "127.0.0.1:5433", "address for clients (the gateway)"},
+	{"leader_listen", "", "further address for clients, whose sessions run on the leader; empty: none"},
 	{"peer_listen", "127.0.0.1:7433", "address for the other nodes and for mtmctl (mutual TLS)"},
 	{"peer_advertise", "", "address that the other nodes dial; default: peer_listen"},
 	{"http_listen", "127.0.0.1:8433", "address for /metrics, /status and /healthz; empty: none"},
@@ -209,7 +211,7 @@ func readConfig(v *viper.Viper) (Config, error) {
 			ReadersWait:  v.GetBool("readers_wait"),
 			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
 		},
-		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"),
+		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"), LeaderListen: v.GetString("leader_listen"),
 		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
 	}
 	slow, slowErr := readSlowNodes(v)
@@ -278,7 +280,7 @@ func (c Config) check() error {
 		}
 	}
 	addrs := map[string]string{"listen": c.Listen, "peer_listen": c.PeerListen, "peer_advertise": c.PeerAdvertise, "http_listen": c.HTTPListen}
-	addrs["health_listen"] = c.HealthListen
+	addrs["health_listen"], addrs["leader_listen"] = c.HealthListen, c.LeaderListen
 	if c.Referee != "" {
 		addrs["referee"] = c.Referee
 	}

@@ -79,6 +79,8 @@ type Login struct {
 	Settings    plan.Settings
 	Key         Key
 
+	// AtLeaderPort makes leader the client's default of mtm.route. The caller may set it before Admit.
+	AtLeaderPort bool
 	// Find returns the gateway's handle on the named database, or nil if the database is not replicated. It is asked only about databases other than
 	// the main one. The caller may set Find before Admit.
 	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
@@ -135,6 +137,7 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	if err != nil {
 		return wire.ProtocolError(err.Error())
 	}
+	a.applyLeaderPort(st)
 	replication := st.get("replication")
 	a.who = Identity{User: ClipName(st.get("user")), Database: ClipName(cmp.Or(st.get("database"), st.get("user"))), Physical: plan.MeansOn(replication)}
 	a.Logical = strings.EqualFold(replication, "database")

@@ -2,10 +2,12 @@ package login
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 )
 
 const settingRoute setting = "mtm.route"
@@ -24,6 +26,17 @@ func (a *Login) WantsLeader() (bool, *mtm.Error) {
 			Hint: `The values are "leader" and "local". To correct it, connect with options='-c mtm.route=local'.`,
 		}
 	}
+}
+
+// applyLeaderPort adds mtm.route = leader to the startup packet of a client at the leader's port, unless the client has chosen a route. The setting
+// must be in the packet itself, because that is all that the leader sees of a relayed client's choice.
+func (a *Login) applyLeaderPort(st *startup) {
+	if !a.AtLeaderPort || st.settings()[settingRoute] != "" {
+		return
+	}
+	st.params = append(st.params, [2]string{string(settingRoute), "leader"})
+	unterminated := a.packet[:len(a.packet)-1]
+	a.packet = append(wire.CString(wire.CString(slices.Clip(unterminated), string(settingRoute)), "leader"), 0)
 }
 
 // untrustedForward refuses a relayed client that PostgreSQL asks for no password, unless the gateway that the client connected to would admit it
