@@ -12,10 +12,13 @@ import (
 	"mtm/internal/operator/overview"
 )
 
-// This file warns of what grows until it stops all writes: WAL that mtm's slot keeps, and the age of transaction IDs.
+// This file warns of what grows until it stops all writes: WAL that mtm's slot keeps or that is not archived, and the age of transaction IDs.
 
 const (
 	preparedWarn = 5 * time.Minute
+
+	archiveWarn     = 5 * time.Minute
+	archiveCritical = time.Hour
 
 	// Without max_slot_wal_keep_size, the slot may keep this much, or walWarnSizes times max_wal_size if that is more.
 	walWarnBytes = 2 << 30
@@ -27,11 +30,12 @@ const (
 	wraparoundCritical = 1_800_000_000
 )
 
-// horizonsSQL reads the prepared transactions, the slots and pg_database.
+// horizonsSQL reads the prepared transactions, the slots and pg_database. With archiving, it also lists one file for each segment of WAL.
 const horizonsSQL = `SELECT coalesce(p.gid, ''), coalesce(p.database::text, ''), coalesce(now() - p.prepared, '0'),
 	coalesce(s.kept, 0), coalesce(s.age, 0),
 	(SELECT setting::int8 << 20 FROM pg_settings WHERE name = 'max_slot_wal_keep_size'), pg_size_bytes(current_setting('max_wal_size')),
-	d.datname::text, d.age
+	d.datname::text, d.age,
+	coalesce((SELECT now() - min(modification) FROM pg_ls_archive_statusdir() WHERE current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'), '0')
 FROM (SELECT datname, greatest(age(datfrozenxid), mxid_age(datminmxid)) AS age FROM pg_database ORDER BY 2 DESC LIMIT 1) d
 CROSS JOIN (SELECT max(pg_current_wal_lsn() - restart_lsn)::int8 AS kept, max(age(catalog_xmin)) AS age FROM pg_replication_slots
 	WHERE slot_type = 'logical' AND NOT ` + mtm.UsersSlot + `) s
@@ -45,6 +49,7 @@ type horizons struct {
 	KeepLimit, WALSize   int64 // bytes; the limit is negative if there is none
 	Database             string
 	DatabaseAge          int64
+	UnarchivedFor        time.Duration // how long the oldest complete segment of WAL has waited for the archiver
 }
 
 const heldHint = "End the oldest open or prepared transaction on any node; see pg_stat_activity and pg_prepared_xacts."
@@ -69,6 +74,11 @@ func (h horizons) warnings() (all []overview.Warning) {
 			kept+"; beyond max_slot_wal_keep_size, "+ctl.Size(h.KeepLimit)+", the slot is lost and writes stop", heldHint)
 	case h.Kept > max(walWarnBytes, walWarnSizes*h.WALSize):
 		add(false, overview.CodeWALHeld, kept, heldHint)
+	}
+	if h.UnarchivedFor >= archiveWarn {
+		add(h.UnarchivedFor >= archiveCritical, overview.CodeArchiveBehind,
+			fmt.Sprintf("its WAL has not been archived for %s; backups lack the commits since then, and the disk fills", overview.Span(h.UnarchivedFor)),
+			"PostgreSQL's log on this node says why archive_command fails.")
 	}
 	if h.SlotAge > vacuumWarn {
 		add(false, overview.CodeVacuumHeld, fmt.Sprintf("its replication slot holds back the vacuum of catalogs by %d million transactions", h.SlotAge/1e6), heldHint)

@@ -73,6 +73,8 @@ const (
 	CodeWALHeld     Code = "wal_held"
 	CodeVacuumHeld  Code = "vacuum_held"
 	CodeWraparound  Code = "wraparound"
+
+	CodeArchiveBehind Code = "archive_behind"
 )
 
 // Causes that have to do with slow nodes.
