@@ -32,10 +32,44 @@ func isHome(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	if err := conn.QueryRow(ctx, placeSQL).Scan(&lists, &home, &labelled); err != nil {
 		return false, err
 	}
+	if labelled && lists && home == "" {
+		var err error
+		if home, err = homeWithoutSlot(ctx, conn); err != nil {
+			return false, err
+		}
+	}
 	if labelled && home != "" {
 		return false, fmt.Errorf("this database is replicated with database %q, the home of its cluster: name that one", home)
 	}
 	return lists && home == "", nil
+}
+
+// possibleHomesSQL names the other labelled databases, unless this database lists some as its own, and so is their home.
+const possibleHomesSQL = `SELECT datname::text FROM pg_catalog.pg_database JOIN pg_catalog.pg_replication_origin ON roname = 'mtm_database_' || oid
+	WHERE NOT EXISTS (SELECT FROM mtm.databases) AND datname <> pg_catalog.current_database() AND datname !~ $1 AND datallowconn AND datconnlimit <> -2`
+
+// homeWithoutSlot names the database that lists the one of conn as replicated with it, or returns "". It is for a server that was restored from
+// a physical backup, which has no slot to show the home.
+func homeWithoutSlot(ctx context.Context, conn *pgx.Conn) (string, error) {
+	rows, _ := conn.Query(ctx, possibleHomesSQL, hidden.Pattern)
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil || len(names) == 0 {
+		return "", err
+	}
+	var identity, own string
+	if err := conn.QueryRow(ctx, `SELECT (`+identitySQL+`), pg_catalog.current_database()`).Scan(&identity, &own); err != nil {
+		return "", err
+	}
+	for _, name := range names {
+		var lists bool
+		err := inOther(ctx, conn, name, identity, func(_ string, other *pgx.Conn) error {
+			return other.QueryRow(ctx, `SELECT EXISTS (SELECT FROM mtm.databases JOIN pg_catalog.pg_database ON oid = datoid WHERE datname = $1)`, own).Scan(&lists)
+		})
+		if err != nil || lists {
+			return name, err
+		}
+	}
+	return "", nil
 }
 
 // other is a database that may be replicated. Nobody can connect to it while a prepared order has locked it.
