@@ -56,6 +56,16 @@ func newContainer() *cobra.Command {
 	}
 }
 
+// newContainerBackup takes a backup at once, beside those that the container takes by its schedule.
+func newContainerBackup() *cobra.Command {
+	return &cobra.Command{
+		Use: "container-backup [OPTION...]", Short: "Run pgbackrest backup for the node in this container", Hidden: true, DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return container.BackUp(cmd.Context(), os.Getenv("PGDATA"), args)
+		},
+	}
+}
+
 // newContainerReady is for a health check that is a command.
 func newContainerReady() *cobra.Command {
 	return &cobra.Command{

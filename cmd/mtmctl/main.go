@@ -155,7 +155,7 @@ Exit codes:
 		newInitCluster(),
 		newUninstall(),
 		newContainer(),
-		newContainerReady(),
+		newContainerReady(), newContainerBackup(),
 
 		// State
 		newStatus(),

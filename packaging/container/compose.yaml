@@ -14,6 +14,9 @@ x-node: &node
     PGDATABASE: ${POSTGRES_DB:-postgres} # for psql in the container
     MTM_ROUTE: ${MTM_ROUTE:-local}
     MTM_NODES: &nodes 1=db1:7433 2=db2:7433 3=db3:7433
+    MTM_BACKUP_NODES: ${MTM_BACKUP_NODES:-}
+    MTM_RESTORE_FROM: ${MTM_RESTORE_FROM:-}
+    MTM_RESTORE_TIME: ${MTM_RESTORE_TIME:-}
     MTM_PROXY_FROM: &balancer 172.30.77.2
   healthcheck:
     test: [CMD, mtmctl, container-ready]
@@ -31,15 +34,15 @@ services:
   db1:
     <<: *node
     hostname: db1
-    volumes: ["db1:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro"]
+    volumes: ["db1:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro", "backup:/var/lib/pgbackrest"]
   db2:
     <<: *node
     hostname: db2
-    volumes: ["db2:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro"]
+    volumes: ["db2:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro", "backup:/var/lib/pgbackrest"]
   db3:
     <<: *node
     hostname: db3
-    volumes: ["db3:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro"]
+    volumes: ["db3:${MTM_VOLUME:-/var/lib/postgresql/data}", "certs:/etc/mtm/certs:ro", "backup:/var/lib/pgbackrest"]
 
   haproxy:
     image: ${HAPROXY_IMAGE:-docker.io/library/haproxy:lts}
@@ -58,4 +61,4 @@ networks:
       # The nodes believe what comes from HAProxy's address, so no other container may get it.
       config: [{subnet: 172.30.77.0/24, ip_range: 172.30.77.128/25, gateway: 172.30.77.1}]
 
-volumes: {certs: {}, db1: {}, db2: {}, db3: {}}
+volumes: {certs: {}, backup: {}, db1: {}, db2: {}, db3: {}}

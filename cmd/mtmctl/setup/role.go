@@ -46,15 +46,29 @@ func (pg *postgres) planRole(ctx context.Context, fromBundle bool) error {
 	if password == "" {
 		return refuse("role %s does not exist, and mtmd's setting postgres has no password to create it with: add one", name)
 	}
-	salt := make([]byte, scramSaltSize)
-	_, _ = rand.Read(salt)
-	secret, err := scramSecret(password, salt, scramIterations)
+	secret, err := newSecret(password)
 	if err != nil {
 		return err
 	}
 	create := "CREATE ROLE " + name + " SUPERUSER LOGIN PASSWORD "
 	pg.add(KindSQL, "PostgreSQL", create+"'********'", pg.exec(create+mtm.QuoteLiteral(secret)))
 	return nil
+}
+
+// SetPassword changes the password of an existing role on the server of conn, a superuser's. The server never sees the password itself.
+func SetPassword(ctx context.Context, conn *pgx.Conn, role, password string) error {
+	secret, err := newSecret(password)
+	if err == nil {
+		_, err = conn.Exec(ctx, "ALTER ROLE "+pgx.Identifier{role}.Sanitize()+" PASSWORD "+mtm.QuoteLiteral(secret))
+	}
+	return err
+}
+
+// newSecret is the SCRAM secret of a password, with a random salt.
+func newSecret(password string) (string, error) {
+	salt := make([]byte, scramSaltSize)
+	_, _ = rand.Read(salt)
+	return scramSecret(password, salt, scramIterations)
 }
 
 // isPassword reports whether stored is a SCRAM secret of password.

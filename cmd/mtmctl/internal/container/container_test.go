@@ -54,9 +54,28 @@ func TestVariables(t *testing.T) {
 		"POSTGRES_HOST_AUTH_METHOD is":   {"POSTGRES_HOST_AUTH_METHOD": "peer"},
 		`MTM_ROUTE is "all"`:             {"MTM_ROUTE": "all"},
 		"an absolute path in the volume": {"PGDATA": "data"},
+		`MTM_BACKUP_NODES has "db1"`:     {"MTM_BACKUP_NODES": "db1"},
+		`MTM_BACKUP_EVERY is "1s"`:       {"MTM_BACKUP_EVERY": "1s"},
+		"needs MTM_RESTORE_FROM":         {"MTM_RESTORE_TIME": "2001-02-03 14:29:00+00"},
+		"the offset of its time zone":    {"MTM_RESTORE_FROM": "a", "MTM_RESTORE_TIME": "2001-02-03 14:29:00"},
 	} {
 		_, err := read(env)
 		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestTheListOfNodesMayChangeButNotThisNode(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "nodes")
+	list := func(text string) { require.NoError(t, os.WriteFile(file, []byte(text), 0o600)) }
+	list("1=a:1 2=b:1\n")
+	c := &Config{}
+	require.NoError(t, c.readNodes(func(name string) string { return environment{"MTM_NODES_FILE": file}[name] }, "b"))
+	list("3=c:1\n1=a:1\n2=b:1\n")
+	require.NoError(t, c.refreshNodes())
+	for _, unusable := range []string{"", "1=a:1 2=b", "1=a:1 2=c:1", "1=a:1 3=b:1"} {
+		list(unusable)
+		require.Error(t, c.refreshNodes(), unusable)
+		require.Equal(t, []admin.Node{{ID: 1, Peer: "a:1"}, {ID: 2, Peer: "b:1"}, {ID: 3, Peer: "c:1"}}, c.nodes)
 	}
 }
 

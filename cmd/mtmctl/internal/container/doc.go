@@ -1,5 +1,6 @@
 // Package container is the main process of the container image. It prepares the volume (volume.go), runs PostgreSQL and mtmd (run.go), and
-// makes a cluster of the listed nodes (form.go). docs/containers.md describes it for users.
+// makes a cluster of the listed nodes (form.go). It has pgBackRest take backups (backup.go) and restore them (restore.go).
+// docs/containers.md describes it for users.
 //
 // It has only its node's certificate, and destroys no data. Three rules keep it from making a second cluster:
 //

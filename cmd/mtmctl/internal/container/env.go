@@ -31,7 +31,8 @@ const (
 // Config is what the environment says.
 type Config struct {
 	self    admin.Node
-	nodes   []admin.Node // all, by ID
+	nodes   []admin.Node           // all, by ID
+	list    func() (string, error) // reads the list of nodes as it is now
 	cluster string
 	certs   cert.Files
 	route   schema.Route
@@ -40,6 +41,9 @@ type Config struct {
 	user, password, database string
 	method                   string // by which clients authenticate
 	initdbArgs, walDir       string
+
+	backup  backupConfig
+	restore restoreConfig
 }
 
 // ReadConfig reads the variables by getenv. hostname tells which of the nodes this is, unless a variable does.
@@ -75,6 +79,9 @@ func ReadConfig(getenv func(string) string, hostname string) (*Config, error) {
 	if err := c.readNodes(getenv, hostname); err != nil {
 		return nil, err
 	}
+	if err := errors.Join(c.backup.read(getenv, c.self.ID), c.restore.read(getenv)); err != nil {
+		return nil, err
+	}
 	var err error
 	c.certs, c.cluster, err = readCertificate(getenv, cert.NodeName(c.self.ID))
 	return c, err
@@ -96,15 +103,43 @@ func secret(getenv func(string) string, name string) (string, error) {
 	return strings.TrimRight(string(text), "\r\n"), nil
 }
 
+// listedNodes reads MTM_NODES, or the file in MTM_NODES_FILE as it is now, and sorts the nodes by ID.
+func (c *Config) listedNodes() ([]admin.Node, error) {
+	text, err := c.list()
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := admin.ParseNodes(admin.SplitNodes(text), true)
+	if err != nil {
+		return nil, fmt.Errorf("MTM_NODES has %w", err)
+	}
+	if len(nodes) == 0 {
+		return nil, errors.New(`MTM_NODES is not set: list all nodes, as in "1=db1:7433 2=db2:7433 3=db3:7433"`)
+	}
+	slices.SortFunc(nodes, func(a, b admin.Node) int { return a.ID - b.ID })
+	return nodes, nil
+}
+
+// refreshNodes takes over a changed list of nodes, so that the cluster can grow without a restart of this container. It keeps the previous
+// list if the new one is unusable.
+func (c *Config) refreshNodes() error {
+	nodes, err := c.listedNodes()
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(nodes, func(n admin.Node) bool { return n.ID == c.self.ID && n.Peer == c.self.Peer }) {
+		return fmt.Errorf("MTM_NODES_FILE no longer has %d=%s, which is this node: put it back, or restart the container", c.self.ID, c.self.Peer)
+	}
+	c.nodes = nodes
+	return nil
+}
+
 func (c *Config) readNodes(getenv func(string) string, hostname string) error {
+	c.list = func() (string, error) { return secret(getenv, "MTM_NODES") }
 	var err error
-	if c.nodes, err = admin.ParseNodes(admin.SplitNodes(getenv("MTM_NODES")), true); err != nil {
-		return fmt.Errorf("MTM_NODES has %w", err)
+	if c.nodes, err = c.listedNodes(); err != nil {
+		return err
 	}
-	if len(c.nodes) == 0 {
-		return errors.New(`MTM_NODES is not set: list all nodes, as in "1=db1:7433 2=db2:7433 3=db3:7433"`)
-	}
-	slices.SortFunc(c.nodes, func(a, b admin.Node) int { return a.ID - b.ID })
 	id := getenv("MTM_NODE_ID")
 	matches := slices.DeleteFunc(slices.Clone(c.nodes), func(n admin.Node) bool {
 		if id != "" {
@@ -170,7 +205,11 @@ func (c *Config) daemonEnv(environ []string) []string {
 	})
 }
 
-// withoutClientSettings drops libpq's variables, which are for the user's own commands in the container.
+// withoutClientSettings drops libpq's variables, which are for the user's own commands in the container. The variables of other
+// programs, such as PG_MAJOR and PGBACKREST_STANZA, have an underscore in their names, as only one of libpq's has.
 func withoutClientSettings(environ []string) []string {
-	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, "PG") && !strings.HasPrefix(v, "PG_") })
+	return slices.DeleteFunc(slices.Clone(environ), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return strings.HasPrefix(name, "PG") && (name == "PGCONNECT_TIMEOUT" || !strings.Contains(name, "_"))
+	})
 }

@@ -39,10 +39,13 @@ type standing struct {
 func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others []admin.Node) error) {
 	var self admin.Node
 	var others []admin.Node
-	var err error
+	err := n.refreshNodes()
 	for _, listed := range n.nodes {
 		var conn *admin.Conn
-		if conn, err = admin.Dial(listed.Peer, listed.ID, n.certs); err != nil {
+		if err == nil {
+			conn, err = admin.Dial(listed.Peer, listed.ID, n.certs)
+		}
+		if err != nil {
 			break
 		}
 		defer func() { _ = conn.Close() }()
@@ -69,7 +72,7 @@ func (n *node) awaitOthers(ctx context.Context) (creates bool, _ error) {
 	for known := !n.isFirst(); !known; {
 		n.withNodes(ctx, func(_ admin.Node, others []admin.Node) (err error) {
 			creates, err = allEmpty(ctx, others)
-			known = err == nil
+			creates, known = creates && n.isFirst(), err == nil // the list may have changed
 			return err
 		})
 		if !known && retry.Pause(ctx, lookEvery) != nil {

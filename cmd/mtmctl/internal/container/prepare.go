@@ -23,10 +23,14 @@ import (
 	"mtm/internal/operator/movein"
 )
 
-// startPoll is how often a server that starts is tried.
-const startPoll = 100 * time.Millisecond
+// A server that starts is tried after startPoll, and then ever less often, because it logs each try, and a restore may take hours.
+const (
+	startPoll    = 100 * time.Millisecond
+	startPollMax = 10 * time.Second
+)
 
-// prepare makes a node of an empty or a plain server. It runs the user's scripts on a new one that is to create the cluster.
+// prepare makes a node of an empty or a plain server. If an empty one is to create the cluster, it gets the backup that the user has named, or
+// else runs the user's scripts.
 func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 	if state == empty && n.password == "" && n.method != "trust" {
 		return errors.New("POSTGRES_PASSWORD is not set: a new server needs it for its superuser")
@@ -47,14 +51,19 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 		if first, err = n.awaitOthers(ctx); err != nil {
 			return err
 		}
-		if err := n.initdb(ctx); err != nil {
+		if first && n.restore.stanza != "" {
+			state, first, err = plain, false, n.restoreBackup(ctx)
+		} else {
+			err = n.initdb(ctx)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	if err := n.checkRulesFile(ctx); err != nil {
 		return err
 	}
-	err = n.withPrivateServer(ctx, func(conn *pgx.Conn) error {
+	err = n.withPrivateServer(ctx, nil, func(conn *pgx.Conn) error {
 		if err := n.provideDatabase(ctx, conn, state); err != nil {
 			return err
 		}
@@ -132,14 +141,15 @@ func (n *node) checkRulesFile(ctx context.Context) error {
 	return nil
 }
 
-// withPrivateServer runs PostgreSQL, without passwords and without a gateway, while work does.
-func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error) error {
+// withPrivateServer runs PostgreSQL, without passwords and without a gateway, while work does. env has further variables for the server. A
+// restored server accepts no connection, and so work does not begin, until the server has replayed its WAL and is promoted.
+func (n *node) withPrivateServer(ctx context.Context, env []string, work func(*pgx.Conn) error) error {
 	private := n.hbaFile() + ".private"
 	defer func() { _ = os.Remove(private) }()
 	if err := n.writeRules(private, "local all all trust\n"); err != nil {
 		return err
 	}
-	postgres, err := n.startPostgres("-c", "hba_file="+private)
+	postgres, err := n.startPostgres(env, "-c", "hba_file="+private, "-c", "hot_standby=off", "-c", "archive_mode=off")
 	if err != nil {
 		return err
 	}
@@ -148,7 +158,8 @@ func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error
 	if err != nil {
 		return err
 	}
-	for conf.User = n.user; ; {
+	conf.User = n.user
+	for pause := startPoll; ; pause = min(pause*3/2, startPollMax) {
 		conn, err := pgx.ConnectConfig(ctx, conf)
 		if err == nil {
 			defer func() { _ = conn.Close(ctx) }()
@@ -162,7 +173,7 @@ func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error
 			return errors.New("PostgreSQL did not start")
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(startPoll):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -202,17 +213,23 @@ func (n *node) configure(ctx context.Context, conn *pgx.Conn) error {
 		return fmt.Errorf("the gateway would admit clients that pg_hba.conf keeps out (%s): mount your rules, and name them in MTM_HBA_FILE on all nodes",
 			strings.ReplaceAll(why, ".private", ""))
 	}
-	const prefix = "*:*:*:" + role + ":"
-	line, err := os.ReadFile(n.passFile())
-	if errors.Is(err, os.ErrNotExist) {
-		line = []byte(prefix + rand.Text() + "\n")
-		err = durable.Replace(n.passFile(), line)
-	}
+	password, err := n.daemonPassword()
 	if err != nil {
 		return err
 	}
-	if err := setup.Configure(ctx, conn, strings.TrimSpace(strings.TrimPrefix(string(line), prefix))); err != nil {
+	if err := setup.Configure(ctx, conn, password); err != nil {
 		return err
 	}
 	return n.writeRules(n.hbaFile(), local)
+}
+
+// daemonPassword is the password of mtmd's role on this node. The first call chooses it, and stores it in the volume.
+func (c *Config) daemonPassword() (string, error) {
+	const prefix = "*:*:*:" + role + ":"
+	line, err := os.ReadFile(c.passFile())
+	if errors.Is(err, os.ErrNotExist) {
+		line = []byte(prefix + rand.Text() + "\n")
+		err = durable.Replace(c.passFile(), line)
+	}
+	return strings.TrimSpace(strings.TrimPrefix(string(line), prefix)), err
 }

@@ -57,6 +57,9 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 		return err
 	}
 	defer func() { _ = lock.Close() }()
+	if state != empty && c.restore.stanza != "" {
+		log.Warn("MTM_RESTORE_FROM is ignored, because the volume has data: remove the variable, or empty the volumes of all nodes to restore again")
+	}
 	if state != prepared {
 		if err := n.prepare(ctx, state); ctx.Err() != nil {
 			return nil
@@ -75,6 +78,9 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 		if err != nil || skipTo == 0 {
 			return err
 		}
+		if err := n.endStanza(); err != nil { // the WAL begins anew
+			return err
+		}
 		n.log.Info("skipping to the cluster's transaction IDs", "next", skipTo)
 		if err := (xidskip.Server{Data: n.data}).AsLastStarted().To(ctx, skipTo); ctx.Err() != nil {
 			return nil
@@ -86,24 +92,31 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 
 // serve runs PostgreSQL and mtmd. It also stops them if the node must skip to a transaction ID, and gives that.
 func (n *node) serve(ctx context.Context, hup <-chan os.Signal) (skipTo uint64, _ error) {
-	postgres, err := n.startPostgres()
+	archive, err := n.openArchive()
+	if err != nil {
+		return 0, err
+	}
+	postgres, err := n.startPostgres(archive.env(), archive.serverOptions()...)
 	if err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	var forming sync.WaitGroup
-	forming.Go(func() { n.form(ctx, cancel) })
+	var chores sync.WaitGroup
+	chores.Go(func() { n.form(ctx, cancel) })
+	if archive != nil {
+		chores.Go(func() { archive.keepBackups(ctx, n.backup.every, n.log) })
+	}
 	err = n.keepDaemon(ctx, postgres, hup)
 	cancel(nil)
-	forming.Wait()
+	chores.Wait()
 	behind, _ := errors.AsType[behindError](context.Cause(ctx))
 	return behind.target, errors.Join(err, postgres.stop(syscall.SIGINT))
 }
 
-// startPostgres leaves the TCP port to the gateway.
-func (n *node) startPostgres(args ...string) (*process, error) {
+// startPostgres runs PostgreSQL with further variables and options. It leaves the TCP port to the gateway.
+func (n *node) startPostgres(env []string, args ...string) (*process, error) {
 	own := []string{"-D", n.data, "-p", port, "-c", ownOption, "-c", "listen_addresses=", "-c", "unix_socket_directories=" + socketDir}
-	return start(n.env, slices.Concat([]string{"postgres"}, n.postgresArgs, own, args)...)
+	return start(slices.Concat(n.env, env), slices.Concat([]string{"postgres"}, n.postgresArgs, own, args)...)
 }
 
 // keepDaemon starts mtmd again when it exits, as its unit does: mtmctl reinit counts on that.
@@ -119,6 +132,7 @@ func (n *node) keepDaemon(ctx context.Context, postgres *process, hup <-chan os.
 				mtmd.signal(s)
 				postgres.signal(s)
 			case <-ctx.Done():
+				n.awaitRelief(context.WithoutCancel(ctx))
 				_ = mtmd.stop(syscall.SIGTERM) // it has logged why
 				return nil
 			case <-postgres.done:

@@ -1,0 +1,51 @@
+package container
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/internal/operator/admin"
+)
+
+func TestAStanzaEndsWhereTheWALHasAGap(t *testing.T) {
+	c := &Config{data: t.TempDir(), cluster: "My/Shop", self: admin.Node{ID: 2}, backup: backupConfig{archives: true}}
+	require.NoError(t, os.Mkdir(c.stateDir(), 0o700))
+	a, err := c.openArchive()
+	require.NoError(t, err)
+	require.Regexp(t, `^my-shop-node2-\d{8}-\d{6}$`, a.stanza)
+
+	require.NoError(t, os.WriteFile(filepath.Join(c.data, stanzaMark), []byte("earlier\n"), 0o600))
+	a, err = c.openArchive()
+	require.NoError(t, err)
+	require.Equal(t, "earlier", a.stanza, "a restart continues the stanza")
+
+	c.backup.archives = false
+	a, err = c.openArchive()
+	require.NoError(t, err)
+	require.Empty(t, a.serverOptions())
+	require.ErrorContains(t, BackUp(t.Context(), c.data, nil), "MTM_BACKUP_NODES")
+
+	c.backup.archives = true
+	a, err = c.openArchive()
+	require.NoError(t, err)
+	require.NotEqual(t, "earlier", a.stanza)
+}
+
+func TestOnlyAFullBackupPostponesTheNext(t *testing.T) {
+	last, err := lastFullBackup([]byte(`[{"backup": [{"type": "full", "timestamp": {"start": 1, "stop": 100}},
+		{"type": "full", "timestamp": {"start": 101, "stop": 200}}, {"type": "incr", "timestamp": {"start": 201, "stop": 300}}]}]`))
+	require.NoError(t, err)
+	require.Equal(t, time.Unix(200, 0), last)
+	last, err = lastFullBackup([]byte(`[{"backup": []}]`))
+	require.NoError(t, err)
+	require.Equal(t, time.Unix(0, 0), last)
+}
+
+func TestPostgresKeepsTheVariablesOfPgBackRest(t *testing.T) {
+	require.Equal(t, []string{"PG_MAJOR=15", "PGBACKREST_REPO1_TYPE=s3"},
+		withoutClientSettings([]string{"PGHOST=a_b", "PG_MAJOR=15", "PGCONNECT_TIMEOUT=1", "PGBACKREST_REPO1_TYPE=s3"}))
+}
