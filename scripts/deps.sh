@@ -72,14 +72,27 @@ test_programs() {
 # long_programs provides for the tests of containers and of other machines' packages. Outside CI they are skipped without these.
 long_programs() {
 	local absent=() package
-	for package in podman runc netavark aardvark-dns iptables iproute2 debootstrap rpm qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; do
+	for package in podman runc netavark aardvark-dns iptables iproute2 containernetworking-plugins debootstrap rpm qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; do
 		[ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || absent+=("$package")
 	done
 	[ ${#absent[@]} = 0 ] || { can_install && install "${absent[@]}"; } || echo "warning: some tests need Debian's packages ${absent[*]}" >&2
-	[ -x "$tools/bin/docker-compose" ] || {
-		have micromamba && micromamba create --quiet --yes --no-rc --prefix "$tools/compose" --override-channels --channel conda-forge docker-compose >&2 &&
-			mkdir -p "$tools/bin" && ln -sf ../compose/bin/docker-compose "$tools/bin/"
-	} || echo "warning: could not provide docker-compose, which micromamba takes from conda-forge" >&2
+	provide "containerd containerd-shim-runc-v2 ctr" containerd
+	from_conda compose docker-compose docker-compose
+	from_conda kubernetes "etcd kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet coredns kubectl helm" \
+		etcd kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 coredns kubernetes-helm
+}
+
+# from_conda NAME "PROGRAM..." PACKAGE... provides programs of conda-forge's packages, which it installs in the directory $tools/NAME.
+from_conda() {
+	local name=$1 programs=$2 program
+	shift 2
+	[ ! -x "$tools/bin/${programs##* }" ] || return 0
+	if have micromamba && micromamba create --quiet --yes --no-rc --prefix "$tools/$name" --override-channels --channel conda-forge "$@" >&2; then
+		mkdir -p "$tools/bin"
+		for program in $programs; do ln -sf "../$name/bin/$program" "$tools/bin/"; done
+	else
+		echo "warning: could not provide $programs, which micromamba takes from conda-forge" >&2
+	fi
 }
 
 # with_needs PACKAGE... prints these packages, and those that they need and the machine lacks.

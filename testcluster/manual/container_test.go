@@ -40,11 +40,12 @@ func (e *engine) awaitOnline() {
 func TestContainers(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	blocks := readPage(t, checkout+"/docs/containers.md").take("Three nodes on one machine", 2)
+	p := readPage(t, checkout+"/docs/containers.md")
+	blocks := p.take("Three nodes on one machine", 2)
 	readme, err := os.ReadFile(checkout + "/README.md")
 	require.NoError(t, err)
 	require.Contains(t, string(readme), blocks[0])
-	e := startEngine(t)
+	e := startPodman(t)
 	e.run("%s", blocks[0])
 	// A bridge takes the lowest address of its ports, unless it is given one. When that container goes, the others lose DNS until ARP expires.
 	e.run("ip -brief link show type bridge | while read -r name _ mac _; do ip link set dev $name address $mac; done")
@@ -60,8 +61,26 @@ func TestContainers(t *testing.T) {
 	loseFirstVolume(e)
 	stopDrains(e)
 	require.Contains(t, e.run("docker compose exec db3 mtmctl verify"), "equal")
+	backUpAndRestore(e, p)
 	e.run("docker compose down --timeout 0")
 	firstStarts(e)
+}
+
+// backUpAndRestore drops a table, and gets it back in a new cluster that has the rows of just that time.
+func backUpAndRestore(e *engine, p *page) {
+	require.Contains(e.t, e.run("%s", p.take("Back up", 1)[0]), "full backup")
+	out, code := e.try("docker compose exec db2 mtmctl container-backup")
+	require.NotZero(e.t, code)
+	require.Contains(e.t, out, "MTM_BACKUP_NODES")
+
+	restore := p.take("Restore", 2)
+	e.sql("db2", "INSERT INTO greeting VALUES ('after the backup'); SELECT pg_sleep(1)") // pgBackRest compares whole seconds
+	e.run("%s", restore[0])
+	e.sql("db1", "CREATE TABLE too_late ()")
+	require.Contains(e.t, e.run("%s", restore[1]), "after the backup")
+	require.Equal(e.t, "5|f", e.sql("db3", "INSERT INTO greeting VALUES ('restored'); SELECT count(*) - 1, to_regclass('too_late') IS NOT NULL FROM greeting"))
+	require.Contains(e.t, e.run("docker compose exec db3 mtmctl verify"), "equal")
+	e.await(`[ "$(podman exec mtm-db1-1 pgbackrest info | grep -c 'status: ok')" = 2 ]`) // the new cluster has a stanza of its own
 }
 
 func killAndRecreate(e *engine) {

@@ -1,5 +1,5 @@
-// Package manual tests docs/install.md, upgrade.md, balancers.md and containers.md, and what make dist and make image build: it extracts the
-// pages' commands and runs them as printed. It has tests only.
+// Package manual tests docs/install.md, upgrade.md, balancers.md, containers.md and kubernetes.md, and what make dist and make image build: it
+// extracts the pages' commands and runs them as printed. It has tests only.
 //
 // A machine is a mount and PID namespace with private copies of /etc, /usr, /var and /run, so dpkg, useradd, pg_ctlcluster and mtmctl setup are the
 // real ones, and this machine stays as it is. The tests are skipped where namespaces or mounts are denied, as they are without root, and

@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -37,89 +38,112 @@ network_config_dir = "@/networks"
 	"shares.yaml": "services: {db1: &node {cgroup_parent: /, cpu_shares: 8192}, db2: *node, db3: *node}",
 }
 
-// engineBoot is process 1 of the engine's namespaces. It ends, and all containers with it, when its input does.
-const engineBoot = `mount -t proc proc /proc; mount -t tmpfs none /run; mount -t tmpfs none /dev/shm; ip link set lo up
+// podmanBoot is process 1 of the engine's namespaces. It ends, and all containers with it, when its input does.
+const podmanBoot = `mount -t proc proc /proc; mount -t tmpfs none /run; mount -t tmpfs none /dev/shm; ip link set lo up
 podman system service --time 0 "$DOCKER_HOST" &
 read -r _`
 
-// engineStandIns are functions of bash for the page's commands. The image is built before, where packages can be fetched.
-const engineStandIns = `
+// podmanStandIns are functions of bash for the page's commands. The image is built before, where packages can be fetched.
+const podmanStandIns = `
 make() { [ "$*" = image ]; }
-docker() { [ "$1" = compose ] && shift && COMPOSE_FILE=$COMPOSE_FILE:$DIR/shares.yaml docker-compose "$@"; }
+docker() { if [ "$1" = compose ]; then COMPOSE_FILE=$COMPOSE_FILE:$DIR/shares.yaml docker-compose "${@:2}"; else podman "$@"; fi; }
 `
 
-// engine is a machine for containers: podman's service in namespaces of its own, whose network reaches nothing else.
+// engine is a machine for containers, in namespaces of its own, whose network reaches nothing else. It runs podman's service, or Kubernetes.
 type engine struct {
-	t       *testing.T
-	dir     string
-	env     []string
-	pid     int
-	exports string // the export commands so far
+	t        *testing.T
+	dir      string
+	env      []string
+	pid      int
+	workDir  string
+	patience time.Duration // bounds each command and wait
+	standIns string        // functions of bash that replace some of the page's commands
 }
 
-func startEngine(t *testing.T) *engine {
-	for _, program := range []string{"podman", "docker-compose", "debootstrap"} {
+// newEngine builds the images localhost/base and localhost/mtm. programs are those that the test needs besides.
+func newEngine(t *testing.T, standIns string, programs ...string) *engine {
+	for _, program := range append(programs, "podman", "debootstrap") {
 		_, err := exec.LookPath(program)
 		skipOutsideCI(t, err)
 	}
 	if os.Geteuid() != 0 {
 		skipOutsideCI(t, errors.New("containers need root"))
 	}
-	e := &engine{t: t, dir: sharedTempDir(t)}
+	workDir, err := filepath.Abs(checkout)
+	require.NoError(t, err)
+	e := &engine{t: t, dir: sharedTempDir(t), workDir: workDir, patience: patience, standIns: standIns}
 	for name, text := range podmanFiles {
-		require.NoError(t, os.WriteFile(filepath.Join(e.dir, name), []byte(strings.ReplaceAll(text, "@", e.dir)), 0o644))
+		e.write(name, strings.ReplaceAll(text, "@", e.dir))
 	}
 	e.env = append(environment(), "CONTAINERS_CONF="+e.dir+"/containers.conf", "CONTAINERS_STORAGE_CONF="+e.dir+"/storage.conf",
 		"CONTAINERS_REGISTRIES_CONF="+e.dir+"/registries.conf", "DOCKER_HOST=unix://"+e.dir+"/socket", "DOCKER_CONFIG="+e.dir,
 		"HAPROXY_IMAGE=localhost/base", "DIR="+e.dir, "PSQLRC="+os.DevNull)
-	e.buildImages()
-
-	boot := exec.CommandContext(context.Background(), "bash", "-euc", engineBoot)
-	boot.Env, boot.SysProcAttr = e.env, &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC, Unshareflags: syscall.CLONE_NEWNS,
-	}
-	power, err := boot.StdinPipe()
-	require.NoError(t, err)
-	require.NoError(t, boot.Start())
-	e.pid = boot.Process.Pid
-	t.Cleanup(func() {
-		if t.Failed() {
-			out, _ := e.try(`podman ps -a; for c in $(podman ps -a --format '{{.Names}}'); do echo "--- $c"; podman logs --tail 25 $c; done
-				tail -v /run/containers/networks/aardvark-dns/*`)
-			t.Log(out)
-		}
-		_, _ = e.try("podman rm --all --force --time 0") // or their control groups stay
-		_ = power.Close()
-		_ = boot.Wait()
-	})
-	e.await("podman --remote --url $DOCKER_HOST version")
+	e.build(`podman import --quiet "$(scripts/base-image.sh)" localhost/base
+		make image ENGINE=podman BASE=localhost/base BUILD_FLAGS='--network host --pull-never'`)
 	return e
 }
 
-func (e *engine) buildImages() {
+// write makes a file in the engine's directory.
+func (e *engine) write(name, text string) {
+	require.NoError(e.t, os.WriteFile(filepath.Join(e.dir, name), []byte(text), 0o644))
+}
+
+// build runs commands in the checkout, outside the engine, where packages can be fetched.
+func (e *engine) build(script string) {
 	ctx, cancel := context.WithTimeout(e.t.Context(), buildPatience)
 	defer cancel()
-	build := exec.CommandContext(ctx, "bash", "-euc", `podman import --quiet "$(scripts/base-image.sh)" localhost/base
-		make image ENGINE=podman BASE=localhost/base BUILD_FLAGS='--network host --pull-never'`)
+	build := exec.CommandContext(ctx, "bash", "-euc", script)
 	build.Dir, build.Env, build.SysProcAttr = checkout, e.env, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 	out, err := build.CombinedOutput()
 	require.NoError(e.t, err, "%s", out)
 }
 
-// try runs commands in the checkout, and returns their output and exit code.
-func (e *engine) try(block string) (string, int) {
-	script := engineStandIns + e.exports + block
-	for line := range strings.Lines(block) {
-		if strings.HasPrefix(line, "export ") {
-			e.exports += line
-		}
+// boot starts process 1 of the engine's namespaces, and ends it with the test. If the test has failed, it first logs the output of report.
+func (e *engine) boot(script, report string) {
+	boot := exec.CommandContext(context.Background(), "bash", "-euc", script)
+	var output bytes.Buffer
+	boot.Env, boot.Stdout, boot.Stderr, boot.SysProcAttr = e.env, &output, &output, &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC | syscall.CLONE_NEWUTS, Unshareflags: syscall.CLONE_NEWNS,
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	dir, err := filepath.Abs(checkout)
+	power, err := boot.StdinPipe()
 	require.NoError(e.t, err)
+	require.NoError(e.t, boot.Start())
+	e.pid = boot.Process.Pid
+	e.t.Cleanup(func() {
+		if e.t.Failed() {
+			out, _ := e.try(report)
+			e.t.Log(out)
+		}
+		_ = power.Close()
+		if _ = boot.Wait(); e.t.Failed() {
+			e.t.Log(output.String())
+		}
+	})
+}
+
+func startPodman(t *testing.T) *engine {
+	e := newEngine(t, podmanStandIns, "docker-compose")
+	e.boot(podmanBoot, `podman ps -a; for c in $(podman ps -a --format '{{.Names}}'); do echo "--- $c"; podman logs --tail 25 $c; done
+		tail -v /run/containers/networks/aardvark-dns/*; podman rm --all --force --time 0`)
+	t.Cleanup(func() {
+		if !t.Failed() {
+			_, _ = e.try("podman rm --all --force --time 0") // or their control groups stay
+		}
+	})
+	e.await("podman --remote --url $DOCKER_HOST version")
+	return e
+}
+
+// try runs commands in the engine, and returns their output and exit code. Later commands see the variables of its export commands.
+func (e *engine) try(block string) (string, int) {
+	ctx, cancel := context.WithTimeout(context.Background(), e.patience)
+	defer cancel()
+	script := `cd "$0"; [ ! -e "$DIR/exported" ] || . "$DIR/exported"` + e.standIns + block
+	if strings.Contains(block, "export ") {
+		script += "\nexport -p >\"$DIR/exported\""
+	}
 	cmd := exec.CommandContext(ctx, "nsenter", "--target", strconv.Itoa(e.pid), "--mount", "--pid", "--ipc", "--net",
-		"bash", "-euo", "pipefail", "-c", `cd "$0"; `+script, dir)
+		"bash", "-euo", "pipefail", "-c", script, e.workDir)
 	cmd.Env, cmd.WaitDelay = e.env, time.Second
 	out, err := cmd.CombinedOutput()
 	require.NotNil(e.t, cmd.ProcessState, "%v", err)
@@ -148,6 +172,6 @@ func (e *engine) await(format string, args ...any) string {
 			e.t.Logf("%.1f s: %s", time.Since(began).Seconds(), block)
 			return out
 		}
-		require.Less(e.t, time.Since(began), patience, "%s\n%s", block, out)
+		require.Less(e.t, time.Since(began), e.patience, "%s\n%s", block, out)
 	}
 }
