@@ -4,7 +4,7 @@ name: mtm
 x-node: &node
   image: ${MTM_IMAGE:-localhost/mtm}
   restart: unless-stopped
-  stop_grace_period: 90s # SIGTERM drains the node
+  stop_grace_period: 120s # SIGTERM drains the node
   shm_size: 256m
   depends_on:
     certs: {condition: service_completed_successfully}

@@ -118,7 +118,18 @@ func stopDrains(e *engine) {
 		echo "COMMIT; \echo done" >&${COPROC[1]}; read -r _ <&${COPROC[0]}; wait $!`, e.addressOf("db2"))
 	require.Equal(e.t, "false 0", e.run("podman inspect mtm-db2-1 --format '{{.State.Running}} {{.State.ExitCode}}'"))
 	require.Equal(e.t, "4", e.sql("db3", "SELECT count(*) FROM greeting"))
+	stopWaitsForRelief(e)
+}
+
+// stopWaitsForRelief stops node 3 while node 2 is down. Node 3 keeps the majority alive until node 2 is back.
+func stopWaitsForRelief(e *engine) {
+	e.run("podman stop --time 120 mtm-db3-1 >/dev/null 2>&1 &")
+	e.await("podman logs mtm-db3-1 2>&1 | grep 'waiting to stop'")
+	e.sql("db1", "UPDATE greeting SET text = text")
 	e.run("podman start mtm-db2-1")
+	require.Equal(e.t, "0", e.run("podman wait mtm-db3-1"))
+	require.Equal(e.t, "4", e.sql("db1", "SELECT count(*) FROM greeting"))
+	e.run("podman start mtm-db3-1")
 	e.awaitOnline()
 }
 

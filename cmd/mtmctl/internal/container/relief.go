@@ -10,8 +10,9 @@ import (
 	"mtm/proto/mtmpb"
 )
 
-// reliefWait bounds how long a container that was told to stop keeps serving, because the other nodes cannot go on without it.
-const reliefWait = 30 * time.Second
+// reliefWait bounds how long a container that was told to stop keeps serving, because the other nodes cannot go on without it. A pod that
+// restarts has a new address, and Kubernetes' DNS may give out the old one for 30 s more.
+const reliefWait = 45 * time.Second
 
 // awaitRelief delays a stop until the other nodes can go on without this one, for at most reliefWait. An orchestrator may stop a node while
 // another node or the referee is still restarting, and unlike an operator it cannot be refused.
