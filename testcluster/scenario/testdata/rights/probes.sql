@@ -50,6 +50,8 @@ CREATE INDEX ON own.parent ((id + probe.at('parent')));
 CREATE TABLE own.rich (id int PRIMARY KEY, v int DEFAULT probe.at('default') CHECK (v + probe.at('check') >= 0), p int DEFAULT 1 REFERENCES own.parent,
     d own.checked, ds own.checked[] DEFAULT '{1}', s own.span DEFAULT '[1,2)', g int GENERATED ALWAYS AS (id + probe.at('generated')) STORED, pad text,
     EXCLUDE ((probe.last(id)) WITH =) DEFERRABLE INITIALLY DEFERRED);
+-- An automatic ANALYZE would turn the check on again in a peer's worker. That worker rolls back and retries, but the probe's file stays.
+ALTER TABLE own.rich SET (autovacuum_enabled = off);
 CREATE INDEX ON own.rich ((v + probe.at('index') + probe.defaulted())) WHERE v > probe.at('predicate');
 CREATE INDEX ON own.rich (v probe.ops);
 CREATE INDEX ON own.rich USING gist (s);
