@@ -24,6 +24,16 @@ func Pause(ctx context.Context, period time.Duration) error {
 	return ctx.Err()
 }
 
+// Await asks done at once, and then at the end of each period. It reports whether done became true before ctx ended.
+func Await(ctx context.Context, period time.Duration, done func() bool) bool {
+	for !done() {
+		if Pause(ctx, period) != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // Every calls do at the end of each period, but for those that end while do runs. It returns ctx's error.
 func Every(ctx context.Context, period time.Duration, do func()) error {
 	for Pause(ctx, period) == nil {

@@ -221,7 +221,7 @@ func (svc *Service) BeforeStop(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+2*commitGrace+stopGrace)
 	defer cancel()
 	if svc.start(ctx, timeout, true) == nil {
-		await(ctx, func() bool { return svc.Stage() != "draining" || svc.cfg.Core.Status().Out })
+		retry.Await(ctx, checkEvery, func() bool { return svc.Stage() != "draining" || svc.cfg.Core.Status().Out })
 	}
 }
 
@@ -270,12 +270,12 @@ func (svc *Service) handOver(ctx context.Context, stay mtm.NodeSet) {
 func (svc *Service) endSessions(ctx context.Context, a *attempt) bool {
 	sessions := svc.cfg.Sessions()
 	none := func() bool { return sessions.Undrained() == 0 }
-	if !await(ctx, func() bool { return none() || time.Now().After(svc.last().deadline) }) {
+	if !retry.Await(ctx, checkEvery, func() bool { return none() || time.Now().After(svc.last().deadline) }) {
 		return false
 	}
 	grace, cancel := context.WithTimeout(ctx, time.Second) // idle sessions are ending, even if the timeout is 0
 	defer cancel()
-	if await(grace, none) {
+	if retry.Await(grace, checkEvery, none) {
 		return true
 	}
 	if release, err := svc.cfg.Core.Quiesce(ctx, commitGrace); err == nil { // a commit that is cut short has an unknown outcome
@@ -289,7 +289,7 @@ func (svc *Service) endSessions(ctx context.Context, a *attempt) bool {
 	svc.cfg.Log.Warn("the drain's timeout has passed: ending sessions with open transactions", events.Key, overview.EventDrain, "sessions", n)
 	grace, cancel = context.WithTimeout(ctx, commitGrace)
 	defer cancel()
-	await(grace, none) // one whose client does not read may take longer, but commits nothing
+	retry.Await(grace, checkEvery, none) // one whose client does not read may take longer, but commits nothing
 	return ctx.Err() == nil
 }
 
@@ -298,7 +298,7 @@ func (svc *Service) leave(ctx context.Context, a *attempt) {
 	svc.update(func() { a.stage = mtmpb.DrainStage_DRAIN_STAGE_LEAVING })
 	core, earliest := svc.cfg.Core, time.Now().Add(commitGrace)
 	var by time.Time
-	if !await(ctx, func() bool {
+	if !retry.Await(ctx, checkEvery, func() bool {
 		deadline := svc.last().deadline
 		if deadline.Before(earliest) {
 			deadline = earliest
@@ -313,26 +313,12 @@ func (svc *Service) leave(ctx context.Context, a *attempt) {
 	}
 	svc.update(func() { a.hurried = time.Now().After(by) })
 	excluded := func() bool { return !core.Status().Generation.Members.Has(svc.cfg.NodeID) }
-	if !await(ctx, func() bool { return excluded() || svc.last().obstacle != "" }) {
+	if !retry.Await(ctx, checkEvery, func() bool { return excluded() || svc.last().obstacle != "" }) {
 		return
 	}
 	svc.update(func() { a.stage = mtmpb.DrainStage_DRAIN_STAGE_DONE })
 	svc.cfg.Log.Info("drained", events.Key, overview.EventDrain)
-	if await(ctx, excluded) {
+	if retry.Await(ctx, checkEvery, excluded) {
 		core.Disconnect()
 	}
-}
-
-// await reports whether done became true before ctx ended.
-func await(ctx context.Context, done func() bool) bool {
-	tick := time.NewTicker(checkEvery)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-tick.C:
-		}
-	}
-	return true
 }
