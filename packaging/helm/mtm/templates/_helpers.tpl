@@ -24,9 +24,12 @@ matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [nod
 {{/* mtm.text is a scalar value as a word that Kubernetes leaves unchanged. Helm would print a large number with an exponent. */}}
 {{- define "mtm.text" }}{{ ternary . (toJson .) (kindIs "string" .) | replace "$" "$$" }}{{ end }}
 
+{{/* mtm.passwordSecret is the name of the Secret with the superuser's password. */}}
+{{- define "mtm.passwordSecret" }}{{ .Values.passwordSecret | default (print .Release.Name "-password") }}{{ end }}
+
 {{/* mtm.password is the source of a variable with the superuser's password. */}}
 {{- define "mtm.password" -}}
-{secretKeyRef: {name: {{ .Values.passwordSecret | default (print .Release.Name "-password") | quote }}, key: password}}
+{secretKeyRef: {name: {{ include "mtm.passwordSecret" . | quote }}, key: password}}
 {{- end }}
 
 {{/* mtm.pod is what the specs of all pods have in common. It meets the Pod Security Standard "restricted". */}}

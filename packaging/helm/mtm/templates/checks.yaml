@@ -44,8 +44,11 @@
 {{- end }}
 {{- end }}
 
-{{- /* Kubernetes replaces the pods from the highest number down, and does not care whether a pod with a lower number is ready. */}}
+{{- /* Kubernetes replaces the pods from the highest number down, and does not care whether a pod with a lower number is ready, or the referee. */}}
 {{- $down := list }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print $name "-referee") }}
+{{- if not (dig "status" "readyReplicas" 0 .) }}{{ $down = append $down (print $name "-referee-0") }}{{ end }}
+{{- end }}
 {{- $stopsReadyPod := false }}
 {{- $replicas := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int | min $nodes | int }}
 {{- range $id := untilStep 1 (int (add1 $replicas)) 1 }}

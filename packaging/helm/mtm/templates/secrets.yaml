@@ -1,6 +1,6 @@
 {{- /* The password and the authority are made once, and outlive the release as its volumes do. Every upgrade reads them back. */}}
 {{- if not .Values.passwordSecret }}
-{{- $name := print .Release.Name "-password" }}
+{{- $name := include "mtm.passwordSecret" . }}
 apiVersion: v1
 kind: Secret
 metadata:
