@@ -69,6 +69,7 @@ func TestContainers(t *testing.T) {
 // backUpAndRestore drops a table, and gets it back in a new cluster that has the rows of just that time.
 func backUpAndRestore(e *engine, p *page) {
 	require.Contains(e.t, e.run("%s", p.take("Back up", 1)[0]), "full backup")
+	require.Equal(e.t, "1min", e.sql("db1", "SHOW archive_timeout"))
 	out, code := e.try("docker compose exec db2 mtmctl container-backup")
 	require.NotZero(e.t, code)
 	require.Contains(e.t, out, "MTM_BACKUP_NODES")

@@ -31,7 +31,7 @@ func TestKubernetes(t *testing.T) {
 	testcluster.Long(t)
 	p := readPage(t, checkout+"/docs/kubernetes.md")
 	e := startKubernetes(t)
-	e.write("more.yaml", limitedValues)
+	e.write("more.yaml", limitedValues+"settings: {archive_timeout: 45s}\n")
 	install := p.take("Install", 2)
 	require.NotContains(t, e.run("%s", install[0]), "Warning", "such as one of the Pod Security Standard")
 	out := e.run("%s", install[1])
@@ -183,6 +183,7 @@ func restoreAsPair(db *release, p *page) {
 	backUp, restore := p.take("Back up", 2), p.take("Restore", 2)
 	db.run("%s", backUp[0])
 	require.Contains(db.t, db.run("%s", backUp[1]), "full backup")
+	require.Equal(db.t, "45s", db.run("kubectl exec db-1 -- psql -Atc 'SHOW archive_timeout'"), "the user's setting replaces the container's default")
 	db.run("%s", p.take("Certificates", 1)[0])
 	db.query("db", "INSERT INTO greeting VALUES ('after the backup'); SELECT pg_sleep(1)") // pgBackRest compares whole seconds
 	db.run("%s", restore[0])
@@ -197,4 +198,10 @@ func restoreAsPair(db *release, p *page) {
 	pair := loadRelease(db.engine, "restored", 2)
 	pair.upgrade("helm upgrade restored packaging/helm/mtm --reset-then-reuse-values --wait --set image=registry.example.com/mtm:1")
 	pair.requireEqual()
+
+	db.run("kubectl scale statefulset restored-referee --replicas 0")
+	db.await(`[ -z "$(kubectl get statefulset restored-referee -o jsonpath='{.status.readyReplicas}')" ]`)
+	out, code = db.try("helm upgrade restored packaging/helm/mtm --reset-then-reuse-values --set settings.work_mem=5MB")
+	require.NotZero(db.t, code)
+	require.Contains(db.t, out, "not ready: restored-referee-0")
 }

@@ -47,7 +47,7 @@ type backupConfig struct {
 func (b *backupConfig) read(getenv func(string) string, self int) (err error) {
 	for _, word := range admin.SplitNodes(getenv("MTM_BACKUP_NODES")) {
 		id, err := strconv.Atoi(word)
-		if err != nil || id < 1 || id > mtm.MaxNodes {
+		if err != nil || !mtm.NodeID(id).Valid() {
 			return fmt.Errorf(`MTM_BACKUP_NODES has %q: it must list the numbers of nodes, as in "1 2"`, word)
 		}
 		b.archives = b.archives || id == self
@@ -57,6 +57,14 @@ func (b *backupConfig) read(getenv func(string) string, self int) (err error) {
 		return fmt.Errorf("MTM_BACKUP_EVERY is %q: it must be a duration of at least a minute, such as 24h", every)
 	}
 	return nil
+}
+
+// withDefaults puts the defaults of a node that is backed up before the user's options for PostgreSQL, which then take precedence.
+func (b *backupConfig) withDefaults(postgresArgs []string) []string {
+	if !b.archives {
+		return postgresArgs
+	}
+	return append([]string{"-c", "archive_timeout=" + archiveTimeout}, postgresArgs...)
 }
 
 // archive is a stanza, and the server that it belongs to. A nil archive stands for a node that is not backed up.
@@ -116,7 +124,7 @@ func (a *archive) serverOptions() []string {
 	if a == nil {
 		return nil
 	}
-	return []string{"-c", "archive_mode=on", "-c", "archive_command=pgbackrest archive-push %p", "-c", "archive_timeout=" + archiveTimeout}
+	return []string{"-c", "archive_mode=on", "-c", "archive_command=pgbackrest archive-push %p"}
 }
 
 func (a *archive) pgBackRest(ctx context.Context, args ...string) *exec.Cmd {
@@ -134,21 +142,11 @@ func (a *archive) alone(ctx context.Context, args ...string) error {
 	free := func() bool {
 		return !errors.Is(syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 	}
-	if err = await(ctx, free); err == nil {
-		err = a.pgBackRest(ctx, args...).Run()
+	if !retry.Await(ctx, lookEvery, free) {
+		return ctx.Err()
 	}
-	if err != nil {
+	if err := a.pgBackRest(ctx, args...).Run(); err != nil {
 		return fmt.Errorf("pgbackrest %s: %w", args[0], err)
-	}
-	return nil
-}
-
-// await returns when done reports true, or ctx ends.
-func await(ctx context.Context, done func() bool) error {
-	for !done() {
-		if err := retry.Pause(ctx, lookEvery); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -206,15 +204,15 @@ func (a *archive) backUpIfDue(ctx context.Context, every time.Duration) (time.Du
 	accepts := func() bool {
 		return command(ctx, nil, "pg_isready", "--quiet", "--host", socketDir, "--port", port, "--username", role, "--dbname", "template1").Run() == nil
 	}
-	if err := await(ctx, accepts); err != nil {
-		return 0, err
+	if !retry.Await(ctx, lookEvery, accepts) {
+		return 0, ctx.Err()
 	}
 	// The stanza comes before the node is ready: until it exists, PostgreSQL cannot archive, and would keep all WAL of the node's first copy.
 	if err := a.alone(ctx, "stanza-create"); err != nil {
 		return 0, err
 	}
-	if err := await(ctx, func() bool { return Ready(ctx, os.Getenv("MTM_HEALTH_LISTEN")) == nil }); err != nil {
-		return 0, err
+	if !retry.Await(ctx, lookEvery, func() bool { return Ready(ctx, os.Getenv("MTM_HEALTH_LISTEN")) == nil }) {
+		return 0, ctx.Err()
 	}
 	info := a.pgBackRest(ctx, "info", "--output=json")
 	info.Stdout = nil

@@ -37,16 +37,23 @@ type standing struct {
 
 // withNodes gives work all listed nodes, with new connections: a name may have another address by now. It logs the error.
 func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others []admin.Node) error) {
+	if err := n.dialNodes(work); err == nil {
+		taskForm.Succeeded(n.log)
+	} else if ctx.Err() == nil {
+		taskForm.Failed(n.log, err)
+	}
+}
+
+func (n *node) dialNodes(work func(self admin.Node, others []admin.Node) error) error {
+	if err := n.refreshNodes(); err != nil {
+		return err
+	}
 	var self admin.Node
 	var others []admin.Node
-	err := n.refreshNodes()
 	for _, listed := range n.nodes {
-		var conn *admin.Conn
-		if err == nil {
-			conn, err = admin.Dial(listed.Peer, listed.ID, n.certs)
-		}
+		conn, err := admin.Dial(listed.Peer, listed.ID, n.certs)
 		if err != nil {
-			break
+			return err
 		}
 		defer func() { _ = conn.Close() }()
 		if listed.Admin = conn; listed.ID == n.self.ID {
@@ -55,14 +62,7 @@ func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others 
 			others = append(others, listed)
 		}
 	}
-	if err == nil {
-		err = work(self, others)
-	}
-	if err == nil {
-		taskForm.Succeeded(n.log)
-	} else if ctx.Err() == nil {
-		taskForm.Failed(n.log, err)
-	}
+	return work(self, others)
 }
 
 func (n *node) isFirst() bool { return n.self.ID == n.nodes[0].ID }

@@ -51,6 +51,10 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 		if first, err = n.awaitOthers(ctx); err != nil {
 			return err
 		}
+		// With this mark, the next start clears what a failure leaves.
+		if err := durable.Replace(filepath.Join(n.data, creatingMark), nil); err != nil {
+			return err
+		}
 		if first && n.restore.stanza != "" {
 			state, first, err = plain, false, n.restoreBackup(ctx)
 		} else {
@@ -84,9 +88,6 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 }
 
 func (n *node) initdb(ctx context.Context) error {
-	if err := durable.Replace(filepath.Join(n.data, creatingMark), nil); err != nil {
-		return err
-	}
 	// The user's arguments are shell words, as in the official image.
 	words := []string{"sh", "-c", `exec initdb "$@" ` + n.initdbArgs, "initdb", "--pgdata", n.newServer(), "--username", n.user, "--no-instructions"}
 	if n.password == "" {

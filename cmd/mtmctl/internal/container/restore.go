@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"regexp"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/mtmctl/setup"
-	"mtm/internal/base/durable"
 	"mtm/logrep/conninfo"
 )
 
@@ -39,12 +37,8 @@ func (r *restoreConfig) read(getenv func(string) string) error {
 	return nil
 }
 
-// restoreBackup fills an empty PGDATA from the backup, and makes that a plain server which belongs to no cluster. Like initdb, it first marks
-// the volume, so that the next start clears what a failure leaves.
+// restoreBackup fills an empty PGDATA from the backup, and makes that a plain server which belongs to no cluster.
 func (n *node) restoreBackup(ctx context.Context) error {
-	if err := durable.Replace(filepath.Join(n.data, creatingMark), nil); err != nil {
-		return err
-	}
 	n.log.Info("restoring a backup", "stanza", n.restore.stanza, "time", n.restore.time)
 	source := &archive{server: n.Config, stanza: n.restore.stanza}
 	args := []string{"restore", "--log-level-console=info", "--recovery-option=restore_command=" + restoreCommand}

@@ -40,7 +40,10 @@ type node struct {
 
 // Run serves until ctx ends, and then drains the node and stops its server. It also ends, with an error, when PostgreSQL does.
 func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger) error {
-	n := &node{Config: c, log: retry.NewBoard(time.Now).Logger(log), env: append(withoutClientSettings(os.Environ()), "PGDATA="+c.data), postgresArgs: postgresArgs}
+	n := &node{
+		Config: c, log: retry.NewBoard(time.Now).Logger(log),
+		env: append(withoutClientSettings(os.Environ()), "PGDATA="+c.data), postgresArgs: c.backup.withDefaults(postgresArgs),
+	}
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
