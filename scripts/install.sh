@@ -43,10 +43,10 @@ put share/doc/mtm/copyright <LICENSE
 install -D -m 644 -t "$to/share/doc/mtm" ./*.md
 mkdir -p "$to/share/man/man1"
 "$host_bin/mtmctl" man "$to/share/man/man1"
-find docs -type f | while read -r file; do put "share/doc/mtm/$file" <"$file"; done
+find -L docs -type f | while read -r file; do put "share/doc/mtm/$file" <"$file"; done
 
 if [ "$role" != referee ]; then
 	daemon mtmd
-	find packaging -type f -path 'packaging/monitoring/*' ! -name '*.go' ! -name '*_test.*' | while read -r file; do put "share/mtm/${file#packaging/}" <"$file"; done
+	find -L packaging -type f -path 'packaging/monitoring/*' ! -name '*.go' ! -name '*_test.*' | while read -r file; do put "share/mtm/${file#packaging/}" <"$file"; done
 fi
 [ "$role" = node ] || daemon mtm-referee

@@ -44,6 +44,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/upgrade.md", "InstallationManual FifteenCommands"},
+	{"packaging/ scripts/install.sh scripts/dist.sh", "TestMakeInstall TestTarball TestRPM"},
 	{"cmd/mtmctl/internal/container/ packaging/container/ docs/containers.md", "TestContainers"},
 	{"cmd/mtmctl/internal/container/ packaging/container/ packaging/helm/ docs/kubernetes.md", "TestChart TestKubernetes"},
 	{"packaging/monitoring/ packaging/helm/mtm/mtm-alerts.yml", "AlertsFire DashboardQueries"},
