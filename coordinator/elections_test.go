@@ -628,3 +628,28 @@ func TestANodeWithoutASlotStands(t *testing.T) {
 	require.True(t, n.gen.Members.Has(3))
 	require.False(t, n.gateOpen)
 }
+
+// A new slot may wait for a user's prepared transaction, whose end needs the vote of this member.
+func TestAMemberDoesNotWaitForASlotThatIsLostWhileItIsReplaced(t *testing.T) {
+	s := electionStage(t)
+	n := s.nodes[3]
+	s.item(3, mtm.RecoverDone{Stream: n.rec.stream, Seq: 1})
+	s.elapse([]string{"1", "2", "3"}, s.now+20)
+	require.GreaterOrEqual(t, s.said("3: do Recapture"), 0)
+	s.done = nil
+	s.step(3, SlotLost{})
+	s.elapse([]string{"1", "2", "3"}, s.now+500)
+	require.True(t, n.gen.Members.Has(3))
+
+	for _, donor := range []mtm.NodeID{1, 2} {
+		s.step(donor, GateClosed{Next: 1, Seq: 2})
+	}
+	s.elapse([]string{"1", "2", "3"}, s.now+100)
+	s.item(3, mtm.RecoverDone{Stream: n.rec.stream, Seq: n.rec.next, Gen: n.gen.Num})
+	s.elapse([]string{"1", "2", "3"}, s.now+100)
+	require.True(t, n.gateOpen && n.ordersOnly, s.done)
+	require.Negative(t, s.said("3: do Recapture"), "the first request still stands")
+
+	s.step(3, Recaptured{})
+	require.Equal(t, mtm.StatusOnline, n.Status().Status)
+}

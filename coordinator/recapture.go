@@ -68,7 +68,11 @@ func (n *Node) slotLost() {
 			n.abort(t, errSlotLost)
 		}
 	}
-	if n.capture != captureAsked {
+	if n.capture == captureAsked {
+		// That request will make the slot. The node no longer waits for it to be online: the slot may wait for a user's prepared
+		// transaction, whose end needs this node's vote.
+		n.capture = captureOld
+	} else {
 		n.do(Recapture{})
 	}
 }
