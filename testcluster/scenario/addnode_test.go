@@ -156,7 +156,8 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 	t.Parallel()
 	oldest, newest := testcluster.TwoVersions(t)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, PgBins: []string{oldest}})
-	execSQL(t, c.Node(1).Connect(), addSchema+"; ALTER FUNCTION folded SET search_path = public") // docs/install.md
+	// From PostgreSQL 17 on, a function needs a search_path of its own before an index can call it (docs/install.md).
+	execSQL(t, c.Node(1).Connect(), strings.Replace(addSchema, "CREATE TABLE named", "ALTER FUNCTION folded SET search_path = public; CREATE TABLE named", 1))
 	l := newLoad(t, c, 2)
 	l.bursts = true
 	l.start(t)
