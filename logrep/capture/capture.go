@@ -55,6 +55,7 @@ type Capture struct {
 	inXID     atomic.Uint32                           // the transaction that the walsender is in; 0: none
 	echoing   atomic.Bool                             // the walsender is in a transaction that this node applied for another
 
+	runs      atomic.Int32     // how many runs that Follow has returned have not ended yet
 	walsender atomic.Uint32    // its process, or 0
 	blockers  map[blocker]int  // whom Unblock found last, and how often in a row
 	asks      lockwait.Session // where Unblock has prepared its questions
@@ -137,7 +138,9 @@ func (c *Capture) Run(ctx context.Context) error {
 			n, gone = 0, time.Time{}
 			continue
 		}
-		if postgres.SQLState(err) == codeLockTimeout { // no stream can start while a catalog is locked, whose holder may wait for these
+		// No stream can start while a catalog is locked, whose holder may wait for the undecoded transactions. A lock on the database keeps
+		// out even the login, for which lock_timeout does not hold.
+		if postgres.SQLState(err) == codeLockTimeout || pgconn.Timeout(err) {
 			c.giveWay()
 		}
 		slotGone := errors.Is(err, errSlotGone)

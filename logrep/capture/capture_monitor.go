@@ -116,6 +116,8 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 	}
 	m.refuseExpected(errPassedOver, func(e *expectation) bool { return e.before != 0 && min(m.idle, m.others.searched()) >= e.before })
 	if late := m.lateWithoutPosition(); len(late) > 0 {
+		asked := time.Now()
+		defer func() { m.stalled += min(time.Since(asked), questionLimit) }() // the ticks pause while PostgreSQL does not answer
 		m.ask(ctx, func(ctx context.Context, conn *pgconn.PgConn) (err error) {
 			end, err := flushedWAL(ctx, conn)
 			for _, e := range late {

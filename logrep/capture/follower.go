@@ -37,7 +37,9 @@ func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 // run, but not while an earlier run is active. run decodes until ctx ends, and then lets the slot advance again.
 func (c *Capture) Follow() (run func(context.Context)) {
 	release := c.home.others.hold(c)
+	c.runs.Add(1)
 	return func(ctx context.Context) {
+		defer c.runs.Add(-1)
 		defer release()
 		var watcher sync.WaitGroup
 		defer watcher.Wait()
@@ -46,9 +48,10 @@ func (c *Capture) Follow() (run func(context.Context)) {
 	}
 }
 
-// Connected waits until the slot is being read, or until needless returns true. It returns ctx's error if ctx ends first.
+// Connected waits until the slot is being read, or until needless returns true. It returns ctx's error if ctx ends first. The walsender of an
+// earlier run of Follow does not count, because it is about to end.
 func (c *Capture) Connected(ctx context.Context, needless func() bool) error {
-	return await.Until(ctx, func() bool { return c.walsender.Load() != 0 || needless() })
+	return await.Until(ctx, func() bool { return c.runs.Load() <= 1 && c.walsender.Load() != 0 || needless() })
 }
 
 // Confirmed returns a WAL position before which this Capture has no more transactions to deliver, so that the slot need not keep earlier ones.

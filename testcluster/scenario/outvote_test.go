@@ -1,12 +1,17 @@
 package scenario
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
@@ -180,5 +185,31 @@ func TestALoginTriggerLocksNobodyOut(t *testing.T) {
 	}
 	execSQL(t, db, "CREATE EVENT TRIGGER greet ON "+event+" EXECUTE FUNCTION greet()")
 	require.Equal(t, 1, one[int](t, shop.Node(3).Connect(), "SELECT count(*) FROM pg_event_trigger WHERE evtname = 'greet'"))
+	requireNonePrepared(t, c)
+
+	// The walsender ends when the transaction is prepared, and the transaction's lock keeps the next one out.
+	execAll(t, db, "DROP EVENT TRIGGER greet")
+	pg := c.Node(1).ConnectPg()
+	if event == "login" {
+		execSQL(t, shop.Node(1).Connect(), "SELECT") // a login clears the database's flag, which the next trigger must then set under the lock
+	}
+	execAll(t, db, "BEGIN", "CREATE EVENT TRIGGER greet ON "+event+" EXECUTE FUNCTION greet()")
+	walsender := one[int](t, pg, "SELECT active_pid FROM pg_replication_slots WHERE database = 'shop'")
+	require.NoError(t, syscall.Kill(walsender, syscall.SIGSTOP))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	committed := make(chan error, 1)
+	go func() { committed <- db.PgConn().Exec(ctx, "COMMIT").Close() }()
+	awaitRows(t, c, pg, "SELECT count(*)::text FROM pg_prepared_xacts", "1")
+	require.NoError(t, errors.Join(syscall.Kill(walsender, syscall.SIGTERM), syscall.Kill(walsender, syscall.SIGCONT)))
+	if err := <-committed; event == "login" {
+		var refusal *pgconn.PgError
+		require.ErrorAs(t, err, &refusal)
+		require.Equal(t, "40001", refusal.Code)
+		require.Contains(t, refusal.Detail, "Logical decoding of the transaction is blocked")
+	} else {
+		require.NoError(t, err)
+	}
+	execSQL(t, shop.Node(1).Connect(), "CREATE TABLE afterwards ()")
 	requireNonePrepared(t, c)
 }
