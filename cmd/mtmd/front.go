@@ -65,7 +65,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 	cfg := gateway.Config{
 		Commits: core.Commits(), TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: s.publisher.Asked, Token: d.tokens.give,
 		Channels: s.relay, Indexes: s.indexes, Numbers: s.blocks, Log: d.log,
-		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
+		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes() }, Ending: d.pg.End,
 		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
 		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
 		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID, CatalogLog: d.engine.CatalogLog(),

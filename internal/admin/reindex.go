@@ -32,6 +32,7 @@ type reindexed struct {
 
 // ReindexOthers has the other nodes run what this node has run, all at once.
 func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) []*mtm.Error {
+	go svc.TidyIndexes()
 	r, err := svc.cfg.Members.Roster()
 	if err != nil {
 		return nil
@@ -61,7 +62,7 @@ func (svc *Service) reindexOn(ctx context.Context, id mtm.NodeID, o gateway.Rein
 }
 
 // invalidIndexes are those that a failed REINDEX CONCURRENTLY leaves, among others. Who builds one now would wait for whoever wants to drop it.
-const invalidIndexes = `SELECT indexrelid::int8 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+const invalidIndexes = `SELECT indexrelid::regclass::text FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 	WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$'
 	AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.datname = current_database() AND p.relid = i.indrelid)`
 
@@ -76,11 +77,7 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 		return reindexed{}, err
 	}
 	defer localpg.CloseNow(conn)
-	rows, _ := conn.Query(ctx, invalidIndexes)
-	before, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-	if err == nil {
-		_, err = conn.Exec(ctx, "SELECT set_config('search_path', $1, false)", o.SearchPath)
-	}
+	_, err = conn.Exec(ctx, "SELECT set_config('search_path', $1, false)", o.SearchPath)
 	for _, sql := range []string{
 		"SET SESSION AUTHORIZATION " + pgx.Identifier{o.SessionUser}.Sanitize(), "SET ROLE " + pgx.Identifier{o.Role}.Sanitize(),
 	} {
@@ -94,6 +91,7 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 	if err == nil {
 		_, err = conn.PgConn().Exec(ctx, o.Text).ReadAll()
 	}
+	go svc.TidyIndexes()
 	var pg *pgconn.PgError
 	switch {
 	case err == nil:
@@ -101,7 +99,6 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "42704"):
 		return reindexed{}, nil
 	}
-	go svc.TidyIndexes(before)
 	if pg != nil {
 		return reindexed{Code: pg.Code, Error: pg.Message}, nil
 	}
@@ -129,23 +126,23 @@ func takeSettings(ctx context.Context, conn *pgx.Conn, object string) error {
 // tidyFor is for how long an index that is to go is waited for: its readers may take their time.
 const tidyFor = time.Minute
 
-// TidyIndexes drops what a failed REINDEX CONCURRENTLY left on this node, where the other nodes have nothing to drop; before is left alone.
-func (svc *Service) TidyIndexes(before []int64) {
+// TidyIndexes drops what a failed REINDEX CONCURRENTLY left on this node, where the other nodes have nothing to drop. It passes over a
+// table whose indexes are being built, so it must follow every REINDEX CONCURRENTLY, also a successful repetition.
+func (svc *Service) TidyIndexes() {
 	ctx, cancel := context.WithTimeout(context.Background(), tidyFor)
 	defer cancel()
-	if err := svc.dropInvalid(ctx, before); err != nil {
+	if err := svc.dropInvalid(ctx); err != nil {
 		svc.cfg.Log.Warn("a failed REINDEX CONCURRENTLY left invalid indexes", logkey.Error, err)
 	}
 }
 
-// dropInvalid drops the invalid indexes but those of before; nil: it is not known which were there, so none.
-func (svc *Service) dropInvalid(ctx context.Context, before []int64) error {
+func (svc *Service) dropInvalid(ctx context.Context) error {
 	conn, err := svc.cfg.Connect(ctx, pgpool.Reindex)
 	if err != nil {
 		return err
 	}
 	defer localpg.CloseNow(conn)
-	rows, _ := conn.Query(ctx, `SELECT x::regclass::text FROM (`+invalidIndexes+`) i (x) WHERE x <> ALL ($1::int8[])`, before)
+	rows, _ := conn.Query(ctx, invalidIndexes)
 	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return err

@@ -165,13 +165,28 @@ func indexesConcurrently(t *testing.T, c *testcluster.Cluster) {
 	}, patience, 10*time.Millisecond)
 	execAll(t, reader, "COMMIT")
 	require.NoError(t, <-done)
-	for _, n := range c.Nodes() {
-		db := n.Connect()
-		require.Eventually(t, func() bool {
-			return one[int](t, db, "SELECT count(*) FROM pg_index WHERE NOT indisvalid") == 0
-		}, patience, 20*time.Millisecond)
-		require.Equal(t, 2, one[int](t, db, "SELECT count(*) FROM pg_index WHERE indrelid = 'indexed'::regclass AND indisvalid"))
+	awaitTidy := func() {
+		for _, n := range c.Nodes() {
+			db := n.Connect()
+			require.Eventually(t, func() bool {
+				return one[int](t, db, "SELECT count(*) FROM pg_index WHERE NOT indisvalid") == 0
+			}, patience, 20*time.Millisecond)
+			require.Equal(t, 2, one[int](t, db, "SELECT count(*) FROM pg_index WHERE indrelid = 'indexed'::regclass AND indisvalid"))
+		}
 	}
+	awaitTidy()
+
+	// A failure's invalid index cannot be dropped while the statement is being repeated, so the repetition drops it.
+	for _, id := range []int{1, 3} {
+		reader, direct := c.Node(id).Connect(), c.Node(id).ConnectPg()
+		execAll(t, reader, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT count(*) FROM indexed")
+		execAll(t, direct, "SET session_replication_role = replica", "SET lock_timeout = '100ms'")
+		_, err = direct.Exec(t.Context(), reindex, pgx.QueryExecModeSimpleProtocol)
+		require.Equal(t, "55P03", sqlState(err), "%v", err)
+		execAll(t, reader, "COMMIT")
+	}
+	execSQL(t, db, reindex)
+	awaitTidy()
 }
 
 func commitAndChain(t *testing.T, c *testcluster.Cluster) {
