@@ -71,14 +71,6 @@ func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
 	return nil, nil, false
 }
 
-// ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
-// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
-func ApplyError(node mtm.NodeID, err error) *mtm.Error {
-	e := tell(node, err)
-	e.Unable = isUnable(err)
-	return e
-}
-
 func tell(node mtm.NodeID, err error) *mtm.Error {
 	if rel, ok := missingRow(err); ok {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
@@ -90,11 +82,9 @@ func tell(node mtm.NodeID, err error) *mtm.Error {
 	var own *mtm.Error
 	switch {
 	case errors.As(err, &st) && !transient(st.err.Code):
-		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint, NodeFault: nodeFault(st.err)}
+		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint}
 	case errors.As(err, &st):
-		e := mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
-		e.NodeFault = nodeFault(st.err)
-		return e
+		return mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
 	case errors.As(err, &own):
 		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err, NodeFault: own.NodeFault}
 	case errors.Is(err, payload.ErrPayload), errors.Is(err, pgoutput.ErrMalformed):
@@ -132,17 +122,6 @@ func transient(code string) bool {
 		return true
 	}
 	return false
-}
-
-// nodeFault reports whether a failure is certainly the server's, so that the transaction may wait for its end even where no majority says so.
-func nodeFault(e *pgconn.PgError) bool {
-	switch e.Code {
-	case "53000", "53100", "53300", "58030", "XX001", "XX002": // files, space, connections, I/O, damaged pages
-		return true
-	case mtm.CodeTooManyPrepared: // or out of memory, or of locks
-		return e.Routine == "MarkAsPreparing"
-	}
-	return strings.HasPrefix(e.Code, "57P")
 }
 
 // NamedEarly is the refusal of a transaction with DDL whose rows name what does not exist at their place in it; nil for any other failure.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm"
 	"mtm/logrep/internal/postgres"
 )
@@ -13,6 +15,28 @@ import (
 // This file decides which failures to apply a remote transaction, such as conflicts, can occur on a healthy node. Any other failure is marked as
 // mtm.Error.Unable, since this node may be damaged. If a majority of the nodes can prepare the transaction, they may exclude this node and commit;
 // otherwise the transaction fails.
+
+// ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
+// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
+func ApplyError(node mtm.NodeID, err error) *mtm.Error {
+	e := tell(node, err)
+	e.Unable = isUnable(err)
+	if st, is := errors.AsType[*stmtError](err); is {
+		e.NodeFault = nodeFault(st.err)
+	}
+	return e
+}
+
+// nodeFault reports whether a failure is certainly the server's, so that the transaction may wait for its end even where no majority says so.
+func nodeFault(e *pgconn.PgError) bool {
+	switch e.Code {
+	case "53000", "53100", "53300", "58030", "XX001", "XX002": // files, space, connections, I/O, damaged pages
+		return true
+	case mtm.CodeTooManyPrepared: // or out of memory, or of locks
+		return e.Routine == "MarkAsPreparing"
+	}
+	return strings.HasPrefix(e.Code, "57P")
+}
 
 func isUnable(err error) bool {
 	if _, is := errors.AsType[*excusedError](err); is {
