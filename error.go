@@ -16,6 +16,9 @@ type Error struct {
 
 	NodeFault bool // the cause lies with a node or a link, not with the transaction, so its origin may propose it again
 	Unable    bool // a member could not apply the transaction, for another reason than a conflict; the majority decides whose fault that is
+
+	// Public is what any role may read of the error, in warnings and events. Empty: only its SQLSTATE.
+	Public string
 }
 
 // Error implements error: "message (SQLSTATE 40001): cause".
