@@ -14,7 +14,7 @@ DECLARE
 BEGIN
     PERFORM mtm.ask(beginning);
     LOOP
-        answer := mtm.ask('j');
+        answer := mtm.ask('J');
         IF answer LIKE 'd%' THEN
             RETURN substr(answer, 2);
         ELSIF answer LIKE 'f%' THEN
@@ -26,7 +26,7 @@ BEGIN
         PERFORM pg_sleep(0.2);
     END LOOP;
     LOOP
-        piece := mtm.ask('k' || length(report));
+        piece := mtm.ask('K' || length(report));
         EXIT WHEN piece IS NULL;
         report := report || piece;
     END LOOP;
@@ -48,9 +48,9 @@ AS $$
 DECLARE
     words text := translate(encode(convert_to(argument, 'UTF8'), 'base64'), E'\n', '');
 BEGIN
-    PERFORM mtm.ask('n' || substr(words, 1, 36));
+    PERFORM mtm.ask('N' || substr(words, 1, 36));
     FOR i IN 1 .. length(words) / 36 LOOP
-        PERFORM mtm.ask('p' || substr(words, 36 * i + 1, 36));
+        PERFORM mtm.ask('P' || substr(words, 36 * i + 1, 36));
     END LOOP;
     RETURN mtm.carry_out(beginning);
 END $$;

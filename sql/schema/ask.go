@@ -2,10 +2,12 @@ package schema
 
 import (
 	"context"
+	"encoding/base64"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -53,6 +55,7 @@ type Desk struct {
 	open   map[Question]*[]int32 // nil: not answered yet; the keys that are locked, 0 first
 	sought int                   // questions that Look returned, and Answer has not been called for
 	seen   map[Question]bool     // of administrators: whoever saw one must not be able to ask it again
+	masked map[Question]Question // by each question that Look has decrypted, the one that was asked
 }
 
 // maxSeen bounds Desk.seen.
@@ -60,7 +63,7 @@ const maxSeen = 100_000
 
 // NewDesk makes a Desk on conn, the session that announced the daemon: nobody believes another.
 func NewDesk(conn *pgx.Conn) *Desk {
-	return &Desk{conn: conn, open: map[Question]*[]int32{}, seen: map[Question]bool{}}
+	return &Desk{conn: conn, open: map[Question]*[]int32{}, seen: map[Question]bool{}, masked: map[Question]Question{}}
 }
 
 // Look returns the questions that it has not returned before, and takes back answers that nobody waits for any more. As the daemon calls it
@@ -111,7 +114,7 @@ func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
 	}
 	fresh = fresh[:min(len(fresh), max(MaxQuestions-d.sought, 0))]
 	d.sought += len(fresh)
-	for _, q := range fresh {
+	for i, q := range fresh {
 		d.open[q] = nil
 		if len(d.seen) >= maxSeen {
 			clear(d.seen)
@@ -119,8 +122,39 @@ func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
 		if q.Admin {
 			d.seen[q] = true
 		}
+		if fresh[i], err = d.unmask(ctx, q); err != nil {
+			return nil, err
+		}
 	}
 	return fresh, nil
+}
+
+// maskedVerbs are AskArgument, AskMore, AskProgress and AskReport, as a schema asks them that has mtm.mask.
+const maskedVerbs = "NPJK"
+
+// unmask gives the plain form of a question.
+func (d *Desk) unmask(ctx context.Context, q Question) (Question, error) {
+	verb, rest := q.Text[:1], q.Text[1:]
+	if !strings.Contains(maskedVerbs, verb) {
+		return q, nil
+	}
+	if part, err := base64.StdEncoding.DecodeString(rest); err == nil && q.Admin && (verb == "N" || verb == "P") {
+		if part, err = d.mask(ctx, q, part); err != nil {
+			return q, err
+		}
+		rest = base64.StdEncoding.EncodeToString(part)
+	}
+	plain := q
+	plain.Text = strings.ToLower(verb) + rest
+	d.masked[plain] = q
+	return plain, nil
+}
+
+func (d *Desk) mask(ctx context.Context, q Question, content []byte) (masked []byte, err error) {
+	if err := d.conn.QueryRow(ctx, `SELECT mtm.mask($1, $2, $3, $4)`, q.PID, int32(q.Nonce), q.Text[:1], content).Scan(&masked); err != nil {
+		return nil, fmt.Errorf("encrypt or decrypt a request from an SQL function: %w", err)
+	}
+	return masked, nil
 }
 
 // parseQuestion reads what mtm.ask makes of application_name: "mtm?", six hexadecimal digits, for administrators' twelve more (mtm.proof),
@@ -135,6 +169,10 @@ func parseQuestion(pid int32, name string) (q Question, ok bool) {
 // who asks no more is told nothing.
 func (d *Desk) Answer(ctx context.Context, q Question, text string, failure *mtm.Error) error {
 	d.sought--
+	if asked, is := d.masked[q]; is {
+		delete(d.masked, q)
+		q = asked
+	}
 	keys, waits := d.open[q]
 	if !waits || keys != nil {
 		return nil
@@ -147,7 +185,15 @@ func (d *Desk) Answer(ctx context.Context, q Question, text string, failure *mtm
 	default:
 		text = "-"
 	}
-	locks := answerKeys(q.Nonce, text)
+	content := append([]byte(strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), answerBytes)], "\x00", ""), "")), 0)
+	if q.Admin && (q.Text[0] == 'J' || q.Text[0] == 'K') {
+		masked, err := d.mask(ctx, q, content)
+		if err != nil {
+			return err
+		}
+		content = append([]byte{'#'}, masked...)
+	}
+	locks := answerKeys(q.Nonce, content)
 	d.open[q] = &locks
 	var all bool
 	err := d.conn.QueryRow(ctx, `SELECT bool_and(pg_try_advisory_lock_shared($1, u.k)) FROM
@@ -167,12 +213,12 @@ func (d *Desk) unlock(ctx context.Context, pid int32, keys []int32) error {
 	return nil
 }
 
-// answerBytes is the longest answer: numbers go to 127, so that keys stay positive, and a zero byte ends it.
-const answerBytes = 3*127 - 1
+// answerBytes is the longest answer: numbers go to 127, so that keys stay positive. A zero byte ends it, and '#' precedes an encrypted one.
+const answerBytes = 3*127 - 2
 
-// answerKeys are the second keys of the locks that say text, that of the nonce first.
-func answerKeys(nonce uint32, text string) []int32 {
-	b := append([]byte(strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), answerBytes)], "\x00", ""), "")), 0, 0, 0)
+// answerKeys are the second keys of the locks that say content, that of the nonce first.
+func answerKeys(nonce uint32, content []byte) []int32 {
+	b := slices.Concat(content, []byte{0, 0})
 	keys := []int32{int32(nonce)}
 	for i := 1; len(b) >= 3; i++ {
 		keys = append(keys, int32(i)<<24|int32(b[0])<<16|int32(b[1])<<8|int32(b[2]))

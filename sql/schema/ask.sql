@@ -18,6 +18,16 @@ BEGIN ATOMIC
     FROM mtm.daemon_state d;
 END;
 
+-- Every role can read application_name and pg_locks. So the argument and the results of a job, which may be a query and its rows, are encrypted
+-- with the daemon's key: the questions N and P, and the answers to J and K. The same call decrypts.
+CREATE OR REPLACE FUNCTION mtm.mask(pid int, nonce int, verb text, content bytea) RETURNS bytea
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+BEGIN ATOMIC
+    SELECT coalesce(string_agg(set_byte(decode('00', 'hex'), 0, get_byte(content, i)
+        # get_byte(sha256(d.key || int4send(mask.pid) || int4send(nonce) || int4send(i / 32) || convert_to(verb, 'UTF8')), i % 32)), '' ORDER BY i), '')
+    FROM mtm.daemon_state d, generate_series(0, length(content) - 1) i;
+END;
+
 CREATE OR REPLACE FUNCTION mtm.ask(question text) RETURNS text
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET client_min_messages = notice SET application_name = 'mtm'
@@ -35,6 +45,9 @@ BEGIN
     ELSIF NOT (SELECT alive FROM mtm.daemon()) THEN
         RAISE EXCEPTION 'this node cannot answer: its mtmd is not running' USING ERRCODE = '55000', HINT = 'Ask another node.';
     END IF;
+    IF question ~ '^[NP]' THEN
+        question := left(question, 1) || encode(mtm.mask(pg_backend_pid(), nonce, left(question, 1), decode(substr(question, 2), 'base64')), 'base64');
+    END IF;
     PERFORM set_config('application_name', 'mtm?' || hex
         || CASE WHEN question ~ '^[ol]' THEN '' ELSE mtm.proof(pg_backend_pid(), hex, question) END || ' ' || question, true);
     IF current_setting('mtm.gateway', true) = 'on' THEN
@@ -47,6 +60,9 @@ BEGIN
         WHERE l.locktype = 'advisory' AND l.classid = pg_backend_pid()::oid AND l.objsubid = 2 AND l.granted
           AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
           AND l.pid = (SELECT pid FROM mtm.daemon_state);
+        IF substring(bytes FROM 4 FOR 1) = '#' THEN
+            bytes := substring(bytes FOR 3) || mtm.mask(pg_backend_pid(), nonce, left(question, 1), substring(bytes FROM 5));
+        END IF;
         IF substring(bytes FROM 1 FOR 3) = substring(int4send(nonce) FROM 2) AND position(zero IN substring(bytes FROM 4)) > 0 THEN
             bytes := substring(bytes FROM 4);
             answer := convert_from(substring(bytes FROM 1 FOR position(zero IN bytes) - 1), 'UTF8');

@@ -2,6 +2,9 @@ package schema
 
 import (
 	"context"
+	"encoding/base64"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -93,7 +96,7 @@ func TestOnlyTheDaemonAnswers(t *testing.T) {
 	asker := connectWith(t, conn.Config().Database, "postgres")
 	pid := int32(asker.PgConn().PID())
 	for nonce := range 4 { // locks that say "committed", if anybody believed them
-		_, err = liar.Exec(testContext(t), `SELECT pg_advisory_lock_shared($1, k) FROM unnest($2::int[]) k`, pid, answerKeys(uint32(nonce), "=committed"))
+		_, err = liar.Exec(testContext(t), `SELECT pg_advisory_lock_shared($1, k) FROM unnest($2::int[]) k`, pid, answerKeys(uint32(nonce), []byte("=committed\x00")))
 		require.NoError(t, err)
 	}
 	answering(t, daemon, func(q Question) (string, *mtm.Error) { return "aborted", nil })
@@ -161,3 +164,36 @@ func requireCode(t *testing.T, err error, code string) {
 }
 
 func pidText(conn *pgx.Conn) string { return strconv.Itoa(int(conn.PgConn().PID())) }
+
+func TestOtherRolesCannotReadAJob(t *testing.T) {
+	conn, daemon := announced(t)
+	_, err := conn.Exec(testContext(t), `CREATE ROLE nobody_spy LOGIN`)
+	require.NoError(t, err)
+	spy, desk := connectWith(t, conn.Config().Database, "nobody_spy"), NewDesk(daemon)
+	const secret = "secretsecretsecret"
+	words, result := base64.StdEncoding.EncodeToString([]byte(secret)), make(chan string, 1)
+	go func() {
+		var text string
+		if err := conn.QueryRow(testContext(t), `SELECT mtm.carry_out('q', $1)`, secret).Scan(&text); err != nil {
+			text = err.Error()
+		}
+		result <- text
+	}()
+	var asked []string
+	for ctx := testContext(t); !slices.Contains(asked, AskProgress); {
+		fresh, err := desk.Look(ctx)
+		require.NoError(t, err)
+		for _, q := range fresh {
+			asked = append(asked, q.Text)
+			require.Equal(t, []string{"1|0"}, query(t, spy, `SELECT count(*), count(*) FILTER (WHERE strpos(application_name, '`+words+`') > 0)
+				FROM pg_stat_activity WHERE application_name LIKE 'mtm?%' AND datname = current_database()`))
+			require.NoError(t, desk.Answer(ctx, q, "d"+secret, nil))
+		}
+	}
+	require.Equal(t, secret, <-result)
+	require.Equal(t, []string{AskArgument + words, AskCheck, AskProgress}, asked)
+	locks := query(t, spy, fmt.Sprintf(`SELECT encode(string_agg(substring(int4send(objid::int) FROM 2), '' ORDER BY objid), 'escape')
+		FROM pg_locks WHERE locktype = 'advisory' AND classid = %d`, conn.PgConn().PID()))
+	require.Greater(t, len(locks[0]), len(secret), "the answer is still there")
+	require.NotContains(t, locks[0], "secret")
+}
