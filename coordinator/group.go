@@ -153,7 +153,7 @@ func (n *Node) takeApart(g *txn, over bool) {
 	parts := g.coord.parts
 	g.coord.parts = nil
 	for _, p := range parts {
-		p.coord.attempts.cause = g.failure
+		p.coord.attempts.cause = g.sharedFailure()
 		why := cmp.Or(p.failure, n.hopeless(p, obstacle))
 		if why == nil && !over {
 			g.coord.parts = append(g.coord.parts, p)
@@ -167,6 +167,16 @@ func (n *Node) takeApart(g *txn, over bool) {
 			n.again(p)
 		}
 	}
+}
+
+var errGroupRefused = mtm.Conflict("It was sent together with other transactions, and a node refused one of them.")
+
+// sharedFailure is the failure of group t as the client of any part may see it. An error about rows may quote those of another role's part.
+func (t *txn) sharedFailure() *mtm.Error {
+	if e := t.failure; e == nil || t.payload.Parts.Len() < 2 || e.NodeFault && !e.Unable {
+		return e
+	}
+	return errGroupRefused
 }
 
 // dropUnshared releases the file that holds the changes of a large transaction (p.Spill), unless it is still in use: a client's transaction shares the

@@ -103,3 +103,16 @@ func TestGroupsAreBounded(t *testing.T) {
 		require.Equal(t, map[int]int{10: 4, 50 << 10: 31}[size], groups)
 	}
 }
+
+func TestAPartNeverGetsTheErrorOfAnotherPart(t *testing.T) {
+	refusal, lost := &mtm.Error{Code: "23505", Detail: "Key (a)=(secret)", Unable: true, NodeFault: true}, mtm.Interrupted("Nodes {3} are out of reach.")
+	shared := func(mask uint64, failure *mtm.Error) *mtm.Error {
+		n, p := &Node{}, &txn{coord: &coord{}}
+		n.txns = map[mtm.GID]*txn{}
+		n.takeApart(&txn{failure: failure, payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: mask}}, coord: &coord{parts: []*txn{p}}}, true)
+		return p.coord.attempts.cause
+	}
+	require.Equal(t, errGroupRefused, shared(0b11, refusal))
+	require.Equal(t, refusal, shared(0b1, refusal), "it is its own")
+	require.Equal(t, lost, shared(0b11, lost))
+}
