@@ -48,6 +48,11 @@ type distribution struct {
 	redefined bool
 	prepared  bool // PREPARE TRANSACTION has succeeded, so after an abort the gateway must undo the SETs itself
 
+	setsRole bool // the transaction may have run as another role than the session's
+	// withRows is the commit's error with the rows that it quotes. The client gets it if the steps mayRead allow that.
+	withRows *mtm.Error
+	mayRead  []plan.Step
+
 	held
 }
 
@@ -182,6 +187,7 @@ func (d *distribution) recheck(asked *plan.Reach, known *catalog.Snapshot, next 
 
 func (d *distribution) prepare() {
 	d.restore, d.restorable = d.s.plan.RestoreSettings()
+	d.setsRole = d.s.plan.Block.MaySetRole()
 	switch {
 	case d.holds:
 		d.close(d.answered, plan.Hold(d.gid)...)
@@ -294,6 +300,8 @@ func (d *distribution) decided(r Result) {
 	} else {
 		s.env.Count(Aborted)
 	}
+	d.withRows = e
+	e, d.mayRead = plan.WithoutRows(e)
 	d.end(outcome{err: e, held: d.holds})
 }
 
@@ -303,9 +311,28 @@ func (d *distribution) end(o outcome) {
 		if o.err != nil && d.prepared && d.s.end.cause == nil {
 			d.restoreSettings(o, tries)
 		} else {
-			d.next(o)
+			d.disclose(o)
 		}
 	})
+}
+
+// disclose ends the commit. It first puts the quoted rows back into the error, if the client may read them.
+func (d *distribution) disclose(o outcome) {
+	s, answer := d.s, d.s.result
+	if d.mayRead == nil || d.setsRole || s.end.cause != nil {
+		d.next(o)
+		return
+	}
+	s.end.answer = func() { d.next(o) }
+	s.ask(func() {
+		if s.result.err == nil && s.result.value == "t" {
+			o.err = d.withRows
+		}
+		s.rollback(func() {
+			s.result, s.end.answer = answer, nil
+			d.next(o)
+		})
+	}, d.mayRead...)
 }
 
 // restoreSettings undoes the SETs of a transaction that the cluster has aborted, which its PREPARE TRANSACTION had made permanent. It ends the
@@ -316,7 +343,7 @@ func (d *distribution) restoreSettings(o outcome, left int) {
 	case !d.restorable || left == 0:
 		closer{s}.fail(plan.ErrSettingsKept(o.err))
 	case d.restore == nil:
-		d.next(o)
+		d.disclose(o)
 	default:
 		s.end.answer = func() { d.next(o) }
 		s.ask(func() {
