@@ -56,7 +56,7 @@ Exit codes: 0 the report was printed, whatever its verdict; 1, 2 and 3 as for ot
 			if err != nil {
 				return err
 			}
-			return show(cmd, r, func(w io.Writer) { _, _ = io.WriteString(w, r.Text()) })
+			return show(cmd, r, func(w io.Writer) { printLines(w, r.Text()) })
 		},
 	}
 	cmd.Flags().StringVar(&url, "url", "", "connection string of the database (required)")

@@ -121,5 +121,8 @@ func (c *certFlags) issue(cmd *cobra.Command, name string, hosts []string) error
 }
 
 func showFiles(cmd *cobra.Command, crt, key string) error {
-	return show(cmd, map[string]string{"cert": crt, "key": key}, func(w io.Writer) { fmt.Fprintf(w, "%s\n%s\n", crt, key) })
+	return show(cmd, map[string]string{"cert": crt, "key": key}, func(w io.Writer) {
+		printLine(w, crt)
+		printLine(w, key)
+	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mtm/internal/base/terminal"
 	"mtm/internal/operator/overview"
 )
 
@@ -82,6 +83,7 @@ Its exit codes are those of a Nagios plugin, not those of the other commands:
 
 // checkUnknown ends a check that could not be made.
 func checkUnknown(cmd *cobra.Command, err error) error {
+	cmd.SetOut(terminal.Lines(cmd.OutOrStdout())) // a mistake in the arguments comes before the root's hook
 	return checkResult{Code: pluginUnknown, Summary: err.Error(), Warnings: []overview.Warning{}}.end(cmd)
 }
 

@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/terminal"
 	"mtm/internal/operator/overview"
 )
 
@@ -58,11 +60,30 @@ func TestTextOfUsersDoesNotControlTheTerminal(t *testing.T) {
 	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "cluster": "a\u001b[2J", "host": "b\r\tc", "postgres": {"up": true},
 		"problems": [{"severity": "critical", "message": "table \"x|y\u001b\nMTM OK\"", "hint": "\u0007"}]}`)}}
 	var status, check, events bytes.Buffer
-	statusText(&status, all)
-	judge(overviewOf(all)).text(&check)
-	eventsText(&events, []overview.Event{{Message: "\x1b]0;title\a\n"}})
+	statusText(terminal.Lines(&status), all)
+	judge(overviewOf(all)).text(terminal.Lines(&check))
+	eventsText(terminal.Lines(&events), []overview.Event{{Message: "\x1b]0;title\a\n"}})
 	require.NotRegexp(t, `[\x00-\x09\x0b-\x1f]`, status.String()+check.String()+events.String())
-	require.Regexp(t, `^MTM CRITICAL - [^|\n]*x/y\\x1b MTM OK" \| serving=[^|\n]*\n$`, check.String())
+	require.Regexp(t, `^MTM CRITICAL - [^|\n]*x/y\\x1b\\nMTM OK" \| serving=[^|\n]*\n$`, check.String())
+}
+
+func TestEveryCommandPrintsThroughTheEscapingWriters(t *testing.T) {
+	var out, errOut bytes.Buffer
+	root := newRoot()
+	root.AddCommand(&cobra.Command{Use: "new", Run: func(cmd *cobra.Command, _ []string) {
+		printLine(cmd.OutOrStdout(), "a\nb")
+		reportProgress(cmd, "c\x1b")
+	}})
+	root.SetArgs([]string{"new"})
+	root.SetOut(&out)
+	root.SetErr(&errOut)
+	require.NoError(t, root.Execute())
+	require.Equal(t, `a\nb`+"\n"+`c\x1b`+"\n", out.String()+errOut.String())
+	for _, args := range []string{"help verify", "verify --help", "completion bash", "__complete ver"} {
+		_, text, _ := mtmctl(t, strings.Fields(args)...)
+		require.Greater(t, strings.Count(text, "\n"), 2, "%s keeps its lines", args)
+		require.NotContains(t, text, `\n\n`, args)
+	}
 }
 
 func TestWaitOnlineNeedsOneGeneration(t *testing.T) {

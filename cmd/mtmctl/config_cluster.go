@@ -40,7 +40,7 @@ func (c *configCluster) each(ctx context.Context, call func(context.Context, int
 	defer cancel()
 	errs = c.survey.eachNode(ctx, c.statuses, c.nodes, func(_ context.Context, i int, conn *admin.Conn) error { return call(ctx, i, conn) })
 	for i, n := range c.nodes {
-		if errs[i] = printable(errs[i]); errs[i] != nil && n.Member {
+		if errs[i] = unwrapTransport(errs[i]); errs[i] != nil && n.Member {
 			ofMembers = errors.Join(ofMembers, fmt.Errorf("node %d: %w", n.ID, errs[i]))
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
 
 	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
@@ -71,9 +70,9 @@ func (r *configReport) knows(names []string) error {
 }
 
 func (r *configReport) text(w io.Writer) {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := newTextTable(w)
 	if len(r.Settings) > 0 {
-		_, _ = fmt.Fprintln(table, "SETTING\tNODE\tVALUE\tSET FOR\tNOTE")
+		table.row("SETTING", "NODE", "VALUE", "SET FOR", "NOTE")
 	} else if len(r.Refused) == 0 {
 		_, _ = fmt.Fprintln(w, "mtmctl config has set nothing")
 	}
@@ -84,12 +83,12 @@ func (r *configReport) text(w io.Writer) {
 		} else if r.DryRun {
 			note = "would be '" + s.Next + "'"
 		}
-		_, _ = fmt.Fprintf(table, "%s\t%d\t%s\t%s\t%s\n", s.Name, s.Node, overview.Printable(s.Value), cmp.Or(s.SetFor, "-"), overview.Printable(cmp.Or(s.Problem, note)))
+		table.row(s.Name, numberCell(s.Node), s.Value, s.SetFor, cmp.Or(s.Problem, note))
 	}
-	_ = table.Flush()
+	table.flush()
 	list := func(format string, notes []configNote) {
 		for _, n := range notes {
-			_, _ = fmt.Fprintf(w, format, n.Node, overview.Printable(n.Message))
+			_, _ = fmt.Fprintf(w, format, n.Node, n.Message)
 		}
 	}
 	list("refused by node %d: %s\n", r.Refused)

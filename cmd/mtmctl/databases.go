@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -66,12 +66,11 @@ func (t *target) listDatabases(ctx context.Context) (all []listedDatabase, faile
 }
 
 func databasesText(w io.Writer, all []listedDatabase) {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	_, _ = fmt.Fprintln(table, "DATABASE\tSTATE\tON")
+	table := newTextTable(w, "DATABASE", "STATE", "ON")
 	for _, d := range all {
-		_, _ = fmt.Fprintf(table, "%q\t%s\t%s\n", d.Name, d.State, strings.Join(d.Nodes, " "))
+		table.row(strconv.Quote(d.Name), string(d.State), strings.Join(d.Nodes, " "))
 	}
-	_ = table.Flush()
+	table.flush()
 }
 
 func newExcludeDatabase() *cobra.Command {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -151,15 +150,14 @@ func devCommand(use, short, long string, do func(*cobra.Command, *devcluster.Clu
 func showInfo(cmd *cobra.Command, c *devcluster.Cluster) error {
 	info := c.Info(cmd.Context())
 	return show(cmd, info, func(w io.Writer) {
-		t := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
-		fmt.Fprintln(t, "NODE\tSTATUS\tURL\tPOSTGRESQL\tVERSION\tHTTP\tMTMD PID\tPG PID")
+		t := newTextTable(w, "NODE", "STATUS", "URL", "POSTGRESQL", "VERSION", "HTTP", "MTMD PID", "PG PID")
 		for _, n := range info.Nodes {
-			fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.ID, n.Status, n.URL, n.PgURL, n.PgVersion, n.HTTP, pid(n.MtmdPid), pid(n.PostgresPid))
+			t.row(numberCell(n.ID), n.Status, n.URL, n.PgURL, n.PgVersion, n.HTTP, pid(n.MtmdPid), pid(n.PostgresPid))
 		}
 		if r := info.Referee; r != nil {
-			fmt.Fprintf(t, "referee\t%s\t-\t-\t-\t%s\t%s\t-\n", r.Status, r.HTTP, pid(r.MtmdPid))
+			t.row("referee", r.Status, "", "", "", r.HTTP, pid(r.MtmdPid), "")
 		}
-		t.Flush()
+		t.flush()
 	})
 }
 

@@ -117,7 +117,7 @@ func (s survey) events(ctx context.Context, only []int) (events []overview.Event
 		lists[i], err = conn.Events(ctx, 0)
 		return err
 	}) {
-		failed = errors.Join(failed, printable(err))
+		failed = errors.Join(failed, unwrapTransport(err))
 	}
 	return slices.Concat(lists...), failed
 }

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -35,16 +35,15 @@ func newFeeds() *cobra.Command {
 				return err
 			}
 			return errors.Join(err, show(cmd, map[string][]admin.Feed{"feeds": all}, func(w io.Writer) {
-				table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				_, _ = fmt.Fprintln(table, "SLOT\tNODE\tSTATE\tDATABASE\tWAL")
+				table := newTextTable(w, "SLOT", "NODE", "STATE", "DATABASE", "WAL")
 				for _, f := range all {
 					if f.Database == "" {
-						_, _ = fmt.Fprintf(table, "%s\t%d\t%s\t-\t-\n", f.Slot, f.Node, f.State)
+						table.row(f.Slot, fmt.Sprint(f.Node), string(f.State), "", "")
 						continue
 					}
-					_, _ = fmt.Fprintf(table, "%s\t%d\t%s\t%q\t%d MiB\n", f.Slot, f.Node, f.State, f.Database, f.WALBytes>>20)
+					table.row(f.Slot, fmt.Sprint(f.Node), string(f.State), strconv.Quote(f.Database), fmt.Sprintf("%d MiB", f.WALBytes>>20))
 				}
-				_ = table.Flush()
+				table.flush()
 			}))
 		},
 	}

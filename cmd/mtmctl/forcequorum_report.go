@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"mtm"
 	"mtm/coordinator"
@@ -128,18 +127,19 @@ func (r quorumReport) writePlan(w io.Writer) {
 			_, _ = fmt.Fprintf(w, "Node %d is behind node %d, and recovers from it. Commits wait until it has.\n", n.ID, r.Source)
 		}
 	}
-	_, _ = fmt.Fprintln(w, "\nKept: every commit that was acknowledged while a kept node was a member.\nMay be lost:")
+	printLines(w, "\nKept: every commit that was acknowledged while a kept node was a member.\nMay be lost:\n")
 	for _, what := range r.MayBeLost {
 		_, _ = fmt.Fprintln(w, "  -", what)
 	}
 	_, _ = fmt.Fprintln(w)
 	r.writeDoubts(w)
-	_, _ = fmt.Fprintf(w, "\nFence nodes %v first: their mtmd must not start again. Out of reach of the kept nodes they may form a second cluster.\n", drop)
+	printLine(w, "")
+	_, _ = fmt.Fprintf(w, "Fence nodes %v first: their mtmd must not start again. Out of reach of the kept nodes they may form a second cluster.\n", drop)
 }
 
 func (r quorumReport) writeDoubts(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "Transactions in doubt: %d\n", len(r.InDoubt))
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := newTextTable(w)
 	for _, t := range r.InDoubt {
 		action, why := "roll back", verdictReasons[t.Reason]
 		if t.Outcome == coordinator.OutcomeCommitted {
@@ -151,9 +151,9 @@ func (r quorumReport) writeDoubts(w io.Writer) {
 		if len(t.Parts) > 0 {
 			why += "; its clients know it as " + strings.Join(t.Parts, ", ")
 		}
-		_, _ = fmt.Fprintf(table, "  %s\t%s\t%s\n", t.GID, action, why)
+		table.row("  "+t.GID, action, why)
 	}
-	_ = table.Flush()
+	table.flush()
 }
 
 // writeResult repeats what differs from the plan that was shown.

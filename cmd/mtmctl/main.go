@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/advise"
+	"mtm/internal/base/terminal"
 	"mtm/internal/base/units"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/variables"
@@ -58,7 +58,7 @@ func endings() []os.Signal {
 
 // run runs one command line and gives its exit code.
 func run(ctx context.Context, args []string, out, errOut io.Writer) int {
-	variables.Warn(slog.New(slog.NewTextHandler(errOut, nil)), os.Environ())
+	variables.Warn(slog.New(slog.NewTextHandler(terminal.Lines(errOut), nil)), os.Environ())
 	root := newRoot()
 	root.SetArgs(args)
 	root.SetOut(out)
@@ -70,7 +70,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if status, ok := errors.AsType[exitStatus](err); ok {
 		return int(status)
 	}
-	fmt.Fprintf(errOut, "mtmctl: %v\n", err)
+	terminal.PrintError(errOut, "mtmctl", err)
 	code := exitCode(err)
 	if code == exitUsage {
 		fmt.Fprintf(errOut, "See \"%s --help\".\n", cmd.CommandPath())
@@ -128,6 +128,9 @@ Exit codes:
   8  the time given by --timeout has passed`,
 		SilenceErrors: true, SilenceUsage: true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			// All that a command prints passes through these, so it must write one line at a time. Help and completion use the root's writers.
+			cmd.SetOut(terminal.Lines(cmd.OutOrStdout()))
+			cmd.SetErr(terminal.Lines(cmd.ErrOrStderr()))
 			if o := outputOf(cmd); o != "text" && o != "json" {
 				return usageError{fmt.Errorf("--output %q: must be text or json", o)}
 			}
@@ -230,7 +233,7 @@ func outputOf(cmd *cobra.Command) string {
 // show prints v as JSON, or as text does it.
 func show(cmd *cobra.Command, v any, text func(io.Writer)) error {
 	if outputOf(cmd) == "json" {
-		return json.NewEncoder(cmd.OutOrStdout()).Encode(v)
+		return terminal.PrintJSON(cmd.OutOrStdout(), v)
 	}
 	text(cmd.OutOrStdout())
 	return nil

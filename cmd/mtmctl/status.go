@@ -7,7 +7,6 @@ import (
 	"io"
 	"strings"
 	"sync"
-	"text/tabwriter"
 	"time"
 
 	"context"
@@ -152,17 +151,15 @@ func tableText(w io.Writer, raw json.RawMessage) {
 		rows = wrapped.Nodes
 	}
 	columns := []string{"id", "conninfo", "is_self", "enabled", "connected", "n_workers", "receiver_mode"}
-	t := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
-	fmt.Fprintln(t, strings.ToUpper(strings.Join(columns, "\t")))
+	t := newTextTable(w, strings.Fields(strings.ToUpper(strings.Join(columns, " ")))...)
 	for _, row := range rows {
 		cells := make([]string, len(columns))
 		for i, c := range columns {
-			cells[i] = "-"
 			if v := row[c]; v != nil {
-				cells[i] = overview.Printable(fmt.Sprint(v))
+				cells[i] = fmt.Sprint(v)
 			}
 		}
-		fmt.Fprintln(t, strings.Join(cells, "\t"))
+		t.row(cells...)
 	}
-	t.Flush()
+	t.flush()
 }

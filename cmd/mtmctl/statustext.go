@@ -9,16 +9,23 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"mtm/internal/base/terminal"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
 )
 
-// textTable aligns columns, and keeps the text of each cell from controlling the terminal.
-type textTable struct{ out *tabwriter.Writer }
+// textTable aligns columns. It escapes each cell first, so that a cell's width is known and a tab in it begins no column.
+type textTable struct {
+	w       io.Writer
+	aligned *strings.Builder
+	out     *tabwriter.Writer
+}
 
 func newTextTable(w io.Writer, heads ...string) textTable {
-	t := textTable{tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)}
-	t.row(heads...)
+	t := textTable{w: w, aligned: &strings.Builder{}}
+	if t.out = tabwriter.NewWriter(t.aligned, 0, 8, 2, ' ', 0); len(heads) > 0 {
+		t.row(heads...)
+	}
 	return t
 }
 
@@ -26,15 +33,24 @@ func newTextTable(w io.Writer, heads ...string) textTable {
 func (t textTable) row(cells ...string) {
 	safe := make([]string, len(cells))
 	for i, cell := range cells {
-		safe[i] = cmp.Or(overview.Printable(cell), "-")
+		safe[i] = cmp.Or(terminal.Escape(cell), "-")
 	}
 	_, _ = fmt.Fprintln(t.out, strings.Join(safe, "\t"))
 }
 
-func (t textTable) flush() { _ = t.out.Flush() }
+func (t textTable) flush() {
+	_ = t.out.Flush()
+	printLines(t.w, t.aligned.String())
+}
 
-// printLine writes one line that may hold text of users or other processes.
-func printLine(w io.Writer, line string) { _, _ = fmt.Fprintln(w, overview.Printable(line)) }
+func printLine(w io.Writer, line string) { _, _ = fmt.Fprintln(w, line) }
+
+// printLines prints a text whose newlines are all mtmctl's own.
+func printLines(w io.Writer, text string) {
+	for line := range strings.Lines(text) {
+		_, _ = io.WriteString(w, line)
+	}
+}
 
 // numberCell is empty for 0.
 func numberCell[N int | uint64](n N) string {
@@ -145,7 +161,7 @@ func doubtsText(w io.Writer, nodes []overview.Node) {
 	heading := "\ntransactions in doubt (origin node lost):\n"
 	for _, n := range nodes {
 		for _, d := range n.InDoubt {
-			_, _ = io.WriteString(w, heading)
+			printLines(w, heading)
 			heading = ""
 			line := fmt.Sprintf("  node %d: %s", n.ID, d.GID)
 			if d.Age > 0 {

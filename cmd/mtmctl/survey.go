@@ -114,20 +114,20 @@ func overviewOf(all []nodeStatus) overview.Overview {
 
 func failures(all []nodeStatus) (failed error) {
 	for _, n := range all {
-		failed = errors.Join(failed, printable(n.Err))
+		failed = errors.Join(failed, unwrapTransport(n.Err))
 	}
 	return failed
 }
 
-// printableError has a text of another process, escaped for a terminal.
-type printableError struct{ error }
+// plainError is the error of a call, without what the transport has wrapped it in.
+type plainError struct{ error }
 
-func (e printableError) Error() string { return overview.Printable(overview.Plain(e.error.Error())) }
-func (e printableError) Unwrap() error { return e.error }
+func (e plainError) Error() string { return overview.Plain(e.error.Error()) }
+func (e plainError) Unwrap() error { return e.error }
 
-func printable(err error) error {
+func unwrapTransport(err error) error {
 	if err == nil {
 		return nil
 	}
-	return printableError{err}
+	return plainError{err}
 }

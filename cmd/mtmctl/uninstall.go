@@ -218,7 +218,8 @@ func describeRemoval(w io.Writer, plan *uninstall.Plan) {
 				_, _ = fmt.Fprintf(w, "  includes   database %q\n", name)
 			}
 		case s.Slots+s.Origins > 0:
-			_, _ = fmt.Fprintf(w, "no schema mtm\n  remove     slots: %d, origins: %d\n", s.Slots, s.Origins)
+			printLine(w, "no schema mtm")
+			_, _ = fmt.Fprintf(w, "  remove     slots: %d, origins: %d\n", s.Slots, s.Origins)
 		default:
 			_, _ = fmt.Fprintln(w, "mtm is not installed")
 		}

@@ -76,14 +76,14 @@ Exit codes: 0 the state holds, 8 the time given by --timeout has passed, 2 inval
 			if err != nil {
 				return err
 			}
-			result := s.wait(cmd.Context(), want, timeout, func(pending string) { reportProgress(cmd, "waiting: "+overview.Printable(pending)) })
+			result := s.wait(cmd.Context(), want, timeout, func(pending string) { reportProgress(cmd, "waiting: "+pending) })
 			switch err := show(cmd, result, result.text); {
 			case err != nil || result.Reached:
 				return err
 			case cmd.Context().Err() != nil:
 				return errors.New("interrupted")
 			}
-			return fmt.Errorf("%w after %v: %s", errTimedOut, timeout, overview.Printable(result.Pending))
+			return fmt.Errorf("%w after %v: %s", errTimedOut, timeout, result.Pending)
 		},
 	}
 	t.addFlags(cmd)

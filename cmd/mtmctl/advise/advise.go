@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/obstacle"
-	"mtm/internal/operator/overview"
 )
 
 // ErrConnect is wrapped by the error of Run if the server could not be reached, or refused the login.
@@ -23,12 +22,12 @@ const begin = `BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL search_
 func Run(ctx context.Context, config *pgx.ConnConfig) (*Report, error) {
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s", ErrConnect, overview.Printable(err.Error()))
+		return nil, fmt.Errorf("%w: %w", ErrConnect, err)
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	s := survey{objects: map[Kind]*objects{}}
 	if err := s.read(ctx, conn); err != nil {
-		return nil, fmt.Errorf("reading the database: %s", overview.Printable(err.Error()))
+		return nil, fmt.Errorf("reading the database: %w", err)
 	}
 	return s.report(), nil
 }

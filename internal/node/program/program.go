@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mtm/internal/base/terminal"
 	"mtm/internal/node/config"
 	"mtm/internal/operator/variables"
 )
@@ -44,7 +45,7 @@ func (e errUsage) Unwrap() error { return e.error }
 func (p Program) Main() {
 	abortOnCrash()
 	if err := p.command().Execute(); err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err)
+		terminal.PrintError(os.Stderr, p.Name, err)
 		if errors.As(err, &errUsage{}) {
 			os.Exit(exitUsage)
 		}
@@ -100,5 +101,5 @@ func NewLogger(cfg config.Config, level slog.Leveler) *slog.Logger {
 	if cfg.LogFormat == "json" {
 		return slog.New(slog.NewJSONHandler(os.Stderr, opts))
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, opts))
+	return slog.New(slog.NewTextHandler(terminal.Lines(os.Stderr), opts))
 }

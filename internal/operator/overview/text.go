@@ -6,23 +6,19 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"mtm/internal/base/terminal"
 )
 
 // Printable makes text safe for one line of a terminal. White space becomes a blank, and control characters, including those
 // that reverse the writing direction, become escape sequences as in Go.
 func Printable(text string) string {
-	var out strings.Builder
-	for _, r := range text {
-		switch {
-		case unicode.IsSpace(r):
-			out.WriteByte(' ')
-		case unicode.IsPrint(r):
-			out.WriteRune(r)
-		default:
-			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+	return terminal.Escape(strings.Map(func(r rune) rune {
+		if unicode.IsSpace(r) {
+			return ' '
 		}
-	}
-	return out.String()
+		return r
+	}, text))
 }
 
 // List writes node numbers as "1,2,3".
