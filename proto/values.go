@@ -64,7 +64,10 @@ func encodeError(e *mtm.Error) *mtmpb.Error {
 	if !validCode(code) {
 		code = "XX000"
 	}
-	return &mtmpb.Error{Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Winner: EncodeWinner(e.Winner), NodeFault: e.NodeFault, Unable: e.Unable}
+	return &mtmpb.Error{
+		Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Public: cut(e.Public),
+		Winner: EncodeWinner(e.Winner), NodeFault: e.NodeFault, Unable: e.Unable,
+	}
 }
 
 func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
@@ -75,7 +78,10 @@ func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
 		return nil, fmt.Errorf("error: %q is not a SQLSTATE", cut(p.Code))
 	}
 	winner, err := DecodeWinner(p.Winner)
-	return &mtm.Error{Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint), Winner: winner, NodeFault: p.NodeFault, Unable: p.Unable}, err
+	return &mtm.Error{
+		Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint), Public: cut(p.Public),
+		Winner: winner, NodeFault: p.NodeFault, Unable: p.Unable,
+	}, err
 }
 
 func validCode(code string) bool {

@@ -148,7 +148,7 @@ func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	switch {
 	case at.txn.origin:
 	case !ours:
-		c.incidentAt(at.end, "a transaction on a direct connection cannot be decoded: its changes are on this node only. "+cause.Detail)
+		c.incidentAt(at.end, "a transaction on a direct connection cannot be decoded: its changes are on this node only; the log of mtmd says why")
 	case gid.Origin == c.cfg.Node && c.deliverOnce(at.end):
 		c.decoded(gid)
 		c.sink.Refused(gid, at.end, cause)

@@ -874,6 +874,7 @@ type Error struct {
 	Winner        *Winner                `protobuf:"bytes,5,opt,name=winner,proto3" json:"winner,omitempty"`
 	NodeFault     bool                   `protobuf:"varint,6,opt,name=node_fault,json=nodeFault,proto3" json:"node_fault,omitempty"`
 	Unable        bool                   `protobuf:"varint,7,opt,name=unable,proto3" json:"unable,omitempty"`
+	Public        string                 `protobuf:"bytes,8,opt,name=public,proto3" json:"public,omitempty"` // what any role may read of it; releases up to 0.5.0 send none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +956,13 @@ func (x *Error) GetUnable() bool {
 		return x.Unable
 	}
 	return false
+}
+
+func (x *Error) GetPublic() string {
+	if x != nil {
+		return x.Public
+	}
+	return ""
 }
 
 // A session's transaction that another one lost against.
@@ -5018,7 +5026,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\"*\n" +
 	"\x06Ballot\x12\f\n" +
 	"\x01n\x18\x01 \x01(\x04R\x01n\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\"\xb8\x01\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\"\xd0\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x10\n" +
 	"\x03msg\x18\x02 \x01(\tR\x03msg\x12\x16\n" +
@@ -5027,7 +5035,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\x06winner\x18\x05 \x01(\v2\x0e.mtm.v1.WinnerR\x06winner\x12\x1d\n" +
 	"\n" +
 	"node_fault\x18\x06 \x01(\bR\tnodeFault\x12\x16\n" +
-	"\x06unable\x18\a \x01(\bR\x06unable\"`\n" +
+	"\x06unable\x18\a \x01(\bR\x06unable\x12\x16\n" +
+	"\x06public\x18\b \x01(\tR\x06public\"`\n" +
 	"\x06Winner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x14\n" +

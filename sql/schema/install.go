@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/public"
 	"mtm/internal/base/seqcolumn"
 )
 
@@ -326,12 +327,12 @@ func installed(ctx context.Context, conn *pgx.Conn) (version int, outdated bool,
 	case err != nil:
 		return 0, false, err
 	case version == 0:
-		return 0, false, &mtm.Error{Code: "3F000", Msg: "this database belongs to no cluster, but mtmd's data_dir does",
-			Detail: "Check the setting postgres. After mtmctl uninstall or finish-restore, empty data_dir."}
+		return 0, false, public.Mark(&mtm.Error{Code: "3F000", Msg: "this database belongs to no cluster, but mtmd's data_dir does",
+			Detail: "Check the setting postgres. After mtmctl uninstall or finish-restore, empty data_dir."})
 	case version > SchemaVersion:
-		return 0, false, &mtm.Error{Code: mtm.CodeNotSupported,
+		return 0, false, public.Mark(&mtm.Error{Code: mtm.CodeNotSupported,
 			Msg:  fmt.Sprintf("the schema mtm has version %d, but this program supports version %d", version, SchemaVersion),
-			Hint: "Start the newer mtmd that created it."}
+			Hint: "Start the newer mtmd that created it."})
 	case version < SchemaVersion:
 		return version, true, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/public"
 )
 
 // holderSQL finds the process that holds the daemon's advisory lock: pg_advisory_lock(1836346733, 1), "mtmm".
@@ -102,8 +103,8 @@ func lockedError(ctx context.Context, conn *pgx.Conn, cause error) error {
 	if err := conn.QueryRow(ctx, holderSQL).Scan(&holder); err != nil {
 		return fmt.Errorf("take the daemon's lock: %w", cause)
 	}
-	return &mtm.Error{Code: "55006", Msg: "another mtmd serves this database", Err: cause,
-		Detail: fmt.Sprintf("Its session is process %d of PostgreSQL.", holder), Hint: "Only one mtmd may run per database."}
+	return public.Mark(&mtm.Error{Code: "55006", Msg: "another mtmd serves this database", Err: cause,
+		Detail: fmt.Sprintf("Its session is process %d of PostgreSQL.", holder), Hint: "Only one mtmd may run per database."})
 }
 
 // Publish stores what status() and nodes() show, in unlogged tables and without waiting for the disk. It may use
@@ -140,7 +141,7 @@ func Publish(ctx context.Context, conn *pgx.Conn, s State) error {
 		err := tx.SendBatch(ctx, b).Close()
 		var pg *pgconn.PgError
 		if errors.As(err, &pg) && pg.Code == "23502" { // nobody holds the lock
-			return &mtm.Error{Code: "55000", Msg: "the session that held mtmd's advisory lock has ended", Err: err}
+			return public.Mark(&mtm.Error{Code: "55000", Msg: "the session that held mtmd's advisory lock has ended", Err: err})
 		}
 		if err != nil {
 			return fmt.Errorf("publish the state: %w", err)

@@ -55,7 +55,7 @@ func TestABrokenNodeIsOutvotedAndReturns(t *testing.T) {
 	broken(2, "")
 	execAll(t, db, "BEGIN", "INSERT INTO t VALUES (1)", "COMMIT")
 	require.False(t, isMember(t, db, 3))
-	awaitCheck(t, c, `node 3: could not recover a transaction .*this node is broken`)
+	awaitCheck(t, c, `node 3: could not recover a transaction .*user-defined SQLSTATE, table "public"."t"`)
 	require.Regexp(t, `mtm_refused_commits_total{node="3"} [1-9]`, metricsOf(t, c.Node(1)))
 
 	broken(2, "58P01")

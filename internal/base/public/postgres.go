@@ -64,12 +64,22 @@ var conditions string
 
 const sqlstateMark = "(SQLSTATE "
 
-// condition names a SQLSTATE. One that PostgreSQL does not define is five characters of a user's choice, and is not shown.
-func condition(code string) string {
+// conditionName is empty for a SQLSTATE that PostgreSQL does not define.
+func conditionName(code string) string {
 	for line := range strings.Lines(conditions) {
 		if known, name, _ := strings.Cut(strings.TrimSpace(line), " "); known == code {
-			return name + " " + sqlstateMark + code + ")"
+			return name
 		}
+	}
+	return ""
+}
+
+// Code reports whether a SQLSTATE may be shown. One that PostgreSQL does not define is five characters of a user's choice.
+func Code(code string) bool { return conditionName(code) != "" }
+
+func condition(code string) string {
+	if name := conditionName(code); name != "" {
+		return name + " " + sqlstateMark + code + ")"
 	}
 	return "an error with a user-defined SQLSTATE"
 }
@@ -81,5 +91,5 @@ func conditionIn(text string) string {
 	if m := sqlstate.FindStringSubmatch(text); m != nil {
 		return condition(m[1])
 	}
-	return "an error of PostgreSQL"
+	return "an error that only the log of mtmd shows"
 }

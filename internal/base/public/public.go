@@ -54,6 +54,12 @@ func Text(err error) string {
 	return wrapperText(err)
 }
 
+// Mark declares that the message and the detail of e, an error of mtm's own, are public. It returns e.
+func Mark(e *mtm.Error) *mtm.Error {
+	e.Public = strings.TrimSuffix(e.Msg+": "+e.Detail, ": ")
+	return e
+}
+
 // Hides reports whether Text leaves out a part of err.
 func Hides(err error) bool { return Text(err) != oneLine(err.Error()) }
 

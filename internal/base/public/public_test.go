@@ -64,3 +64,19 @@ func TestTextKeepsErrorsOfTheServerAndTheSystem(t *testing.T) {
 		require.False(t, public.Hides(err), public.Text(err))
 	}
 }
+
+func TestOlderTextsLoseTheirErrors(t *testing.T) {
+	const task, refused = "could not recover, for 5 s: ", "node 2 could not apply its commits, for this cause: "
+	for text, want := range map[string]string{
+		task + "ERROR: secret (SQLSTATE 22012). Remove the cause.":                    task + "division_by_zero (SQLSTATE 22012)",
+		task + "secret (SQLSTATE 22012): secret":                                      task + "division_by_zero (SQLSTATE 22012)",
+		"no longer true: " + refused + "FATAL: secret (SQLSTATE SECRE): Key (secret)": "no longer true: " + refused + "an error with a user-defined SQLSTATE",
+		task + "a long secret.... Remove the cause.":                                  task + "an error that only the log of mtmd shows",
+		"it cannot be decoded: its changes are on this node only. It has secret.":     "it cannot be decoded: its changes are on this node only.",
+	} {
+		require.Equal(t, want, public.Older(text))
+	}
+	for _, text := range []string{"generation 3: members 1,2", "PostgreSQL is unavailable: FATAL: it is shutting down (SQLSTATE 57P03)"} {
+		require.Equal(t, text, public.Older(text))
+	}
+}

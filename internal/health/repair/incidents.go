@@ -16,6 +16,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/durable"
+	"mtm/internal/base/public"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"
@@ -56,6 +57,7 @@ func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r = record{Total: 1, Last: fmt.Sprintf("unknown, because %s cannot be read: %v", in.path, err), At: time.Now()}
 	}
+	r.Last = public.Older(r.Last)
 	in.now.Store(&r)
 	return in
 }

@@ -9,6 +9,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/public"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
@@ -24,7 +25,7 @@ func TellFailedStart(stored store.Config, peers map[mtm.NodeID]string, certs cer
 	for _, n := range cluster.Nodes {
 		if n.ID != stored.NodeID && !n.Gone() {
 			dial := func(mtm.NodeID) (*ctl.Conn, error) { return ctl.Dial(cmp.Or(peers[n.ID], n.Peer), int(n.ID), certs) }
-			told.Go(func() { tellExit(context.Background(), n.ID, dial, why.Error(), exitWait, log) })
+			told.Go(func() { tellExit(context.Background(), n.ID, dial, public.Text(why), exitWait, log) })
 		}
 	}
 	told.Wait()

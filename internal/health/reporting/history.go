@@ -104,8 +104,10 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 	defer tick.Stop()
 	var was Report
 	var hang lingeringHang
+	refusals := map[mtm.NodeID]string{}
 	for {
 		rep.measureDisks()
+		rep.logRefusals(refusals)
 		now := rep.Report()
 		now.Problems = hang.keep(time.Now(), now.Problems)
 		rep.noteProblems(was.Problems, now.Problems)

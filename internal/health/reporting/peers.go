@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/public"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
@@ -61,6 +62,7 @@ func (rep *Reporter) collect(ctx context.Context) overview.Overview {
 			status, err := conn.Status(ctx)
 			if err == nil && !t.Referee {
 				theirs, _ := conn.Events(ctx, eventsAsked) // an older release has none
+				status, theirs = publicOf(status, theirs)
 				mu.Lock()
 				defer mu.Unlock()
 				events = append(events, theirs...)
@@ -102,7 +104,7 @@ func (rep *Reporter) dial(id mtm.NodeID) (conn *ctl.Conn, address string, err er
 func (rep *Reporter) Exiting(ctx context.Context, why error) {
 	failure := ""
 	if why != nil && !errors.Is(why, context.Canceled) {
-		failure = why.Error()
+		failure = public.Text(why)
 		rep.record(overview.EventMtmd, overview.Critical, "mtmd exits: %s", failure)
 	} else {
 		rep.record(overview.EventMtmd, overview.Notice, "mtmd stopped")

@@ -12,6 +12,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/public"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	ctl "mtm/internal/operator/admin"
@@ -34,8 +35,7 @@ func warn(code overview.Code, message, hint string) overview.Warning {
 // problems is what the node knows to be wrong with itself. The cause that keeps it from serving comes first.
 func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if err := rep.outage(); err != nil {
-		all = append(all, warn(overview.CodePostgresDown, "PostgreSQL is unavailable: "+strings.Join(strings.Fields(err.Error()), " "),
-			outageHint(err)))
+		all = append(all, warn(overview.CodePostgresDown, "PostgreSQL is unavailable: "+public.Text(err), withLogHint(outageHint(err), err)))
 	}
 	if state := rep.drain(); state != "" {
 		all = append(all, warn(overview.CodeDraining, "it is "+state+", and turns new sessions away",

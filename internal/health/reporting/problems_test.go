@@ -1,15 +1,18 @@
 package reporting
 
 import (
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/operator/overview"
@@ -116,4 +119,28 @@ func TestStatesOfTheCoreAreNamed(t *testing.T) {
 		require.Equal(t, detail, r.Detail)
 		require.True(t, r.Problems[0].StopsNode())
 	}
+}
+
+func TestAStuckTaskQuotesNoValue(t *testing.T) {
+	rep, now := reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1))), time.Now()
+	rep.cfg.Monitoring.Retries = retry.NewBoard(func() time.Time { return now })
+	log := rep.cfg.Monitoring.Retries.Logger(slog.New(slog.DiscardHandler))
+	for range 3 {
+		now = now.Add(retry.Patience)
+		retry.Task{Failure: "it fails", Hint: "Mend it."}.Failed(log, &pgconn.PgError{Code: "22012", Message: "secret"})
+	}
+	require.Equal(t, []overview.Warning{warn(overview.CodeRetrying, "it fails, for 0 s: division_by_zero (SQLSTATE 22012)",
+		"Mend it. The log of this node's mtmd has the full error.")}, rep.retryProblems())
+}
+
+func TestThePageQuotesNoValueOfAnOlderNode(t *testing.T) {
+	const text = "it fails, for 5 s: ERROR: secret (SQLSTATE 22012)"
+	status, history := publicOf([]byte(`{"gen_num":18446744073709551615,"problems":[{"message":"`+text+`"}]}`), []overview.Event{{Message: text}})
+	require.JSONEq(t, `{"gen_num":18446744073709551615,"problems":[{"message":"it fails, for 5 s: division_by_zero (SQLSTATE 22012)"}]}`, string(status))
+	require.NotContains(t, history[0].Message, "secret")
+
+	own, err := json.Marshal(reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1))).Report())
+	require.NoError(t, err)
+	_, history = publicOf(own, []overview.Event{{Message: text}})
+	require.Equal(t, text, history[0].Message, "a node of this release has chosen what to show")
 }

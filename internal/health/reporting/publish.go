@@ -243,6 +243,8 @@ type Report struct {
 	Referee *engine.RefereeReport `json:"referee,omitempty"`
 
 	Drain string `json:"drain,omitempty"` // draining or drained
+
+	PublicErrors bool `json:"public_errors"` // its warnings and events quote no value; releases up to 0.5.0 lack it
 	overview.Details
 }
 
@@ -250,7 +252,7 @@ type Report struct {
 func (rep *Reporter) Report() Report {
 	s := rep.cfg.Core.Status()
 	r := rep.coreReport(s)
-	r.Drain, r.Details = rep.drain(), rep.details(s)
+	r.Drain, r.Details, r.PublicErrors = rep.drain(), rep.details(s), true
 	if at := slices.IndexFunc(r.Problems, overview.Warning.StopsNode); at >= 0 {
 		r.Detail = r.Problems[at].Message // lost links are only its effect
 	}

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"
 )
 
@@ -18,10 +19,26 @@ func refusalProblems(s coordinator.Status) (all []overview.Warning) {
 	for _, r := range s.Refusals {
 		if r.Err != nil {
 			all = append(all, warn(overview.CodeRefused, fmt.Sprintf("node %d could not apply its commits%sthis cause: %s", r.Node, failingFor, shortText(r.Err)),
-				fmt.Sprintf("See the log of PostgreSQL on node %d, and remove the cause. If its rows differ, use mtmctl verify, repair or reinit.", r.Node)))
+				withLogHint(fmt.Sprintf("Remove the cause on node %d. If its rows differ, use mtmctl verify, repair or reinit.", r.Node), r.Err)))
 		}
 	}
 	return all
+}
+
+// logRefusals logs the full errors behind refusalProblems. logged has the last one of each node.
+func (rep *Reporter) logRefusals(logged map[mtm.NodeID]string) {
+	s := rep.cfg.Core.Status()
+	if s == nil {
+		return
+	}
+	for _, r := range s.Refusals {
+		if r.Err == nil {
+			delete(logged, r.Node)
+		} else if text := r.Err.Error(); text != logged[r.Node] {
+			logged[r.Node] = text
+			rep.cfg.Log.Warn("a node could not apply a commit", logkey.Node, r.Node, logkey.Error, r.Err)
+		}
+	}
 }
 
 func countRefusals(s *coordinator.Status, counter func(*prometheus.Desc, float64, ...string)) {

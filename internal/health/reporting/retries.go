@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/public"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/overview"
 )
@@ -29,14 +30,22 @@ func (rep *Reporter) retryProblems() (all []overview.Warning) {
 		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
 			s.Hint = localpg.LoginHint
 		}
-		all = append(all, warn(overview.CodeRetrying, message, s.Hint))
+		all = append(all, warn(overview.CodeRetrying, message, withLogHint(s.Hint, s.Err)))
 	}
 	return all
 }
 
-// shortText is an error in one line of bounded length.
+// withLogHint tells the operator where to find what a warning leaves out of err.
+func withLogHint(hint string, err error) string {
+	if !public.Hides(err) {
+		return hint
+	}
+	return strings.TrimSpace(hint + " The log of this node's mtmd has the full error.")
+}
+
+// shortText is the public text of an error, with a bounded length.
 func shortText(err error) string {
-	text := strings.Join(strings.Fields(err.Error()), " ")
+	text := public.Text(err)
 	if len(text) > maxRetryError {
 		text = text[:maxRetryError] + "..."
 	}

@@ -15,6 +15,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/public"
 	"mtm/internal/node/events"
 	ctl "mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
@@ -95,7 +96,7 @@ func (s monitoringServer) ReportExit(ctx context.Context, req *mtmpb.ReportExitR
 	if id == 0 {
 		return nil, status.Errorf(codes.PermissionDenied, "only a node can report its exit, not %q", name)
 	}
-	failure := req.GetError()
+	failure := public.Older(req.GetError())
 	failure = strings.ToValidUTF8(failure[:min(len(failure), maxFailure)], "")
 	// A service manager restarts a failing mtmd again and again.
 	if last := s.rep.lastExit(id); failure != "" && (last == nil || last.failure != failure) {

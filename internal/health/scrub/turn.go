@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
@@ -155,9 +154,6 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 	case err != nil:
 		if *c = next; t.givesUp(ctx, t.name(c.String()), err) {
 			c.Skip()
-		}
-		if pg, is := errors.AsType[*pgconn.PgError](err); is { // its message may quote a row, and the status page would show that
-			err = fmt.Errorf("SQLSTATE %s; see the logs of PostgreSQL", pg.Code)
 		}
 		return fmt.Errorf("%s: %w", t.name(next.String()), err)
 	}

@@ -5,8 +5,9 @@
 //
 //	log.Info("draining: new sessions are turned away", events.Key, overview.EventDrain, "timeout", timeout)
 //
-// The message and the other attributes become the event's text, whatever log_level is. Recording never waits for the disk and never
-// fails, and nothing in the protocol depends on it.
+// The message and the other attributes become the event's text, whatever log_level is. Any role can read that text. So pass an error
+// as an error, of which the event gets only what package public allows, and never as a string. Recording never waits for the disk and
+// never fails, and nothing in the protocol depends on it.
 package events
 
 // Key is the log attribute that makes a log record an event. Its value is an overview.EventKind.

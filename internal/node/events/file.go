@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"mtm/internal/base/durable"
+	"mtm/internal/base/public"
 	"mtm/internal/operator/overview"
 )
 
@@ -23,7 +24,8 @@ const (
 )
 
 type header struct {
-	Format int `json:"format"`
+	Format int  `json:"format"`
+	Public bool `json:"public"` // the messages quote no value; releases up to 0.5.0 write the header without it
 }
 
 // file is the stored form of a Log.
@@ -53,7 +55,9 @@ func (f *file) read(keep func(overview.Event)) error {
 	for lines.Scan() {
 		var e overview.Event
 		if json.Unmarshal(lines.Bytes(), &e) == nil && e.Seq > f.seq {
-			f.seq = e.Seq
+			if f.seq = e.Seq; !h.Public {
+				e.Message = public.Older(e.Message)
+			}
 			keep(e)
 		}
 	}
@@ -85,7 +89,7 @@ func (f *file) write(events []overview.Event) error {
 }
 
 func (f *file) replace(events []overview.Event) error {
-	text, err := appendLines(fmt.Appendf(nil, "{\"format\":%d}\n", format), events)
+	text, err := appendLines(fmt.Appendf(nil, "{\"format\":%d,\"public\":true}\n", format), events)
 	if err != nil {
 		return err
 	}

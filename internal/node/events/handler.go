@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/internal/base/public"
 	"mtm/internal/operator/overview"
 )
 
@@ -52,7 +53,11 @@ func describe(message string, attrs []slog.Attr) string {
 	}
 	parts := make([]string, len(attrs))
 	for i, a := range attrs {
-		parts[i] = a.Key + ": " + a.Value.Resolve().String()
+		text := a.Value.Resolve().String()
+		if err, is := a.Value.Any().(error); is {
+			text = public.Text(err)
+		}
+		parts[i] = a.Key + ": " + text
 	}
 	return message + " (" + strings.Join(parts, ", ") + ")"
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/operator/overview"
@@ -110,4 +111,14 @@ func FuzzFile(f *testing.F) {
 		all := session(withFile(t, text), "new")
 		require.Equal(t, "new", all[len(all)-1])
 	})
+}
+
+func TestEventsQuoteNoValue(t *testing.T) {
+	const kept = "slot: ERROR: it is active (SQLSTATE 55006)"
+	dir := withFile(t, strings.Replace(formatOne, `"old"`, `"it failed, for 5 s: ERROR: secret (SQLSTATE 22012)"`, 1))
+	l := Open(dir, 2, slog.New(slog.DiscardHandler))
+	l.Logger().Warn("it failed", Key, overview.EventWarning, "error", &pgconn.PgError{Code: "22012", Message: "secret"})
+	l.Close()
+	session(dir, kept)
+	require.Equal(t, []string{"it failed, for 5 s: division_by_zero (SQLSTATE 22012)", "it failed (error: division_by_zero (SQLSTATE 22012))", kept}, session(dir))
 }

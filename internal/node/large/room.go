@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"mtm/dmq"
+	"mtm/internal/base/public"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"
@@ -87,7 +87,7 @@ func (g *Guard) Problems() []overview.Warning {
 	}
 	return []overview.Warning{{
 		Severity: overview.Critical, Code: overview.CodeNotServing,
-		Message: "it stays out of the cluster, because it cannot store large transactions: " + strings.Join(strings.Fields((*cause).Error()), " "),
+		Message: "it stays out of the cluster, because it cannot store large transactions: " + public.Text(*cause),
 		Hint:    "Free space on the disk of data_dir, enough for the largest transaction. The node then rejoins by itself.",
 	}}
 }

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/public"
 )
 
 // Metrics are what Prometheus reads at /metrics.
@@ -68,7 +69,9 @@ func (m *Metrics) Committed(database mtm.DatabaseID, began time.Time, err *mtm.E
 	m.Databases.Count(database, err)
 	code := "00000"
 	if err != nil {
-		code = err.Code
+		if code = err.Code; !public.Code(code) {
+			code = "other"
+		}
 	}
 	m.outcomes.WithLabelValues(code).Inc()
 	if err == nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/public"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/payload"
@@ -42,6 +43,17 @@ func (e *parentError) Error() string {
 func (e *stmtError) Error() string { return e.err.Error() }
 func (e *stmtError) Unwrap() error { return e.err }
 
+// Public implements public.Error: it adds the table, if PostgreSQL has not named it.
+func (e *stmtError) Public() string {
+	switch {
+	case e.err.File == "": // the executor has worded it
+		return e.err.Error()
+	case e.rel != nil && public.Table(e.err) == "":
+		return public.Text(e.err) + ", table " + e.rel.name
+	}
+	return public.Text(e.err)
+}
+
 // missingRow reports whether err says that a change did not find its row.
 func missingRow(err error) (*applyRel, bool) {
 	var row *rowError
@@ -71,7 +83,18 @@ func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
 	return nil, nil, false
 }
 
+// tell words err for the origin's client, and for the origin's warnings.
 func tell(node mtm.NodeID, err error) *mtm.Error {
+	e := tellClient(node, err)
+	e.Public = public.Text(err)
+	if own, is := errors.AsType[*mtm.Error](err); is {
+		e.Public = own.Msg // the executor puts only names there
+	}
+	return e
+}
+
+// tellClient puts PostgreSQL's DETAIL after the node and the table. The gateway finds it there, and checks that the client may read the table.
+func tellClient(node mtm.NodeID, err error) *mtm.Error {
 	if rel, ok := missingRow(err); ok {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
 	}
