@@ -21,6 +21,9 @@ var (
 	serverRoutines = strings.Fields(`ProcessInterrupts aclcheck_error PreventCommandIfReadOnly PreventCommandDuringRecovery`)
 	// nameFiles report the objects that a statement names and the server lacks. A function may have built its statement from a value.
 	nameFiles = strings.Fields(`parse_relation.c parse_target.c extension.c tablespace.c dfmgr.c`)
+	// catalogFiles name only objects of the catalogs in errors with catalogCodes: an object exists already, or others depend on it.
+	catalogFiles = strings.Fields(`heap.c index.c tablecmds.c dependency.c user.c`)
+	catalogCodes = strings.Fields(`2BP01 42P07 42710`)
 	// constraintFiles take an error's table and constraint from the catalogs.
 	constraintFiles = strings.Fields(`nbtinsert.c nbtutils.c execMain.c execIndexing.c execPartition.c execExprInterp.c domains.c
 		ri_triggers.c tablecmds.c typecmds.c tuplesort.c tuplesortvariants.c`)
@@ -42,6 +45,9 @@ func postgresText(e *pgconn.PgError) string {
 
 func hasPublicMessage(e *pgconn.PgError) bool {
 	if slices.Contains(serverFiles, e.File) || slices.Contains(serverRoutines, e.Routine) {
+		return true
+	}
+	if slices.Contains(catalogFiles, e.File) && slices.Contains(catalogCodes, e.Code) {
 		return true
 	}
 	inFunction := e.Where != ""

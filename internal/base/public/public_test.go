@@ -59,6 +59,7 @@ func TestTextKeepsErrorsOfTheServerAndTheSystem(t *testing.T) {
 		fmt.Errorf("journal: %w", &fs.PathError{Op: "write", Path: "/data/1", Err: syscall.ENOSPC}),
 		fmt.Errorf("node 2: %w", status.Error(codes.Unavailable, "connection refused")),
 		fmt.Errorf("apply: %w", &pgconn.PgError{Severity: "ERROR", Code: "58P01", Message: `could not open file "base/5/1"`, File: "md.c", Where: "COPY t"}),
+		&pgconn.PgError{Severity: "ERROR", Code: "2BP01", Message: `role "app" cannot be dropped`, File: "user.c", Where: "function mtm.replay"},
 		&pgconn.PgError{Severity: "FATAL", Code: "28P01", Message: "password authentication failed"},
 	} {
 		require.False(t, public.Hides(err), public.Text(err))
