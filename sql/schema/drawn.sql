@@ -180,7 +180,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.repeated(seq oid, written bigint[], condition text) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT count(DISTINCT v) FROM mtm.filled_columns(seq) c,
-        mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) AND %s', c.attname, written, condition)) v WHERE written <> '{}');
+        mtm.read_plainly(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) AND %s', c.attname, written, condition)) v WHERE written <> '{}');
 END $$;
 
 -- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another

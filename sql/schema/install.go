@@ -72,6 +72,8 @@ var (
 	runnersSQL string
 	//go:embed rights.sql
 	rightsSQL string
+	//go:embed reading.sql
+	readingSQL string
 	//go:embed protect.sql
 	protectSQL string
 	//go:embed grants.sql
@@ -124,7 +126,7 @@ var (
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
-	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
+	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
 }
 

@@ -111,7 +111,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.pass_rows(seq oid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM mtm.advance(seq, v::numeric + s.user_increment - sign(s.user_increment::numeric)) FROM mtm.sequences s, mtm.filled_columns(seq) c,
-        mtm.read_as(c.rel, format(CASE WHEN s.user_increment > 0 THEN 'SELECT max(%1$I)::text FROM t WHERE %1$I < %2$L::bigint'
+        mtm.read_plainly(c.rel, format(CASE WHEN s.user_increment > 0 THEN 'SELECT max(%1$I)::text FROM t WHERE %1$I < %2$L::bigint'
             ELSE 'SELECT min(%1$I)::text FROM t WHERE %1$I > %2$L::bigint' END, c.attname, mtm.range_end(s))) v
     WHERE s.seqid = seq;
 END $$;

@@ -9,7 +9,9 @@ BEGIN
         SELECT k.columns FROM pg_index x, LATERAL (SELECT string_agg(format('t.%I', attname), ', ' ORDER BY attname) COLLATE "C" FROM pg_attribute
             WHERE attrelid = rel AND attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1]) HAVING bool_and(attnotnull)) k (columns)
         WHERE x.indrelid = rel AND x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL
-        ORDER BY x.indisprimary DESC, k.columns LIMIT 1), 't.*'), getdatabaseencoding());
+        ORDER BY x.indisprimary DESC, k.columns LIMIT 1),
+        (SELECT string_agg(format('t.%I', attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0 AND NOT attisdropped)),
+        getdatabaseencoding());
 END $$;
 
 -- The role with whose rights a table can be scanned at once, 0 for a superuser's; NULL if a plan for it evaluates expressions, or its owner
@@ -19,9 +21,7 @@ BEGIN
     RETURN (SELECT CASE WHEN o.rolsuper THEN 0 WHEN NOT c.relforcerowsecurity AND has_table_privilege(o.oid, rel, 'SELECT')
             AND has_schema_privilege(o.oid, c.relnamespace, 'USAGE') THEN o.oid END
         FROM pg_class c JOIN pg_authid o ON o.oid = c.relowner WHERE c.oid = rel
-            AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = rel AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
-            AND NOT EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = rel)
-            AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v'));
+            AND NOT mtm.plans_expressions(rel) AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v'));
 END $$;
 
 -- "TID ID" for each visible row t of a table that meets a condition. role is that whose runner has been used, or 0.
@@ -48,8 +48,7 @@ BEGIN
         rows := answer.rows;
     ELSE
         role := mtm.controlling_role(rel);
-        rows := (SELECT * FROM mtm.read_as(rel, replace(query, 'ROW(t.*)', (SELECT format('ROW(%s)', string_agg(format('t.%I', attname), ', ' ORDER BY attnum))
-            FROM pg_attribute WHERE attrelid = rel AND attnum > 0 AND NOT attisdropped)))); -- its t has more columns than the table
+        rows := (SELECT * FROM mtm.read_as(rel, query));
     END IF;
 END $$;
 
@@ -78,20 +77,15 @@ END $$;
 -- Locks those rows at the places that have one of the ids, unless somebody else has. strength is the words that follow FOR.
 CREATE OR REPLACE FUNCTION mtm.occupy_rows(rel regclass, strength text, places tid[], ids text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    query text;
     role oid;
     path text[];
 BEGIN
     PERFORM mtm.pin_name(rel);
-    query := format('SELECT FROM ONLY %s t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.tid[]) '
-        'AND %s OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.text[]) FOR %s SKIP LOCKED', rel, places, mtm.row_id_of(rel), ids, strength);
     role := mtm.scanning_role(rel);
     IF role IS NULL THEN
         role := mtm.controlling_role(rel, mtm.usual_path(0, mtm.server_path()));
         path := ARRAY[mtm.enter_path(role, mtm.server_path())];
     END IF;
-    IF role <> 0 AND NOT string_to_array(mtm.granted(role, rel), NULL) @> '{r,w}' THEN
-        query := 'SELECT FROM ' || mtm.lend_view(query, role);
-    END IF;
-    PERFORM mtm.run_all(role, path || format('SELECT pg_catalog.count(*) FROM (%s) t', query));
+    PERFORM mtm.run_all(role, path || format('SELECT pg_catalog.count(*) FROM (SELECT FROM (%s) t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.tid[]) '
+        'AND %s OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.text[]) FOR %s SKIP LOCKED) t', mtm.rows_for(role, rel, true), places, mtm.row_id_of(rel), ids, strength));
 END $$;

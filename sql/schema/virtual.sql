@@ -7,18 +7,25 @@
 
 -- Has PostgreSQL check a table as it does before a DELETE, and reports whether the table passes. With hidden, mtm's publication does not count.
 -- It gives NULL for a table that another session has locked or dropped, and never waits: the caller's statement may not use the table at all.
+-- For the same reason, a client's session evaluates none of the table's expressions. To hide them is as dear as to hide the publication, so only
+-- the check with hidden does, and such a table fails the other.
 CREATE OR REPLACE FUNCTION mtm.passes_publications(rel regclass, hidden boolean) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off SET lock_timeout = '10ms' AS $$
 DECLARE
+    computes boolean;
     probe text;
     role oid;
     runner name;
     answer record;
 BEGIN
     EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', rel);
+    computes := current_setting('mtm.gateway', true) = 'on' AND (mtm.plans_expressions(rel) OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = rel));
+    IF computes AND NOT hidden THEN
+        RAISE EXCEPTION USING ERRCODE = 'invalid_column_reference';
+    END IF;
     PERFORM mtm.pin_name(rel);
     probe := format('EXPLAIN DELETE FROM ONLY %s WHERE false', rel);
-    role := mtm.controlling_role(rel); -- the plan evaluates expressions of indexes and statistics
+    role := mtm.controlling_role(rel);
     IF role <> 0 THEN
         runner := CASE WHEN mtm.has_runner(role) THEN mtm.runner_name(role) ELSE (mtm.lend_runner(role)).runner END;
     END IF;
@@ -29,6 +36,9 @@ BEGIN
             EXIT WHEN FOUND;
             PERFORM pg_sleep(0.001);
         END LOOP;
+    END IF;
+    IF computes THEN
+        PERFORM mtm.hide_expressions(rel), set_config('session_replication_role', 'replica', true); -- a rule's action would be planned
     END IF;
     PERFORM set_config('transaction_read_only', 'on', true);
     IF role = 0 THEN

@@ -74,13 +74,9 @@ func (p *Prober) DependsOnSettings(ctx context.Context, s Subject, rows Rows, us
 	if !s.Computed {
 		return false
 	}
-	s, err := p.withCondition(ctx, s)
-	if err != nil {
-		return true
-	}
-	first, err := p.read(ctx, s, usual, s.valuesSQL(rows))
+	first, err := p.read(ctx, s, usual, Subject.valuesSQL, rows)
 	return err != nil || len(p.ownSettings(ctx, s)) > 0 || slices.ContainsFunc(extremes, func(extreme Settings) bool {
-		other, err := p.read(ctx, s, usual.with(extreme), s.valuesSQL(rows))
+		other, err := p.read(ctx, s, usual.with(extreme), Subject.valuesSQL, rows)
 		return err != nil || other != first
 	})
 }
@@ -88,7 +84,7 @@ func (p *Prober) DependsOnSettings(ctx context.Context, s Subject, rows Rows, us
 // ownSettings are those of the application that the table's functions may read, as far as mtm knows.
 func (p *Prober) ownSettings(ctx context.Context, s Subject) (names []string) {
 	const query = `SELECT ARRAY(SELECT name FROM unnest(mtm.derived_with($1::text::regclass)) name WHERE strpos(name, '.') > 0)`
-	if !p.lends || p.conn.QueryRow(ctx, query, s.Table).Scan(&names) != nil { // an older schema cannot tell
+	if !p.reader.Lends() || p.conn.QueryRow(ctx, query, s.Table).Scan(&names) != nil { // an older schema cannot tell
 		return nil
 	}
 	return names

@@ -10,9 +10,12 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
-	"strings"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/internal/base/printed"
 )
 
 //go:embed subjects.sql
@@ -22,16 +25,17 @@ var subjectsSQL string
 type Subject struct {
 	Name       string
 	Table      string
-	Schema     string
+	OID        uint32 // of the table
 	Owner      uint32 // of the table
 	Bytes      int64  // of the table
 	Method     string // "btree"; empty: it is a partition
 	Unique     bool
-	Computed   bool     // it has expressions, which may depend on settings
-	Condition  string   // that the rows of an index meet
-	Keys       []string // expressions
-	Collations []string // a COLLATE clause for each key, or empty
-	Operators  []string // the equality of each key; none: the index cannot be asked for a key
+	Computed   bool           // it has expressions, which may depend on settings
+	WholeRow   bool           // an expression takes the table's row, and so needs the table's own name
+	Condition  printed.Text   // that its rows meet
+	Keys       []printed.Text // the expressions of an index, or the columns of a partition
+	Collations []string       // a COLLATE clause for each key, or empty
+	Operators  []string       // the equality of each key; none: the index cannot be asked for a key
 }
 
 // IsPartition reports whether it is one, and no index.
@@ -44,18 +48,23 @@ func (s Subject) CanProbe() bool { return s.IsPartition() || len(s.Operators) > 
 // Subjects lists those of all logged tables that have pages, smallest first; with a name, only that one.
 func (p *Prober) Subjects(ctx context.Context, name string) ([]Subject, error) {
 	var all []Subject
-	err := pgx.BeginFunc(ctx, p.conn, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, printing.SQL())
-		if err == nil {
-			rows, _ := tx.Query(ctx, subjectsSQL, name)
-			all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Subject])
-		}
+	err := pgx.BeginFunc(ctx, p.conn, func(pgx.Tx) (err error) {
+		all, err = p.list(ctx, name, nil)
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list indexes and partitions: %w", err)
 	}
 	return all, nil
+}
+
+// list needs a transaction, in which it changes settings.
+func (p *Prober) list(ctx context.Context, name string, table *string) ([]Subject, error) {
+	if _, err := p.conn.Exec(ctx, printing.SQL()); err != nil {
+		return nil, err
+	}
+	rows, _ := p.conn.Query(ctx, subjectsSQL, pgx.QueryExecModeExec, name, table)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[Subject])
 }
 
 // Rows chooses the rows of a table. The zero value is all.
@@ -70,19 +79,26 @@ func (r Rows) inPages() string {
 	return fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)'", r.FromPage, r.FromPage+r.Pages)
 }
 
-// from is a FROM clause that uses no index: a sample scan reads the heap whatever the planner's settings.
-func (r Rows) from(table, condition string) string {
-	if r.At != "" {
-		return fmt.Sprintf("FROM ONLY %s WHERE ctid = ANY ('%s'::tid[]) AND coalesce(%s, false)", table, r.At, condition)
+// source is the table in a query of printed.Reader.
+func (s Subject) source() printed.Text {
+	if s.WholeRow {
+		return printed.Plain("ONLY " + s.Table)
 	}
-	if r.Pages > 0 {
-		return fmt.Sprintf("FROM ONLY %s WHERE %s AND coalesce(%s, false)", table, r.inPages(), condition)
+	return printed.Plain("t")
+}
+
+// from is a FROM clause that uses no index: it reads by address, and coalesce hides the condition from a partial index.
+func (r Rows) from(table, condition printed.Text) printed.Text {
+	places, limit := "ctid >= '(0,0)'", ""
+	switch {
+	case r.At != "":
+		places = "ctid = ANY (" + mtm.QuoteLiteral(r.At) + "::tid[])"
+	case r.Pages > 0:
+		places = r.inPages()
+	case r.First > 0:
+		limit = fmt.Sprintf(" LIMIT %d", r.First)
 	}
-	sql := fmt.Sprintf("FROM ONLY %s TABLESAMPLE SYSTEM (100) WHERE %s", table, condition)
-	if r.First > 0 {
-		sql += fmt.Sprintf(" LIMIT %d", r.First)
-	}
-	return sql
+	return printed.Format("FROM %s WHERE %s AND coalesce(%s, false)%s", table, printed.Plain(places), condition, printed.Plain(limit))
 }
 
 // faultsSQL gives the JSON of Faults, from a query with one row for each key: its text, its lost rows, and its surplus rows.
@@ -91,30 +107,38 @@ const faultsSQL = `SELECT (WITH bad AS MATERIALIZED (SELECT * FROM (%s OFFSET 0)
 	SELECT json_build_object('Lost', sum(cardinality(lost)), 'Duplicates', sum(cardinality(surplus)), 'Example', left(min(key::text COLLATE "C"), 200),
 		'Digest', sum(hashtext(key::text COLLATE "C")), 'At', ARRAY(SELECT (lost || surplus)[1] FROM bad LIMIT 50)::text)::text FROM bad)`
 
-func (s Subject) probeSQL(rows Rows) string {
+const lookupSQL = `SELECT ROW(%[1]s), CASE WHEN places = found THEN '{}' ELSE ARRAY(SELECT unnest(places) EXCEPT SELECT unnest(found)) END,
+		CASE WHEN %[5]s AND (places <> found OR cardinality(places) > 1) THEN (ARRAY(SELECT unnest(places) UNION SELECT unnest(found) ORDER BY 1))[2:] ELSE '{}' END
+	FROM (SELECT *, ARRAY(SELECT ctid FROM %[2]s WHERE %[3]s AND %[4]s) AS found
+		FROM (SELECT %[1]s, array_agg(ctid) AS places FROM (SELECT ctid, %[6]s %[7]s OFFSET 0) "mtm rows" WHERE num_nulls(%[1]s) = 0 GROUP BY %[1]s) "mtm rows"
+		OFFSET 0) "mtm rows"`
+
+func (s Subject) probeSQL(rows Rows) printed.Text {
 	if s.IsPartition() {
-		return fmt.Sprintf(faultsSQL, "SELECT ROW("+s.Table+".*), ARRAY[ctid], '{}'::tid[] "+rows.from(s.Table, "("+s.Condition+") IS FALSE"))
+		misplaced := rows.from(s.source(), printed.Format("(%s) IS FALSE", s.Condition))
+		return printed.Format(faultsSQL, printed.Format("SELECT ROW(%s), ARRAY[ctid], '{}'::tid[] %s", printed.Join(s.Keys, ", "), misplaced))
 	}
-	var computed, names, matches []string
+	var computed, names, matches []printed.Text
 	for i, key := range s.Keys {
-		name := fmt.Sprintf(`"mtm rows".k%d`, i)
-		computed = append(computed, fmt.Sprintf("COALESCE(%s)%s AS k%d", key, s.Collations[i], i)) // a whole row would be expanded
+		column, collation := printed.Plain(fmt.Sprintf("k%d", i)), printed.Plain(s.Collations[i])
+		name := printed.Format(`"mtm rows".%s`, column)
+		computed = append(computed, printed.Format("COALESCE(%s)%s AS %s", key, collation, column)) // a whole row would be expanded
 		names = append(names, name)
-		matches = append(matches, fmt.Sprintf("%s %s %s%s", key, s.Operators[i], name, s.Collations[i]))
+		matches = append(matches, printed.Format("%s %s %s%s", key, printed.Plain(s.Operators[i]), name, collation))
 	}
 	if rows.Pages > 0 && !s.Unique { // a key may have most rows of the table
-		matches = append(matches, "coalesce("+rows.inPages()+", false)")
+		matches = append(matches, printed.Plain("coalesce("+rows.inPages()+", false)"))
 	}
-	return fmt.Sprintf(faultsSQL, fmt.Sprintf(`SELECT ROW(%[1]s), CASE WHEN places = found THEN '{}' ELSE ARRAY(SELECT unnest(places) EXCEPT SELECT unnest(found)) END,
-			CASE WHEN %[5]t AND (places <> found OR cardinality(places) > 1) THEN (ARRAY(SELECT unnest(places) UNION SELECT unnest(found) ORDER BY 1))[2:] ELSE '{}' END
-		FROM (SELECT *, ARRAY(SELECT ctid FROM ONLY %[2]s WHERE %[3]s AND %[4]s) AS found
-			FROM (SELECT %[1]s, array_agg(ctid) AS places FROM (SELECT ctid, %[6]s %[7]s OFFSET 0) "mtm rows" WHERE num_nulls(%[1]s) = 0 GROUP BY %[1]s) "mtm rows"
-			OFFSET 0) "mtm rows"`,
-		strings.Join(names, ", "), s.Table, s.Condition, strings.Join(matches, " AND "), s.Unique, strings.Join(computed, ", "), rows.from(s.Table, s.Condition)))
+	return printed.Format(faultsSQL, printed.Format(lookupSQL, printed.Join(names, ", "), s.source(), s.Condition, printed.Join(matches, " AND "),
+		printed.Plain(strconv.FormatBool(s.Unique)), printed.Join(computed, ", "), rows.from(s.source(), s.Condition)))
 }
 
 // valuesSQL gives a digest of what it computes. That is of the binary form, since the text of equal values depends on settings.
-func (s Subject) valuesSQL(rows Rows) string {
-	return fmt.Sprintf("SELECT concat(sum(hashtext(encode(record_send(v), 'hex')))) FROM (SELECT ROW(%s) AS v %s) _mtm_values",
-		strings.Join(append([]string{"ctid"}, s.Keys...), ", "), rows.from(s.Table, s.Condition))
+func (s Subject) valuesSQL(rows Rows) printed.Text {
+	values := []printed.Text{printed.Plain("ctid")}
+	if !s.IsPartition() {
+		values = append(values, s.Keys...)
+	}
+	return printed.Format("SELECT concat(sum(hashtext(encode(record_send(v), 'hex')))) FROM (SELECT ROW(%s) AS v %s) _mtm_values",
+		printed.Join(values, ", "), rows.from(s.source(), s.Condition))
 }

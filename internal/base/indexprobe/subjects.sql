@@ -1,11 +1,14 @@
 -- The indexes and partitions of the users' logged tables that have pages, as the fields of Subject. $1: only the one of this name, unless empty.
+-- $2: only those of this table, unless NULL.
 WITH tables AS (
     SELECT c.oid, relowner, relispartition, nspname, format('%I.%I', nspname, relname) AS name
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND relispopulated AND nspname NOT IN ('information_schema', 'mtm') AND NOT starts_with(nspname, 'pg_')
+        AND ($2::text IS NULL OR c.oid = to_regclass($2))
 ), subjects AS (
-    SELECT format('%I.%I', nspname, c.relname) AS name, t.name AS rel, quote_ident(nspname), t.relowner, pg_relation_size(t.oid) AS bytes, amname::text, indisunique,
-        num_nonnulls(indexprs, indpred) > 0, coalesce(pg_get_expr(indpred, indrelid), 'true'), k.keys, k.collations,
+    SELECT format('%I.%I', nspname, c.relname) AS name, t.name AS rel, t.oid, t.relowner, pg_relation_size(t.oid) AS bytes, amname::text, indisunique,
+        num_nonnulls(indexprs, indpred) > 0, strpos(concat(indexprs, indpred), ':varattno 0 ') > 0,
+        coalesce(pg_get_expr(indpred, indrelid), 'true'), k.keys, k.collations,
         -- The planner passes over an index that is newer than the oldest transaction, if it was built over updated rows.
         CASE WHEN k.complete AND NOT (indcheckxmin AND age(i.xmin) <= age(pg_snapshot_xmin(pg_current_snapshot())::xid)) THEN k.operators END
     FROM tables t JOIN pg_index i ON indrelid = t.oid JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = c.relam, LATERAL (
@@ -22,9 +25,9 @@ WITH tables AS (
                 AND EXISTS (SELECT FROM pg_amop WHERE amopopr = p.oid AND amopfamily = o.opcfamily) LIMIT 1) e ON true) k
     WHERE indisvalid AND NOT starts_with(c.relname, '_mtm_')
     UNION ALL
-    SELECT name, name, quote_ident(nspname), relowner, pg_relation_size(oid), '', false,
-        EXISTS (SELECT FROM pg_partition_ancestors(oid) JOIN pg_partitioned_table ON partrelid = relid WHERE partexprs IS NOT NULL),
-        '', NULL, NULL, NULL
-    FROM tables WHERE relispartition
+    SELECT name, name, oid, relowner, pg_relation_size(oid), '', false,
+        EXISTS (SELECT FROM pg_partition_ancestors(oid) JOIN pg_partitioned_table ON partrelid = relid WHERE partexprs IS NOT NULL), false,
+        '', ARRAY(SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), NULL, NULL
+    FROM tables t WHERE relispartition
 )
 SELECT * FROM subjects _mtm_subjects WHERE $1::text IN ('', name) AND bytes > 0 ORDER BY bytes, name

@@ -117,7 +117,7 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 			columns = append(columns, name)
 		}
 	}
-	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
+	name := t.view("ONLY "+rel.name, append(columns, "ctid"), rel.as, rel)
 	v := t.viewRels[rel]
 	// Describe anew the view through which a role without privileges writes rel, if its columns have changed. Rows copied from another node, for a
 	// repair or as the result of DDL, include the generated columns, while ordinary changes do not.
@@ -133,9 +133,10 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 // table on which it lacks privileges. The view is dropped before the transaction ends.
 type lentView struct{ query, role string }
 
-// view returns the name of a view of query, created if needed, through which the role a can access a table on which it lacks privileges. The view
-// uses its superuser owner's rights for the table, but functions still run as a. Errors are attributed to rel.
-func (t *applyTxn) view(query string, a actor, rel *applyRel) string {
+// view returns the name of a view, created if needed, through which the role a can access columns of a table on which it lacks privileges. Both are
+// quoted names. The view uses its superuser owner's rights for the table, but functions still run as a. Errors are attributed to rel.
+func (t *applyTxn) view(table string, columns []string, a actor, rel *applyRel) string {
+	query := "SELECT " + strings.Join(columns, ", ") + " FROM " + table
 	key := lentView{query, a.Name}
 	if name, made := t.views[key]; made {
 		return name
@@ -201,7 +202,7 @@ func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalo
 		for i, c := range fk.Columns {
 			columns[i] = c.Parent
 		}
-		own.Parent = t.view("SELECT "+strings.Join(columns, ", ")+" FROM "+fk.Parent, a, child)
+		own.Parent = t.view(fk.Parent, columns, a, child)
 	}
 	initForeignKey(&own, "")
 	return &own, a, nil

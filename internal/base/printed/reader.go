@@ -1,0 +1,88 @@
+package printed
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+)
+
+var errUntrusted = errors.New("it may run an ordinary role's code, and this database has no schema mtm, or one of 0.5.0 or older, to run that with the role's rights")
+
+// Reader runs queries of users' tables in one session, which has only pg_catalog on its search_path.
+type Reader struct {
+	conn    *pgx.Conn
+	lends   bool // a superuser's session that has mtm.read_as
+	current bool // that function has the role parse the query too
+	exposed bool // a superuser's session, in a database where ordinary roles have code
+
+	serverPath string // see mtm.server_path
+}
+
+const sessionSQL = `SELECT 'read_as' = ANY (routines), 'parse_as' = ANY (routines),
+	super AND EXISTS (SELECT FROM pg_roles WHERE NOT rolsuper AND oid IN (SELECT proowner FROM pg_proc UNION SELECT typowner FROM pg_type WHERE typtype = 'd'))
+FROM (SELECT current_setting('is_superuser')::boolean) s (super), LATERAL (SELECT ARRAY(SELECT proname FROM pg_proc JOIN pg_roles o ON o.oid = proowner
+	WHERE proname IN ('read_as', 'parse_as') AND pronamespace = to_regnamespace('mtm') AND rolsuper AND super)) r (routines)`
+
+// NewReader finds out what the session can do.
+func NewReader(ctx context.Context, conn *pgx.Conn) (*Reader, error) {
+	r := &Reader{conn: conn}
+	err := conn.QueryRow(ctx, sessionSQL).Scan(&r.lends, &r.current, &r.exposed)
+	if err == nil && r.lends {
+		err = conn.QueryRow(ctx, "SELECT mtm.server_path()").Scan(&r.serverPath)
+	}
+	return r, err
+}
+
+// Lends reports whether queries run with other rights than the session's. Their transaction must then be allowed to write.
+func (r *Reader) Lends() bool { return r.lends }
+
+// Trusted is the SQL condition that no ordinary role controls the table of an OID.
+func (r *Reader) Trusted(oid constant) string {
+	if r.lends {
+		return "mtm.controlling_role(" + string(oid) + ") = 0"
+	}
+	return strconv.FormatBool(!r.exposed)
+}
+
+// Table is a table to read in the session's current transaction, which the caller rolls back.
+type Table struct {
+	reader *Reader
+	name   string
+}
+
+// Table takes a quoted name with its schema.
+func (r *Reader) Table(name string) Table { return Table{r, name} }
+
+// Pin must be called before expressions are printed for Read. It keeps the table's definition, and the meaning of the names in it.
+func (t Table) Pin(ctx context.Context) (err error) {
+	switch r := t.reader; {
+	case r.current:
+		_, err = r.conn.Exec(ctx, "SELECT mtm.pin_definition($1::text::regclass)", pgx.QueryExecModeExec, t.name)
+	case r.exposed:
+		err = errUntrusted
+	}
+	return err
+}
+
+// readSQL gives the table's functions, if they need one, the search_path of its owner's sessions, and then the table's schema.
+const readSQL = `SELECT mtm.read_as(c.oid, $2, concat_ws(',', nullif(mtm.usual_path(relowner, $3), ''), relnamespace::regnamespace))
+	FROM pg_class c WHERE c.oid = $1::text::regclass`
+
+// Read runs a query that gives one text. The query calls the table t, which has ctid too.
+func (t Table) Read(ctx context.Context, query Text) (text string, err error) {
+	conn := t.reader.conn
+	if t.reader.lends {
+		err = conn.QueryRow(ctx, readSQL, pgx.QueryExecModeExec, t.name, query.reveal(), t.reader.serverPath).Scan(&text)
+	} else {
+		err = conn.QueryRow(ctx, "WITH t AS NOT MATERIALIZED (SELECT ctid, * FROM ONLY "+t.name+") "+query.reveal(), pgx.QueryExecModeExec).Scan(&text)
+	}
+	return text, err
+}
+
+// Print is Read for a query that prints a definition of the table.
+func (t Table) Print(ctx context.Context, query string) (Text, error) {
+	text, err := t.Read(ctx, Plain(query))
+	return Plain(text), err
+}
