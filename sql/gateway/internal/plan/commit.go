@@ -136,14 +136,14 @@ func (r *Reach) written() []string {
 // transaction's isolation level.
 var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +
 	`COALESCE(pg_catalog.current_setting('mtm.wait_peer_commits', true), '') || ` +
-	`CASE pg_catalog.current_setting('transaction_isolation') WHEN 'serializable' THEN ' isolation=serializable' ELSE '' END)`)
+	`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' ELSE '' END)`)
 
 // The SQL statements that the gateway runs in a client's session in order to commit its transaction.
 var (
 	// Characteristics returns the open transaction's isolation level and modes as SQL text, with which AND CHAIN begins the next transaction.
 	Characteristics = Declare("characteristics", Qualify(`SELECT ' ISOLATION LEVEL ' || pg_catalog.current_setting('transaction_isolation') `+
-		`|| CASE pg_catalog.current_setting('transaction_deferrable') WHEN 'on' THEN ' DEFERRABLE' ELSE '' END `+
-		`|| CASE pg_catalog.current_setting('transaction_read_only') WHEN 'on' THEN ' READ ONLY' ELSE '' END`))
+		`|| CASE WHEN pg_catalog.current_setting('transaction_deferrable') = 'on' THEN ' DEFERRABLE' ELSE '' END `+
+		`|| CASE WHEN pg_catalog.current_setting('transaction_read_only') = 'on' THEN ' READ ONLY' ELSE '' END`))
 	// HeldCursors returns the queries of the transaction's cursors WITH HOLD, and what its DDL has changed. From these,
 	// catalog.Cache.CheckHeldCursors decides whether a query might try to write when it runs during COMMIT.
 	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL).Flagged(Pinned)
@@ -170,7 +170,7 @@ var (
 	// lock_timeout: the node's other commits wait for this COMMIT while they hold locks, a deadlock that PostgreSQL cannot detect.
 	BeforeHolding = []Step{
 		Immediate, Declare("fire_deferred", "SELECT mtm.fire_deferred()"),
-		Declare("patient", Qualify(`SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) `+
+		Declare("patient", Qualify(`SELECT pg_catalog.count(pg_catalog.set_config(name, CASE WHEN name = 'synchronous_commit' THEN 'local' ELSE '0' END, true)) `+
 			`FROM pg_catalog.pg_settings WHERE name = ANY ('{statement_timeout,lock_timeout,idle_in_transaction_session_timeout,transaction_timeout}'::pg_catalog.text[]) `+
 			`AND setting <> '0' OR name = 'synchronous_commit' AND setting = 'off'`)),
 		Declare("cursor_limit", "SELECT CASE WHEN "+holdsCursor+

@@ -114,7 +114,8 @@ var (
 	noBodies     = Declare("no_bodies", "SET LOCAL check_function_bodies = off")
 )
 
-// Qualify makes the operators =, <> and || of a text independent of the client's search_path.
+// Qualify makes the operators =, <> and || of a text independent of the client's search_path. Nothing can do that for the
+// operators that a simple CASE, IN, NULLIF and the like imply, so the text must have none.
 var Qualify = strings.NewReplacer(" = ", " OPERATOR(pg_catalog.=) ", " <> ", " OPERATOR(pg_catalog.<>) ", " || ", " OPERATOR(pg_catalog.||) ").Replace
 
 // Array formats texts as a PostgreSQL array literal.
