@@ -52,6 +52,7 @@ type Pace struct {
 	Symptom  Symptom // of Usual
 	Loaded   bool    // DDL, a large transaction or much WAL may explain its delays
 	Blocked  bool    // other nodes' transactions have waited for locks there
+	UserCode bool    // they have spent time in users' code there; Blocked is set too, for older releases
 	Busy     bool    // its clients keep it working, while no other node commits
 	NoSlot   bool    // it has no replication slot, so it should not lead
 

@@ -11,6 +11,8 @@ import (
 // has prepared the same rows, the member is at fault ("outvoted"). The node that ran the transaction then retries it (carry.go), and names that
 // member in its heartbeats until the others exclude it. So one broken node causes no errors for the other nodes' clients (guarantee S11).
 //
+// A member says that it is unable only after a check of its own that runs no user's code (logrep/internal/executor/unable.go).
+//
 // A conflict cannot be the cause of such a failure: no conflicting transaction can have committed while a majority holds this one prepared. No
 // safety rule depends on this file, because a commit still needs the vote of every node that is a member at the time (guarantee S5).
 
@@ -146,13 +148,25 @@ func (n *Node) outvoted() (nodes mtm.NodeSet) {
 		}
 	}
 	for _, t := range n.txns {
-		nodes = nodes.Union(n.unresponsiveMembers(t))
+		nodes = nodes.Union(n.unresponsiveMembers(t).Minus(n.m.Blocked()))
 	}
 	return nodes
 }
 
-// unresponsiveMembers returns the members that this node asks to exclude, because their vote on its transaction t is taking far longer than the
-// majority's did. Members that report lock waits are left out.
+// abortStuckInUserCode fails each own transaction whose unresponsive members may be running a user's code. Such a member stays, and a lock wait
+// would end by itself, but the code may not.
+func (n *Node) abortStuckInUserCode() {
+	inCode := n.m.InUserCode()
+	if inCode == 0 {
+		return
+	}
+	for _, t := range sortedIf(n.txns, func(t *txn) bool { return n.unresponsiveMembers(t).Intersect(inCode) != 0 }) {
+		n.abort(t, mtm.Conflict(fmt.Sprintf("Nodes %v have not applied it in time. A user's function, such as that of an index, takes far longer there than on the others.",
+			n.unresponsiveMembers(t).Intersect(inCode))))
+	}
+}
+
+// unresponsiveMembers returns the members whose vote on this node's transaction t is taking far longer than the majority's did.
 func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	c := t.coord
 	if c == nil || c.majorityAt == 0 || t.outcome != undecided || c.withdrawn || !t.accepted.IsZero() || !t.hasOnlyRows() {
@@ -161,7 +175,7 @@ func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	if n.now < c.majorityAt+silenceLimit+silenceTimes*(c.majorityAt-t.stepAt)+uint64(t.payload.Size)/silenceBytes { //nolint:gosec // no size is negative
 		return 0
 	}
-	return c.members.Minus(c.votes).Without(n.cfg.ID).Minus(n.m.Blocked())
+	return c.members.Minus(c.votes).Without(n.cfg.ID)
 }
 
 // overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they catch up. This

@@ -28,6 +28,8 @@ type Probed struct {
 	Frozen  bool // Frozen is true if the backend of an apply worker has stopped running, and keeps its locks.
 	Failed  bool // Failed is true if the small write in PostgreSQL by which the node measures its latency has failed.
 	Busy    bool // Busy is true if a client's statement is running. A busy node may be slower before it is excluded.
+	// UserCode is true if another node's transaction has spent time in a user's code here since the last probe. That excuses late votes as Blocked does.
+	UserCode bool
 }
 
 func (Probe) action()  {}
@@ -107,6 +109,7 @@ type pace struct {
 	probe      probe
 	loadedEnd  uint64
 	blockedEnd uint64
+	codeEnd    uint64
 	// busyEnd is the time until which this node makes the test writes that measure its disk latency several times a second (probeEvery) rather than
 	// every few seconds (probeIdle), because it recently had commits or was slow.
 	busyEnd uint64
@@ -174,6 +177,7 @@ func (n *Node) tickPace(gap uint64) {
 		}
 	}
 	n.m.SetPace(n.summary())
+	n.abortStuckInUserCode()
 }
 
 // startProbe starts a latency probe (a journal sync, then a write in PostgreSQL), if one is due.
@@ -281,7 +285,7 @@ func (n *Node) summary() mtm.Pace {
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
 		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd, Busy: p.own.busy() && (p.othersAt == 0 || n.now >= p.othersAt+n.paceWindow()),
-		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot,
+		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot, UserCode: n.now < p.codeEnd,
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {
@@ -356,8 +360,11 @@ func (n *Node) probed(ev Probed) {
 	if p.failedAt, p.busy = cmp.Or(p.failedAt, n.now), ev.Busy; !ev.Failed {
 		p.failedAt = 0
 	}
-	if ev.Blocked {
+	if ev.Blocked || ev.UserCode {
 		p.blockedEnd = n.now + n.paceWindow()
+	}
+	if ev.UserCode {
+		p.codeEnd = p.blockedEnd
 	}
 }
 

@@ -40,6 +40,7 @@ import (
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
 //	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=] [slow=]; up [old])
+//	probed node= [usercode]       the latency probe has ended
 //	reader node=                  a client is about to read (applied … noreaders)
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
@@ -261,6 +262,8 @@ func (s *stage) command(d *datadriven.TestData) {
 		s.step(id, Recaptured{Prepared: argGIDs(d, "prepared")})
 	case "stream":
 		s.stream(id, d)
+	case "probed":
+		s.step(id, Probed{UserCode: d.HasArg("usercode")})
 	case "elapse":
 		s.elapse(strings.Split(argString(d, "nodes"), ","), uint64(argInt(d, "to", 0)))
 	case "up":

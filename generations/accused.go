@@ -71,6 +71,11 @@ func (m *Machine) Blocked() mtm.NodeSet {
 	return m.membersWith(func(p mtm.Pace) bool { return p.Blocked })
 }
 
+// InUserCode returns the members on which other nodes' transactions have recently spent time in a user's code. They are Blocked too.
+func (m *Machine) InUserCode() mtm.NodeSet {
+	return m.membersWith(func(p mtm.Pace) bool { return p.UserCode })
+}
+
 // Slotless returns the members that have no replication slot, and so take no writes.
 func (m *Machine) Slotless() mtm.NodeSet {
 	return m.membersWith(func(p mtm.Pace) bool { return p.NoSlot })

@@ -61,6 +61,7 @@ type daemon struct {
 	ahead     *large.Ahead
 	incidents *repair.Incidents
 	reporter  *reporting.Reporter
+	storage   *reporting.StorageErrors
 	settings  *settings.Cluster
 	pgConfig  *serverconf.Keeper
 	router    *routing.Router

@@ -70,7 +70,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
 		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID, CatalogLog: d.engine.CatalogLog(),
 		Writer: d.router.Writer, Defaults: d.sessionDefaults,
-		Router: d.router, AwaitWinner: s.admin.AwaitWinner,
+		Router: d.router, AwaitWinner: s.admin.AwaitWinner, StorageError: func(err error) { d.storage.Suspect(s.connect, err) },
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
 	d.locks.Observe(&cfg)
@@ -122,12 +122,4 @@ func (d *daemon) clientCertificates() []overview.Warning {
 	}
 	authority := overview.Certificate{What: "the last authority in client_tls_ca", End: access.ClientCAsEnd, Hint: hint}
 	return append(shown.Warnings(now), authority.Warnings(now)...)
-}
-
-// storageErrors is gateway.Stats.StorageErrors.
-func (d *daemon) storageErrors() int64 {
-	if d.gateway == nil {
-		return 0
-	}
-	return d.gateway.Stats().StorageErrors
 }

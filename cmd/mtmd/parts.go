@@ -118,10 +118,10 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Core: d.engine, Store: j, Databases: d.databases, Dial: d.members.Dial, Log: log,
 		Incident: func(what, repair string) { d.metrics.Incident.Inc(); d.incidents.RecordDrift(what, repair) },
 	})
-	storage := &reporting.StorageErrors{Count: d.storageErrors}
+	d.storage = reporting.NewStorageErrors()
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: storage.Recent,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.storage.Recent,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
@@ -134,7 +134,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
 		Drain:  d.drain.Stage,
@@ -250,7 +250,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
 		[]func(context.Context) error{
-			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run,
+			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.storage.Run, d.databases.RunSweeper, d.others.run,
 		},
 		d.home.parts(),
 	) {

@@ -64,7 +64,7 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 		s, err = a.attempt(ctx, w, s, job)
 	}
 	if ctx.Err() == nil {
-		a.conclude(ctx, w, job, err)
+		a.conclude(ctx, w, s, job, err)
 	}
 	return s
 }

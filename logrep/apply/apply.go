@@ -27,6 +27,7 @@ type Applier struct {
 	cancels chan cancelOrder      // … a session to cancel
 	dog     *executor.Watchdog
 	late    sync.WaitGroup // see reap
+	checked lastCheck
 
 	mu      sync.Mutex
 	open    bool                       // Run knows what was prepared before
@@ -45,6 +46,8 @@ type Applier struct {
 	watch   watchState
 	nextID  int
 	freeIDs []int // numbers of workers that ended: their replication origins are free
+
+	codeDelayed bool // see InUserCode
 
 	abandoned map[mtm.GID]*executor.FrozenError // a frozen backend may still prepare them
 	reserved  []*Reservation                    // queued and held
@@ -433,6 +436,7 @@ func (a *Applier) done(w *applyWorker, job *applyJob, err *mtm.Error) {
 	delete(a.running, w)
 	delete(a.jobs, job.GID)
 	a.unblock(job)
+	a.codeDelayed = a.codeDelayed || job.longInUserCode()
 	a.mu.Unlock()
 	switch {
 	case err != nil:

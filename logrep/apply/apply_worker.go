@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -64,16 +65,13 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil && s != nil {
-			err = s.Excuse(ctx, err)
-		}
-		a.conclude(ctx, w, job, err)
+		a.conclude(ctx, w, s, job, err)
 		job = a.next(ctx, w)
 	}
 	return ctx.Err()
 }
 
-func (a *Applier) report(job *applyJob, err error) *mtm.Error {
+func (a *Applier) report(ctx context.Context, job *applyJob, err error) *mtm.Error {
 	switch {
 	case err == nil:
 		return nil
@@ -95,7 +93,7 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	if early := executor.NamedEarly(a.cfg.Node, job.Payload, err); early != nil {
 		return early
 	}
-	return executor.ApplyError(a.cfg.Node, err)
+	return executor.Refusal(a.cfg.Node, &job.Job, err, func(s selfcheck.Suspicion) bool { return a.confirm(ctx, job.Payload.Database, s) })
 }
 
 const (

@@ -47,7 +47,7 @@ func (a *Applier) monitor(ctx context.Context) error {
 		case <-a.look:
 		case <-timer.C:
 		}
-		m.dropCancelled()
+		m.dropCancelled(ctx)
 		probes, cancels := m.due(time.Now())
 		if len(probes)+len(cancels) > 0 {
 			err := m.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return m.examine(ctx, s, probes, cancels) })
@@ -115,7 +115,7 @@ func (m *lockMonitor) pause() time.Duration {
 }
 
 // dropCancelled ends cancelled jobs that no worker has taken.
-func (m *lockMonitor) dropCancelled() {
+func (m *lockMonitor) dropCancelled(ctx context.Context) {
 	m.mu.Lock()
 	var dropped []*applyJob
 	kept := m.queue[:0:0]
@@ -130,7 +130,7 @@ func (m *lockMonitor) dropCancelled() {
 	m.queue = kept
 	m.mu.Unlock()
 	for _, job := range dropped {
-		m.sink.Applied(job.GID, m.report(job, executor.ErrCancelled))
+		m.sink.Applied(job.GID, m.report(ctx, job, executor.ErrCancelled))
 	}
 }
 

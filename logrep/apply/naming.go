@@ -15,7 +15,10 @@ const namingPoll = 20 * time.Millisecond
 // conclude tells the commit protocol whether a remote transaction (job) was prepared. If it has DDL, conclude first waits for local transactions
 // whose regclass or enum values name an object that it renames or drops, since other nodes must apply those rows first (see catalog.Naming). The
 // protocol is told of that wait as of any lock conflict between two committing transactions.
-func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, err error) {
+func (a *Applier) conclude(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob, err error) {
+	if err != nil && s != nil {
+		err = s.Excuse(ctx, err)
+	}
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
 		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
@@ -27,5 +30,9 @@ func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, e
 			return await.Sleep(ctx, namingPoll)
 		})
 	}
-	a.done(w, job, a.report(job, err))
+	refusal := a.report(ctx, job, err)
+	if refusal != nil && s != nil {
+		a.nameUserCode(s, refusal, err)
+	}
+	a.done(w, job, refusal)
 }

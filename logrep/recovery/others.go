@@ -124,7 +124,7 @@ func (r *Recoverer) use(s *executor.RecoverSession, jobs []executor.RecoverJob, 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	together := s.NewGather(jobs)
-	r.busy.pid, a.session, a.gathered = s.Conn.PID(), s, together != nil
+	r.busy.pid, r.busy.session, a.session, a.gathered = s.Conn.PID(), s, s, together != nil
 	return together
 }
 

@@ -310,8 +310,11 @@ func (r *Recoverer) again(ctx context.Context, home, s *executor.RecoverSession,
 	if len(group) == 1 && failures > 3 {
 		level = slog.LevelError
 	}
-	taskRecover.FailedAs(r.cfg.Log, level, logkey.Error, err, logkey.GID, group[0].GID.String(),
-		"transactions", len(group), "detail", executor.ApplyError(r.cfg.Node, err).Detail)
+	task, detail := taskRecover, executor.ApplyError(r.cfg.Node, err).Detail
+	if named := s.InUserCode(err); named != nil {
+		task, err = taskUserCode, named
+	}
+	task.FailedAs(r.cfg.Log, level, logkey.Error, err, logkey.GID, group[0].GID.String(), "transactions", len(group), "detail", detail)
 	if len(group) > 1 {
 		return nil
 	}
@@ -362,6 +365,7 @@ func (r *Recoverer) reached(at uint64) {
 		taskConnect.Succeeded(r.cfg.Log)
 		taskRecover.Succeeded(r.cfg.Log)
 		taskAdvance.Succeeded(r.cfg.Log)
+		taskUserCode.Succeeded(r.cfg.Log)
 	}
 	if len(r.queue) == 0 {
 		r.queue = nil

@@ -36,6 +36,8 @@ type busyGroup struct {
 	since time.Time // zero: idle
 	bytes int64     // of its payloads
 	waits bool      // PostgreSQL has said that it waits for a lock
+
+	session *executor.RecoverSession // that applies the group; nil: none yet
 }
 
 func (r *Recoverer) setBusy(b busyGroup) {
@@ -44,6 +46,18 @@ func (r *Recoverer) setBusy(b busyGroup) {
 	b.pid = r.busy.pid
 	r.busy = b
 	await.Signal(r.begun)
+}
+
+// reportHeldUp names the process that takes long, and the user's code that it may run.
+func (r *Recoverer) reportHeldUp(b busyGroup) {
+	err := fmt.Errorf("process %d still applies %v", b.pid, b.gid)
+	if b.session != nil && !b.waits {
+		if named := b.session.InUserCode(err); named != nil {
+			taskUserCode.Failed(r.cfg.Log, named)
+			return
+		}
+	}
+	taskAdvance.Failed(r.cfg.Log, err)
 }
 
 // waits: PostgreSQL says that recovery's connection waits for a lock.
@@ -86,7 +100,7 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 			last, looks = b, 1
 		}
 		if time.Since(b.since) > heldUpAfter+time.Duration(b.bytes)*heldUpPerByte {
-			taskAdvance.Failed(r.cfg.Log, fmt.Errorf("process %d still applies %v", b.pid, b.gid))
+			r.reportHeldUp(b)
 		}
 		opening, cancel := context.WithTimeout(ctx, executor.OpenTimeout)
 		err := watcher.Open(opening)

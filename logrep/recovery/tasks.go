@@ -15,4 +15,9 @@ var (
 		Failure: "could not recover a transaction that other nodes committed", Slow: true,
 		Hint: "The node serves no client until it succeeds. Remove the cause on a direct connection to its PostgreSQL, or give it a fresh copy with mtmctl reinit.",
 	}
+	taskUserCode = retry.Task{
+		Failure: "recovery stops at a user's function", Slow: true,
+		Hint: "The function fails or hangs on this node only. On a direct connection to its PostgreSQL, supply what the function needs, such as the rows " +
+			"of an unlogged table. Or correct the function through another node, and then give this one a fresh copy with mtmctl reinit.",
+	}
 )

@@ -4820,6 +4820,7 @@ type Pace struct {
 	Outvoted      uint64                 `protobuf:"varint,14,opt,name=outvoted,proto3" json:"outvoted,omitempty"`
 	Overdue       uint64                 `protobuf:"varint,15,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	NoSlot        bool                   `protobuf:"varint,16,opt,name=no_slot,json=noSlot,proto3" json:"no_slot,omitempty"`
+	UserCode      bool                   `protobuf:"varint,17,opt,name=user_code,json=userCode,proto3" json:"user_code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4962,6 +4963,13 @@ func (x *Pace) GetOverdue() uint64 {
 func (x *Pace) GetNoSlot() bool {
 	if x != nil {
 		return x.NoSlot
+	}
+	return false
+}
+
+func (x *Pace) GetUserCode() bool {
+	if x != nil {
+		return x.UserCode
 	}
 	return false
 }
@@ -5333,7 +5341,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gen\x18\x02 \x01(\x04R\x03gen\"E\n" +
 	"\aRecHave\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\"\n" +
-	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\x8e\x03\n" +
+	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xab\x03\n" +
 	"\x04Pace\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
@@ -5351,7 +5359,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\x04busy\x18\r \x01(\bR\x04busy\x12\x1a\n" +
 	"\boutvoted\x18\x0e \x01(\x04R\boutvoted\x12\x18\n" +
 	"\aoverdue\x18\x0f \x01(\x04R\aoverdue\x12\x17\n" +
-	"\ano_slot\x18\x10 \x01(\bR\x06noSlot2d\n" +
+	"\ano_slot\x18\x10 \x01(\bR\x06noSlot\x12\x1b\n" +
+	"\tuser_code\x18\x11 \x01(\bR\buserCode2d\n" +
 	"\x04Peer\x12.\n" +
 	"\x04Link\x12\x11.mtm.v1.LinkFrame\x1a\x0f.mtm.v1.LinkAck(\x010\x01\x12,\n" +
 	"\x04Bulk\x12\x11.mtm.v1.BulkChunk\x1a\x0f.mtm.v1.BulkAck(\x012t\n" +

@@ -45,6 +45,8 @@ type Config struct {
 	Analyze func(context.Context, Analyze) []*mtm.Error
 	// ReindexFailed is told when REINDEX CONCURRENTLY failed here, or was cancelled; it must not block. nil: nobody is.
 	ReindexFailed func()
+	// StorageError is told when a statement fails in PostgreSQL's storage layer; it must not block. nil: nobody is.
+	StorageError func(error)
 	// Ending is called before a session's PostgreSQL process is ended because the node stops, and may wait a little, so that not all end
 	// at once; nil: nothing is.
 	Ending func()

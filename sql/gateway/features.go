@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
@@ -205,6 +207,12 @@ func (f *features) Token() string           { return f.d.srv.conf.Token() }
 func (f *features) Pace() session.Pace      { return f.d.srv.pace() }
 func (f *features) MayCancelSlow() bool     { return f.d.srv.slowCancels.TryAcquire(1) }
 func (f *features) Count(c session.Counter) { f.d.srv.count.of[c].Add(1) }
+
+func (f *features) StorageError(fields []byte) {
+	if tell := f.d.db.conf.StorageError; tell != nil {
+		tell(&pgconn.PgError{Code: wire.Field(fields, 'C'), Message: wire.Field(fields, 'M'), File: wire.Field(fields, 'F')})
+	}
+}
 
 func (f *features) Node() plan.Node {
 	srv := f.d.srv

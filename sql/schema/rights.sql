@@ -115,16 +115,23 @@ BEGIN
             AND (NOT c.relrowsecurity OR r.rolbypassrls OR c.relowner = r.oid AND NOT c.relforcerowsecurity));
 END $$;
 
--- All that a worker needs to know of that: catalog.Rights.
+-- All that a worker needs to know of that: catalog.Rights. A user's code is each function that is not compiled, whoever owns it, and each
+-- check that is not known to depend on its value alone.
 CREATE OR REPLACE FUNCTION mtm.rights_on(rel regclass, path text DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     role CONSTANT oid := mtm.controlling_role(rel, path);
+    plain boolean;
+    code text[];
 BEGIN
-    RETURN CASE role WHEN 0 THEN '{}'
+    SELECT count(f.oid) = 0 AND NOT bool_or(u.class = 'pg_type'::regclass AND EXISTS (SELECT FROM pg_type WHERE oid = u.id AND typtype = 'd' OFFSET 0)),
+        array_agg(pg_describe_object(u.class, u.id, 0) ORDER BY u.class, u.id) FILTER (WHERE f.pronamespace <> 'mtm'::regnamespace OR CASE u.class
+            WHEN 'pg_constraint'::regclass THEN (SELECT NOT mtm.is_pure(replace(conbin::text, 'COERCETODOMAINVALUE', 'VAR'), false)
+                FROM pg_constraint WHERE oid = u.id AND contype = 'c') END)
+    INTO plain, code FROM mtm.parts_of(rel) u LEFT JOIN LATERAL (SELECT p.oid, pronamespace FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+        WHERE u.class = 'pg_proc'::regclass AND p.oid = u.id AND lanname NOT IN ('c', 'internal') OFFSET 0) f ON true;
+    RETURN CASE role WHEN 0 THEN json_build_object('code', code)
         ELSE json_build_object('role', role::int8, 'name', pg_get_userbyid(role), 'granted', mtm.granted(role, rel), 'kept', mtm.has_runner(role),
-            'plain', NOT EXISTS (SELECT FROM mtm.parts_of(rel) u WHERE CASE u.class
-                WHEN 'pg_proc'::regclass THEN (SELECT lanname NOT IN ('c', 'internal') FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = u.id)
-                WHEN 'pg_type'::regclass THEN (SELECT typtype = 'd' FROM pg_type WHERE oid = u.id) END)) END;
+            'plain', plain, 'code', code) END;
 END $$;
 
 -- The search_path of the server's configuration, which mtm's sessions override. It reads the files.

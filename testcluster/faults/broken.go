@@ -14,6 +14,7 @@ import (
 )
 
 // BreakableSQL makes function breakable(int). A table with an index on it cannot be written on a node that Break has broken.
+// The function is a user's code, so its failure excludes no node.
 const BreakableSQL = `CREATE FUNCTION breakable(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
 	DECLARE code text := pg_catalog.pg_read_file('broken', 0, 5, true);
 	BEGIN IF code <> '' THEN RAISE 'this node is broken' USING ERRCODE = code; END IF; RETURN n; END $$`

@@ -18,7 +18,7 @@ type Options struct {
 	Points    []string                         // names of mtmd's fail points; none: no kill at a step
 	Only      []string                         // names of faults; none: all that the cluster can have
 	Role      string                           // an ordinary role that may log in; none: no leaking pool
-	Breakable bool                             // clients write a table with an index on the function of BreakableSQL
+	Breakable bool                             // clients write a table whose index fails on a node that Break has broken
 	Log       func(format string, args ...any) // told what is done; may be nil
 	Relief    func()                           // called by Mend when nodes cannot catch up with the load for reliefAfter; may be nil
 }

@@ -26,16 +26,30 @@ func loseFile(t *testing.T, n *testcluster.Node, table string) (restore func()) 
 	return func() { require.NoError(t, os.Rename(path+".away", path)) }
 }
 
-// hookIndex creates a table whose index runs the PL/pgSQL statement on node n, again and again, until the result is called.
-func hookIndex(t *testing.T, db *pgx.Conn, n *testcluster.Node, table, statement string) (unhook func()) {
+// setFlag makes a file in the data directory of one node. The result removes it.
+func setFlag(t *testing.T, n *testcluster.Node, name string) (remove func()) {
 	t.Helper()
-	execAll(t, db, "CREATE TABLE "+table+" (id int)", fmt.Sprintf(`CREATE FUNCTION hook_%[1]s(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
-		BEGIN WHILE (pg_stat_file('%[1]s', true)).size IS NOT NULL LOOP %[2]s; END LOOP; RETURN $1; END $$`, table, statement),
-		fmt.Sprintf("CREATE INDEX ON %[1]s (hook_%[1]s(id))", table))
-	flag := one[string](t, n.ConnectPg(), "SHOW data_directory") + "/" + table
+	flag := one[string](t, n.ConnectPg(), "SHOW data_directory") + "/" + name
 	require.NoError(t, os.WriteFile(flag, nil, 0o600))
 	return func() { require.NoError(t, os.Remove(flag)) }
 }
+
+// hookIndex creates a table whose index evaluates a call of a compiled function on node n, until the result is called.
+func hookIndex(t *testing.T, db *pgx.Conn, n *testcluster.Node, table, call string) (unhook func()) {
+	t.Helper()
+	execAll(t, db, "CREATE TABLE "+table+" (id int)",
+		fmt.Sprintf("CREATE INDEX ON %s ((CASE WHEN (file_of('%[1]s', id IS NOT NULL)).size = 0 THEN %s END))", table, call))
+	remove, pg := setFlag(t, n, table), n.ConnectPg()
+	return func() {
+		remove()
+		execSQL(t, pg, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+	}
+}
+
+// hooksSQL makes compiled functions for hookIndex. Their last argument is unused, and keeps the planner from calling them.
+const hooksSQL = `CREATE FUNCTION nap(float8, int) RETURNS int IMMUTABLE LANGUAGE internal AS 'pg_sleep';
+	CREATE FUNCTION cancel(int) RETURNS bool IMMUTABLE LANGUAGE internal AS 'pg_cancel_backend';
+	CREATE FUNCTION own_pid(int) RETURNS int IMMUTABLE LANGUAGE internal AS 'pg_backend_pid'`
 
 func writableDirectly(t *testing.T, n *testcluster.Node) *pgx.Conn {
 	t.Helper()
@@ -48,6 +62,7 @@ func TestNodesBreakInUnlistedWays(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=100ms"}})
+	execAll(t, c.Node(1).Connect(), fileOfSQL, hooksSQL)
 	for _, way := range []struct {
 		name string
 		run  func(*testing.T, *testcluster.Cluster, *pgx.Conn)
@@ -55,6 +70,7 @@ func TestNodesBreakInUnlistedWays(t *testing.T) {
 		{"an OID that differs is no fault", regclassExcludesNobody},
 		{"statements are cancelled", cancelledApplyIsOutvoted},
 		{"a file is lost during an index build", lostFileDuringIndexBuild},
+		{"a file of a table with a user's function is lost", lostFileIsConfirmed},
 		{"COMMIT PREPARED fails", commitPreparedOutvotes},
 		{"statements hang", hangingNodeSaysSo},
 		{"a direct session locks a table", directLockIsNamed},
@@ -97,7 +113,7 @@ func regclassExcludesNobody(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) 
 }
 
 func cancelledApplyIsOutvoted(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
-	defer hookIndex(t, db, c.Node(3), "cancelled", "PERFORM pg_cancel_backend(pg_backend_pid()), pg_sleep(1)")()
+	defer hookIndex(t, db, c.Node(3), "cancelled", "nap(1, cancel(own_pid(id))::int)")()
 	execAll(t, db, "BEGIN", "INSERT INTO cancelled VALUES (1)", "COMMIT")
 	require.False(t, isMember(t, db, 3))
 }
@@ -117,6 +133,14 @@ func lostFileDuringIndexBuild(t *testing.T, c *testcluster.Cluster, db *pgx.Conn
 	<-build // it may fail, since a member was lost
 }
 
+func lostFileIsConfirmed(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
+	execAll(t, db, "CREATE FUNCTION same(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END'",
+		"CREATE TABLE coded (id int)", "CREATE INDEX coded_index ON coded (same(id))")
+	defer loseFile(t, c.Node(3), "coded_index")()
+	execAll(t, db, "BEGIN", "INSERT INTO coded VALUES (1)", "COMMIT")
+	require.False(t, isMember(t, db, 3))
+}
+
 func commitPreparedOutvotes(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
 	execAll(t, db, "CREATE TABLE two_phase (id int)", "BEGIN", "INSERT INTO two_phase VALUES (1)", "PREPARE TRANSACTION 'kept'")
 	restore := loseFile(t, c.Node(3), "mtm.prepared")
@@ -131,7 +155,7 @@ func commitPreparedOutvotes(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) 
 }
 
 func hangingNodeSaysSo(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
-	defer hookIndex(t, db, c.Node(3), "hanging", "PERFORM pg_sleep(0.1)")()
+	defer hookIndex(t, db, c.Node(3), "hanging", "nap(3600, id)")()
 	execSQL(t, db, "INSERT INTO hanging VALUES (1)")
 	require.False(t, isMember(t, db, 3))
 	awaitCheck(t, c, `node 3: recovery is held up by one transaction, for .*: process \d+ still applies mtm-1-`)

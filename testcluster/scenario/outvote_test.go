@@ -21,12 +21,23 @@ import (
 // awaitCheck returns when the output of mtmctl check matches.
 func awaitCheck(t *testing.T, c *testcluster.Cluster, pattern string) {
 	t.Helper()
-	await(t, c, pattern, func() error {
-		if out, _ := mtmctl(t, "check", "--dev", c.Dev().Dir()); !regexp.MustCompile(pattern).MatchString(out) {
-			return fmt.Errorf("got %s", out)
-		}
-		return nil
-	})
+	await(t, c, pattern, func() error { return checkMatches(t, c, pattern) })
+}
+
+func checkMatches(t *testing.T, c *testcluster.Cluster, pattern string) error {
+	if out, _ := mtmctl(t, "check", "--dev", c.Dev().Dir()); !regexp.MustCompile(pattern).MatchString(out) {
+		return fmt.Errorf("got %s", out)
+	}
+	return nil
+}
+
+// fileOfSQL makes file_of, which is pg_stat_file for an index. It is compiled, so its failures are the node's, like those of an extension.
+const fileOfSQL = `CREATE FUNCTION file_of(text, bool, OUT size int8, OUT access timestamptz, OUT modification timestamptz, OUT change timestamptz,
+	OUT creation timestamptz, OUT isdir bool) IMMUTABLE STRICT LANGUAGE internal AS 'pg_stat_file'`
+
+// breakableIndex needs file_of. The index divides by zero on a node that faults.Break has broken.
+func breakableIndex(table, column string) string {
+	return fmt.Sprintf("CREATE INDEX ON %s ((1 / num_nulls((file_of('broken', %s IS NOT NULL)).size)))", table, column)
 }
 
 func isMember(t *testing.T, db *pgx.Conn, id int32) bool {
@@ -37,7 +48,7 @@ func TestABrokenNodeIsOutvotedAndReturns(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=250ms"}})
 	db := c.Node(1).Connect()
-	execAll(t, db, faults.BreakableSQL, "CREATE TABLE t (id int PRIMARY KEY)", "CREATE INDEX ON t (breakable(id))", "CREATE TABLE other AS SELECT 1 AS id")
+	execAll(t, db, fileOfSQL, "CREATE TABLE t (id int PRIMARY KEY)", breakableIndex("t", "id"), "CREATE TABLE other AS SELECT 1 AS id")
 	broken := func(id int, code string) { require.NoError(t, faults.Break(t.Context(), c.Dev(), id, code)) }
 	refused := func(sql, code, node string) {
 		t.Helper()
@@ -46,21 +57,21 @@ func TestABrokenNodeIsOutvotedAndReturns(t *testing.T) {
 		require.Regexp(t, node, detailOf(err))
 	}
 
-	broken(3, "ZZ123")
-	refused("CREATE INDEX ON other (breakable(id))", "ZZ123", "node 3")
-	broken(2, "ZZ123")
-	refused("INSERT INTO t VALUES (1)", "ZZ123", "node [23]")
+	broken(3, "22012")
+	refused(breakableIndex("other", "id"), "22012", "node 3")
+	broken(2, "22012")
+	refused("INSERT INTO t VALUES (1)", "22012", "node [23]")
 	require.True(t, isMember(t, db, 2) && isMember(t, db, 3), "no majority has prepared anything")
 
 	broken(2, "")
 	execAll(t, db, "BEGIN", "INSERT INTO t VALUES (1)", "COMMIT")
 	require.False(t, isMember(t, db, 3))
-	awaitCheck(t, c, `node 3: could not recover a transaction .*user-defined SQLSTATE, table "public"."t"`)
+	awaitCheck(t, c, `node 3: could not recover a transaction .*22012\), table "public"."t"`)
 	require.Regexp(t, `mtm_refused_commits_total{node="3"} [1-9]`, metricsOf(t, c.Node(1)))
 
-	broken(2, "58P01")
-	refused("INSERT INTO t VALUES (2)", "58P01", "node 2")
-	awaitCheck(t, c, `node 2 could not apply its commits.*58P01`)
+	broken(2, "22012")
+	refused("INSERT INTO t VALUES (2)", "22012", "node 2")
+	awaitCheck(t, c, `node 2 could not apply its commits.*22012`)
 	require.True(t, isMember(t, db, 2), "the majority needs it")
 
 	broken(2, "")
@@ -74,7 +85,7 @@ func TestATransactionThatCannotWaitOutvotesAtOnce(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=1s"}})
 	db := c.Node(1).Connect()
-	execAll(t, db, faults.BreakableSQL, "CREATE TABLE t (id int PRIMARY KEY)", "CREATE INDEX ON t (breakable(id))")
+	execAll(t, db, fileOfSQL, "CREATE TABLE t (id int PRIMARY KEY)", breakableIndex("t", "id"))
 	for i, block := range [][]string{{"BEGIN ISOLATION LEVEL SERIALIZABLE", "COMMIT"}, {"BEGIN", "PREPARE TRANSACTION 'x'"}} {
 		require.NoError(t, faults.Break(t.Context(), c.Dev(), 3, "22012"))
 		execAll(t, db, block[0], fmt.Sprintf("INSERT INTO t VALUES (%d)", i))

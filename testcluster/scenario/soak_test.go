@@ -339,8 +339,8 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 		operate(t, w.c, "scrub", "pace", "--percent", "100", "--every", "0s")
 	}
 	execSQL(t, w.c.Node(1).Connect(), "CREATE ROLE pool LOGIN")
-	execAll(t, w.c.In(w.beside).Node(1).Connect(), faults.BreakableSQL, "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)",
-		"CREATE INDEX ON bystanders (breakable(node))")
+	execAll(t, w.c.In(w.beside).Node(1).Connect(), fileOfSQL, "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)",
+		breakableIndex("bystanders", "node"))
 	options := faults.Options{Seed: seed, Points: failPoints(t), Role: "pool", Breakable: true, Log: t.Logf}
 	if text := os.Getenv("MTM_SOAK_ONLY"); text != "" {
 		options.Only = strings.Split(text, ",")

@@ -108,8 +108,8 @@ func (n *node) apply(a coordinator.Apply) {
 		x.finished = func() { n.pg.prepareUser(x, u, absolute(images)[0], ended) }
 	}
 	lag := n.lag(sickApplies)
-	if n.sickness == sickHangs && slices.Contains(keysOf(images), 0) {
-		lag = n.lag(sickHangs)
+	if (n.sickness == sickHangs || n.sickness == sickComputes) && slices.Contains(keysOf(images), 0) {
+		lag = n.lag(n.sickness)
 	}
 	w.after(w.between(50, 1*ms)+lag, func() { x.next(0) })
 	w.after(20, func() {

@@ -24,6 +24,7 @@ const (
 	sickBroken   sickness = "broken"   // it cannot change some rows, for a cause that no list names
 	sickBehind   sickness = "behind"   // its workers are slow, and so is its recovery
 	sickHangs    sickness = "hangs"    // it never ends the apply of one client's rows; only in a trial
+	sickComputes sickness = "computes" // likewise, because a user's function does not return there
 	sickFailing  sickness = "failing"  // its probes fail at once; only in a trial
 	sickFrozen   sickness = "frozen"   // a worker does not run; only in a trial
 )
@@ -86,7 +87,7 @@ func (n *node) lag(s sickness) uint64 {
 	case n.sickness == sickBehind && s == sickApplies:
 		return n.stall
 	case n.sickness != s:
-	case s == sickCommits, s == sickHangs:
+	case s == sickCommits, s == sickHangs, s == sickComputes:
 		return w.faultsUntil - w.now
 	case s == sickLossy:
 		if w.chance(float64(n.stall) / (10 * second)) { // 2 to 20 %
@@ -114,6 +115,6 @@ func (n *node) probe() {
 	n.push(coordinator.Probing{})
 	every := n.w.steady.trial.loadedEvery
 	found := coordinator.Probed{Loaded: every > 0 && n.w.now%every < 400*ms, Frozen: n.sickness == sickFrozen && !n.w.calm,
-		Failed: n.sickness == sickFailing && !n.w.calm}
+		Failed: n.sickness == sickFailing && !n.w.calm, UserCode: n.sickness == sickComputes && !n.w.calm}
 	n.post(n.w.between(50, 3*ms)+n.lag(sickPostgres), n.life, found)
 }

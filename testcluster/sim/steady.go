@@ -48,6 +48,8 @@ const (
 
 // steady is a run's part in S11.
 type steady struct {
+	stuckInCode int // transactions that have failed for sickComputes
+
 	on      bool        // the nodes carry commits over, measure their pace, and keep unsteady ones out
 	far     mtm.NodeSet // each of their messages takes oneWay longer
 	oneWay  uint64
@@ -216,6 +218,8 @@ func (c *checker) excluded(g mtm.Generation) {
 func (w *world) undisturbed(gid mtm.GID, err *mtm.Error) {
 	if err.Code == codePoison {
 		w.refusalNamed(gid)
+	} else if w.steady.trial.sickness == sickComputes && err.Code == mtm.CodeSerialization {
+		w.steady.stuckInCode++ // the transaction is at fault, and no node
 	} else if w.mode == modeSteady && err.Code != "23503" && !w.steady.sick.Has(gid.Origin) {
 		w.fail("S11 %s of a healthy node fails: %v", gid, err)
 	}
@@ -232,7 +236,7 @@ func (w *world) endSickness() {
 		last, _ := slices.BinarySearch(s.commits, to)
 		return float64(last-first) * second / float64(to-from)
 	}
-	if w.now >= s.sickAt+steadyWithin {
+	if w.now >= s.sickAt+steadyWithin && s.stuckInCode == 0 {
 		if before, now := rate(s.warm, s.sickAt), rate(w.now-rateWindow, w.now); now < before/2 || before == 0 {
 			w.fail("S11 the healthy nodes commit %.1f a second, and did %.1f", now, before)
 		}

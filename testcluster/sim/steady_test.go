@@ -91,3 +91,18 @@ func TestAMemberThatNeverVotesLeaves(t *testing.T) {
 	w.play()
 	require.NoError(t, w.failure)
 }
+
+func TestAMemberThatHangsInAUsersCodeStays(t *testing.T) {
+	for _, spill := range []float64{0, 1} { // the latency of large commits is not sampled
+		stuck := 0
+		for seed := uint64(1); seed <= 3; seed++ {
+			w := newWorld(seed, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickComputes}})
+			w.spill = spill
+			w.at(w.faultsUntil-ms, func() { require.Equal(t, w.all, w.node(2).brain.Status().Generation.Members, "seed %d", seed) })
+			w.play()
+			require.NoError(t, w.failure, "seed %d", seed)
+			stuck += w.steady.stuckInCode
+		}
+		require.Positive(t, stuck)
+	}
+}

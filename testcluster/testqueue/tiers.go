@@ -34,6 +34,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"cmd/ coordinator/journal/ dmq/ internal/ logrep/ sql/ docs/commands.md", "long-units/others"},
 	{"coordinator/ generations/ testcluster/sim/", "simulator planted-bugs"},
 	{"coordinator/ dmq/ internal/node/engine/ logrep/recovery/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
+	{"coordinator/outvote.go internal/base/selfcheck/ logrep/apply/ logrep/internal/executor/", "Outvote UnlistedWays BrokenLeader UsersCode"},
 	{"generations/ referee/", "TwoOfThreeDown TestLimping LostWinner"},
 	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},

@@ -79,6 +79,7 @@ var (
 	Warm       = outside("mtm_databases") // likewise
 	Scrub      = outside("mtm_scrub")     // two, during a turn of the scrub
 	Collations = outside("mtm_advisor")   // two, for a moment after a start
+	SelfCheck  = outside("mtm_selfcheck") // two, for a moment after an error
 	Settle     = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 
 	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,

@@ -1,35 +1,88 @@
 package reporting
 
 import (
-	"sync"
+	"context"
+	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
+	"mtm/internal/base/selfcheck"
+	"mtm/internal/node/localpg"
 	"mtm/internal/operator/overview"
 )
 
-// storageShown is for how long after the last one storage errors are a warning.
-const storageShown = 20 * time.Second
+const (
+	storageShown = 20 * time.Second       // for how long a confirmed storage error is a warning
+	storagePause = 100 * time.Millisecond // between two checks
+	storageQueue = 16                     // suspicions that wait for a check; more are dropped
+)
 
-// StorageErrors makes a warning of the errors that the node's own clients get from its files. No other node hears of those.
+// StorageErrors checks the files on which the node's own clients fail, and warns of those that are damaged. No other node hears of these errors.
 type StorageErrors struct {
-	Count func() int64
-
-	mu    sync.Mutex
-	count int64
-	until time.Time
+	suspects  chan suspect
+	confirmed atomic.Pointer[time.Time]
 }
 
-// Recent reports whether the count has lately grown.
-func (s *StorageErrors) Recent() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if count := s.Count(); count != s.count {
-		s.count, s.until = count, time.Now().Add(storageShown)
+type suspect struct {
+	selfcheck.Suspicion
+	connect localpg.ConnectFunc
+}
+
+// NewStorageErrors makes one, which checks nothing before Run.
+func NewStorageErrors() *StorageErrors {
+	return &StorageErrors{suspects: make(chan suspect, storageQueue)}
+}
+
+// Suspect takes the error of a client of the database that connect opens. It does not block.
+func (s *StorageErrors) Suspect(connect localpg.ConnectFunc, err error) {
+	if suspicion := selfcheck.Suspect(err); suspicion.IsFile() {
+		select {
+		case s.suspects <- suspect{suspicion, connect}:
+		default:
+		}
 	}
-	return time.Now().Before(s.until)
 }
 
-// Problems has the warning, if the count has lately grown.
+// Run makes the checks, and returns ctx's error.
+func (s *StorageErrors) Run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case one := <-s.suspects:
+			if one.isDamaged(ctx) {
+				s.confirmed.Store(new(time.Now()))
+			}
+		}
+		if err := retry.Pause(ctx, storagePause); err != nil {
+			return err
+		}
+	}
+}
+
+// isDamaged takes a failure to connect for no damage: a client may have dropped the database.
+func (s suspect) isDamaged(ctx context.Context) bool {
+	connected := false
+	fault := s.Check(ctx, func(ctx context.Context) (*pgconn.PgConn, error) {
+		conn, err := s.connect(ctx, pgpool.SelfCheck)
+		if connected = err == nil; !connected {
+			return nil, err
+		}
+		return conn.PgConn(), nil
+	})
+	return fault != nil && connected
+}
+
+// Recent reports whether a check has lately found damage.
+func (s *StorageErrors) Recent() bool {
+	at := s.confirmed.Load()
+	return at != nil && time.Since(*at) < storageShown
+}
+
+// Problems has the warning, while Recent.
 func (s *StorageErrors) Problems() []overview.Warning {
 	if !s.Recent() {
 		return nil

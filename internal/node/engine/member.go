@@ -88,7 +88,8 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.others, open: e.gate.end}
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
-	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, frozen: m.applier.Frozen, busy: e.busy, failures: e.cfg.Metrics.FailedProbes, log: log, asked: make(chan struct{}, 1)}
+	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, frozen: m.applier.Frozen, busy: e.busy, userCode: m.applier.InUserCode,
+		failures: e.cfg.Metrics.FailedProbes, log: log, asked: make(chan struct{}, 1)}
 	acts := &actor{
 		others: m.others, recovers: links.Recovers, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),

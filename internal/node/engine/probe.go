@@ -46,6 +46,7 @@ type prober struct {
 	post     func(coordinator.Event)
 	frozen   func() bool
 	busy     func() bool
+	userCode func() bool
 	failures prometheus.Counter
 	log      *slog.Logger
 	asked    chan struct{} // asked signals a requested probe. Capacity 1 is enough, since only one is in progress at a time.
@@ -76,7 +77,7 @@ func (p *prober) run(ctx context.Context) error {
 		} else {
 			taskProbe.Succeeded(p.log)
 		}
-		found.Failed, found.Frozen, found.Busy = err != nil, p.frozen(), p.busy()
+		found.Failed, found.Frozen, found.Busy, found.UserCode = err != nil, p.frozen(), p.busy(), p.userCode()
 		p.post(found)
 	}
 }

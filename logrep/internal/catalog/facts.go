@@ -7,6 +7,9 @@ type TableFacts struct {
 	Rights      Rights        `json:"rights"`
 	Calls       bool          `json:"calls"` // Calls is set if an index or generated column calls a user's function, which may read other rows.
 
+	// Code is what applying rows may run of a user's code, in this table or the parents of its foreign keys; nil: none.
+	Code *UserCode `json:"-"`
+
 	// Fires is set if the table has ENABLE ALWAYS or REPLICA triggers, so that its changes are not reordered.
 	Fires bool                  `json:"fires"`
 	Types map[string]ColumnType `json:"types"` // Types has the type of each column, by column name.
@@ -38,6 +41,12 @@ type TableFacts struct {
 	Aliases map[string][]TypePath `json:"aliases"`
 }
 
+// UserCode is code whose result or duration says nothing about the node that runs it.
+type UserCode struct {
+	Table string   // Table is the quoted name of the table whose rows run it. It is empty if that is unknown.
+	Names []string // Names is as Rights.Code, and may be incomplete.
+}
+
 // TypePath locates nested parts of an array or composite value. Each step is a field's number, from 1, or 0 for all elements of an array.
 type TypePath []int
 
@@ -53,6 +62,8 @@ type Rights struct {
 	// Plain is set if the table uses no domain, and only functions written in C, so that planning a statement on it runs no user's code. Only then
 	// are prepared statements reused: such code could run DEALLOCATE on the statement being planned, which crashes PostgreSQL.
 	Plain bool `json:"plain"`
+	// Code names the table's functions and checks that may act differently on a healthy node, such as "function public.f(integer)".
+	Code []string `json:"code"`
 }
 
 // ColumnType is the type of a column on this node.

@@ -88,6 +88,7 @@ func (in *aheadFrames) catchUp() error {
 func (in *aheadFrames) takeOver() error {
 	job, rest, err := in.source.Rest()
 	if err == nil {
+		job.code.Store(in.txn.job.code.Load())
 		in.txn.job, in.rest = job, rest
 	}
 	return err

@@ -187,6 +187,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 			}
 		}
 	}
+	t.mayRun(rel.facts.Code)
 	if rel.derived.writer != t.writer {
 		if err := t.learnActor(rel); err != nil {
 			return err
@@ -270,6 +271,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 			initForeignKey(fk, "")
 		}
 	}
+	f.Code = userCode(name, f)
 	t.state.Put(name, f)
 	return f, nil
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -38,6 +39,8 @@ type Session struct {
 	unread int          // about what was written since answers were last read
 	status byte         // of the transaction, after simpleAnswer: I, T or E
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
+
+	code atomic.Pointer[catalog.UserCode] // of the running transaction: see mayRun
 
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
 	runners    runnerState

@@ -70,6 +70,7 @@ func (s *Session) Apply(job *Job) error {
 			return err
 		}
 	}
+	s.code.Store(nil)
 	t := s.newTxn(job, newGather(gatherSets))
 	t.fk = &fkChecks{seen: map[string]bool{}}
 	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)
@@ -306,6 +307,7 @@ func (rel *applyRel) check(row pgoutput.Tuple) (pgoutput.Tuple, error) {
 // truncate empties tables. PostgreSQL lists every one, partitions and children too, but for partitioned tables themselves and what is not
 // logged. If such a one refers to a table in the list it was emptied as well, or the statement would have failed: CASCADE does it here.
 func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
+	t.mayRun(anyCode) // the indexes of the tables that it cascades to are rebuilt too
 	names := make([]string, 0, len(m.Relations))
 	for _, id := range m.Relations {
 		rel, err := t.rel(id)

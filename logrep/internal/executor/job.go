@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
+	"mtm/logrep/internal/catalog"
 )
 
 // Job is one remote transaction whose payload is to be applied and prepared on this node.
@@ -24,6 +25,9 @@ type Job struct {
 	// Unread is set if, at PREPARE, clients could read the database only through mtm's proxy. The proxy can delay reads until the commit, so the
 	// committing client may not have to wait for this node's COMMIT PREPARED. Only the worker's goroutine uses the field.
 	Unread bool
+
+	code atomic.Pointer[catalog.UserCode] // see mayRun
+	ddl  atomic.Bool                      // see Defines
 }
 
 func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }

@@ -54,6 +54,7 @@ func (s *RecoverSession) run(ctx context.Context, group []RecoverJob, together *
 		}
 	}
 	s.stale, s.Rows = false, 0
+	s.code.Store(nil)
 	s.sendOnce("BEGIN", sentStmt{})
 	s.sendOnce(sayRecovered, sentStmt{})
 	for _, job := range group {

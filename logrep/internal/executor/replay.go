@@ -47,8 +47,10 @@ func (t *applyTxn) ddlFrame(m *pgoutput.Logical) error {
 			t.replay.bounds = append(t.replay.bounds, m.Content)
 		}
 	case payload.PrefixRows:
+		t.mayRun(anyCode)
 		return t.fill(m.Content)
 	case payload.PrefixMissing:
+		t.mayRun(anyCode)
 		return t.fillMissing(m.Content)
 	}
 	return nil
@@ -76,6 +78,7 @@ func (t *applyTxn) beginDDL(content []byte) error {
 		// Skip DDL that changed no permanent object. Rows that its functions wrote to replicated tables follow as ordinary changes.
 		return nil
 	}
+	t.job.ddl.Store(true)
 	t.replay.last, t.replay.ending = d, ending
 	if err := t.beginReplay(); err != nil {
 		return err

@@ -97,6 +97,7 @@ func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 	if rel.facts, err = t.loadFacts(rel.name); err != nil {
 		return nil, err
 	}
+	t.mayRun(rel.facts.Code)
 	rel.compareBy(rel.facts.Equal)
 	return rel, t.learnActor(rel)
 }

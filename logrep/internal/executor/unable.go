@@ -6,39 +6,41 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm"
+	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/postgres"
 )
 
-// This file decides which failures to apply a remote transaction, such as conflicts, can occur on a healthy node. Any other failure is marked as
-// mtm.Error.Unable, since this node may be damaged. If a majority of the nodes can prepare the transaction, they may exclude this node and commit;
-// otherwise the transaction fails.
+// This file decides what a failure to apply a remote transaction says about this node. An error is only a suspicion: a user's code can fail in
+// any way, on any one node. So the node takes the blame (mtm.Error.Unable) only after a check without such code has failed. An apply that runs
+// none is such a check itself; package selfcheck has the others.
 
 // ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
 // 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
-func ApplyError(node mtm.NodeID, err error) *mtm.Error {
-	e := tell(node, err)
-	e.Unable = isUnable(err)
-	if st, is := errors.AsType[*stmtError](err); is {
-		e.NodeFault = nodeFault(st.err)
+func ApplyError(node mtm.NodeID, err error) *mtm.Error { return tell(node, err) }
+
+// Refusal is the ApplyError of job, with the blame. confirm reports whether the check for a suspicion finds a fault.
+func Refusal(node mtm.NodeID, job *Job, err error, confirm func(selfcheck.Suspicion) bool) *mtm.Error {
+	e := ApplyError(node, err)
+	if !isSuspicious(err) {
+		return e
+	}
+	_, frozen := errors.AsType[*FrozenError](err) // the watchdog has checked that
+	switch {
+	case frozen, !isAboutValues(err) && confirm(selfcheck.Suspect(err)):
+		e.Unable, e.NodeFault = true, true
+	case job.Defines(): // it may run any code, and outvotes nobody
+		e.Unable, e.NodeFault = true, false
+	case job.RunsUserCode() || isInRoutine(err):
+		e.NodeFault = false
+	default:
+		e.Unable = true
 	}
 	return e
 }
 
-// nodeFault reports whether a failure is certainly the server's, so that the transaction may wait for its end even where no majority says so.
-func nodeFault(e *pgconn.PgError) bool {
-	switch e.Code {
-	case "53000", "53100", "53300", "58030", "XX001", "XX002": // files, space, connections, I/O, damaged pages
-		return true
-	case mtm.CodeTooManyPrepared: // or out of memory, or of locks
-		return e.Routine == "MarkAsPreparing"
-	}
-	return strings.HasPrefix(e.Code, "57P")
-}
-
-func isUnable(err error) bool {
+// isSuspicious reports whether err is none of the failures that healthy nodes have without a user's code.
+func isSuspicious(err error) bool {
 	if _, is := errors.AsType[*excusedError](err); is {
 		return false
 	}
@@ -51,6 +53,13 @@ func isUnable(err error) bool {
 	return !strings.HasPrefix(code, "40") && code != "55P03" // Conflicts (class 40) and unavailable locks (55P03) also occur on healthy nodes.
 }
 
+// isInRoutine reports whether err arose in a function that is about no one table, such as those that follow a sequence or run deferred checks.
+// They may have reached any table.
+func isInRoutine(err error) bool {
+	st, is := errors.AsType[*stmtError](err)
+	return is && st.rel == nil && st.err.Where != ""
+}
+
 // excusedError wraps an apply failure that healthy nodes can have too, as with regclass columns, so that it does not get this node excluded.
 type excusedError struct{ error }
 
@@ -59,6 +68,16 @@ func (e *excusedError) Unwrap() error { return e.error }
 // valueErrorClasses are the SQLSTATE classes that a row's values can cause: through a type, a constraint, a name, a size limit, or a
 // user's function.
 var valueErrorClasses = []string{"22", "23", "42", "54", "P0"}
+
+// isAboutValues reports whether a row's values can cause err. No check of the server would find its cause.
+func isAboutValues(err error) bool {
+	if _, missing := missingRow(err); missing {
+		return true
+	}
+	// Wrong file permissions give 42501, like a missing SQL privilege, but in PostgreSQL's storage manager.
+	st, is := errors.AsType[*stmtError](err)
+	return is && slices.Contains(valueErrorClasses, st.err.Code[:2]) && st.err.File != "md.c"
+}
 
 const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
 	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
@@ -69,9 +88,7 @@ func (s *Session) Excuse(ctx context.Context, err error) error {
 	rel, missing := missingRow(err)
 	if !missing {
 		st, is := errors.AsType[*stmtError](err)
-		// Any error that a row's values cannot cause suggests that this node is damaged, and may get it excluded from the cluster. That includes all
-		// from PostgreSQL's storage manager (md.c), although wrong file permissions give 42501, like a missing SQL privilege.
-		if !is || st.rel == nil || !slices.Contains(valueErrorClasses, st.err.Code[:2]) || st.err.File == "md.c" {
+		if !is || st.rel == nil || !isAboutValues(err) {
 			return err
 		}
 		rel = st.rel

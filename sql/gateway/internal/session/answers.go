@@ -201,8 +201,8 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 		msg = wire.SetField(msg, 'W', "")
 	}
 	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" {
-		// These errors come from PostgreSQL's storage layer, so no client can fake them.
 		s.env.Count(StorageErrors)
+		s.env.StorageError(msg[5:])
 	}
 	if e.Position != nil {
 		msg = wire.MapPosition(msg, e.Position)

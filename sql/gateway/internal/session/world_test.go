@@ -50,6 +50,7 @@ func (w *world) Token() string                                    { return "toke
 func (w *world) Pace() Pace                                       { return Pace{MinSlow: 20 * time.Millisecond} }
 func (w *world) Dismissal(bool) *mtm.Error                        { return nil }
 func (w *world) MayCancelSlow() bool                              { return true }
+func (w *world) StorageError([]byte)                              {}
 func (w *world) Count(Counter)                                    {}
 
 // note adds to the transcript. What one party does in a row makes one line.

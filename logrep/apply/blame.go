@@ -1,0 +1,79 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/selfcheck"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// This file keeps a user's code from getting this node excluded, whether that code fails or takes long.
+
+const (
+	// verdictAge is for how long the result of a check stands for the same suspicion, so that a burst of failures opens one session.
+	verdictAge = 100 * time.Millisecond
+	// noticeableCode is how long an apply that runs a user's code must take to explain a late vote.
+	noticeableCode = 20 * time.Millisecond
+)
+
+// lastCheck is the latest check of this node. Its mutex lets one run at a time.
+type lastCheck struct {
+	sync.Mutex
+	database  mtm.DatabaseID
+	suspicion selfcheck.Suspicion
+	ended     time.Time
+	fault     error
+}
+
+// confirm reports whether this node has the fault that it is suspected of.
+func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfcheck.Suspicion) bool {
+	ctx, cancel := context.WithTimeout(ctx, selfcheck.Limit) // with the wait for other checks
+	defer cancel()
+	c := &a.checked
+	c.Lock()
+	defer c.Unlock()
+	if c.database != database || c.suspicion != s || time.Since(c.ended) > verdictAge {
+		c.fault = s.Check(ctx, func(ctx context.Context) (*pgconn.PgConn, error) {
+			return a.cfg.In(database).Connect(ctx, pgpool.SelfCheck, nil)
+		})
+		c.database, c.suspicion, c.ended = database, s, time.Now()
+		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Error, c.fault)
+	}
+	return c.fault != nil && !errors.Is(c.fault, postgres.ErrNoDatabase)
+}
+
+// nameUserCode tells the operator of a function that keeps failing here. No other node reports that, since this one is not blamed.
+func (a *Applier) nameUserCode(s *executor.Session, refusal *mtm.Error, err error) {
+	if refusal.Unable || mtm.SafeToRetry(refusal) {
+		return
+	}
+	if named := s.InUserCode(err); named != nil {
+		a.cfg.Retrying(taskUserCode, named)
+	}
+}
+
+// longInUserCode reports whether a running job may have spent noticeable time in a user's code. DDL has an allowance of its own. The caller holds a.mu.
+func (j *applyJob) longInUserCode() bool {
+	return j.RunsUserCode() && !j.Defines() && time.Since(j.started) >= noticeableCode
+}
+
+// InUserCode reports whether a user's code may have delayed a vote of this node since the last call.
+func (a *Applier) InUserCode() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delayed := a.codeDelayed
+	a.codeDelayed = false
+	for _, job := range a.running {
+		delayed = delayed || job.longInUserCode()
+	}
+	return delayed
+}

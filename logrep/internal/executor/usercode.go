@@ -1,0 +1,77 @@
+package executor
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep/internal/catalog"
+)
+
+// This file tracks whether a transaction may run a user's code. Its failure or slowness is then no fault of this node (unable.go).
+
+// anyCode stands for code that no table's facts list.
+var anyCode = &catalog.UserCode{}
+
+// userCode is catalog.TableFacts.Code.
+func userCode(table string, f *catalog.TableFacts) *catalog.UserCode {
+	names, casts := slices.Clone(f.Rights.Code), false
+	for _, fk := range f.ForeignKeys {
+		names, casts = append(names, fk.Rights.Code...), casts || fk.Casts
+	}
+	if len(names) == 0 && !casts {
+		return nil
+	}
+	slices.Sort(names)
+	return &catalog.UserCode{Table: table, Names: slices.Compact(names)}
+}
+
+// mayRun notes that the transaction's next statements may run code, which may be nil.
+func (t *applyTxn) mayRun(code *catalog.UserCode) {
+	if code != nil {
+		t.job.code.Store(code)
+		t.code.Store(code)
+	}
+}
+
+// RunsUserCode reports whether the job's rows have reached a user's code in any attempt. It is safe for concurrent use.
+func (j *Job) RunsUserCode() bool { return j.code.Load() != nil }
+
+// Defines reports whether the job has begun to replay DDL. mtm.PayloadDDL is also set for a user's prepared transaction that has none.
+func (j *Job) Defines() bool { return j.ddl.Load() }
+
+// mostNames bounds the functions that an error lists.
+const mostNames = 5
+
+// InUserCode adds to err, with which the last transaction has failed or is held up, the user's code at which it may stand. It gives nil if there is none.
+// It is safe for concurrent use.
+func (s *Session) InUserCode(err error) error {
+	code := s.code.Load()
+	if st, is := errors.AsType[*stmtError](err); is && st.rel != nil && st.rel.facts != nil {
+		code = st.rel.facts.Code
+	}
+	if code == nil || len(code.Names) == 0 {
+		return nil
+	}
+	names := code.Names
+	if pg, is := errors.AsType[*pgconn.PgError](err); is {
+		if pg.Where == "" {
+			return nil
+		}
+		if called := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isCalledIn(pg.Where, name) }); len(called) > 0 {
+			names = called
+		}
+	}
+	return fmt.Errorf("table %s runs %s: %w", code.Table, strings.Join(names[:min(len(names), mostNames)], " or "), err)
+}
+
+// isCalledIn reports whether an error's context seems to name a function. The context only chooses among names from the catalog: a function
+// can put any text there.
+func isCalledIn(context, name string) bool {
+	name, _, _ = strings.Cut(name, "(")
+	name = strings.Trim(name[strings.LastIndexAny(name, ". ")+1:], `"`)
+	return strings.Contains(context, name+"(") || strings.Contains(context, `"`+name+`"`)
+}
