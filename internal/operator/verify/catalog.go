@@ -2,7 +2,9 @@ package verify
 
 import (
 	"context"
+	"crypto/sha256"
 	_ "embed"
+	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +17,14 @@ var catalogSQL string
 
 // maxDefinitions bounds what is listed of definitions, and the memory that following them needs.
 const maxDefinitions = 10000
+
+// maxShown is how many bytes of a definition are kept, to show them if the nodes differ.
+const maxShown = 64 << 10
+
+// boundedCatalogSQL has the server replace a definition of over 4 MB by its beginning and its hash. A comment alone may have a gigabyte.
+var boundedCatalogSQL = `SELECT kind, name, CASE WHEN octet_length(body) <= 4 << 20 THEN body
+	ELSE left(body, 200) || '... (SHA-256 ' || encode(sha256(textsend(body)), 'hex') || ')' END
+	FROM (` + catalogSQL + ` OFFSET 0) AS d (kind, name, body)`
 
 // definitions compares the definitions of all objects.
 func (v *verifier) definitions(ctx context.Context) error {
@@ -87,7 +97,7 @@ func (v *verifier) readDefinitionsOnce(ctx context.Context, i int, exact, own bo
 	if err != nil {
 		return nil, err
 	}
-	rows, err := v.conns[i].Query(ctx, catalogSQL, exact, own)
+	rows, err := v.conns[i].Query(ctx, boundedCatalogSQL, exact, own)
 	if err != nil {
 		return nil, err
 	}
@@ -95,23 +105,55 @@ func (v *verifier) readDefinitionsOnce(ctx context.Context, i int, exact, own bo
 	for name := range local {
 		all["local table\x00"+name] = reading{version: "=", text: orExists("")}
 	}
+	namesakes := map[string][]reading{}
 	var kind, name string
 	var definition *string // NULL: of what is dropped just now
 	_, err = pgx.ForEachRow(rows, []any{&kind, &name, &definition}, func() error {
 		key, text := kind+"\x00"+name, ""
-		// Two objects of one name (rules, operators, …) count as one that has both definitions.
 		if definition != nil {
 			text = strings.TrimSpace(*definition)
 		}
-		if other, found := all[key]; found {
-			both := []string{other.text, text}
-			slices.Sort(both)
-			text = strings.Join(both, "; ")
+		read := readingOf(kind, text)
+		if first, found := all[key]; !found {
+			all[key] = read
+		} else if namesakes[key] == nil {
+			namesakes[key] = []reading{first, read}
+		} else {
+			namesakes[key] = append(namesakes[key], read)
 		}
-		all[key] = reading{version: "=" + asRestored(text), text: orExists(text)}
 		return nil
 	})
+	for key, each := range namesakes {
+		all[key] = joined(each)
+	}
 	return all, err
+}
+
+// readingOf has a hash of the definition as its version, so that no long text is kept.
+func readingOf(kind, text string) reading {
+	parts := slices.Values([]string{text})
+	if printsExpressions[kind] {
+		parts = asRestored(text)
+	}
+	hash := sha256.New()
+	for part := range parts {
+		hash.Write([]byte(part))
+	}
+	if len(text) > maxShown {
+		text = strings.ToValidUTF8(text[:maxShown], "") + "…"
+	}
+	return reading{version: hex.EncodeToString(hash.Sum(nil)), text: orExists(text)}
+}
+
+// joined makes objects of one name, such as rules or operators, count as one that has all their definitions.
+func joined(each []reading) reading {
+	var versions, texts []string
+	for _, r := range each {
+		versions, texts = append(versions, r.version), append(texts, r.text)
+	}
+	slices.Sort(versions)
+	slices.Sort(texts)
+	return reading{version: strings.Join(versions, " "), text: strings.Join(texts, "; ")}
 }
 
 // orExists is what is printed of an object that has no more to it than its name.

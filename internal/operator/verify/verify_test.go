@@ -131,6 +131,7 @@ func TestVerifyDefinitions(t *testing.T) {
 		{"GRANT SELECT ON t TO public", "REVOKE SELECT ON t FROM public", "table public.t"},
 		{"CREATE OPERATOR === (FUNCTION = int4eq, LEFTARG = int, RIGHTARG = int)", "DROP OPERATOR === (int, int)", "operator public.===(integer,integer)"},
 		{"COMMENT ON COLUMN t.v IS 'x'", "COMMENT ON COLUMN t.v IS NULL", "comment public.t.v"},
+		{`DO $$BEGIN EXECUTE format('COMMENT ON TABLE t IS %L', repeat('a AND (', 1000000)); END$$`, "COMMENT ON TABLE t IS NULL", "... (SHA-256 "},
 		{"CREATE TABLE u (x int)", "DROP TABLE u", "table public.u"},
 		{"ALTER TYPE mood ADD VALUE 'glad'", "", "type public.mood"},
 	} {
