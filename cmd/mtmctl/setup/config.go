@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mtm/internal/base/conffile"
 	"mtm/logrep/conninfo"
 
 	"github.com/pelletier/go-toml/v2"
@@ -36,10 +37,13 @@ type configFile struct {
 func readConfig(path string) (*configFile, error) {
 	c := &configFile{path: path, values: map[string]string{}}
 	var err error
-	if c.text, err = os.ReadFile(path); errors.Is(err, os.ErrNotExist) {
+	if c.text, err = conffile.Read(path); errors.Is(err, os.ErrNotExist) {
 		return c, nil
 	} else if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("configuration file %s: %w", path, err)
+	}
+	if line, err := conffile.Check(string(c.text)); err != nil {
+		return nil, refuse("%s, line %d: %w", path, line, err)
 	}
 	var values map[string]any
 	if err := toml.Unmarshal(bytes.TrimPrefix(c.text, []byte(byteOrderMark)), &values); err != nil {

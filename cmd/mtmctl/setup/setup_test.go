@@ -72,6 +72,9 @@ func TestConfigurationIsCompleted(t *testing.T) {
 		return readConfig(path)
 	}
 
+	_, err := complete("\na = " + strings.Repeat("[", 800_000))
+	require.ErrorContains(t, err, "mtmd.toml, line 2: more than 500 keys")
+
 	c, err := complete("")
 	require.NoError(t, err)
 	require.Subset(t, c.values, map[string]string{

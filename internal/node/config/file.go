@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"regexp"
 	"sort"
 	"strings"
@@ -15,9 +13,12 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/pelletier/go-toml/v2/unstable"
 	"github.com/spf13/viper"
+
+	"mtm/internal/base/conffile"
 )
 
-const maxFileSize = 1 << 20
+// maxMessage bounds the bytes of an error, which may quote a key or a value.
+const maxMessage = 1000
 
 // configFile is a configuration file that has been read. Its errors never quote a line, which may hold a password.
 type configFile struct {
@@ -31,6 +32,9 @@ func readFile(v *viper.Viper, path string) (configFile, error) {
 	text, err := readText(path)
 	if err != nil {
 		return f, f.errorAt(0, err)
+	}
+	if line, err := conffile.Check(text); err != nil {
+		return f, f.errorAt(line, err)
 	}
 	lines := strings.SplitAfter(text, "\n")
 	for {
@@ -53,17 +57,9 @@ var bareValue = regexp.MustCompile(`^(\s*\w+\s*=\s*)((?i:on|off|yes|no|true|fals
 
 // readText returns a file's text as UTF-8 without a byte order mark.
 func readText(path string) (string, error) {
-	f, err := os.Open(path)
+	data, err := conffile.Read(path)
 	if err != nil {
 		return "", err
-	}
-	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
-	if err != nil {
-		return "", err
-	}
-	if len(data) > maxFileSize {
-		return "", errors.New("it is larger than 1 MB")
 	}
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) >= 2 && len(data)%2 == 0 && order.Uint16(data) == 0xfeff {
@@ -120,6 +116,9 @@ func keyLines(text string) map[string]int {
 
 // errorAt names the file, and the line unless it is 0.
 func (f configFile) errorAt(line int, err error) error {
+	if text := err.Error(); len(text) > maxMessage { // its end says what to do
+		err = errors.New(strings.ToValidUTF8(text[:maxMessage/2]+"…"+text[len(text)-maxMessage/2:], ""))
+	}
 	if line == 0 {
 		return fmt.Errorf("configuration file %s: %w", f.path, err)
 	}

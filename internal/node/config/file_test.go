@@ -74,6 +74,26 @@ func TestErrorsSayWhereTheValueIs(t *testing.T) {
 	require.Regexp(t, `^setting log_level is "louder"`, err.Error())
 }
 
+func TestLargeFilesGetAShortRefusal(t *testing.T) {
+	many := func(part string) string { return strings.Repeat(part, 400_000/len(part)) }
+	const structure = "more than 500 keys, elements or levels"
+	for text, want := range map[string]string{
+		"\na = " + many("[") + many("]"):      "line 2: " + structure,
+		"a = " + many("{a="):                  "line 1: " + structure,
+		many("a.") + "a = 1":                  "line 1: " + structure,
+		many("a = on\n"):                      "line 501: " + structure,
+		many("[[a]]\n"):                       "line 251: " + structure,
+		`"` + many("a.") + `" = 1`:            "line 1: unknown setting a.a.",
+		"log_level = '" + many("[") + "'":     "line 1: setting log_level is",
+		many("# a = [b.c]\n") + "lisen = 'x'": "unknown setting lisen",
+	} {
+		_, err := load(t, writeConfig(t, text))
+		require.Error(t, err, want)
+		require.Less(t, len(err.Error()), 2*maxMessage, want)
+		require.ErrorContains(t, err, want)
+	}
+}
+
 func FuzzReadFile(f *testing.F) {
 	for _, seed := range []string{"a = on\n[b]\nc = 1d # x", "a=1\na=2", "\xff\xfea\x00", "a = [\n", "[[a]]\n\"\" = {b = 1}"} {
 		f.Add([]byte(seed))
