@@ -90,11 +90,11 @@ func (s *Source) lockTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sql := fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = '%dms'", lockPatience.Milliseconds())
+	sql := []string{fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = '%dms'", lockPatience.Milliseconds())}
 	for _, t := range tables {
-		sql += "; LOCK TABLE ONLY " + t + " IN ACCESS SHARE MODE"
+		sql = append(sql, "LOCK TABLE ONLY "+t+" IN ACCESS SHARE MODE")
 	}
-	if _, err := s.lock.PgConn().Exec(ctx, sql).ReadAll(); err != nil {
+	if _, err := s.lock.PgConn().Exec(ctx, strings.Join(sql, "; ")).ReadAll(); err != nil {
 		return fmt.Errorf("%w: lock the tables: %w", ErrChanged, err)
 	}
 	s.locked = tables

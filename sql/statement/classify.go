@@ -55,8 +55,11 @@ func (w words) word(i int) string {
 	return w.text[w.tokens[i].Start:w.tokens[i].End]
 }
 
-// classify says what the statement of these tokens, at least one, is.
-func classify(text string, tokens []sqltoken.Token) *Statement {
+// maxInner is how deep a statement may lie in others. EXPLAIN and COPY each contain one, and PostgreSQL accepts neither inside them.
+const maxInner = 1
+
+// classify says what the statement of these tokens, at least one, is. level counts the statements around it.
+func classify(text string, tokens []sqltoken.Token, level int) *Statement {
 	w := words{text, tokens}
 	s := &Statement{}
 	first := 0
@@ -66,7 +69,7 @@ func classify(text string, tokens []sqltoken.Token) *Statement {
 	switch w.at(first) {
 	case t.Token_SELECT, t.Token_VALUES, t.Token_TABLE, t.Token_WITH, t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P,
 		t.Token_MERGE, t.Token_EXPLAIN:
-		classifyQuery(w, first, s)
+		classifyQuery(w, first, s, level)
 	case t.Token_BEGIN_P, t.Token_START, t.Token_COMMIT, t.Token_END_P, t.Token_ROLLBACK, t.Token_ABORT_P,
 		t.Token_SAVEPOINT, t.Token_RELEASE, t.Token_PREPARE:
 		classifyTransaction(w, s)
@@ -76,7 +79,7 @@ func classify(text string, tokens []sqltoken.Token) *Statement {
 			s.Flags |= SwitchesTriggers
 		}
 	default:
-		classifyOther(w, s)
+		classifyOther(w, s, level)
 	}
 	mentions(w, s)
 	slots(w, s)
@@ -104,10 +107,10 @@ func classifyDo(s *Statement) {
 }
 
 // classifyOther is for statements known by their first word.
-func classifyOther(w words, s *Statement) {
+func classifyOther(w words, s *Statement, level int) {
 	switch w.at(0) {
 	case t.Token_COPY:
-		classifyCopy(w, s)
+		classifyCopy(w, s, level)
 	case t.Token_CALL, t.Token_TRUNCATE, t.Token_DO:
 		s.Kind = Write
 		s.catalog(w, 1)

@@ -82,7 +82,7 @@ func (c *Code) read(w words, depth int) {
 		if i > 0 && (depth == 0 || !w.beginsCommand(i)) {
 			continue
 		}
-		if w.among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE) {
+		if w.among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET) {
 			long++
 		}
 		if opens = opens || strings.EqualFold(w.word(i), "open"); long > maxLong {
@@ -296,6 +296,9 @@ func (c *Code) readBody(w words, depth int) {
 		body = 1
 	}
 	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_BEGIN_P, t.Token_RETURN); i = w.after(i) {
+		if w.among(i, t.Token_DO, t.Token_CREATE) && w.beginsCommand(i) { // a later body is that command's, and must not be read twice
+			break
+		}
 		switch {
 		case w.at(i) == t.Token_AS:
 			body = i + 1

@@ -184,7 +184,13 @@ func (w words) shadowed() map[string]bool {
 // catalogsRead makes the patches: of names that stand where FROM expects a table, and of columns with table and schema before them, for what is read
 // there then has no schema. Without catalogs, they are only for information_schema.
 func catalogsRead(w words, catalogs bool) (patches []Patch) {
-	identity, shadowed := w.mentions("relreplident"), w.shadowed()
+	class, shadowed := hidden["pg_class"], w.shadowed()
+	if w.mentions("relreplident") {
+		class = hiddenIdentity
+		if w.mentions("relallfrozen") {
+			class = strings.Replace(class, "relallvisible, ", "relallvisible, relallfrozen, ", 1)
+		}
+	}
 	system := slices.Clone(systemColumns)
 	if !w.has('*') {
 		system = append(system, rareColumns...)
@@ -236,7 +242,7 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 				if catalog {
 					i += 2
 				}
-				if p, ok := w.hiddenAt(first, i, system, identity); ok {
+				if p, ok := w.hiddenAt(first, i, system, class); ok {
 					patches = append(patches, p)
 				}
 			}
@@ -246,18 +252,15 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 	return patches
 }
 
-// hiddenAt is the patch for the table whose name is tokens first to last, if it is one of hidden.
-func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patch, ok bool) {
+// hiddenAt is the patch for the table whose name is tokens first to last, if it is one of hidden. class stands for pg_class.
+func (w words) hiddenAt(first, last int, system []string, class string) (p Patch, ok bool) {
 	name := w.nameAt(last)
 	sub, ok := hidden[name]
 	if !ok || w.at(last+1) == '.' || w.at(last+1) == '(' {
 		return p, false
 	}
-	if name == "pg_class" && identity {
-		sub = hiddenIdentity
-		if w.mentions("relallfrozen") {
-			sub = strings.Replace(sub, "relallvisible, ", "relallvisible, relallfrozen, ", 1)
-		}
+	if name == "pg_class" {
+		sub = class
 	}
 	columns, of := "", ""
 	if name == "pg_sequence" {

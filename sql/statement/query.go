@@ -6,13 +6,13 @@ import (
 
 // classifyQuery is for SELECT, VALUES, TABLE, WITH, the DML statements, and EXPLAIN of them; i is the first token that
 // is no parenthesis.
-func classifyQuery(w words, i int, s *Statement) {
+func classifyQuery(w words, i int, s *Statement, level int) {
 	switch w.at(i) {
 	case t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P, t.Token_MERGE:
 		s.Kind, s.Flags = Write, PlainDML
 		return
 	case t.Token_EXPLAIN:
-		classifyExplain(w, s)
+		classifyExplain(w, s, level)
 		return
 	}
 	s.Kind = Read
@@ -76,7 +76,7 @@ func ownSchema(w words) bool {
 }
 
 // classifyExplain: EXPLAIN alone runs nothing; with ANALYZE it does what its statement does.
-func classifyExplain(w words, s *Statement) {
+func classifyExplain(w words, s *Statement, level int) {
 	s.Kind = Read
 	i, analyze := 1, false
 	if w.at(1) == '(' {
@@ -88,10 +88,10 @@ func classifyExplain(w words, s *Statement) {
 	for ; w.at(i) == t.Token_ANALYZE || w.at(i) == t.Token_ANALYSE || w.at(i) == t.Token_VERBOSE; i++ {
 		analyze = analyze || w.at(i) != t.Token_VERBOSE
 	}
-	if !analyze || i >= len(w.tokens) || w.at(i) == t.Token_EXPLAIN {
+	if !analyze || i >= len(w.tokens) || level == maxInner {
 		return
 	}
-	inner := classify(w.text, w.tokens[i:])
+	inner := classify(w.text, w.tokens[i:], level+1)
 	switch inner.Kind {
 	case Read, Write, DDL, TempDDL:
 		s.Kind, s.Flags, s.Runs = inner.Kind, inner.Flags&^(PlainDML|OwnSchema), inner.Runs
@@ -99,15 +99,15 @@ func classifyExplain(w words, s *Statement) {
 }
 
 // classifyCopy: FROM outside of parentheses writes; a query in parentheses does what it does.
-func classifyCopy(w words, s *Statement) {
+func classifyCopy(w words, s *Statement, level int) {
 	s.Kind = Read
 	depth := 0
 	for i := 1; i < len(w.tokens); i++ {
 		switch w.at(i) {
 		case '(':
 			depth++
-			if i == 1 && len(w.tokens) > 2 && w.at(2) != t.Token_COPY && w.at(2) != t.Token_EXPLAIN {
-				if classify(w.text, w.tokens[2:]).Kind == Write {
+			if i == 1 && len(w.tokens) > 2 && level < maxInner {
+				if classify(w.text, w.tokens[2:], level+1).Kind == Write {
 					s.Kind = Write
 				}
 			}

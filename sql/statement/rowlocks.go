@@ -268,11 +268,13 @@ func (w words) tableAt(i int) (item fromItem, ok bool) {
 	if !named(w.word(i)) {
 		return item, false
 	}
-	item.Name, item.Reference = catalogName(w.word(i)), w.word(i)
+	item.Name = catalogName(w.word(i))
+	parts := []string{w.word(i)}
 	for i++; w.at(i) == '.'; i += 2 {
 		item.Schema, item.Name = item.Name, catalogName(w.word(i+1))
-		item.Reference += "." + w.word(i+1)
+		parts = append(parts, w.word(i+1))
 	}
+	item.Reference = strings.Join(parts, ".")
 	if w.at(i) == '(' || w.is(i-1, t.Token_ROWS, t.Token_FROM) {
 		return item, false
 	}

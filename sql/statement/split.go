@@ -88,7 +88,7 @@ func Split(text string) (stmts []*Statement, ok bool) {
 		return nil, false
 	}
 	for one := range sqltoken.Statements(tokens) {
-		s := classify(text, one)
+		s := classify(text, one, 0)
 		s.Start, s.End = one[0].Start, one[len(one)-1].End
 		stmts = append(stmts, s)
 	}

@@ -2,6 +2,8 @@ package statement
 
 import (
 	"reflect"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 
@@ -153,6 +155,33 @@ func TestDeepTextIsHarmless(t *testing.T) {
 	require.Len(t, stmts, 1)
 	_, ok = Split("explain " + strings.Repeat("explain analyze ", 1000) + "select 1")
 	require.True(t, ok)
+}
+
+// The stack is small, and a text twice as long may allocate not much more than twice as much.
+func TestRepeatsCostLinearly(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
+	allocated := func(text string) float64 {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		Split(text)
+		ReadCode(text)
+		WithoutSlot(text)
+		runtime.ReadMemStats(&after)
+		return float64(after.TotalAlloc - before.TotalAlloc)
+	}
+	for _, shape := range [][3]string{
+		{"", "((explain analyze) ", "select 1"}, {"select * from a", ".a", " for update"}, {"select from pg_class", ", pg_class", " WHERE relreplident"},
+		{"create subscription s with (", "a, ", "a)"}, {"", "then set A ", ""},
+	} {
+		text := func(n int) string { return shape[0] + strings.Repeat(shape[1], n) + shape[2] }
+		require.Less(t, allocated(text(4000)), 3*allocated(text(2000)), shape[1])
+	}
+	body := strings.Repeat("f(a), ", 1000)
+	nested := body
+	for _, tag := range []string{"$a$", "$b$", "$c$"} {
+		nested = strings.Repeat("then do ", maxLong) + "as " + tag + nested + tag
+	}
+	require.Less(t, allocated(nested), 10*allocated(body), "each body is read once")
 }
 
 func TestTarget(t *testing.T) {

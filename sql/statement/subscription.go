@@ -1,6 +1,10 @@
 package statement
 
-import t "github.com/pganalyze/pg_query_go/v6"
+import (
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
 
 // WithoutSlot gives a CREATE SUBSCRIPTION with create_slot = false, which leaves nothing on the publisher and may run in a block.
 // ok is false for any other statement.
@@ -18,15 +22,15 @@ func WithoutSlot(text string) (_ string, ok bool) {
 		}
 		return text[:tokens[last].End] + " WITH (create_slot = false)", true
 	}
-	head, from := text[:tokens[open].End], open
+	kept, from := []string{text[:tokens[open].End]}, open
 	for i := open + 1; i < len(tokens); i++ {
 		if !w.among(i, ',', ')') {
 			continue
 		}
 		if w.nameAt(from+1) != "create_slot" {
-			head += text[tokens[from].End:tokens[i].Start] + ","
+			kept = append(kept, text[tokens[from].End:tokens[i].Start], ",")
 		}
 		from = i
 	}
-	return head + "create_slot = false)", true
+	return strings.Join(kept, "") + "create_slot = false)", true
 }

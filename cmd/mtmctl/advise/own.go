@@ -86,6 +86,6 @@ func marksMtmd(w words, i int) bool {
 	if w.at(i).form != bare || !strings.HasPrefix(w.at(i).text, "pg_") {
 		return false
 	}
-	return !w.is(i+1, "(") || w.calls(i, "pg_cancel_backend", "pg_terminate_backend", "pg_blocking_pids") && w.some(phrase("::", "int4")) ||
-		w.calls(i, "pg_notify") && w.mentions("unnest")
+	return !w.is(i+1, "(") || w.calls(i, "pg_cancel_backend", "pg_terminate_backend", "pg_blocking_pids") && w.near(i).some(phrase("::", "int4")) ||
+		w.calls(i, "pg_notify") && w.near(i).mentions("unnest")
 }

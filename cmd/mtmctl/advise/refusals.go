@@ -18,10 +18,10 @@ func changesRoles(w words, i int) bool {
 	case w.starts(i, "create", "alter", "drop"):
 		return w.is(i+1, "role", "user", "group", "database") && !w.is(i+2, "mapping")
 	case w.starts(i, "grant", "revoke", "comment"):
-		if on := slices.Index(w[i:], word{"on", bare}); on >= 0 {
+		if on := slices.Index(w.ahead(i), word{"on", bare}); on >= 0 {
 			return w.is(i+on+1, "database", "parameter") || w.phrase(i, "comment", "on", "role")
 		}
-		return w[i:].mentions("to", "from")
+		return w.ahead(i).mentions("to", "from")
 	}
 	return w.phrase(i, "reassign", "owned")
 }
@@ -37,7 +37,7 @@ func createsTemporary(w words, i int) bool {
 // unseenDDL matches DDL that is replicated only if the client sends it.
 func unseenDDL(w words, i int) bool {
 	return w.starts(i, "create", "alter", "drop") && w.phrase(i+1, "event", "trigger") ||
-		w.starts(i, "explain") && w.mentions("analyze") && w.some(phrase("create", "table"))
+		w.starts(i, "explain") && w.ahead(i).mentions("analyze") && w.ahead(i).some(phrase("create", "table"))
 }
 
 // sets matches SET and set_config.

@@ -140,7 +140,7 @@ func testsWhatItSets(w words, i int) bool {
 	if !w.is(i, "update") || w.is(i-1, "for", "key", "do", "on") || w.is(i+1, "set") {
 		return false
 	}
-	var assigned []string
+	assigned := map[string]bool{}
 	clause, depth := "update", 0
 	for j := i + 1; j < len(w) && depth >= 0; j++ {
 		switch {
@@ -148,13 +148,13 @@ func testsWhatItSets(w words, i int) bool {
 			depth++
 		case w.is(j, ")", "]"):
 			depth--
-		case depth == 0 && w.is(j, "update"):
+		case w.is(j, "update") && (depth == 0 || !w.is(j-1, "for", "key")):
 			return false
 		case depth == 0 && w.is(j, "set", "where", "returning"):
 			clause = w[j].text
 		case clause == "set" && depth == 0 && w.is(j-1, "set", ",") && w.is(j+1, "="):
-			assigned = append(assigned, w[j].text)
-		case clause == "where" && w.names(j, assigned...):
+			assigned[w[j].text] = true
+		case clause == "where" && w[j].form != literal && assigned[w[j].text]:
 			return true
 		}
 	}
@@ -167,9 +167,9 @@ func locksTable(w words, i int) bool {
 	case w.begins(i, "alter", "drop"):
 		return w.is(i+1, "table")
 	case w.begins(i, "create"):
-		return (w.is(i+1, "index") || w.phrase(i+1, "unique", "index")) && !w.mentions("concurrently")
+		return (w.is(i+1, "index") || w.phrase(i+1, "unique", "index")) && !w.ahead(i).mentions("concurrently")
 	case keyword("lock")(w, i):
-		return !w.some(either(phrase("access", "share"), phrase("in", "row"), phrase("share", "update")))
+		return !w.ahead(i).some(either(phrase("access", "share"), phrase("in", "row"), phrase("share", "update")))
 	}
 	return keyword("truncate")(w, i)
 }

@@ -2,6 +2,7 @@ package advise
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -66,6 +67,22 @@ func TestRefusalsInRoutines(t *testing.T) {
 		require.True(t, ok, text)
 		require.Equal(t, want, kindsOf(statements), text)
 	}
+}
+
+// Each of these would take many minutes if a matcher read the whole statement at each word.
+func TestLongStatementsAreRead(t *testing.T) {
+	const n = 50_000
+	for text, want := range map[string][]Kind{
+		strings.Repeat("then create index concurrently ", n/10) + strings.Repeat("then explain then grant ", n/10) + strings.Repeat(", ", n): nil,
+		strings.Repeat("update (", n): nil,
+		"update t set " + strings.Repeat("a = 1, ", n) + "c = 1 where " + strings.Repeat("b ", n) + "c": {ConditionalUpdate},
+	} {
+		statements, ok := storedStatements(text, routine)
+		require.True(t, ok)
+		require.Equal(t, want, kindsOf(statements), "%.40s", text)
+	}
+	_, ok := storedStatements("select 1 "+strings.Repeat("+", 1000)+"1", routine)
+	require.False(t, ok)
 }
 
 func FuzzText(f *testing.F) {

@@ -32,7 +32,7 @@ type words []word
 
 // lex reads text; ok is false if it is too long, or the lexer refuses it.
 func lex(text string) (w words, ok bool) {
-	if len(text) > maxText {
+	if len(text) > maxText || sqltoken.Slow(text) {
 		return nil, false
 	}
 	tokens, ok := sqltoken.Scan(text)
@@ -114,6 +114,15 @@ func (w words) some(match func(words, int) bool) bool {
 	}
 	return false
 }
+
+// sight is how many words a matcher sees on either side of its own. It is asked at each word, so the whole statement would take quadratic time.
+const sight = 256
+
+// near is the words around word i.
+func (w words) near(i int) words { return w[max(i-sight, 0):min(i+sight, len(w))] }
+
+// ahead is word i and those that follow it closely.
+func (w words) ahead(i int) words { return w[i:min(i+sight, len(w))] }
 
 // mentions reports whether any word is one of these names.
 func (w words) mentions(names ...string) bool {

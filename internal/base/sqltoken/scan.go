@@ -1,7 +1,7 @@
 // Package sqltoken reads SQL text with PostgreSQL's own lexer, and finds where its statements end.
 //
 // It never runs PostgreSQL's parser on more than one token: that recurses, and a deep expression would end the process. It sets no limit on a text;
-// a caller that reads a client's text must.
+// a caller that reads a text which PostgreSQL has not lexed yet must, and must ask Slow.
 package sqltoken
 
 import (
@@ -26,6 +26,29 @@ func (t Token) Nesting() int {
 		return -1
 	}
 	return 0
+}
+
+// maxRestarts bounds how often the lexer reads one run of operator characters.
+const maxRestarts = 256
+
+// Slow reports whether Scan could take quadratic time. The lexer reads the rest of a run of operator characters again after each plus, minus
+// or start of a comment in it: 100,000 of them take it half a minute. Two dashes begin a comment that is read once.
+func Slow(text string) bool {
+	restarts := 0
+	for i := range len(text) {
+		switch b := text[i]; b {
+		case '+', '-', '*', '/', '<', '>', '=', '~', '!', '@', '#', '%', '^', '&', '|', '`', '?':
+			if b == '+' || i > 0 && (b == '-' && text[i-1] != '-' || b == '*' && text[i-1] == '/') {
+				restarts++
+			}
+			if restarts > maxRestarts {
+				return true
+			}
+		default:
+			restarts = 0
+		}
+	}
+	return false
 }
 
 // Scan lexes text, comments left out, as with standard_conforming_strings = on. ok is false when the lexer refuses it.

@@ -68,3 +68,9 @@ func FuzzScan(f *testing.F) {
 		}
 	})
 }
+
+func TestSlow(t *testing.T) {
+	for unit, slow := range map[string]bool{"+": true, "-/**/": true, "/*": true, "/**/=": true, "-": false, "*": false, "=": false, "+ ": false, "/* ": false} {
+		require.Equal(t, slow, Slow(strings.Repeat(unit, 1000)), unit)
+	}
+}

@@ -92,10 +92,13 @@ func (s *Server) ReadFiles(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func (r *Rule) complete(file []string) {
-	text := ""
+	var lines []string
 	for n, continued := r.Line, true; continued && n >= 1 && n <= len(file); n++ {
-		text, continued = strings.CutSuffix(text+strings.TrimRight(file[n-1], "\r"), `\`)
+		var line string
+		line, continued = strings.CutSuffix(strings.TrimRight(file[n-1], "\r"), `\`)
+		lines = append(lines, line)
 	}
+	text := strings.Join(lines, "")
 	r.Ambiguous = r.Ambiguous || quotedKeyword.MatchString(text)
 	if clientName.MatchString(text) {
 		r.Options = append(r.Options, "clientname=DN")

@@ -2,6 +2,7 @@ package ddl
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -64,6 +65,15 @@ func TestTextIsNotTakenForAMoment(t *testing.T) {
 	} {
 		require.Empty(t, report.Edits(ScanText(text, false), "2001-02-28 10:00:00+01", false), text)
 	}
+}
+
+func TestManyConstantsAreLookedUpAtOnce(t *testing.T) {
+	allocations := func(n int) float64 {
+		text := "ALTER TABLE t ADD CHECK (d > '2001-02-28' AND a IN (" + strings.Repeat("'x', ", n) + strings.Repeat("'now', ", n) + "'today'))"
+		report := &Report{Parts: []DefinitionPart{{Printed: strings.TrimSuffix(text, ", 'today'))"), Shape: "option=today"}}}
+		return testing.AllocsPerRun(1, func() { require.Empty(t, report.Edits(ScanText(text, false), "2001-02-28 10:00:00+01", false)) })
+	}
+	require.Less(t, allocations(200), 5*allocations(50))
 }
 
 func TestLocksOfAStatement(t *testing.T) {

@@ -2,9 +2,11 @@ package ddl
 
 import (
 	"cmp"
+	"index/suffixarray"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
@@ -88,9 +90,13 @@ func (s Text) withoutComputing() (edits []Edit) {
 			edits = append(edits, Edit{using + 1, sub[1], " NULL"})
 		}
 	}
-	for i := range s.tokens {
-		if s.nameAt(i) == "pg_temp" && s.word(i+1) == "." && s.word(i+3) == "(" && s.closing(i+3) > 0 {
-			edits = append(edits, Edit{i, s.closing(i + 3), "NULL"})
+	for i := 0; i < len(s.tokens); i++ {
+		if s.nameAt(i) == "pg_temp" && s.word(i+1) == "." && s.word(i+3) == "(" {
+			last := s.closing(i + 3)
+			if last < 0 {
+				break
+			}
+			edits, i = append(edits, Edit{i, last, "NULL"}), last
 		}
 	}
 	return edits
@@ -127,13 +133,14 @@ func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 	}
 	values := map[string]string{"now": now, "today": day.Format(time.DateOnly),
 		"tomorrow": day.AddDate(0, 0, 1).Format(time.DateOnly), "yesterday": day.AddDate(0, 0, -1).Format(time.DateOnly)}
+	kept := sync.OnceValue(r.texts)
 	for i := range s.tokens {
 		value := s.constant(i)
 		if s.word(i-1) == "as" || strings.Contains(value, `\`) || !momentWord.MatchString(value) {
 			continue
 		}
 		typed := momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
-		if typed || r == nil && s.word(i-1) == "until" || r != nil && !r.keeps(value) {
+		if typed || r == nil && s.word(i-1) == "until" || r != nil && !kept().has(value) {
 			frozen := momentWord.ReplaceAllStringFunc(value, func(w string) string { return values[strings.ToLower(w)] })
 			edits = append(edits, Edit{i, i, mtm.QuoteLiteral(frozen)})
 		}
@@ -153,21 +160,31 @@ func (r *Report) hasMoments(day time.Time) bool {
 	})
 }
 
-// keeps reports whether a DDL statement's string constant, such as 'now', survives in the definitions that it produced on its own node. If so, it is
-// plain text, and the replay must not replace it with a timestamp. Only its words are compared, since arrays and JSON may quote, space and order them
-// differently.
-func (r *Report) keeps(value string) bool {
-	want := wordsOf(value)
-	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
+// keptTexts indexes the texts in a statement's definitions. The statement may have as many constants to look up.
+type keptTexts struct {
+	constants map[string]bool // by wordsOf
+	shapes    *suffixarray.Index
+}
+
+func (r *Report) texts() keptTexts {
+	constants := map[string]bool{}
+	var shapes []byte
+	for _, p := range r.Parts {
 		printed := ScanText(p.Printed, false)
 		for i := range printed.tokens {
-			if slices.Equal(wordsOf(printed.constant(i)), want) {
-				return true
-			}
+			constants[wordsOf(printed.constant(i))] = true
 		}
-		// 'now' as the value of an option or a setting (name=value) is text too, and must not be replaced with a timestamp.
-		return strings.Contains(p.Shape, "="+value)
-	})
+		shapes = append(append(shapes, p.Shape...), 0)
+	}
+	return keptTexts{constants, suffixarray.New(shapes)}
+}
+
+// has reports whether a DDL statement's string constant, such as 'now', survives in the definitions that it produced on its own node. If so, it is
+// plain text, and the replay must not replace it with a timestamp. Only its words are compared, since arrays and JSON may quote, space and order them
+// differently.
+func (k keptTexts) has(value string) bool {
+	// 'now' as the value of an option or a setting (name=value) is text too, and must not be replaced with a timestamp.
+	return k.constants[wordsOf(value)] || k.shapes.Lookup([]byte("="+value), 1) != nil
 }
 
 // constant returns the value of token i if it is a string constant, and otherwise "".
@@ -186,8 +203,8 @@ func (s Text) constant(i int) string {
 }
 
 // wordsOf returns the distinct words of text, in lower case and sorted.
-func wordsOf(text string) []string {
+func wordsOf(text string) string {
 	words := strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return c < 'a' || c > 'z' })
 	slices.Sort(words)
-	return slices.Compact(words)
+	return strings.Join(slices.Compact(words), " ")
 }

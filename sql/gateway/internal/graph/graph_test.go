@@ -2,6 +2,7 @@ package graph_test
 
 import (
 	"math/rand/v2"
+	"runtime/debug"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -75,6 +76,17 @@ func TestWhatAStatementReaches(t *testing.T) {
 			require.NotContains(t, settings, "c.d", source)
 		}
 	}
+}
+
+func TestALongChainOfCallsNeedsNoStack(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
+	const length = 10_000
+	call := func(oid uint32) graph.Node { return graph.Node{Kind: graph.Call, OID: oid} }
+	objects := map[uint32]*graph.Object{length: {Code: &statement.Code{Effects: statement.Lingers}}}
+	for oid := uint32(1); oid < length; oid++ {
+		objects[oid] = &graph.Object{Edges: []graph.Edge{{From: call(oid), To: call(oid + 1)}}}
+	}
+	require.Equal(t, statement.Lingers, new(graph.Graph).With(objects).Walk(call(1)).Direct)
 }
 
 func TestUnknownMeansAnything(t *testing.T) {

@@ -74,7 +74,9 @@ func (g *Graph) Knows(n Node) bool {
 // Walk traverses the graph from n, and summarizes everything that it reaches.
 func (g *Graph) Walk(n Node) *Reach {
 	w := walker{Graph: g, found: &Reach{Relations: map[Kind][]uint32{}}, seen: map[Node]way{}}
-	w.visit(n, direct)
+	for w.visit(n, direct); len(w.todo) > 0; w.todo = w.todo[1:] {
+		w.follow(w.todo[0].node, w.todo[0].by)
+	}
 	for kind, oids := range w.found.Relations {
 		w.found.Relations[kind] = sorted(oids)
 	}
@@ -114,6 +116,12 @@ type walker struct {
 	*Graph
 	found *Reach
 	seen  map[Node]way
+	todo  []reached // a queue, because users choose how long a chain of calls is
+}
+
+type reached struct {
+	node Node
+	by   way
 }
 
 func (w *walker) visit(n Node, by way) {
@@ -127,6 +135,11 @@ func (w *walker) visit(n Node, by way) {
 		return
 	}
 	w.seen[n] |= by
+	w.todo = append(w.todo, reached{n, by})
+}
+
+// follow notes what n does itself, and visits what it leads to.
+func (w *walker) follow(n Node, by way) {
 	switch {
 	case n.Kind.ofRelation() && n.Name == statement.AnyName:
 		w.anyRelation(n.Kind)

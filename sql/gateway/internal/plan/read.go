@@ -122,7 +122,16 @@ func (s *State) Patches(st Statement) []statement.Patch {
 }
 
 // Replicated returns the text of st as it is sent to the other nodes.
-func (st Statement) Replicated() string { return statement.Apply(st.Source, st.Hide)[st.Start:st.End] }
+func (st Statement) Replicated() string { return Patched(st.Source, st.Start, st.End, st.Hide) }
+
+// Patched returns source[from:to] with the patches, which must lie in it. It copies nothing else, because a query may have very many statements.
+func Patched(source string, from, to int, patches []statement.Patch) string {
+	patches = slices.Clone(patches)
+	for i := range patches {
+		patches[i].At -= from
+	}
+	return statement.Apply(source[from:to], patches)
+}
 
 // Kept returns the copy of st to store for a prepared statement. It omits Source if no later plan needs the text.
 func (st Statement) Kept() Statement {

@@ -66,7 +66,7 @@ func (w *walsender) query(ctx context.Context, text string) {
 	for _, st := range all {
 		own := st.Text(text)
 		if st.Kind == statement.Read && w.login.Mode == login.Replicated {
-			own = statement.Apply(text[:st.End], st.Hide)[st.Start:]
+			own = plan.Patched(text, st.Start, st.End, st.Hide)
 		}
 		if !w.statement(st, own) {
 			return

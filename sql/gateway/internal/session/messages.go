@@ -409,7 +409,7 @@ func patched(source string, from, to int, patches []statement.Patch) (text strin
 	if len(patches) == 0 && from == 0 {
 		return source[:to], nil
 	}
-	return statement.Apply(source[:to], patches)[from:], func(n int) int {
+	return plan.Patched(source, from, to, patches), func(n int) int {
 		n += wire.Characters(source[:from])
 		before, done := 0, 0 // how much of source the loop has passed, in characters and in bytes
 		for _, p := range patches {

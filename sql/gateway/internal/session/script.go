@@ -345,7 +345,7 @@ func (sc *script) begin() {
 		// worst costs this one's commit a needless check for changes to replicate.
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
-		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
+		if s.history.opening = (plan.Step{}); s.request.form == plan.Query || !slices.ContainsFunc(s.request.messages[:sc.at], other) {
 			// A retry may have waited here for the remote transaction that won its last conflict. Announce that no snapshot is taken yet, so that
 			// serializable checks do not count the commits up to now as concurrent.
 			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})

@@ -4,7 +4,6 @@ package analyze
 
 import (
 	"context"
-	"slices"
 
 	"mtm"
 	"mtm/sql/gateway/internal/plan"
@@ -31,6 +30,7 @@ type Feature struct {
 // analyses collects the ANALYZE statements of one transaction.
 type analyses struct {
 	statements []string
+	known      map[string]bool // the same
 	bytes      int
 	ran        bool // at least one of the statements has succeeded
 }
@@ -57,11 +57,14 @@ func (f *Feature) Statement(p *plan.Plan) {
 	if len(tables) == 0 {
 		tables = []string{""}
 	}
+	if a.known == nil {
+		a.known = map[string]bool{}
+	}
 	// Each table gets an ANALYZE of its own, so that a temporary table, which the other nodes lack, does not make the rest fail there.
 	for _, table := range tables {
-		if text := verb + table; a.bytes <= maxBytes && !slices.Contains(a.statements, text) {
+		if text := verb + table; a.bytes <= maxBytes && !a.known[text] {
 			if a.bytes += len(text); a.bytes <= maxBytes {
-				a.statements = append(a.statements, text)
+				a.statements, a.known[text] = append(a.statements, text), true
 			}
 		}
 	}

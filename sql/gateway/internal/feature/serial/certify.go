@@ -121,12 +121,14 @@ func (f *Feature) Observe(e plan.Event) {
 	if e.Kind == plan.NoSnapshot && f.Certifier != nil {
 		f.since.Store(f.Certifier.Mark())
 	}
+	configures := false
 	for _, st := range e.Stmts {
 		if st.Kind == statement.Begin || st.Kind == statement.Session {
 			f.Likely = f.Likely || strings.Contains(strings.ToLower(st.Text(e.Text)), "serializable")
 		}
-		f.Likely = f.Likely || slices.Contains(st.Body.Calls, "set_config") && strings.Contains(strings.ToLower(e.Text), "transaction_isolation")
+		configures = configures || slices.Contains(st.Body.Calls, "set_config")
 	}
+	f.Likely = f.Likely || configures && strings.Contains(strings.ToLower(e.Text), "transaction_isolation")
 }
 
 // Closing implements plan.Feature. It collects the tables that a serializable transaction read and wrote, to check for conflicts with other nodes.
