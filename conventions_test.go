@@ -98,3 +98,12 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 		return nil
 	}))
 }
+
+func TestGoroutinesOfTheScrubPassTheirPanicsOn(t *testing.T) {
+	for _, dir := range []string{"internal/health/scrub", "internal/operator/verify"} {
+		t.Run(dir, func(t *testing.T) {
+			t.Chdir(dir)
+			forbid(t, `errgroup\.|sync\.WaitGroup`, "", "use contain.Group")
+		})
+	}
+}

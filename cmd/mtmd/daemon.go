@@ -15,6 +15,7 @@ import (
 	"mtm/cert"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
+	"mtm/internal/base/contain"
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
@@ -46,6 +47,7 @@ import (
 type daemon struct {
 	cfg       config.Config
 	log       *slog.Logger
+	guard     *contain.Guard
 	metrics   *metrics.Metrics
 	journal   *journal.Journal
 	room      *large.Guard
@@ -128,7 +130,8 @@ func (d *daemon) serve(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { d.engine.Refuse(engine.ErrStopping) })()
 	g.Go(func() error { return watch.Run(ctx) })
-	g.Go(func() error { return d.reporter.Watch(ctx, watch) })
+	history := d.guard.Job("the watch on disks and warnings", func(ctx context.Context) error { return d.reporter.Watch(ctx, watch) })
+	g.Go(func() error { return history(ctx) })
 	if d.cfg.HTTPListen != "" {
 		l, err := net.Listen("tcp", d.cfg.HTTPListen)
 		if err != nil {

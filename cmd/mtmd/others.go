@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/health/pgmonitor"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/node/demand"
 	"mtm/sql/gateway"
@@ -64,7 +65,7 @@ func (o *others) of(id mtm.DatabaseID) *served {
 			for _, run := range s.parts() {
 				parts.Go(func() { _ = run(ctx) })
 			}
-			_ = o.d.monitor.AdviseIn(ctx, s.connect, check)
+			_ = o.d.guard.Job(pgmonitor.AdvisorJob, func(ctx context.Context) error { return o.d.monitor.AdviseIn(ctx, s.connect, check) })(ctx)
 		}
 	})
 	if o.byID[id] = s; o.status != nil {

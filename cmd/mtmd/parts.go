@@ -16,6 +16,7 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/retry"
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
@@ -63,7 +64,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	}
 	history := events.Open(cfg.DataDir, cfg.NodeID, log)
 	log = retries.Logger(history.Logger())
-	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
+	d := &daemon{cfg: cfg, log: log, guard: contain.New(log), events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.room = large.NewGuard(j.Spills(), cfg.DataDir, log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
@@ -134,7 +135,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
 		Drain:  d.drain.Stage,
@@ -244,11 +245,12 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.databases.RunWatcher(ctx, member.Capture) },
 			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
-		[]func(context.Context) error{d.drain.Run, d.quorum.Run, d.pgConfig.Run, d.scrub.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
+		[]func(context.Context) error{d.guard.Job("the scrub", d.scrub.Run), d.guard.Job("the delivery of mtmctl config", d.pgConfig.Run)},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
-		}),
+		}, d.guard),
 		[]func(context.Context) error{
 			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.storage.Run, d.databases.RunSweeper, d.others.run,
 		},
@@ -286,17 +288,18 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 
 // register adds the services of the peer port, besides that of the queue.
 func (d *daemon) register(s *grpc.Server) {
+	guarded := d.guard.Services(s)
 	databases.Route(s, d.home.services, d.others.services)
-	d.reporter.Register(s)
+	d.reporter.Register(guarded)
 	d.reinit.Register(s, d.store, d.engine.Status)
 	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
-	d.locks.Register(s)
+	d.locks.Register(guarded)
 	d.soleLock.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)
 	d.settings.Register(s)
-	d.pgConfig.Register(s)
+	d.pgConfig.Register(guarded)
 	d.router.Register(s)
 	d.feeds.Register(s)
-	d.scrub.Register(s)
+	d.scrub.Register(guarded)
 }

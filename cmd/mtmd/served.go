@@ -64,19 +64,21 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
 		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
-		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log,
+		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log, Guard: d.guard,
 	})
 	sessions := func() []gateway.OpenSession { return d.gateway.Sessions() }
 	cluster := func() *store.Cluster {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(id, reporting.AnsweringSessions(sessions, connect, s.admin.Answer)))
-	s.admin.Register(s.services)
+	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, connect, s.admin.Answer))
+	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.guardAnswers(answer))
+	guarded := d.guard.Services(s.services)
+	s.admin.Register(guarded)
 	s.reserve.Register(s.services)
 	s.indexes.Register(s.services)
-	s.repair.Register(s.services)
-	s.statistics.Register(s.services)
+	s.repair.Register(guarded)
+	s.statistics.Register(guarded)
 	return s
 }
 

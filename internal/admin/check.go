@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
 	"mtm/internal/node/engine"
@@ -267,9 +268,9 @@ type comparison struct {
 // each calls a method on all nodes at once.
 func (c *comparison) each(ctx context.Context, method string) ([]checkAnswer, error) {
 	answers, errs := make([]checkAnswer, len(c.nodes)), make([]error, len(c.nodes))
-	var work sync.WaitGroup
+	var work contain.Group
 	for i, n := range c.nodes {
-		work.Go(func() {
+		work.Start(func() {
 			errs[i] = n.Admin.Call(ctx, method, c.req, &answers[i])
 			switch {
 			case errs[i] != nil:
@@ -279,7 +280,7 @@ func (c *comparison) each(ctx context.Context, method string) ([]checkAnswer, er
 			}
 		})
 	}
-	work.Wait()
+	work.Join()
 	return answers, errors.Join(errs...)
 }
 

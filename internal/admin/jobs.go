@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
@@ -64,13 +65,13 @@ func (j *jobs) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case one := <-j.todo:
-			one.run(ctx, j.wait)
+			one.run(ctx, j.wait, j.svc.cfg.Guard)
 		}
 	}
 }
 
 // run does a job for as long as somebody follows it.
-func (one *job) run(ctx context.Context, patience time.Duration) {
+func (one *job) run(ctx context.Context, patience time.Duration, guard *contain.Guard) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	ended := make(chan struct{})
@@ -92,7 +93,11 @@ func (one *job) run(ctx context.Context, patience time.Duration) {
 			}
 		}
 	}()
-	result, err := one.do(ctx, func(text string) { one.tell("r"+text, "") })
+	var result string
+	err := guard.Call("an SQL function's job", func() (err error) {
+		result, err = one.do(ctx, func(text string) { one.tell("r"+text, "") })
+		return err
+	})
 	cancel(nil)
 	<-ended
 	if err != nil {

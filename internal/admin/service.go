@@ -8,6 +8,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/coordinator"
+	"mtm/internal/base/contain"
 	"mtm/internal/health/reporting"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/members/membership"
@@ -44,6 +45,7 @@ type Config struct {
 	LastGID       func(pid int32) mtm.GID                                   // of a client's session
 	Connect       localpg.ConnectFunc
 	Log           *slog.Logger
+	Guard         *contain.Guard
 }
 
 // Service answers the requests of operators and of other nodes. It is safe for concurrent use.

@@ -3,8 +3,7 @@ package rowsync
 import (
 	"context"
 
-	"golang.org/x/sync/errgroup"
-
+	"mtm/internal/base/contain"
 	"mtm/internal/base/rowdigest"
 )
 
@@ -44,7 +43,7 @@ type comparison struct {
 
 func compare(ctx context.Context, local, source Reader) (*comparison, error) {
 	var here, there map[int32]string
-	g, ctx := errgroup.WithContext(ctx)
+	g, ctx := contain.WithContext(ctx)
 	g.Go(func() (err error) { here, err = local.Digests(ctx); return err })
 	g.Go(func() (err error) { there, err = source.Digests(ctx); return err })
 	if err := g.Wait(); err != nil {

@@ -3,6 +3,7 @@ package scenario
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -139,4 +140,27 @@ func TestTheScrubTakesSmallStepsAndResumes(t *testing.T) {
 	found := scrubIncidents(t, c)
 	require.Len(t, found, 2, "the pass went on behind the index")
 	require.Contains(t, found[1], "nodes 1,2 outvote node 3 in rows of table public.wide")
+}
+
+func TestAPanicEndsOnlyTheScrub(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	for id, at := range map[int]string{1: "panic-scrub:2", 2: "panic-scrub"} {
+		c.Node(id).StopMtmd()
+		c.Node(id).StartMtmd("MTM_FAIL_AT=" + at)
+		c.WaitOnline()
+	}
+	// Node 1 drives. Its first turn fails on the panic in node 2's handler, and its second on its own.
+	operate(t, c, "scrub", "start")
+	awaitCheck(t, c, `node 1: an internal error has ended the scrub; commits go on`)
+	logOf := func(id int) string {
+		log, err := os.ReadFile(c.Node(id).Info().MtmdLog)
+		require.NoError(t, err)
+		return string(log)
+	}
+	require.Regexp(t, `a panic has ended a background job.*fail point panic-scrub.*scrub.\(\*Scrubber\).serve`, logOf(1))
+	require.Regexp(t, `a panic has ended a call.*OpenScrubSession`, logOf(2))
+	execSQL(t, c.Node(1).Connect(), "CREATE TABLE later AS SELECT 'committed' AS word")
+	requireOnAll(t, c, "committed", "SELECT word FROM later")
 }

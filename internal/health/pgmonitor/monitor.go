@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
@@ -92,8 +93,11 @@ type Hooks struct {
 	AbortAll    func(*mtm.Error)                       // aborts the transactions of all clients
 }
 
+// AdvisorJob names the periodic looks at a database for operators.
+const AdvisorJob = "the checks of PostgreSQL"
+
 // Parts must all run while the node is a member. They fail if PostgreSQL was replaced by an older copy.
-func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
+func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context) error {
 	look := &lookout{
 		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, pgpool.Lookout) },
 		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
@@ -125,7 +129,10 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 	if err := mon.misordered(); err != nil { // before the node can serve
 		watch.leave(err)
 	}
-	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }}
+	return []func(context.Context) error{
+		watch.Run, look.Run, guard.Job("the test of logins", mon.tryLogins),
+		guard.Job(AdvisorJob, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }),
+	}
 }
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.

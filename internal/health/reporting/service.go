@@ -28,7 +28,7 @@ const (
 )
 
 // Register adds the gRPC service Monitoring to s.
-func (rep *Reporter) Register(s *grpc.Server) {
+func (rep *Reporter) Register(s grpc.ServiceRegistrar) {
 	mtmpb.RegisterMonitoringServer(s, monitoringServer{rep: rep})
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/remote"
 	"mtm/internal/health/repair"
 	"mtm/internal/operator/admin"
@@ -84,15 +85,14 @@ func (svc service) OpenScrubSession(stream mtmpb.Scrub_OpenScrubSessionServer) e
 		_ = remote.ReceiveAll(theirs, stream)
 		_ = theirs.Close()
 	}()
-	served := make(chan error)
-	go func() {
-		err := svc.s.serve(stream.Context(), mtm.DatabaseID(first.GetDatabase()), ours)
-		_ = ours.Close()
-		served <- err
-	}()
+	var serving contain.Group
+	serving.Go(func() error {
+		defer func() { _ = ours.Close() }()
+		return svc.s.serve(stream.Context(), mtm.DatabaseID(first.GetDatabase()), ours)
+	})
 	_ = remote.SendAll(stream, theirs, chunkOf)
 	_ = theirs.Close()
-	return admin.Refusal(<-served)
+	return admin.Refusal(serving.Wait())
 }
 
 func (svc service) AlignScrub(ctx context.Context, others *mtmpb.ScrubPositions) (*mtmpb.CommitPosition, error) {

@@ -5,18 +5,18 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
-	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/remote"
 	"mtm/internal/base/retry"
+	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
 	"mtm/proto/mtmpb"
 )
@@ -45,9 +45,9 @@ func (t *turn) connect(ctx context.Context, id mtm.NodeID) (_ *pgx.Conn, wait fu
 		return ours, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var relay sync.WaitGroup
+	var relay contain.Group
 	var relayed error
-	relay.Go(func() {
+	relay.Start(func() {
 		defer func() { _ = theirs.Close() }()
 		if peer := t.peers[id]; peer == nil {
 			relayed = t.serve(ctx, t.database.ID, theirs)
@@ -55,7 +55,7 @@ func (t *turn) connect(ctx context.Context, id mtm.NodeID) (_ *pgx.Conn, wait fu
 			relayed = forward(ctx, peer.Scrub(), t.database.ID, theirs)
 		}
 	})
-	wait = func() { cancel(); _ = theirs.Close(); relay.Wait() }
+	wait = func() { cancel(); _ = theirs.Close(); relay.Join() }
 	conn, err := pgx.ConnectConfig(ctx, conf)
 	if err != nil {
 		wait()
@@ -71,10 +71,10 @@ func forward(ctx context.Context, client mtmpb.ScrubClient, database mtm.Databas
 		return err
 	}
 	_ = stream.Send(&mtmpb.ScrubChunk{Database: uint64(database)}) // Recv has the cause of a failure
-	var sending sync.WaitGroup
-	defer sending.Wait()
+	var sending contain.Group
+	defer sending.Join()
 	defer func() { _ = driver.Close() }()
-	sending.Go(func() { _ = remote.SendAll(stream, driver, chunkOf) })
+	sending.Start(func() { _ = remote.SendAll(stream, driver, chunkOf) })
 	return remote.ReceiveAll(driver, stream)
 }
 
@@ -102,6 +102,7 @@ func (s *Scrubber) serve(ctx context.Context, database mtm.DatabaseID, driver ne
 	session := &served{database, end}
 	s.served.Store(session, true)
 	defer s.served.Delete(session)
+	fault.Panic("panic-scrub")
 	connect := s.cfg.Databases.Connect(database)
 	conn, err := connect(ctx, pgpool.Scrub)
 	if err != nil {
@@ -115,7 +116,7 @@ func (s *Scrubber) serve(ctx context.Context, database mtm.DatabaseID, driver ne
 		return err
 	}
 	server := conn.PgConn().Conn()
-	g, ctx := errgroup.WithContext(ctx)
+	g, ctx := contain.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { _ = driver.Close(); _ = server.SetDeadline(time.Now()) })()
 	relay := func(to io.Writer, from io.Reader) func() error {
 		return func() error {

@@ -100,7 +100,7 @@ func (w *Watcher) use(ctx context.Context, database mtm.DatabaseID, f func(*pgx.
 }
 
 // Register adds the gRPC service LockWatch to s.
-func (w *Watcher) Register(s *grpc.Server) { mtmpb.RegisterLockWatchServer(s, w) }
+func (w *Watcher) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterLockWatchServer(s, w) }
 
 // Run ends deadlocks until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {

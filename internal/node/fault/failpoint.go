@@ -41,5 +41,12 @@ func Point(name string) {
 	}
 }
 
+// Panic marks a step at which MTM_FAIL_AT makes the goroutine panic.
+func Panic(name string) {
+	if failAt == name && failHits.Add(1) == failCount {
+		panic("fail point " + name)
+	}
+}
+
 // Armed reports whether a fail point is set.
 func Armed() bool { return failAt != "" }

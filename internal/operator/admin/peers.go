@@ -3,10 +3,10 @@ package admin
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/retry"
 )
 
@@ -49,11 +49,11 @@ func Ask[T any](ctx context.Context, dial Dialer, node mtm.NodeID, limit time.Du
 // Each runs do for all nodes at once, waits for all of them, and returns the results in the order of the nodes' IDs.
 func Each[T any](nodes mtm.NodeSet, do func(mtm.NodeID) T) []T {
 	results := make([]T, nodes.Len())
-	var calls sync.WaitGroup
+	var calls contain.Group
 	for i, node := range nodes.IDs() {
-		calls.Go(func() { results[i] = do(node) })
+		calls.Start(func() { results[i] = do(node) })
 	}
-	calls.Wait()
+	calls.Join()
 	return results
 }
 
@@ -75,9 +75,9 @@ func While(ctx context.Context, check func() error) (_ context.Context, stop fun
 		}
 	}
 	watch()
-	var watcher sync.WaitGroup
-	watcher.Go(func() { _ = retry.Every(ctx, watchEvery, watch) })
-	return ctx, func() { cancel(nil); watcher.Wait() }
+	var watcher contain.Group
+	watcher.Start(func() { _ = retry.Every(ctx, watchEvery, watch) })
+	return ctx, func() { cancel(nil); watcher.Join() }
 }
 
 // CallWhile is Call without a time limit, for as long as check succeeds. If check ends the call, its error is returned.

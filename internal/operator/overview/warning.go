@@ -52,7 +52,8 @@ const (
 // Causes that a serving node may report.
 const (
 	CodeIncidents     Code = "incidents"
-	CodeRetrying      Code = "retrying" // mtmd keeps failing at something that it must do
+	CodeRetrying      Code = "retrying"  // mtmd keeps failing at something that it must do
+	CodeJobEnded      Code = "job_ended" // by a panic
 	CodeDiskSpace     Code = "disk_space"
 	CodeCertificate   Code = "certificate_expiry"
 	CodePaused        Code = "paused"

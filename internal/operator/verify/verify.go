@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/remote"
 	"mtm/logrep/conninfo"
@@ -207,7 +207,7 @@ func (v *verifier) close() {
 
 // each runs f for all nodes at once, and gives the first error, with the name of its node.
 func (v *verifier) each(f func(i int) error) error {
-	var g errgroup.Group
+	var g contain.Group
 	for i := range v.conns {
 		g.Go(func() error {
 			if err := f(i); err != nil {

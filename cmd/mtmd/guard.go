@@ -1,0 +1,31 @@
+package main
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/internal/health/reporting"
+	"mtm/internal/operator/overview"
+	"mtm/sql/schema"
+)
+
+// endedJobs warns of each background job that a panic has ended.
+func (d *daemon) endedJobs() (all []overview.Warning) {
+	for _, name := range d.guard.Ended() {
+		all = append(all, overview.Warning{
+			Severity: overview.Warn, Code: overview.CodeJobEnded, Message: "an internal error has ended " + name + "; commits go on",
+			Hint: "Report the stack that this node's log has under \"a panic has ended a background job\". Restart mtmd to run the job again.",
+		})
+	}
+	return all
+}
+
+// guardAnswers makes an SQL function fail if the search for its answer panics.
+func (d *daemon) guardAnswers(answer reporting.AnswerFunc) reporting.AnswerFunc {
+	return func(ctx context.Context, q schema.Question) (text string, failure *mtm.Error) {
+		if err := d.guard.Call("an SQL function's question", func() error { text, failure = answer(ctx, q); return nil }); err != nil {
+			return "", &mtm.Error{Code: "XX000", Msg: err.Error()}
+		}
+		return text, failure
+	}
+}

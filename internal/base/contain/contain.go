@@ -1,0 +1,131 @@
+// Package contain lets a panic end one background job or one operator's call, instead of mtmd.
+//
+// A panic is contained only if it arises under Guard.Job or Guard.Call, and has passed through none of mtm's packages but the safe ones.
+// So a panic in the commit path ends the process even if a job has called into it, and the journal then recovers the node.
+// A goroutine that a job starts with Group passes its panic on to the job. A panic in any other goroutine ends the process.
+package contain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// safe has the packages that a panic may leave at any point. They release their locks by defer or hold them over assignments only, and
+// no commit depends on what they keep in memory. An entry that ends with a slash stands for all below it.
+var safe = []string{
+	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/sql/schema", "mtm/logrep/rowsync",
+	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/operator/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
+	"mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
+}
+
+// ErrPanic is the error of a call that has panicked. It leaves out the panic's value, which may quote users' data.
+var ErrPanic = errors.New("internal error in mtmd: the node's log has the details; please report it")
+
+// Guard contains panics, and remembers the jobs that they have ended. A nil Guard contains nothing.
+type Guard struct {
+	log *slog.Logger
+
+	mu    sync.Mutex
+	ended []string
+}
+
+// New makes a Guard that logs each panic with its stack.
+func New(log *slog.Logger) *Guard { return &Guard{log: log} }
+
+// Job returns run under the guard. After a panic it returns nil, so that the other parts of the daemon go on.
+// name is a noun for operators, such as "the scrub".
+func (g *Guard) Job(name string, run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) (err error) {
+		if g.panics("a panic has ended a background job", name, func() { err = run(ctx) }) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			if !slices.Contains(g.ended, name) {
+				g.ended = append(g.ended, name)
+			}
+		}
+		return err
+	}
+}
+
+// Call runs one request, and returns ErrPanic if it panics.
+func (g *Guard) Call(name string, run func() error) (err error) {
+	if g.panics("a panic has ended a call", name, func() { err = run() }) {
+		return ErrPanic
+	}
+	return err
+}
+
+// Ended returns the names of the jobs that have panicked.
+func (g *Guard) Ended() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clone(g.ended)
+}
+
+func (g *Guard) panics(message, name string, run func()) bool {
+	if g == nil {
+		run()
+		return false
+	}
+	p := try(run)
+	if p != nil {
+		g.log.Error(message, "job", name, "panic", fmt.Sprint(p.value), "stack", p.stack)
+	}
+	return p != nil
+}
+
+// caught is a panic, with the stack on which it arose.
+type caught struct {
+	value any
+	stack string
+}
+
+// Error is what the runtime prints if no Guard catches it again.
+func (p *caught) Error() string { return fmt.Sprintf("%v\n\n%s", p.value, p.stack) }
+
+// try returns the panic of run, if it can be contained.
+func try(run func()) (p *caught) {
+	returned := false
+	defer func() {
+		if returned || !stackIsSafe() {
+			return
+		}
+		switch value := recover().(type) {
+		case nil: // runtime.Goexit
+		case *caught:
+			p = value
+		default:
+			p = &caught{value, string(debug.Stack())}
+		}
+	}()
+	run()
+	returned = true
+	return nil
+}
+
+// stackIsSafe examines the calls between a panic and the nearest try. A stack of over 1000 calls is not safe.
+func stackIsSafe() bool {
+	callers := make([]uintptr, 1000)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for more := true; more; {
+		var frame runtime.Frame
+		if frame, more = frames.Next(); frame.Function == "mtm/internal/base/contain.try" {
+			return true
+		}
+		path, _, _ := strings.Cut(frame.Function, ".") // mtm's own paths have no dot
+		listed := func(entry string) bool {
+			return path == entry || strings.HasSuffix(entry, "/") && strings.HasPrefix(path, entry)
+		}
+		if strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) {
+			break
+		}
+	}
+	return false
+}
