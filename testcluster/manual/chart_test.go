@@ -1,6 +1,8 @@
 package manual
 
 import (
+	"encoding/json"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -10,12 +12,13 @@ import (
 
 // render runs helm template for a release with the values, each of the form name=value.
 func render(t *testing.T, release string, values ...string) (string, error) {
+	return renderWith(t, release, "--set", strings.Join(append([]string{"image=mtm:1"}, values...), ","))
+}
+
+func renderWith(t *testing.T, release string, flags ...string) (string, error) {
 	_, err := exec.LookPath("helm")
 	skipOutsideCI(t, err)
-	args := []string{"template", release, checkout + "/packaging/helm/mtm", "--kube-version", "1.34.0", "--set", "image=mtm:1"}
-	for _, value := range values {
-		args = append(args, "--set", value)
-	}
+	args := append([]string{"template", release, checkout + "/packaging/helm/mtm", "--kube-version", "1.34.0"}, flags...)
 	out, err := exec.CommandContext(t.Context(), "helm", args...).CombinedOutput()
 	return string(out), err
 }
@@ -46,6 +49,45 @@ func TestChartRefusesWrongValues(t *testing.T) {
 	out, err := render(t, "db.1")
 	require.Error(t, err)
 	require.Contains(t, out, "becomes a host name")
+	out, err = renderWith(t, "db", "--set", "image=mtm:1", "--namespace", `a"b`)
+	require.Error(t, err)
+	require.Contains(t, out, "becomes part of a host name")
+}
+
+// valueSchema is a part of values.schema.json.
+type valueSchema struct {
+	Properties map[string]valueSchema
+}
+
+// names lists the values that have no further names below them.
+func (s valueSchema) names(prefix string) (all []string) {
+	for name, value := range s.Properties {
+		if value.Properties == nil {
+			all = append(all, prefix+name)
+		}
+		all = append(all, value.names(prefix+name+".")...)
+	}
+	return all
+}
+
+// Each value gets a text that would end a string or a mapping. The chart must refuse it by name, or keep it on one line of valid YAML.
+func TestChartEscapesEveryValue(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile(checkout + "/packaging/helm/mtm/values.schema.json")
+	require.NoError(t, err)
+	var schema valueSchema
+	require.NoError(t, json.Unmarshal(text, &schema))
+	names := append(schema.names(""), "settings.a", "env.A", "nodeSelector.a", "monitoring.labels.a", "resources.limits.cpu", "extraVolumes[0].name")
+	require.Contains(t, names, "clusterDomain")
+	const everything = "image=mtm:1,nodes=2,backup.claimName=b,backup.nodes={1},restore.from=a,monitoring.podMonitor=true,certificates.source=cert-manager"
+	for _, name := range names {
+		out, err := renderWith(t, "db", "--set", everything, "--set-literal", name+"=x'\"}]\nADDED: {\"")
+		if err != nil {
+			require.Regexp(t, strings.ReplaceAll(name, ".", "[./]"), out)
+		} else {
+			require.NotRegexp(t, `(?m)^\s*ADDED`, out, name)
+		}
+	}
 }
 
 func TestChartMakesOptionalObjects(t *testing.T) {

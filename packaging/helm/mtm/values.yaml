@@ -67,4 +67,5 @@ extraVolumeMounts: []
 # The chart refuses an upgrade that would stop a node which the majority needs. With true, the upgrade goes ahead.
 allowOutage: false
 
+# The DNS domain of the Kubernetes cluster: labels of letters, digits, hyphens and underscores, joined by dots.
 clusterDomain: cluster.local

@@ -76,7 +76,7 @@ kind: PersistentVolumeClaim
 metadata: {name: data}
 spec:
   accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: {{ last . }}}}
+  resources: {requests: {storage: {{ last . | quote }}}}
   {{- with (first .).Values.storage.className }}
   storageClassName: {{ quote . }}
   {{- end }}

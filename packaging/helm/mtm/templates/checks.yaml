@@ -4,6 +4,9 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) }}
 {{- fail (printf "the release name %q becomes a host name: begin it with a letter, and use at most 40 letters, digits and hyphens" $name) }}
 {{- end }}
+{{- if not (regexMatch "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$" .Release.Namespace) }}
+{{- fail (printf "the namespace %q becomes part of a host name: use at most 63 lower-case letters, digits and hyphens" .Release.Namespace) }}
+{{- end }}
 {{- if not .Values.image }}
 {{- fail "the value image is required: build the image with \"make image\", push it to your registry, and pass --set image=NAME:TAG" }}
 {{- end }}

@@ -14,7 +14,7 @@ metadata:
   name: {{ .Release.Name | quote }}
   labels: {{- include "mtm.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.nodes }}
+  replicas: {{ int .Values.nodes }}
   ordinals: {start: 1}
   podManagementPolicy: Parallel # no node becomes ready without a majority
   serviceName: {{ .Release.Name }}-pods
@@ -43,7 +43,7 @@ spec:
           env:
             - {{ include "mtm.clusterName" . }}
             - {name: MTM_NODES_FILE, value: /etc/mtm/nodes/nodes}
-            - {name: MTM_ROUTE, value: {{ .Values.route }}}
+            - {name: MTM_ROUTE, value: {{ quote .Values.route }}}
             - {name: MTM_LEADER_LISTEN, value: ":5433"}
             - {name: PGDATA, value: /data/postgres}
             - {name: PGDATABASE, value: {{ include "mtm.text" .Values.database | quote }}}
@@ -51,14 +51,14 @@ spec:
             - {name: POSTGRES_INITDB_ARGS, value: {{ include "mtm.text" .Values.initdbArgs | quote }}}
             - {name: POSTGRES_PASSWORD, valueFrom: {{ include "mtm.password" . }}}
             {{- if include "mtm.hasReferee" . }}
-            - {name: MTM_REFEREE, value: "{{ .Release.Name }}-referee-0.{{ include "mtm.domain" . }}:7433"}
+            - {name: MTM_REFEREE, value: {{ printf "%s-referee-0.%s:7433" .Release.Name (include "mtm.domain" .) | quote }}}
             {{- end }}
             {{- if .Values.monitoring.podMonitor }}
             - {name: MTM_HTTP_LISTEN, value: ":8433"}
             {{- end }}
             {{- with .Values.backup.nodes }}
             - {name: MTM_BACKUP_NODES, value: {{ join " " . | quote }}}
-            - {name: MTM_BACKUP_EVERY, value: {{ $.Values.backup.every }}}
+            - {name: MTM_BACKUP_EVERY, value: {{ quote $.Values.backup.every }}}
             {{- end }}
             {{- with .Values.restore.from }}
             - {name: MTM_RESTORE_FROM, value: {{ include "mtm.text" . | quote }}}

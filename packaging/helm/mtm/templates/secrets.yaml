@@ -8,7 +8,7 @@ metadata:
   labels: {{- include "mtm.labels" . | nindent 4 }}
   annotations: {helm.sh/resource-policy: keep}
 data:
-  password: {{ lookup "v1" "Secret" .Release.Namespace $name | dig "data" "password" (randAlphaNum 32 | b64enc) }}
+  password: {{ lookup "v1" "Secret" .Release.Namespace $name | dig "data" "password" (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}
 
 {{- $identities := list "admin" }}
