@@ -19,6 +19,7 @@ const (
 	Release020   = "da77b3b"  // 0.2.0
 	Release030   = "e6519b56" // 0.3.0
 	Release040   = "60ebeeb6" // 0.4.0
+	Release050   = "366f822a" // 0.5.0
 )
 
 // LastRelease is the commit of release 0.2.0.

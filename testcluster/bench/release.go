@@ -16,8 +16,8 @@ import (
 
 // The commit of the newest release, and its name on the performance page.
 const (
-	newestRelease     = testcluster.Release040
-	newestReleaseName = "release 0.4.0"
+	newestRelease     = testcluster.Release050
+	newestReleaseName = "release 0.5.0"
 )
 
 // besideEarlier measures two new clusters: one of this tree and, unless mtm is measured alone, one of -against or else of commit.

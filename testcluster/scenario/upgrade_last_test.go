@@ -47,10 +47,33 @@ func TestUpgradeFromRelease030(t *testing.T) {
 	rollWithDatabases(t, testcluster.Release030, proto.GroupRecordVersion, proto.DatabaseRecordVersion)
 }
 
+// Release 0.4.0 has the formats of 0.5.0, whose test mixes old and new nodes. Here the new mtmd only takes over what 0.4.0 has stored.
 func TestUpgradeFromRelease040(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	rollWithDatabases(t, testcluster.Release040, proto.CarryRecordVersion) // that release puts almost every transaction into a group of one
+	u := startRelease(t, testcluster.Release040)
+	execAll(t, u.c.Node(1).Connect(), releasedState...)
+	u.write(1)
+	for _, n := range u.c.Nodes() {
+		n.KillMtmd()
+	}
+	requireRecordVersions(t, u.c.Node(1), []byte{proto.CarryRecordVersion})
+	require.NoError(t, u.c.Dev().UseMtmd(t.Context(), u.mtmd))
+	for _, n := range u.c.Nodes() {
+		n.StartMtmd()
+	}
+	whole(t, u.c)
+	execSQL(t, u.c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'")
+	u.requireSchemas(schema.SchemaVersion, schema.SchemaVersion, schema.SchemaVersion)
+	u.requireNothingLost()
+	u.requireReleasedState()
+	requireVerified(t, u.c)
+}
+
+func TestUpgradeFromRelease050(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	rollWithDatabases(t, testcluster.Release050, proto.CarryRecordVersion) // that release puts almost every transaction into a group of one
 }
 
 // rollWithDatabases upgrades a cluster whose old and new nodes also write large objects, and into a database beside the home whose ids
@@ -213,6 +236,7 @@ func TestBundlesOfLastReleaseAreRead(t *testing.T) {
 	t.Run("0.2.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release020) })
 	t.Run("0.3.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release030) })
 	t.Run("0.4.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release040) })
+	t.Run("0.5.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release050) })
 }
 
 func readBundlesOf(t *testing.T, release string) {

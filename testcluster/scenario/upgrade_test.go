@@ -18,7 +18,9 @@ import (
 )
 
 // releasedSchema is the version of the SQL schema that each release installs.
-var releasedSchema = map[string]int{testcluster.FirstRelease: 3, testcluster.Release020: 6, testcluster.Release030: 7, testcluster.Release040: 8}
+var releasedSchema = map[string]int{
+	testcluster.FirstRelease: 3, testcluster.Release020: 6, testcluster.Release030: 7, testcluster.Release040: 8, testcluster.Release050: 8,
+}
 
 // upgrade is a cluster on its way from a release to this tree.
 type upgrade struct {
