@@ -2,12 +2,14 @@ package schema
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/printed"
 	"mtm/internal/base/seqcolumn"
 )
 
@@ -57,9 +59,13 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	if err != nil {
 		return nil, explainLock(err)
 	}
+	reader, err := printed.NewReader(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
 	for _, q := range queries {
 		var used *int64
-		if err := conn.QueryRow(ctx, q.SQL).Scan(&used); err != nil {
+		if err := readUsed(ctx, conn, reader, q, &used); err != nil {
 			return nil, explainLock(fmt.Errorf("read the used values of sequence %s: %w", q.Sequence, err))
 		}
 		p := positions[q.Sequence]
@@ -74,12 +80,25 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	return positions, nil
 }
 
+// readUsed runs a query of filledColumnsSQL. A server from which mtm was removed lacks mtm.read_as.
+func readUsed(ctx context.Context, conn *pgx.Conn, reader *printed.Reader, q namedQuery, used **int64) error {
+	_, err := conn.Exec(ctx, reader.Begin())
+	if err == nil && !reader.Lends() {
+		err = reader.Table(q.Table).Disarm(ctx)
+	}
+	if err == nil {
+		err = conn.QueryRow(ctx, q.SQL).Scan(used)
+	}
+	_, failed := conn.Exec(ctx, "ROLLBACK")
+	return errors.Join(err, failed)
+}
+
 // filledColumnsSQL makes a query for the furthest value in each numeric column that a sequence fills: as its identity, as its plain default, or
 // as its owner without a default. The sequence's last value is left out, because a row that has it is a sentinel. A cycle has no furthest value.
 const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 		SELECT sequence_id, table_id, column_name FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid WHERE plain
 		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
-	SELECT f.seq::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
+	SELECT f.seq::regclass::text, f.rel::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
 			ELSE 'SELECT v::bigint FROM mtm.read_as(%1$L, %2$L) v' END, f.rel::regclass,
 		format('SELECT %s(%2$I)::bigint::text FROM t WHERE %2$I BETWEEN %3$s AND %4$s', CASE WHEN s.seqincrement > 0 THEN 'max' ELSE 'min' END, f.col,
 			s.seqmin + (s.seqincrement < 0)::int, s.seqmax - (s.seqincrement > 0)::int))
@@ -91,9 +110,9 @@ const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 // The queries of ownPositions. A stepped sequence at its node's first value has given none, and stands at the user's START. A block sequence
 // stands at the first value that no node has allocated. A row of mtm.sequences counts only if it fits the catalog: see restoredSQL.
 const (
-	plainSequencesSQL = `SELECT c.oid::regclass::text, format('SELECT last_value, is_called, %L::boolean FROM %s', p.seqincrement < 0, c.oid::regclass)
+	plainSequencesSQL = `SELECT c.oid::regclass::text, '', format('SELECT last_value, is_called, %L::boolean FROM %s', p.seqincrement < 0, c.oid::regclass)
 		FROM pg_sequence p JOIN pg_class c ON c.oid = p.seqrelid WHERE c.relpersistence <> 't'`
-	adaptedSequencesSQL = `SELECT c.oid::regclass::text, CASE WHEN b.seqid IS NOT NULL
+	adaptedSequencesSQL = `SELECT c.oid::regclass::text, '', CASE WHEN b.seqid IS NOT NULL
 			THEN format('SELECT %L::bigint, %L::boolean, %L::boolean', greatest(m.user_min, least(m.user_max, b.next)),
 				b.next NOT BETWEEN m.user_min AND m.user_max, p.seqincrement < 0)
 			ELSE format('SELECT CASE WHEN NOT is_called AND last_value = %L THEN %L ELSE last_value END, is_called, %L::boolean FROM %s',
@@ -124,7 +143,8 @@ func ownPositions(ctx context.Context, conn *pgx.Conn, installed bool) (Position
 	return positions, nil
 }
 
-type namedQuery struct{ Sequence, SQL string }
+// namedQuery is about a sequence. Table is empty if it reads none.
+type namedQuery struct{ Sequence, Table, SQL string }
 
 func namedQueries(ctx context.Context, conn *pgx.Conn, list string) ([]namedQuery, error) {
 	rows, _ := conn.Query(ctx, list)

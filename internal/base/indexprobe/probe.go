@@ -131,16 +131,12 @@ const plannerSQL = `SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan 
 
 // run calls f in a transaction that it rolls back.
 func (p *Prober) run(ctx context.Context, s Subject, f func() error) error {
-	access := "READ ONLY"
-	if p.reader.Lends() && p.conn.PgConn().ParameterStatus("in_hot_standby") != "on" { // mtm.read_as may make a view, and undoes that
-		access = "READ WRITE"
-	}
 	patience := minPatience + time.Duration(s.Bytes/bytesPerSecond)*time.Second
 	if end, bounded := ctx.Deadline(); bounded {
 		patience = min(patience, max(time.Until(end), time.Millisecond))
 	}
-	_, err := p.conn.Exec(ctx, fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED, %s; SET LOCAL statement_timeout = %d; SET LOCAL jit = off",
-		access, min(patience.Milliseconds(), 1<<31-1)))
+	_, err := p.conn.Exec(ctx, fmt.Sprintf("%s; SET LOCAL statement_timeout = %d; SET LOCAL jit = off",
+		p.reader.Begin(), min(patience.Milliseconds(), 1<<31-1)))
 	if err == nil {
 		err = f()
 	}

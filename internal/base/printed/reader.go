@@ -3,9 +3,12 @@ package printed
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 var errUntrusted = errors.New("it may run an ordinary role's code, and this database has no schema mtm, or one of 0.5.0 or older, to run that with the role's rights")
@@ -32,11 +35,25 @@ func NewReader(ctx context.Context, conn *pgx.Conn) (*Reader, error) {
 	if err == nil && r.lends {
 		err = conn.QueryRow(ctx, "SELECT mtm.server_path()").Scan(&r.serverPath)
 	}
-	return r, err
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
 }
 
-// Lends reports whether queries run with other rights than the session's. Their transaction must then be allowed to write.
+// Lends reports whether queries run with other rights than the session's.
 func (r *Reader) Lends() bool { return r.lends }
+
+// Shields reports whether a read keeps ordinary roles' code from the session's rights. It then needs a transaction that Begin has begun.
+func (r *Reader) Shields() bool { return r.lends || r.exposed }
+
+// Begin is the statement that begins a transaction for reads. A shielded one may write to catalogs, so it must be rolled back.
+func (r *Reader) Begin() string {
+	if r.Shields() && r.conn.PgConn().ParameterStatus("in_hot_standby") != "on" {
+		return "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE"
+	}
+	return "BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY"
+}
 
 // Trusted is the SQL condition that no ordinary role controls the table of an OID.
 func (r *Reader) Trusted(oid constant) string {
@@ -66,6 +83,27 @@ func (t Table) Pin(ctx context.Context) (err error) {
 	return err
 }
 
+// hideSQL is mtm.hide_expressions for a database that lacks it. Expressions of built-in objects stay, so that a standby can read most tables.
+const hideSQL = `DECLARE rel CONSTANT regclass := %s; BEGIN
+	EXECUTE format('WITH unplanned AS (SELECT FROM ONLY %%s) SELECT', rel);
+	IF EXISTS (SELECT FROM pg_depend WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_type'::regclass) AND (classid, objid) IN (
+		SELECT 'pg_class'::regclass, indexrelid FROM pg_index WHERE indrelid = rel UNION SELECT tableoid, oid FROM pg_statistic_ext WHERE stxrelid = rel))
+	THEN
+		UPDATE pg_index SET indisvalid = false WHERE indrelid = rel AND indisvalid AND (indexprs IS NOT NULL OR indpred IS NOT NULL);
+		UPDATE pg_statistic_ext SET stxexprs = NULL WHERE stxrelid = rel AND stxexprs IS NOT NULL;
+	END IF; END`
+
+// Disarm must precede a query of the table that does not go through mtm.read_as. It keeps a superuser's plan from evaluating the table's expressions.
+func (t Table) Disarm(ctx context.Context) error {
+	if !t.reader.exposed {
+		return nil
+	}
+	if _, err := t.reader.conn.Exec(ctx, "DO "+mtm.QuoteLiteral(fmt.Sprintf(hideSQL, mtm.QuoteLiteral(t.name)))); err != nil {
+		return fmt.Errorf("a superuser cannot safely read this table here; connect as a member of pg_read_all_data: %w", err)
+	}
+	return nil
+}
+
 // readSQL gives the table's functions, if they need one, the search_path of its owner's sessions, and then the table's schema.
 const readSQL = `SELECT mtm.read_as(c.oid, $2, concat_ws(',', nullif(mtm.usual_path(relowner, $3), ''), relnamespace::regnamespace))
 	FROM pg_class c WHERE c.oid = $1::text::regclass`
@@ -75,7 +113,7 @@ func (t Table) Read(ctx context.Context, query Text) (text string, err error) {
 	conn := t.reader.conn
 	if t.reader.lends {
 		err = conn.QueryRow(ctx, readSQL, pgx.QueryExecModeExec, t.name, query.reveal(), t.reader.serverPath).Scan(&text)
-	} else {
+	} else if err = t.Disarm(ctx); err == nil {
 		err = conn.QueryRow(ctx, "WITH t AS NOT MATERIALIZED (SELECT ctid, * FROM ONLY "+t.name+") "+query.reveal(), pgx.QueryExecModeExec).Scan(&text)
 	}
 	return text, err

@@ -8,33 +8,29 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/base/printed"
 )
 
 // Even the plan for a table evaluates what its owner wrote. So a superuser reads it through mtm.read_as, with the rights of the role that
-// controls it. Any other user reads with its own, and so does a superuser on a server without that function.
+// controls it, or on a server without that function hides its expressions. Any other user reads with its own rights.
 
-// lendsRights reports whether the session is a superuser's, and has mtm.read_as.
-const lendsRights = `SELECT current_setting('is_superuser')::boolean AND EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
-	JOIN pg_roles o ON o.oid = p.proowner WHERE n.nspname = 'mtm' AND p.proname = 'read_as' AND o.rolsuper)`
-
-// withRights runs f, in which query may be called. mtm.read_as needs a transaction that may write; it leaves no lock there.
+// withRights runs f, in which query may be called.
 func (v *verifier) withRights(ctx context.Context, f func() error) error {
-	err := v.each(func(i int) error {
-		if err := v.conns[i].QueryRow(ctx, lendsRights).Scan(&v.lends[i]); err != nil || !v.lends[i] {
-			return err
+	err := v.each(func(i int) (err error) {
+		if v.readers[i] == nil {
+			v.readers[i], err = printed.NewReader(ctx, v.conns[i])
 		}
-		begin := "BEGIN ISOLATION LEVEL READ COMMITTED"
-		if v.conns[i].PgConn().ParameterStatus("in_hot_standby") != "on" {
-			begin += ", READ WRITE"
+		if err == nil && v.readers[i].Shields() {
+			_, err = v.conns[i].Exec(ctx, v.readers[i].Begin())
 		}
-		_, err := v.conns[i].Exec(ctx, begin)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	return errors.Join(f(), v.each(func(i int) (err error) {
-		if v.lends[i] {
+		if v.readers[i].Shields() {
 			_, err = v.conns[i].Exec(ctx, "ROLLBACK")
 		}
 		return err
@@ -46,7 +42,10 @@ func (v *verifier) query(ctx context.Context, i int, t table, types []string, sq
 	if t.Range != "" {
 		sql = "SELECT * FROM (WITH t AS NOT MATERIALIZED (SELECT * FROM t WHERE " + t.Range + ") " + sql + ") ranged"
 	}
-	if !v.lends[i] || t.Catalog != "" {
+	if !v.readers[i].Lends() || t.Catalog != "" {
+		if err := v.readers[i].Table(t.Name).Disarm(ctx); err != nil {
+			return nil, err
+		}
 		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "*")+" FROM ONLY "+t.Name+" t) "+sql)
 	}
 	names, texts, values := make([]string, len(types)), make([]string, len(types)), make([]string, len(types))

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/testsize"
+	"mtm/internal/operator/verify"
 	"mtm/sql/schema"
 )
 
@@ -68,6 +69,21 @@ func TestPrintedDefinitionsAreParsedByTheirRole(t *testing.T) {
 			require.Regexp(t, `^not checked public.i: .* would call function public.any_key\(integer\)`, lines[0])
 		})
 	}
+}
+
+func TestASuperuserRunsNoRolesCodeOnAServerWithoutMtm(t *testing.T) {
+	testsize.Long(t)
+	w := newWorld(t).emptied(t)
+	w.on("a", "CREATE ROLE app")
+	w.on("abc", "SET ROLE app;"+rightsSQL+`CREATE TYPE color AS ENUM ('red', 'blue');
+		CREATE FUNCTION name_of(color) RETURNS text IMMUTABLE RETURN public.ordinary('cast')::text; CREATE CAST (color AS text) WITH FUNCTION name_of;
+		CREATE TABLE t (c color PRIMARY KEY, b bool); INSERT INTO t VALUES ('red', true);
+		CREATE INDEX i ON t ((b = ordinary('index'))); CREATE STATISTICS s ON (b <> ordinary('statistics')) FROM t`)
+	w.on("c", "UPDATE t SET b = false")
+	require.Equal(t, []string{"public.t (c) = (red): (red,t) / (red,t) / (red,f)"}, w.found(verify.Options{}))
+	lines, _ := w.findings()
+	require.Len(t, lines, 1)
+	require.Regexp(t, "^not checked public.i: .* has no schema mtm", lines[0])
 }
 
 // emptied is the world with a new schema public, in which all may create.

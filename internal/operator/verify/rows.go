@@ -42,7 +42,7 @@ func (t table) textOf(columns []string) rowdigest.Text {
 	for i, c := range columns {
 		list[i] = "t." + c
 		if slices.Contains(t.Naming, c) {
-			list[i] = "pg_catalog.regexp_replace(t." + c + "::pg_catalog.text, '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
+			list[i] = "pg_catalog.regexp_replace(pg_catalog.concat(t." + c + "), '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
 		}
 	}
 	return rowdigest.TextOf(list...)
@@ -52,9 +52,17 @@ func (t table) textOf(columns []string) rowdigest.Text {
 func (t table) keyList() string {
 	list := make([]string, len(t.Key))
 	for i, k := range t.Key {
-		list[i] = fmt.Sprintf("t.%s::text AS k%d", k, i)
+		list[i] = fmt.Sprintf("%s AS k%d", t.keyAsText(k), i)
 	}
 	return strings.Join(list, ", ")
+}
+
+// keyAsText is the expression for the text of a key's column. The owner of a type can give it a cast to text, but no output function.
+func (t table) keyAsText(column string) string {
+	if len(t.KeyTypes) > 0 {
+		return "t." + column + "::text"
+	}
+	return "concat(t." + column + ")"
 }
 
 // digests gives what node i has in each bucket.
@@ -204,7 +212,7 @@ func (t table) lookUp(keys []string) string {
 		if len(t.KeyTypes) > 0 {
 			equal = append(equal, fmt.Sprintf("t.%s = w.w%d::%s", t.Key[c], c, t.KeyTypes[c]))
 		} else {
-			equal = append(equal, fmt.Sprintf(`t.%s::text COLLATE "C" = w.w%d COLLATE "C"`, t.Key[c], c))
+			equal = append(equal, fmt.Sprintf(`%s COLLATE "C" = w.w%d COLLATE "C"`, t.keyAsText(t.Key[c]), c))
 		}
 	}
 	r := t.rows()

@@ -13,6 +13,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/indexprobe"
+	"mtm/internal/base/printed"
 )
 
 // This file makes the checks of Run in small steps, so that a comparison can rest between two steps, and go on in other sessions.
@@ -96,7 +97,7 @@ type sized struct {
 // NewStepper takes a session with each node, which the caller closes. align must return when each node has committed all that any node had
 // committed when it was called. So no difference is confirmed that a write in flight explains, however long that write takes.
 func NewStepper(ctx context.Context, names []string, conns []*pgx.Conn, align func(context.Context) error) (*Stepper, error) {
-	v := &verifier{Options: Options{}.withDefaults(), conns: conns, lends: make([]bool, len(conns)), result: &Result{Nodes: names}, align: align}
+	v := &verifier{Options: Options{}.withDefaults(), conns: conns, readers: make([]*printed.Reader, len(conns)), result: &Result{Nodes: names}, align: align}
 	return &Stepper{v: v}, v.each(func(i int) error {
 		_, err := conns[i].Exec(ctx, "SET search_path = pg_catalog; SET client_encoding = UTF8; "+settings)
 		return err

@@ -180,11 +180,11 @@ func needsPath(err error) bool {
 	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
 
-// usualPath runs f with the search_path with which sessions begin, on the nodes where mtm.read_as does not see to that.
+// usualPath runs f with the search_path with which sessions begin, on the nodes where the session reads with its own rights.
 func (v *verifier) usualPath(ctx context.Context, f func() error) error {
 	set := func(sql string) error {
 		return v.each(func(i int) (err error) {
-			if !v.lends[i] {
+			if !v.readers[i].Shields() {
 				_, err = v.conns[i].Exec(ctx, sql)
 			}
 			return err

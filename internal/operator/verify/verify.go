@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/printed"
 	"mtm/internal/base/remote"
 	"mtm/logrep/conninfo"
 )
@@ -121,10 +122,10 @@ func (o Options) withDefaults() Options {
 // verifier is one run.
 type verifier struct {
 	Options
-	conns  []*pgx.Conn // one per source
-	lends  []bool      // per source: see lendsRights
-	result *Result
-	align  func(context.Context) error // see NewStepper; may be nil
+	conns   []*pgx.Conn       // one per source
+	readers []*printed.Reader // per source, from the first withRights on
+	result  *Result
+	align   func(context.Context) error // see NewStepper; may be nil
 }
 
 // Run compares the sources, two or more. The error is of the comparing itself: that nodes differ is in the result.
@@ -132,7 +133,7 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if len(sources) < 2 {
 		return nil, errors.New("there must be at least two nodes to compare")
 	}
-	v := &verifier{Options: o.withDefaults(), conns: make([]*pgx.Conn, len(sources)), lends: make([]bool, len(sources)), result: &Result{}}
+	v := &verifier{Options: o.withDefaults(), conns: make([]*pgx.Conn, len(sources)), readers: make([]*printed.Reader, len(sources)), result: &Result{}}
 	for _, s := range sources {
 		v.result.Nodes = append(v.result.Nodes, s.Name)
 	}

@@ -105,7 +105,7 @@ func TestVerify(t *testing.T) {
 	require.Contains(t, lines[0], "materialized view public.mat")
 	require.Regexp(t, `^public.bag of hash -?\d+: 3 × \(1.5,\{\}\) / 3 × \(1.5,\{\}\) / 2 × \(1.5,\{\}\)$`, lines[1])
 	require.Equal(t, []string{
-		"public.d (m) = (ab): (\"ab  \",1) / (\"ab  \",9) / (\"ab  \",1)",
+		"public.d (m) = (ab  ): (\"ab  \",1) / (\"ab  \",9) / (\"ab  \",1)",
 		"public.e (m) = (glad): (glad,2) / (glad,9) / (glad,2)",
 		`public.k (a, "B b", c) = (17, x17, q): (17,x17,"q  ",17) / (17,x17,"q  ",0) / (17,x17,"q  ",17)`,
 		`public.k (a, "B b", c) = (18, x18, q): (18,x18,"q  ",18) /  / (18,x18,"q  ",18)`,
