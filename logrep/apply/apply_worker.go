@@ -11,7 +11,6 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
-	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -93,7 +92,7 @@ func (a *Applier) report(ctx context.Context, job *applyJob, err error) *mtm.Err
 	if early := executor.NamedEarly(a.cfg.Node, job.Payload, err); early != nil {
 		return early
 	}
-	return executor.Refusal(a.cfg.Node, &job.Job, err, func(s selfcheck.Suspicion) bool { return a.confirm(ctx, job.Payload.Database, s) })
+	return a.refusal(ctx, job, err)
 }
 
 const (

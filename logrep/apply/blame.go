@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -34,6 +35,15 @@ type lastCheck struct {
 	fault     error
 }
 
+// refusal is the error with which this node votes against job.
+func (a *Applier) refusal(ctx context.Context, job *applyJob, err error) *mtm.Error {
+	e, unproven := executor.Refusal(a.cfg.Node, &job.Job, err, func(s selfcheck.Suspicion) bool { return a.confirm(ctx, job.Payload.Database, s) })
+	if unproven && !job.Payload.Has(mtm.PayloadEarly) { // no other node reports it; an early payload is tried again
+		a.cfg.Retrying(taskUserCode, cmp.Or(job.InUserCode(err), err))
+	}
+	return e
+}
+
 // confirm reports whether this node has the fault that it is suspected of.
 func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfcheck.Suspicion) bool {
 	ctx, cancel := context.WithTimeout(ctx, selfcheck.Limit) // with the wait for other checks
@@ -49,16 +59,6 @@ func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfch
 		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Error, c.fault)
 	}
 	return c.fault != nil && !errors.Is(c.fault, postgres.ErrNoDatabase)
-}
-
-// nameUserCode tells the operator of a function that keeps failing here. No other node reports that, since this one is not blamed.
-func (a *Applier) nameUserCode(s *executor.Session, refusal *mtm.Error, err error) {
-	if refusal.Unable || mtm.SafeToRetry(refusal) {
-		return
-	}
-	if named := s.InUserCode(err); named != nil {
-		a.cfg.Retrying(taskUserCode, named)
-	}
 }
 
 // longInUserCode reports whether a running job may have spent noticeable time in a user's code. DDL has an allowance of its own. The caller holds a.mu.

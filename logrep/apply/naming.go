@@ -30,9 +30,5 @@ func (a *Applier) conclude(ctx context.Context, w *applyWorker, s *executor.Sess
 			return await.Sleep(ctx, namingPoll)
 		})
 	}
-	refusal := a.report(ctx, job, err)
-	if refusal != nil && s != nil {
-		a.nameUserCode(s, refusal, err)
-	}
-	a.done(w, job, refusal)
+	a.done(w, job, a.report(ctx, job, err))
 }

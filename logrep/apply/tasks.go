@@ -24,7 +24,7 @@ var (
 	taskUndoUser  = retry.Task{Failure: "could not roll back a user's prepared transaction", Hint: retry.SeePostgres}
 	taskLockWaits = retry.Task{Failure: "could not read lock waits", Hint: retry.SeePostgres}
 	taskUserCode  = retry.Task{
-		Failure: "a user's function fails here, and with it other nodes' commits",
-		Hint:    "The function must give the same result on every node. Correct it, or supply what it needs on this node.",
+		Failure: "could not apply other nodes' commits that run a user's code",
+		Hint:    "A function must give the same result on every node: correct it, or supply what it needs here. If the rows differ, run mtmctl verify.",
 	}
 )

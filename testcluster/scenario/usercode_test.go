@@ -88,7 +88,7 @@ func raisesAnyError(t *testing.T, h hooked) {
 	h.order(t, raise("P0002"))
 	await(t, h.c, "a warning that names the function", func() error {
 		require.Equal(t, "P0002", sqlState(h.refused(t, "INSERT INTO t VALUES (1)")))
-		return checkMatches(t, h.c, `node 3: a user's function fails here.*runs function public.hook\(integer\)`)
+		return checkMatches(t, h.c, `node 3: could not apply other nodes' commits.*runs function public.hook\(integer\)`)
 	})
 }
 
@@ -113,7 +113,10 @@ func failsInAnyPlace(t *testing.T, h hooked) {
 func removesTheNextRow(t *testing.T, h hooked) {
 	execSQL(t, h.app, "INSERT INTO plain VALUES (1)")
 	h.order(t, "DELETE FROM public.plain")
-	_ = h.refused(t, "BEGIN; INSERT INTO t VALUES (1); UPDATE plain SET id = 2; COMMIT")
+	await(t, h.c, "a warning that names the table", func() error {
+		_ = h.refused(t, "BEGIN; INSERT INTO t VALUES (1); UPDATE plain SET id = 2; COMMIT")
+		return checkMatches(t, h.c, `node 3: could not apply other nodes' commits.*"plain"`)
+	})
 }
 
 // isSlowOnOneNode delays all commits for longer than the latency of a member is sampled.

@@ -40,7 +40,7 @@ type Session struct {
 	status byte         // of the transaction, after simpleAnswer: I, T or E
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
-	code atomic.Pointer[catalog.UserCode] // of the running transaction: see mayRun
+	code atomic.Pointer[catalog.UserCode] // see mayRun; only recovery reads and clears it
 
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
 	runners    runnerState

@@ -70,7 +70,6 @@ func (s *Session) Apply(job *Job) error {
 			return err
 		}
 	}
-	s.code.Store(nil)
 	t := s.newTxn(job, newGather(gatherSets))
 	t.fk = &fkChecks{seen: map[string]bool{}}
 	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)

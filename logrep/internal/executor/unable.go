@@ -20,10 +20,10 @@ import (
 func ApplyError(node mtm.NodeID, err error) *mtm.Error { return tell(node, err) }
 
 // Refusal is the ApplyError of job, with the blame. confirm reports whether the check for a suspicion finds a fault.
-func Refusal(node mtm.NodeID, job *Job, err error, confirm func(selfcheck.Suspicion) bool) *mtm.Error {
-	e := ApplyError(node, err)
-	if !isSuspicious(err) {
-		return e
+// unproven says that the node is suspected, and not blamed.
+func Refusal(node mtm.NodeID, job *Job, err error, confirm func(selfcheck.Suspicion) bool) (e *mtm.Error, unproven bool) {
+	if e = ApplyError(node, err); !isSuspicious(err) {
+		return e, false
 	}
 	_, frozen := errors.AsType[*FrozenError](err) // the watchdog has checked that
 	switch {
@@ -36,7 +36,7 @@ func Refusal(node mtm.NodeID, job *Job, err error, confirm func(selfcheck.Suspic
 	default:
 		e.Unable = true
 	}
-	return e
+	return e, !e.Unable
 }
 
 // isSuspicious reports whether err is none of the failures that healthy nodes have without a user's code.

@@ -46,10 +46,16 @@ func (j *Job) Defines() bool { return j.ddl.Load() }
 // mostNames bounds the functions that an error lists.
 const mostNames = 5
 
-// InUserCode adds to err, with which the last transaction has failed or is held up, the user's code at which it may stand. It gives nil if there is none.
-// It is safe for concurrent use.
-func (s *Session) InUserCode(err error) error {
-	code := s.code.Load()
+// InUserCode adds to err, with which the job has failed, the user's code that may be the cause. It gives nil if there is none.
+func (j *Job) InUserCode(err error) error { return inUserCode(j.code.Load(), err) }
+
+// InUserCode is Job.InUserCode for the group that recovery applies, which may also be held up. It is safe for concurrent use.
+func (s *RecoverSession) InUserCode(err error) error { return inUserCode(s.code.Load(), err) }
+
+func inUserCode(code *catalog.UserCode, err error) error {
+	if _, missing := missingRow(err); missing {
+		return nil
+	}
 	if st, is := errors.AsType[*stmtError](err); is && st.rel != nil && st.rel.facts != nil {
 		code = st.rel.facts.Code
 	}
