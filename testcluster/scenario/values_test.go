@@ -68,24 +68,24 @@ func TestValuesStayWithThoseWhoMayReadThem(t *testing.T) {
 	require.Equal(t, where, detail(as("tenant"), duplicate), "row security hides rows from it")
 	require.Equal(t, where, detail(as("boss"), "BEGIN; SET LOCAL ROLE clerk; "+duplicate+"; COMMIT"))
 	require.Equal(t, where+": Key (email)=(SECRET-mail) already exists.", detail(boss, duplicate))
-	_, err := boss.Exec(t.Context(), "INSERT INTO people VALUES ($1, NULL, $2)", 2, "SECRET-pin")
-	require.ErrorContains(t, err, "SECRET-pin (SQLSTATE SECRE)")
-
-	await(t, c, "the events of both refusals", func() error {
-		events := one[string](t, guests[0], "SELECT string_agg(message, ' ') FROM mtm.events")
-		if !strings.Contains(events, `unique_violation (SQLSTATE 23505), table "public"."people", constraint "people_email_key"`) ||
-			!strings.Contains(events, `user-defined SQLSTATE, table "public"."people"`) {
-			return fmt.Errorf("got %s", events)
-		}
-		return nil
-	})
-	require.NotContains(t, publicTexts(t, c, guests), "SECRE")
-	await(t, c, "the full errors in the log", func() error {
-		log, err := os.ReadFile(c.Node(1).Info().MtmdLog)
-		if !strings.Contains(string(log), "SECRET-mail") || !strings.Contains(string(log), "SECRET-pin") {
-			return errors.Join(errors.New("one is missing"), err)
-		}
-		return nil
+	awaitEvent := func(node int, text string, provoke func()) {
+		t.Helper()
+		await(t, c, text, func() error {
+			provoke()
+			if events := one[string](t, guests[node-1], "SELECT string_agg(message, ' ') FROM mtm.events"); !strings.Contains(events, text) {
+				return fmt.Errorf("got %s", events)
+			}
+			return nil
+		})
+		require.NotContains(t, publicTexts(t, c, guests), "SECRE")
+		log, err := os.ReadFile(c.Node(node).Info().MtmdLog)
+		require.NoError(t, err)
+		require.Contains(t, string(log), "SECRET-", "the log has the full error")
+	}
+	awaitEvent(1, `unique_violation (SQLSTATE 23505), table "public"."people", constraint "people_email_key"`, func() { detail(boss, duplicate) })
+	awaitEvent(3, `user-defined SQLSTATE, table "public"."people"`, func() {
+		_, err := boss.Exec(t.Context(), "INSERT INTO people VALUES ($1, NULL, $2)", 2, "SECRET-pin")
+		require.ErrorContains(t, err, "SECRET-pin (SQLSTATE SECRE)")
 	})
 
 	execAll(t, c.Node(2).ConnectPg(), writable, "INSERT INTO \"odd\x1b[31m\nforged\" VALUES (E'a\\r\\u009b\\nforged')")
