@@ -37,13 +37,13 @@ func readFile(v *viper.Viper, path string) (configFile, error) {
 		return f, f.errorAt(line, err)
 	}
 	lines := strings.SplitAfter(text, "\n")
-	for {
+	for quoted := 0; ; quoted++ { // each turn parses the whole file
 		err := v.ReadConfig(strings.NewReader(strings.Join(lines, "")))
 		if err == nil {
 			break
 		}
 		line, cause := locateSyntaxError(lines, err)
-		if line > len(lines) || !bareValue.MatchString(lines[line-1]) {
+		if quoted == len(settings) || line > len(lines) || !bareValue.MatchString(lines[line-1]) {
 			return f, f.errorAt(line, cause)
 		}
 		lines[line-1] = bareValue.ReplaceAllString(lines[line-1], `$1"$2"$3`)

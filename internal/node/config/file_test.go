@@ -2,6 +2,7 @@ package config
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -78,14 +79,15 @@ func TestLargeFilesGetAShortRefusal(t *testing.T) {
 	many := func(part string) string { return strings.Repeat(part, 400_000/len(part)) }
 	const structure = "more than 500 keys, elements or levels"
 	for text, want := range map[string]string{
-		"\na = " + many("[") + many("]"):      "line 2: " + structure,
-		"a = " + many("{a="):                  "line 1: " + structure,
-		many("a.") + "a = 1":                  "line 1: " + structure,
-		many("a = on\n"):                      "line 501: " + structure,
-		many("[[a]]\n"):                       "line 251: " + structure,
-		`"` + many("a.") + `" = 1`:            "line 1: unknown setting a.a.",
-		"log_level = '" + many("[") + "'":     "line 1: setting log_level is",
-		many("# a = [b.c]\n") + "lisen = 'x'": "unknown setting lisen",
+		"\na = " + many("[") + many("]"):       "line 2: " + structure,
+		"a = " + many("{a="):                   "line 1: " + structure,
+		many("a.") + "a = 1":                   "line 1: " + structure,
+		many("a = on\n"):                       "line 501: " + structure,
+		strings.Repeat("[[a]]\nb = on\n", 100): fmt.Sprintf("line %d: ", 2*len(settings)+2),
+		many("[[a]]\n"):                        "line 251: " + structure,
+		`"` + many("a.") + `" = 1`:             "line 1: unknown setting a.a.",
+		"log_level = '" + many("[") + "'":      "line 1: setting log_level is",
+		many("# a = [b.c]\n") + "lisen = 'x'":  "unknown setting lisen",
 	} {
 		_, err := load(t, writeConfig(t, text))
 		require.Error(t, err, want)
