@@ -80,7 +80,7 @@ func TestWhatAStatementReaches(t *testing.T) {
 
 func TestALongChainOfCallsNeedsNoStack(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
-	const length = 10_000
+	const length = 50_000
 	call := func(oid uint32) graph.Node { return graph.Node{Kind: graph.Call, OID: oid} }
 	objects := map[uint32]*graph.Object{length: {Code: &statement.Code{Effects: statement.Lingers}}}
 	for oid := uint32(1); oid < length; oid++ {
