@@ -26,6 +26,8 @@ var recursions = map[string]string{
 	"cmd/mtmctl: helpToMarkdown":              "the tree of commands",
 	"cmd/mtmctl: newMan":                      "one level, when the command runs",
 	"internal/base/units: ExtendCommand":      "the tree of commands",
+	"internal/base/public: Text":              "how often the code has wrapped one error",
+	"internal/health/reporting: publicTexts":  "the 10,000 levels that encoding/json decodes",
 
 	"coordinator/journal: cursor.frame":            "segSparse records",
 	"coordinator: Node.abort":                      "the transactions under way",
