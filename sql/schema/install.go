@@ -210,7 +210,16 @@ func Install(ctx context.Context, conn *pgx.Conn, p Params) error {
 		return &mtm.Error{Code: "42710", Msg: "this database belongs to a cluster already",
 			Hint: "Choose another database, or an empty PostgreSQL."}
 	}
-	return creating(ctx, conn, func(tx pgx.Tx) error { return install(ctx, tx, p) })
+	return creating(ctx, conn, func(tx pgx.Tx) error {
+		unmute, err := muteEventTriggers(ctx, tx)
+		if err != nil {
+			return err
+		}
+		if err := install(ctx, tx, p); err != nil {
+			return err
+		}
+		return execAll(ctx, tx, unmute)
+	})
 }
 
 // defaultModeSQL gives the existing sequences mode $1, unless the server or the database has chosen one.
