@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -87,26 +88,44 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	}
 }
 
+// lendPathSQL gives the usual search_path to each user's function that looks up names when it runs, and has no path of its own. returnPathSQL takes it
+// back. It knows those functions by the last schema of the path, which does not exist.
+const (
+	lentMark    = contained + "_path"
+	lendPathSQL = `UPDATE pg_proc SET proconfig = proconfig || (SELECT 'search_path=' || concat_ws(',', nullif(reset_val, ''), '` + lentMark + `')
+		FROM pg_settings WHERE name = 'search_path')
+	WHERE oid >= 16384 AND prosqlbody IS NULL AND prolang IN (SELECT oid FROM pg_language WHERE lanname NOT IN ('c', 'internal'))
+		AND pronamespace IS DISTINCT FROM to_regnamespace('mtm') AND NOT EXISTS (SELECT FROM unnest(proconfig) c WHERE starts_with(c, 'search_path='))`
+	returnPathSQL = `UPDATE pg_proc SET proconfig = nullif(trim_array(proconfig, 1), '{}') WHERE proconfig[cardinality(proconfig)] ~ '^search_path=.*` + lentMark + `$'`
+)
+
 // create runs e, an entry of pg_dump's script. e may call a user's function that fails for lack of a search_path or a privilege. create then retries
-// with the default search_path, after running the GRANTs among the later entries (rest), and finally with the schemas that e names.
+// with the default search_path for the functions, after running the GRANTs among the later entries (rest), with that path for the session, and
+// finally with the schemas that e names. The session's path comes late because it can change what the names in e mean.
 func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
-	var pathSet, granted, widened bool
+	var lent, pathSet, granted, widened bool
 	for {
-		err := run(ctx, conn, e.settings+e.unvalidated())
+		sql := e.settings + e.unvalidated()
+		if lent && !pathSet { // in one transaction
+			sql = strings.Join([]string{lendPathSQL, sql, resetSQL, returnPathSQL}, "\n;")
+		}
+		err := run(ctx, conn, sql)
 		pg, _ := errors.AsType[*pgconn.PgError](err)
 		switch {
 		case err == nil:
 			return run(ctx, conn, resetSQL, containNewSQL)
-		case !pathSet && logrep.NeedsPath(err):
-			pathSet = true
-			if err := run(ctx, conn, usualPath); err != nil {
-				return err
-			}
+		case !lent && logrep.NeedsPath(err):
+			lent = true
 		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)):
 			// A user's function may lack a privilege that the dump grants only later, so run the dump's GRANTs now. A missing USAGE on a schema shows
 			// as an unknown name, because search_path skips that schema.
 			granted = true
 			grantEarly(ctx, conn, rest)
+		case !pathSet && logrep.NeedsPath(err):
+			pathSet = true
+			if err := run(ctx, conn, usualPath); err != nil {
+				return err
+			}
 		case !widened && logrep.NeedsPath(err):
 			// A user's function may rely on a search_path that the application sets in each session, and that no dump has. As a last guess, add the
 			// schemas that this dump entry names.

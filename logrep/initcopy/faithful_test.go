@@ -11,6 +11,12 @@ import (
 
 // copyAll makes a whole copy, which replaces the target's database.
 func (p pair) copyAll(src *initcopy.Source, d initcopy.Description) {
+	p.t.Helper()
+	p.copyPast(src, d, false)
+}
+
+// copyPast is copyAll with the argument past of Complete.
+func (p pair) copyPast(src *initcopy.Source, d initcopy.Description, past bool) {
 	t, ctx := p.t, p.t.Context()
 	t.Helper()
 	dst := p.target(p.dest.PgURL(), d)
@@ -26,7 +32,7 @@ func (p pair) copyAll(src *initcopy.Source, d initcopy.Description) {
 	require.NoError(t, err)
 	require.NoError(t, dst.Views(ctx, d, false))
 	require.NoError(t, dst.SchemaOf(ctx, d, post))
-	require.NoError(t, dst.Complete(ctx, d, false))
+	require.NoError(t, dst.Complete(ctx, d, past))
 	require.NoError(t, dst.Swap(ctx))
 }
 
@@ -139,9 +145,27 @@ func TestACopyDerivesWhatItsDonorHas(t *testing.T) {
 	p.requireSame("SELECT relname, relispartition, attgenerated FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE attname = 'day'")
 }
 
+// The table's function needs the search_path, on which text and the comparisons of bigint mean something else than in a dump.
+func TestSequencesGoPastWhatAnEarlierNodeGave(t *testing.T) {
+	p := newPair(t)
+	p.exec(p.source, `CREATE FUNCTION one() RETURNS int IMMUTABLE RETURN 1;
+		CREATE FUNCTION searching() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN one(); END';
+		CREATE TABLE t (up bigserial, down bigint, note text, g bigint GENERATED ALWAYS AS (up * searching()) STORED);
+		CREATE STATISTICS s ON (up * searching()) FROM t;
+		CREATE SEQUENCE down INCREMENT -1 OWNED BY t.down; CREATE SEQUENCE unused START 3;
+		INSERT INTO t (up, down) VALUES (70, -80), (9223372036854775807, -9223372036854775808);
+		CREATE DOMAIN public.text AS int; CREATE OPERATOR > (leftarg = int8, rightarg = int8, function = int8lt);
+		ALTER DATABASE postgres SET search_path = public, pg_catalog`)
+	src, d := p.open(p.source.PgURL())
+	p.copyPast(src, d, true)
+	require.Equal(t, "71 -81 3", p.text(p.dest, "SELECT concat_ws(' ', nextval('t_up_seq'), nextval('down'), nextval('unused'))"))
+	p.requireSame(`SELECT attname, format_type(atttypid, NULL) FROM pg_attribute WHERE attrelid = 't'::regclass
+		UNION ALL SELECT proname, concat(proconfig) FROM pg_proc WHERE proname = 'searching'`)
+}
+
 // requireSame compares the rows of a query, of which there must be some.
 func (p pair) requireSame(query string) {
 	p.t.Helper()
-	query = "SELECT string_agg(q::text, chr(10) ORDER BY q::text) FROM (" + query + ") q"
+	query = "SELECT string_agg(concat(q), chr(10) ORDER BY concat(q)) FROM (" + query + ") q"
 	require.Equal(p.t, p.text(p.source, query), p.text(p.dest, query))
 }

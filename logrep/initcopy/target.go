@@ -292,12 +292,18 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 		if err := errors.Join(d.columnOrders().check(ctx, conn), rebuildEarly(ctx, conn, d)); err != nil { // an older mtmd may have begun the copy
 			return err
 		}
+		for _, step := range sequencesSQL(d, past) {
+			err := run(ctx, conn, step, resetSQL)
+			if logrep.NeedsPath(err) { // the plan for a table evaluates the expressions of its indexes
+				err = run(ctx, conn, usualPath, step, resetSQL)
+			}
+			if err != nil {
+				return err
+			}
+		}
 		var sql []string
 		for _, shell := range d.Shells {
 			sql = append(sql, shell.sql()...)
-		}
-		for _, step := range sequencesSQL(d, past) {
-			sql = append(sql, step, resetSQL)
 		}
 		for _, s := range d.Settings {
 			switch {
@@ -346,19 +352,25 @@ func retypeSQL(d Description) string {
 	return sql.String()
 }
 
+// sequencesSQL returns statements that look up no name in the search_path.
 func sequencesSQL(d Description, past bool) (sql []string) {
 	for _, s := range d.Sequences {
+		name := mtm.QuoteLiteral(s.Name)
 		// Not if it is past the end: a sequence of mode block, which has an end of its own on each node, may have gone on meanwhile.
-		within := fmt.Sprintf("BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = %s::regclass", mtm.QuoteLiteral(s.Name))
-		sql = append(sql, fmt.Sprintf("SELECT setval(%s, %d, %t) WHERE (SELECT %[2]d %[4]s)", mtm.QuoteLiteral(s.Name), s.Last, s.Called, within))
+		set := func(value string, called bool) string {
+			return fmt.Sprintf("SELECT pg_catalog.setval(seqrelid, v, %t) FROM pg_catalog.pg_sequence s, LATERAL (%s) x (v) "+
+				"WHERE seqrelid OPERATOR(pg_catalog.=) %s::pg_catalog.regclass AND v OPERATOR(pg_catalog.>=) seqmin AND v OPERATOR(pg_catalog.<=) seqmax",
+				called, value, name)
+		}
+		sql = append(sql, set(fmt.Sprintf("SELECT '%d'::bigint", s.Last), s.Called))
 		if past && s.Column != "" {
 			extreme, order := "max", ">"
 			if !s.Up {
 				extreme, order = "min", "<"
 			}
-			sql = append(sql, fmt.Sprintf("SELECT setval(%s, v, true) FROM (SELECT %s(%s)::bigint FROM %s WHERE %[3]s <> "+ // a row with the last value is a sentinel
-				"(SELECT seq%[2]s FROM pg_sequence WHERE seqrelid = %[1]s::regclass)) x (v) WHERE v %[5]s %d AND (SELECT v %s)",
-				mtm.QuoteLiteral(s.Name), extreme, s.Column, s.Table, order, s.Last, within))
+			// A row with the last value is a sentinel.
+			sql = append(sql, set(fmt.Sprintf("SELECT pg_catalog.%s(t.%s)::bigint FROM %s t WHERE t.%[2]s OPERATOR(pg_catalog.<>) s.seq%[1]s",
+				extreme, s.Column, s.Table), true)+fmt.Sprintf(" AND v OPERATOR(pg_catalog.%s) '%d'", order, s.Last))
 		}
 	}
 	return sql
