@@ -77,11 +77,12 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.check_query(query_text text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE STRICT AS $$
 DECLARE
-    answer text;
+    answer pg_catalog.text;
 BEGIN
-    answer := mtm.carry_out('q', pg_catalog.json_build_object('query', query_text, 'search_path', pg_catalog.current_setting('search_path'), 'user', session_user)::text);
-    IF pg_catalog.length(answer) > 1 THEN
+    answer := mtm.carry_out('q',
+        pg_catalog.json_build_object('query', query_text, 'search_path', pg_catalog.current_setting('search_path'), 'user', session_user)::pg_catalog.text);
+    IF pg_catalog.length(answer) OPERATOR(pg_catalog.>) 1 THEN
         RAISE WARNING '%', pg_catalog.substr(answer, 2);
     END IF;
-    RETURN pg_catalog.left(answer, 1) = 't';
+    RETURN pg_catalog.left(answer, 1) OPERATOR(pg_catalog.=) 't';
 END $$;

@@ -97,7 +97,8 @@ BEGIN
 END $$;
 
 -- One of mode block is not set here and now: its numbers, and the time, are the cluster's (blocks.sql).
-CREATE OR REPLACE FUNCTION mtm.is_block(seq oid) RETURNS boolean LANGUAGE sql STABLE AS $$ SELECT EXISTS (SELECT FROM mtm.blocks WHERE seqid = seq) $$;
+CREATE OR REPLACE FUNCTION mtm.is_block(seq oid) RETURNS boolean LANGUAGE sql STABLE
+AS $$ SELECT EXISTS (SELECT FROM mtm.blocks WHERE seqid OPERATOR(pg_catalog.=) seq) $$;
 
 -- setval() as clients call it, through the gateway. Functions in SQL, which PostgreSQL puts in place of the call: errors look as ever.
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint, called boolean) RETURNS bigint LANGUAGE sql VOLATILE AS $$
