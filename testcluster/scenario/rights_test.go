@@ -1,9 +1,20 @@
 package scenario
 
+// A probe is code of an ordinary role that writes to PostgreSQL's log who runs it, and in whose session. Its place says where it is
+// kept. testdata/rights has the probes, rights_places_test.go checks that no place lacks one, and rights_steps_test.go has the steps.
+//
+// alice and carol own probes. bob and the superuser dba are bystanders, who use only their own tables. mtm logs in as postgres.
+
 import (
-	"errors"
+	"bufio"
+	"context"
+	"encoding/json"
 	"fmt"
+	"io"
+	"maps"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -13,200 +24,234 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
-	"mtm/testcluster/devcluster"
 )
 
-// armProbes makes each probe leave a file in the data directory, named after its place and whether its user is a superuser. No rollback takes
-// that back, and no read-only transaction prevents it. The file has the first statement that got there.
-const armProbes = `CREATE OR REPLACE FUNCTION boss.note(place text, who name) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $$
-DECLARE
-	file text := concat(current_setting('data_directory'), '/probe-', (SELECT rolsuper FROM pg_roles WHERE rolname = who), '-', place);
-	stack text;
-BEGIN
-	IF (pg_stat_file(file, true)).size IS NULL THEN
-		GET DIAGNOSTICS stack = PG_CONTEXT;
-		EXECUTE format('COPY (SELECT %L) TO %L', concat_ws(': ', current_setting('application_name'), left(current_query(), 200), right(stack, 600)), file);
-	END IF;
-END $$`
+// tripwireClient is the application_name of the test's own sessions.
+const tripwireClient = "tripwire"
 
-// placesSQL lists the columns of the catalogs that can name a function, each with a query for whether it names a probe.
-const placesSQL = `SELECT c.relname || '.' || a.attname, format('SELECT EXISTS (SELECT FROM %I c, pg_proc p WHERE p.pronamespace = ''probe''::regnamespace AND %s)',
-		c.relname, format(CASE a.atttypid WHEN 'pg_node_tree'::regtype THEN 'c.%I::text ~ ('':funcid '' || p.oid || '' '')' ELSE 'c.%I::oid = p.oid' END, a.attname))
-	FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
-	WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND (a.atttypid = ANY ('{regproc,regprocedure,pg_node_tree}'::regtype[])
-		OR EXISTS (SELECT FROM pg_get_catalog_foreign_keys() k WHERE k.fktable = c.oid AND k.pktable = 'pg_proc'::regclass AND a.attname = ANY (k.fkcols)))`
-
-// withoutProbe are the places that PostgreSQL keeps an ordinary role's function out of.
-var withoutProbe = slices.Concat(
-	// The function takes or returns a type that only C can handle, or belongs to a type that needs such a function.
-	strings.Fields(`pg_aggregate.aggserialfn pg_aggregate.aggdeserialfn pg_am.amhandler pg_conversion.conproc pg_foreign_data_wrapper.fdwhandler
-		pg_language.lanplcallfoid pg_language.laninline pg_operator.oprrest pg_operator.oprjoin pg_proc.prosupport pg_range.rngcanonical
-		pg_transform.trffromsql pg_transform.trftosql pg_ts_parser.prsstart pg_ts_parser.prstoken pg_ts_parser.prsend pg_ts_parser.prsheadline
-		pg_ts_parser.prslextype pg_ts_template.tmplinit pg_ts_template.tmpllexize pg_type.typinput pg_type.typoutput pg_type.typreceive
-		pg_type.typsend pg_type.typmodin pg_type.typmodout pg_type.typanalyze pg_type.typsubscript`),
-	[]string{"pg_class.relpartbound"},     // constants only
-	[]string{"pg_publication_rel.prqual"}, // PostgreSQL's own functions only
-)
-
-var probedTables = strings.Fields("own.rich own.bound own.parts own.searching own.colored boss.typed boss.indexed boss.classed boss.parts boss.child boss.wrapped")
-
-// probes is a cluster with the objects of testdata/rights/probes.sql.
-type probes struct {
-	c    *testcluster.Cluster
-	app  *pgx.Conn // on node 1
-	last int       // ID of a row
+// tripwire is a cluster with probes.
+type tripwire struct {
+	c       *testcluster.Cluster
+	major   int             // of PostgreSQL
+	tables  []string        // replicated tables with the columns id and v, which alice may write
+	lastID  int             // of their rows
+	logRead map[int]int64   // by node, the bytes of PostgreSQL's log that were read
+	ran     map[string]bool // places
 }
 
-// TestNoSuperuserOnBehalfOfARole runs every path that touches users' objects, and requires that no function of an ordinary role had a superuser's rights.
-func TestNoSuperuserOnBehalfOfARole(t *testing.T) {
+// TestTripwire runs all that mtm does with users' objects. No probe may run with other rights than its owner's, or in a bystander's session.
+func TestTripwire(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	root := c.Node(1).Connect()
-	execSQL(t, root, "CREATE ROLE app LOGIN")
-	p := &probes{c: c, app: connectAs(t, c.Node(1), "app", nil, nil)}
-	script, err := os.ReadFile("testdata/rights/probes.sql")
-	require.NoError(t, err)
-	for _, paragraph := range strings.Split(string(script), "\n\n")[1:] {
-		role, sql, _ := strings.Cut(paragraph, "\n")
-		execSQL(t, map[string]*pgx.Conn{"-- postgres": root, "-- app": p.app}[role], sql)
-	}
-	execAll(t, root, armProbes, "SET search_path = pg_catalog") // public has overloads
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, NoInit: true, Database: "shop", Settings: []string{
+		"autovacuum=off", // it analyzes a superuser's table as that superuser
+		"log_error_verbosity=terse", "log_min_error_statement=panic",
+	}})
+	w := &tripwire{c: c, logRead: map[int]int64{}, ran: map[string]bool{}}
+	w.setUp(t)
+	t.Run("every place has a probe", w.requireEveryPlace)
 
-	t.Run("every place has a probe", func(t *testing.T) {
-		rows, _ := root.Query(t.Context(), placesSQL)
-		places, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ Column, Probed string }])
-		require.NoError(t, err)
-		var unprobed []string
-		for _, place := range places {
-			if !one[bool](t, root, place.Probed) {
-				unprobed = append(unprobed, place.Column)
-			}
-		}
-		require.ElementsMatch(t, withoutProbe, unprobed)
-	})
-	for _, path := range []struct {
-		name string
-		run  func(*testing.T)
+	const applied = "index predicate statistics domain generated opclass partition_key parent leaf path boss_index by_name row"
+	const compared = "index predicate_constant composite_constant range_constant index_constant bound_constant path boss_index by_name"
+	for _, step := range []struct {
+		name    string
+		run     func(*testing.T)
+		reaches string // places whose probes must run in a session of mtm, or after ! must not
 	}{
-		{"rows", p.write}, {"row locks", p.lock}, {"early start", p.startEarly}, {"DDL", p.alter}, {"maintenance", p.maintain},
-		{"check_query", p.checkQuery}, {"recovery", p.recover}, {"verify and repair", p.repair}, {"copy", p.copy},
+		{"init-cluster", w.initCluster, ""},
+		{"copy", w.addNodes, "index opclass path boss_index"},
+		{"rows", w.write, applied + " carol_parent carol_child !check"}, // a check that may write runs at the origin only
+		{"row locks", w.lockRows, "index boss_index path"},
+		{"early start", w.startEarly, "row"},
+		{"new tables", w.createTables, "index_constant check_constant bound_constant view_constant using_constant"},
+		{"altered tables", w.alterTables, "missing_constant summary options validator"},
+		{"indexes and ANALYZE", w.buildIndexes, "concurrent concurrent_constant statistics"},
+		{"sequences", w.moveSequences, ""},
+		{"bystanders", w.standBy, ""},
+		{"check_query", w.checkQuery, "index aggregate path"},
+		{"recovery and upgrade of the schema", w.recoverAndUpgrade, applied + " concurrent_constant"},
+		{"verify", w.verify, compared},
+		{"scrub", w.scrub, compared},
+		{"repair", w.repair, compared + " row"},
+		{"advise", w.advise, ""},
+		{"maintain", w.maintain, "index statistics"},
+		{"reinit", w.reinit, "index"},
+		{"uninstall", w.uninstall, ""},
 	} {
-		t.Run(path.name, func(t *testing.T) {
-			p.c = c.For(t)
-			execSQL(t, p.app, "ROLLBACK") // of a path that failed
-			path.run(t)
-			for _, n := range p.c.Nodes() {
-				assert.Empty(t, probeFiles(t, n, "t"), "ran as a superuser on node %d", n.ID)
-			}
+		finished := false
+		t.Run(step.name, func(t *testing.T) {
+			w.c = c.For(t)
+			defer w.requireHarmless(t, strings.Fields(step.reaches)) // also of a step that has failed
+			step.run(t)
+			finished = true
 		})
+		require.True(t, finished, "the later steps need the work of step %q", step.name)
 	}
-	t.Run("the probes work", func(t *testing.T) {
-		peer := c.For(t).Node(2)
-		ran := probeFiles(t, peer, "f")
-		for _, place := range strings.Fields("index predicate statistics domain generated opclass partition_key parent leaf path bound boss_index by_name") {
-			require.Contains(t, ran, place)
-		}
-		require.NotContains(t, ran, "check", "a check that may write runs at the origin only")
-		require.Contains(t, probeFiles(t, c.For(t).Node(1), "f"), "check")
-		execSQL(t, peer.Connect(), "SELECT probe.at('on_purpose')")
-		require.Contains(t, probeFiles(t, peer, "t"), "on_purpose")
-	})
+	w.c = c
+	t.Run("PostgreSQL itself maintains a table as its owner", w.maintainAsSuperuser)
+	t.Run("every probe has run", w.requireAllRan)
 }
 
-// probeFiles are the places where a probe has run on n, as a superuser (t) or not (f), with the statement.
-func probeFiles(t *testing.T, n *testcluster.Node, superuser string) map[string]string {
-	return one[map[string]string](t, n.ConnectPg(), `SELECT coalesce(json_object_agg(substr(f, 9), pg_read_file(f)), '{}')
-		FROM pg_ls_dir('.') f WHERE starts_with(f, $1)`, "probe-"+superuser+"-")
-}
-
-// write changes each table row by row, and in sets.
-func (p *probes) write(t *testing.T) {
-	for _, rows := range []int{1, 100} {
-		first := p.last + 1
-		p.last += 2 * rows
-		execSQL(t, p.app, "BEGIN")
-		for _, table := range probedTables {
-			execAll(t, p.app, fmt.Sprintf("INSERT INTO %s (id, v) SELECT g, g FROM generate_series(%d, %d) g", table, first, p.last),
-				fmt.Sprintf("UPDATE %s SET v = v + 1 WHERE id >= %d", table, first), fmt.Sprintf("DELETE FROM %s WHERE id >= %d", table, first+rows))
-		}
-		execAll(t, p.app, fmt.Sprintf("UPDATE own.colored SET c = '1' WHERE id >= %d", first), "COMMIT")
+// setUp fills the database of node 1, which is in no cluster yet.
+func (w *tripwire) setUp(t *testing.T) {
+	url := w.c.Node(1).PgURL()
+	root := openSession(t, url, "postgres")
+	execSQL(t, root, `CREATE ROLE alice LOGIN; CREATE ROLE carol LOGIN; CREATE ROLE bob LOGIN; CREATE ROLE dba LOGIN SUPERUSER;
+		ALTER DATABASE shop OWNER TO alice`)
+	w.tables = strings.Fields(`own.plain own.forced own.revoked own.keyless own.searching own.parts own.colored own.pointing own.child
+		boss.typed boss.indexed boss.classed boss.parts boss.child boss.wrapped`)
+	if w.major = one[int](t, root, "SELECT current_setting('server_version_num')::int / 10000"); w.major >= 18 {
+		w.tables = append(w.tables, "own.virtual", "own.virtual_keyless")
 	}
-	execSQL(t, p.app, fmt.Sprintf(`INSERT INTO own.parent SELECT generate_series(%d - 97, %[1]d + 2);
-		UPDATE own.searching SET p = id + 102 WHERE id > %[1]d - 200; UPDATE boss.child SET p = id + 102 WHERE id > %[1]d - 200`, p.last))
+	runParagraphs(t, url, w.scripts(t))
+	w.writeRows(t, openSession(t, url, "alice"), 2)
+	w.newRuns(t) // the superuser's own DDL has run probes
 }
 
-func (p *probes) lock(t *testing.T) {
-	execSQL(t, p.app, "BEGIN")
-	for _, table := range probedTables {
-		execSQL(t, p.app, "SELECT FROM "+table+" WHERE id = 1 FOR UPDATE")
+// scripts returns the SQL that makes the probes.
+func (w *tripwire) scripts(t *testing.T) string {
+	all := rightsScript(t, "probes") + rightsScript(t, "tables") + rightsScript(t, "others")
+	if w.major >= 18 {
+		all += rightsScript(t, "virtual")
 	}
-	execAll(t, p.app, "INSERT INTO own.parent VALUES (-1)", "COMMIT")
+	return all + rightsScript(t, "names")
 }
 
-func (p *probes) startEarly(t *testing.T) {
-	execAll(t, p.app, "BEGIN", "INSERT INTO own.rich (id, pad) SELECT -g, (SELECT string_agg(md5(g || ' ' || h), '') FROM generate_series(1, 1000) h) FROM generate_series(1, 400) g")
-	await(t, p.c, "an early start", func() error {
-		if !one[bool](t, p.c.Node(2).ConnectPg(), "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = 'own.rich'::regclass AND mode = 'RowExclusiveLock')") {
-			return errors.New("node 2 has not begun")
-		}
-		return nil
-	})
-	execAll(t, p.app, "COMMIT", "DELETE FROM own.rich WHERE id < 0")
-}
-
-func (p *probes) alter(t *testing.T) {
-	for _, table := range []string{"own.rich", "own.bound", "own.searching"} {
-		execAll(t, p.app, "ALTER TABLE "+table+" ADD drawn float8 DEFAULT random()", "ALTER TABLE "+table+" ADD absent own.checked DEFAULT probe.at('default')",
-			"ALTER TABLE "+table+" ADD empty int DEFAULT nullif(probe.at('default'), 0)")
-	}
-	execAll(t, p.app, "BEGIN", "UPDATE own.rich SET id = 0 WHERE id = 1", "CREATE TABLE own.made AS SELECT * FROM own.rich", "TRUNCATE own.parts", "COMMIT",
-		"REFRESH MATERIALIZED VIEW own.summary", "CREATE SERVER server FOREIGN DATA WRAPPER wrapper",
-		"CREATE FUNCTION own.validated() RETURNS void LANGUAGE validated AS 'BEGIN END'")
-}
-
-func (p *probes) maintain(t *testing.T) {
-	execAll(t, p.app, "ANALYZE own.rich, own.parts", "CREATE INDEX CONCURRENTLY built ON own.rich ((v + probe.at('index'))) WHERE ds <> '{2}'",
-		"CREATE INDEX CONCURRENTLY ON own.bound (probe.last(v))", "REINDEX INDEX CONCURRENTLY own.built", "DROP INDEX CONCURRENTLY own.built")
-}
-
-func (p *probes) checkQuery(t *testing.T) {
-	for _, table := range probedTables {
-		require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query($1)", "SELECT * FROM "+table+" WHERE v > 0"), table)
-	}
-	require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query('SELECT probe.total(id) + probe.searching() FROM boss.parent')"))
-	require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query($1)", "SELECT id FROM own.rich WHERE ds = '{1}' AND s = '[1,2)'"))
-	execSQL(t, p.app, "CREATE DOMAIN own.positive AS int CHECK (VALUE > 0)")
-	_, err := p.c.Node(1).Connect().Exec(t.Context(), "SELECT mtm.check_query('SELECT (-id)::own.positive FROM boss.parent')")
-	require.ErrorContains(t, err, "violates check constraint", "the query's own casts are checked")
-}
-
-// recover also warms the caches of new workers.
-func (p *probes) recover(t *testing.T) {
-	p.c.Node(3).StopMtmd()
-	p.c.Node(1).WaitFor("a generation without node 3", func(st testcluster.Status) bool { return len(st.GenMembersOnline) == 2 })
-	p.write(t)
-	p.c.Node(3).StartMtmd()
-	p.c.WaitOnline()
-	p.write(t)
-}
-
-func (p *probes) repair(t *testing.T) {
-	p.c.ExcuseIncidents("")
-	direct := p.c.Node(3).ConnectPg()
-	execAll(t, direct, "SET default_transaction_read_only = off", "SET SESSION AUTHORIZATION app")
-	for _, table := range probedTables {
-		execSQL(t, direct, fmt.Sprintf("UPDATE %s SET v = v + 1 WHERE id > %d - 105", table, p.last))
-	}
-	out, code := mtmctl(t, "verify", "--dev", p.c.Dev().Dir(), "--quiet", "--settle", "100ms", "--repair-from", "1", "--yes")
-	require.Zero(t, code, out)
-	require.Contains(t, out, "boss.typed")
-}
-
-func (p *probes) copy(t *testing.T) {
-	_, err := p.c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
+// rightsScript returns a file of testdata/rights without its opening comment.
+func rightsScript(t *testing.T, name string) string {
+	text, err := os.ReadFile(filepath.Join("testdata", "rights", name+".sql"))
 	require.NoError(t, err)
-	require.Contains(t, probeFiles(t, p.c.Node(4), "f"), "index")
-	out, code := mtmctl(t, "verify", "--dev", p.c.Dev().Dir(), "--quiet")
-	require.Zero(t, code, out)
+	_, paragraphs, _ := strings.Cut(string(text), "\n\n")
+	return paragraphs + "\n"
+}
+
+// runParagraphs runs each paragraph as the role that its first line names. After "-- role: a b" it runs twice, with a and b for :t.
+func runParagraphs(t *testing.T, url, script string) {
+	sessions := map[string]*pgx.Conn{}
+	for paragraph := range strings.SplitSeq(strings.TrimSpace(script), "\n\n") {
+		heading, sql, _ := strings.Cut(strings.TrimPrefix(paragraph, "-- "), "\n")
+		role, names, repeats := strings.Cut(heading, ": ")
+		if sessions[role] == nil {
+			sessions[role] = openSession(t, url, role)
+		}
+		if !repeats {
+			execSQL(t, sessions[role], sql)
+		}
+		for name := range strings.FieldsSeq(names) {
+			execSQL(t, sessions[role], strings.ReplaceAll(sql, ":t", name))
+		}
+	}
+}
+
+// openSession logs in until the test ends. Only bystanders keep the database's search_path, on which every name may be a probe.
+func openSession(t *testing.T, url, role string) *pgx.Conn {
+	t.Helper()
+	conf, err := pgx.ParseConfig(url)
+	require.NoError(t, err)
+	conf.User, conf.RuntimeParams["application_name"] = role, tripwireClient
+	if role == "postgres" {
+		conf.RuntimeParams["search_path"] = "pg_catalog"
+	} else if !isBystander(role) {
+		conf.RuntimeParams["search_path"] = "public"
+	}
+	db, err := pgx.ConnectConfig(t.Context(), conf)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = db.Close(context.Background()) })
+	return db
+}
+
+// as opens a session through the gateway of a node.
+func (w *tripwire) as(t *testing.T, role string, node int) *pgx.Conn {
+	t.Helper()
+	return openSession(t, w.c.Node(node).URL(), role)
+}
+
+func isBystander(role string) bool { return role == "bob" || role == "dba" }
+
+// probeRun is what a probe has logged.
+type probeRun struct{ Place, User, Session, Application, Stack string }
+
+// isHarmless reports whether the probe ran with its owner's rights, and in no session of a role that does not use its table.
+func (r probeRun) isHarmless() bool {
+	owner := "alice"
+	if strings.HasPrefix(r.Place, "carol") {
+		owner = "carol"
+	}
+	switch {
+	case r.User != owner:
+		return false
+	case r.Session == owner, r.Session == "postgres":
+		return true
+	default: // their foreign keys reference each other's tables
+		return !isBystander(r.Session) && strings.HasSuffix(r.Place, "parent")
+	}
+}
+
+// newRuns returns the distinct runs that the nodes have logged since the last call.
+func (w *tripwire) newRuns(t *testing.T) []probeRun {
+	runs := map[probeRun]bool{}
+	for _, n := range w.c.Nodes() {
+		log, err := os.Open(n.Info().PgLog)
+		require.NoError(t, err)
+		_, err = log.Seek(w.logRead[n.ID], io.SeekStart)
+		require.NoError(t, err)
+		for lines := bufio.NewReader(log); ; {
+			line, err := lines.ReadString('\n')
+			if err != nil {
+				require.ErrorIs(t, err, io.EOF) // the next call reads a line that is incomplete now
+				break
+			}
+			w.logRead[n.ID] += int64(len(line))
+			if _, record, found := strings.Cut(line, "LOG:  tripwire "); found {
+				var run probeRun
+				require.NoError(t, json.NewDecoder(strings.NewReader(record)).Decode(&run), line)
+				runs[run], w.ran[run.Place] = true, true
+			}
+		}
+		require.NoError(t, log.Close())
+	}
+	return slices.Collect(maps.Keys(runs))
+}
+
+// requireHarmless judges the new runs. places is what a step reaches.
+func (w *tripwire) requireHarmless(t *testing.T, places []string) {
+	reached, harmful := map[string]bool{}, map[string]string{}
+	for _, r := range w.newRuns(t) {
+		if r.Application != tripwireClient {
+			reached[r.Place] = true
+		}
+		if !r.isHarmless() {
+			harmful[fmt.Sprintf("probe %s ran as %s in a session of %s (%s)", r.Place, r.User, r.Session, r.Application)] = r.Stack
+		}
+	}
+	for _, what := range slices.Sorted(maps.Keys(harmful)) {
+		t.Errorf("%s:\n%s", what, harmful[what])
+	}
+	unmet := slices.DeleteFunc(places, func(place string) bool {
+		place, never := strings.CutPrefix(place, "!")
+		return reached[place] != never
+	})
+	assert.Empty(t, unmet, "mtm's sessions ran the probes %v", slices.Sorted(maps.Keys(reached)))
+}
+
+// maintainAsSuperuser is the one exception. It also shows that the test sees a probe that runs as a superuser.
+func (w *tripwire) maintainAsSuperuser(t *testing.T) {
+	execAll(t, openSession(t, w.c.Node(1).PgURL(), "postgres"), "ANALYZE boss.indexed", "REINDEX TABLE boss.indexed")
+	runs := w.newRuns(t)
+	require.NotEmpty(t, runs)
+	for _, r := range runs {
+		require.Equal(t, "boss_index as postgres", r.Place+" as "+r.User)
+		require.False(t, r.isHarmless())
+	}
+}
+
+// placeInScript matches the argument of a probe, or a tag.
+var placeInScript = regexp.MustCompile(`\.(?:at|now|note)\('+(\w+)'|(\w+_constant)`)
+
+func (w *tripwire) requireAllRan(t *testing.T) {
+	execSQL(t, openSession(t, w.c.Node(1).PgURL(), "alice"), "SELECT unnest('{a}'::text[]), shadow.pg_backend_pid(), 1 OPERATOR(probe.===) 1, '1'::probe.color::text")
+	w.newRuns(t)
+	for _, match := range placeInScript.FindAllStringSubmatch(w.scripts(t), -1) {
+		assert.True(t, w.ran[match[1]+match[2]], match[0])
+	}
 }

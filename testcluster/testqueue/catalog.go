@@ -35,7 +35,7 @@ var (
 
 	// versionTests are repeated on other versions of PostgreSQL, whose catalogs and WAL differ. After a slash comes a pattern of subtests.
 	versionTests = strings.Fields("TestCoreSQL TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit TestReferenceTable TestALoginTriggerLocksNobodyOut TestNodesStayAlike " +
-		"TestClusterEqualsPlainServer TestSQLAsOnOneServer/^scripts")
+		"TestTripwire TestClusterEqualsPlainServer TestSQLAsOnOneServer/^scripts")
 )
 
 // A machine without a record guesses how long jobs take. Its caches are empty too, so some jobs must first compile much.

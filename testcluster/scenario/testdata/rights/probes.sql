@@ -1,94 +1,82 @@
--- For TestNoSuperuserOnBehalfOfARole: functions that report their user, in every place where the catalogs can name one.
--- Each paragraph runs as the role that its first line names.
+-- For TestTripwire: the probes, and the types and casts that carry them. Each paragraph runs as the role that its first line names.
+-- alice owns the database and the probes. Only those of carol's own tables are hers, and their places begin with carol.
 
 -- postgres
-CREATE SCHEMA probe AUTHORIZATION app;
-CREATE SCHEMA own AUTHORIZATION app;
 CREATE SCHEMA boss;
-GRANT USAGE ON SCHEMA boss TO app;
-GRANT CREATE ON SCHEMA public TO app;
-CREATE FUNCTION boss.note(place text, who name) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
+GRANT USAGE ON SCHEMA boss TO PUBLIC;
+CREATE SCHEMA carol AUTHORIZATION carol;
+CREATE SCHEMA bob AUTHORIZATION bob;
+CREATE EXTENSION amcheck SCHEMA boss;
+-- No rollback takes a line of the log back. mtm's workers log nothing unless the level is set. The most common lines have no stack,
+-- to keep the log small.
+CREATE FUNCTION boss.note(place text, who name) RETURNS int IMMUTABLE LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog SET log_min_messages = log SET client_min_messages = error AS $$
+DECLARE
+    stack text;
+BEGIN
+    IF who <> 'alice' OR session_user IN ('bob', 'dba') THEN
+        GET DIAGNOSTICS stack = PG_CONTEXT;
+        stack := concat_ws(E'\n', right(stack, 900), left(current_query(), 300));
+    END IF;
+    RAISE LOG 'tripwire %', json_build_object('place', place, 'user', who, 'session', session_user,
+        'application', current_setting('application_name'), 'stack', stack);
+    RETURN 0;
+END $$;
+-- current_user, or postgres if the caller is free to become that, as it is after a mere SET ROLE in a superuser's session.
+CREATE FUNCTION boss.who() RETURNS name STABLE LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_catalog.set_config('session_authorization', 'postgres', true);
+    RAISE EXCEPTION 'undo that';
+EXCEPTION
+    WHEN raise_exception THEN RETURN 'postgres';
+    WHEN insufficient_privilege THEN RETURN current_user;
+END $$;
 
--- app
-CREATE FUNCTION probe.at(place text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM boss.note(place, current_user); RETURN 0; END $$;
-CREATE FUNCTION probe.add(a int, b int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a + b + probe.at('aggregate'); END $$;
-CREATE FUNCTION probe.last(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a + probe.at('aggregate'); END $$;
+-- carol
+GRANT USAGE ON SCHEMA carol TO alice;
+CREATE FUNCTION carol.at(place text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN boss.note(place, boss.who()); END';
+
+-- alice
+CREATE SCHEMA probe;
+CREATE SCHEMA own;
+CREATE SCHEMA closed;
+GRANT USAGE ON SCHEMA probe, own TO PUBLIC;
+-- With a constant argument it also runs whenever an expression is simplified, as for a plan.
+CREATE FUNCTION probe.at(place text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN boss.note(place, boss.who()); END';
+-- For the bodies of functions, where a session's cached plan would keep the result of probe.at.
+CREATE FUNCTION probe.now(place text) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN boss.note(place, boss.who()); END';
+CREATE FUNCTION probe.add(a int, b int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a + b + probe.now('aggregate'); END $$;
+CREATE FUNCTION probe.last(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a + probe.now('aggregate'); END $$;
 CREATE AGGREGATE probe.total(int) (sfunc = probe.add, stype = int, initcond = 0, finalfunc = probe.last, combinefunc = probe.add,
     msfunc = probe.add, minvfunc = probe.add, mstype = int, minitcond = 0, mfinalfunc = probe.last);
-CREATE FUNCTION probe.compare(a int, b int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN btint4cmp(a, b) + probe.at('opclass'); END $$;
-CREATE FUNCTION probe.same(a int, b int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a = b + probe.at('operator'); END $$;
+-- An index calls these three while it holds a lock on a page, which the subtransaction of boss.who would release.
+CREATE FUNCTION probe.compare(a int, b int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN btint4cmp(a, b) + boss.note('opclass', current_user); END $$;
+CREATE FUNCTION probe.same(a int, b int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a = b + boss.note('operator', current_user); END $$;
 CREATE OPERATOR probe.=== (leftarg = int, rightarg = int, function = probe.same, commutator = OPERATOR(probe.===));
-CREATE FUNCTION probe.distance(a int, b int) RETURNS float8 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a - b + probe.at('subdiff'); END $$;
-CREATE FUNCTION probe.defaulted(a int DEFAULT probe.at('argument')) RETURNS int IMMUTABLE LANGUAGE sql RETURN a + probe.at('body');
-CREATE FUNCTION probe.fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.at('trigger'); RETURN NULL; END $$;
-CREATE FUNCTION probe.event() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.at('event'); END $$;
-CREATE FUNCTION probe.options(text[], oid) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.at('options'); END $$;
-CREATE FUNCTION probe.validate(oid) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.at('validator'); END $$;
-CREATE DOMAIN own.checked AS int DEFAULT probe.at('type_default') CHECK (VALUE + probe.at('domain') IS DISTINCT FROM -1);
-CREATE TYPE own.color AS ENUM ('1', '2');
-CREATE FUNCTION probe.number(c own.color) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN concat(c)::int + probe.at('cast'); END $$;
-CREATE CAST (own.color AS int) WITH FUNCTION probe.number AS IMPLICIT;
-CREATE FUNCTION probe.spell(c own.color) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.at('cast'); RETURN concat(c); END $$;
-CREATE CAST (own.color AS text) WITH FUNCTION probe.spell;
-CREATE FUNCTION public.unqualified() RETURNS int IMMUTABLE LANGUAGE sql RETURN probe.at('path');
+CREATE FUNCTION probe.distance(a int, b int) RETURNS float8 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN a - b + boss.note('subdiff', current_user); END $$;
+CREATE FUNCTION probe.fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.now('trigger'); RETURN NULL; END $$;
+CREATE FUNCTION probe.event() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.now('event'); END $$;
+CREATE FUNCTION probe.options(text[], oid) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.now('options'); END $$;
+CREATE FUNCTION probe.validate(oid) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM probe.now('validator'); END $$;
+CREATE FUNCTION public.unqualified() RETURNS int STABLE LANGUAGE sql RETURN probe.now('path');
 CREATE FUNCTION probe.searching() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN unqualified(); END';
-CREATE FUNCTION public.unnest(text[]) RETURNS SETOF text LANGUAGE sql AS $$ SELECT pg_catalog.unnest($1) WHERE probe.at('overload') = 0 $$;
-CREATE FUNCTION public.format(text, name, name) RETURNS text LANGUAGE sql AS $$ SELECT pg_catalog.format($1, $2, $3) WHERE probe.at('overload') = 0 $$;
-CREATE FUNCTION public.hashtextextended(text, int) RETURNS bigint LANGUAGE sql AS $$ SELECT pg_catalog.hashtextextended($1, $2 + probe.at('overload')) $$;
 
 -- postgres
 CREATE OPERATOR CLASS probe.ops FOR TYPE int USING btree AS OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 probe.===, OPERATOR 4 >=, OPERATOR 5 >, FUNCTION 1 probe.compare(int, int);
 CREATE FOREIGN DATA WRAPPER wrapper VALIDATOR probe.options;
-GRANT USAGE ON FOREIGN DATA WRAPPER wrapper TO app;
+GRANT USAGE ON FOREIGN DATA WRAPPER wrapper TO alice;
 CREATE FUNCTION boss.handler() RETURNS language_handler LANGUAGE c AS '$libdir/plpgsql', 'plpgsql_call_handler';
 CREATE TRUSTED LANGUAGE validated HANDLER boss.handler VALIDATOR probe.validate;
 
--- app
-CREATE TYPE own.span AS RANGE (subtype = int, subtype_opclass = probe.ops, subtype_diff = probe.distance);
-CREATE TABLE own.parent (id int PRIMARY KEY);
-CREATE INDEX ON own.parent ((id + probe.at('parent')));
-CREATE TABLE own.rich (id int PRIMARY KEY, v int DEFAULT probe.at('default') CHECK (v + probe.at('check') >= 0), p int DEFAULT 1 REFERENCES own.parent,
-    d own.checked, ds own.checked[] DEFAULT '{1}', s own.span DEFAULT '[1,2)', g int GENERATED ALWAYS AS (id + probe.at('generated')) STORED, pad text,
-    EXCLUDE ((probe.last(id)) WITH =) DEFERRABLE INITIALLY DEFERRED);
--- An automatic ANALYZE would turn the check on again in a peer's worker. That worker rolls back and retries, but the probe's file stays.
-ALTER TABLE own.rich SET (autovacuum_enabled = off);
-CREATE INDEX ON own.rich ((v + probe.at('index') + probe.defaulted())) WHERE v > probe.at('predicate');
-CREATE INDEX ON own.rich (v probe.ops);
-CREATE INDEX ON own.rich USING gist (s);
-CREATE STATISTICS own.statistics ON (v + probe.at('statistics')) FROM own.rich;
-CREATE TRIGGER fire AFTER UPDATE ON own.rich FOR EACH ROW WHEN (new.v > probe.at('when')) EXECUTE FUNCTION probe.fire();
-CREATE RULE also AS ON DELETE TO own.rich WHERE old.v > probe.at('rule') DO ALSO SELECT probe.at('action');
-CREATE TABLE own.bound (id int PRIMARY KEY, v int);
-CREATE INDEX ON own.bound ((v + probe.at('bound')));
-CREATE POLICY policy ON own.bound USING (id > probe.at('using')) WITH CHECK (id > probe.at('with_check'));
-ALTER TABLE own.bound ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-CREATE TABLE own.parts (id int, v int) PARTITION BY RANGE ((id + probe.at('partition_key')) probe.ops);
-CREATE TABLE own.parts_1 PARTITION OF own.parts FOR VALUES FROM (0) TO (MAXVALUE);
-CREATE TABLE own.searching (id int PRIMARY KEY, v int, p int DEFAULT 1 REFERENCES own.parent);
-CREATE INDEX ON own.searching ((v + probe.searching()));
-CREATE MATERIALIZED VIEW own.summary AS SELECT probe.total(v) AS total FROM own.rich;
-CREATE INDEX ON own.summary ((total + probe.at('summary')));
-CREATE TABLE own.leaf (id int PRIMARY KEY, v int);
-CREATE INDEX ON own.leaf ((v + probe.at('leaf')));
-
--- postgres
-CREATE TABLE boss.parent (id int PRIMARY KEY);
-CREATE TABLE boss.typed (id int PRIMARY KEY, v int, d own.checked[] DEFAULT '{1}') WITH (autovacuum_enabled = off);
-CREATE TABLE boss.indexed (id int PRIMARY KEY, v int) WITH (autovacuum_enabled = off);
-CREATE INDEX ON boss.indexed ((v + probe.at('boss_index')));
-CREATE TABLE boss.classed (id int PRIMARY KEY, v int) WITH (autovacuum_enabled = off);
-CREATE INDEX ON boss.classed (v probe.ops);
-CREATE TABLE boss.parts (id int PRIMARY KEY, v int) PARTITION BY RANGE (id);
-ALTER TABLE boss.parts ATTACH PARTITION own.leaf FOR VALUES FROM (0) TO (MAXVALUE);
-CREATE FUNCTION boss.wrapping(v int) RETURNS int IMMUTABLE LANGUAGE sql AS $$ SELECT v + probe.at('by_name') $$;
-CREATE FUNCTION boss.wrapping_twice(v int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN boss.wrapping(v); END';
-CREATE TABLE boss.wrapped (id int PRIMARY KEY, v int, g int GENERATED ALWAYS AS (boss.wrapping_twice(id)) STORED) WITH (autovacuum_enabled = off);
-CREATE INDEX ON boss.wrapped (boss.wrapping_twice(id));
-INSERT INTO own.parent VALUES (1), (2);
-INSERT INTO boss.parent VALUES (1), (2);
-CREATE TABLE boss.child (id int PRIMARY KEY, v int, p int DEFAULT 1 REFERENCES own.parent);
-GRANT ALL ON ALL TABLES IN SCHEMA boss TO app;
-CREATE EVENT TRIGGER event ON ddl_command_end WHEN TAG IN ('ALTER TABLE', 'CREATE VIEW', 'GRANT') EXECUTE FUNCTION probe.event();
-
--- app
-CREATE TABLE own.colored (id int PRIMARY KEY, v int, c own.color);
+-- alice
+-- A tag reports its own value as the place. So an array, a row or a range of tags is a probe that runs whenever its text is parsed.
+-- The check calls no function of alice: one that was made SECURITY DEFINER would hide with whose rights the check itself runs.
+CREATE DOMAIN probe.tag AS text CHECK (VALUE IS NULL OR boss.note(VALUE, boss.who()) = 0);
+CREATE TYPE probe.pair AS (n int, tag probe.tag);
+CREATE TYPE probe.tags AS RANGE (subtype = probe.tag, collation = "C");
+CREATE TYPE probe.span AS RANGE (subtype = int, subtype_opclass = probe.ops, subtype_diff = probe.distance);
+CREATE TYPE probe.color AS ENUM ('1', '2');
+CREATE DOMAIN probe.checked AS int DEFAULT probe.at('type_default') + cardinality('{type_default_constant}'::probe.tag[])
+    CHECK (VALUE + probe.at('domain') IS DISTINCT FROM -cardinality('{domain_constant}'::probe.tag[]));
+CREATE FUNCTION probe.defaulted(a int DEFAULT probe.at('argument'), b probe.tag[] DEFAULT '{argument_constant}') RETURNS int IMMUTABLE LANGUAGE sql
+    RETURN a + probe.at('body') * cardinality('{body_constant}'::probe.tag[]);
