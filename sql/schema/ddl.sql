@@ -299,7 +299,8 @@ BEGIN
             DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
     PERFORM mtm.change_state('{"announcer": "nested", "depth": 1, "scope": null}');
-    PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
+    PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'counts_all', nth IS NOT NULL,
+        'session_user', CASE WHEN mtm.client_role() IS NULL THEN state.client ->> 'role' ELSE session_user END, -- the replay could return to that user
         'nth', coalesce(nth, mtm.count_ddl(sent, stack)), 'clauses', mtm.assumed_clauses(tg_tag, sent)) || state.client));
     LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
 END $$;

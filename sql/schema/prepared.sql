@@ -11,13 +11,6 @@ CREATE TABLE IF NOT EXISTS mtm.prepared (
 REVOKE ALL ON mtm.prepared FROM public;
 GRANT SELECT ON mtm.prepared TO public;
 
--- Who a session is for PostgreSQL's own PREPARE TRANSACTION, asked in a function that runs as its owner.
-CREATE OR REPLACE FUNCTION mtm.client_role() RETURNS name
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role')::name END;
-END;
-
 -- They are for a statement of their own: in a function of a SECURITY DEFINER's they would not see whose rights are meant.
 CREATE OR REPLACE FUNCTION mtm.by_itself(stack text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -44,7 +37,7 @@ BEGIN
     PERFORM mtm.by_itself(stack);
     SELECT p.prepared, p.owner, p.transaction INTO x FROM pg_prepared_xacts p
     WHERE p.gid = announce_prepared.gid AND p.database = current_database()
-        AND pg_has_role(session_user, p.owner, 'MEMBER'); -- PREPARE has ended a SET LOCAL ROLE
+        AND mtm.client_role() IS NOT NULL AND pg_has_role(session_user, p.owner, 'MEMBER'); -- PREPARE has ended a SET LOCAL ROLE
     IF NOT FOUND OR gid !~ '^mtm-[1-9][0-9]?-[0-9]+-[0-9]+-user$' THEN
         RAISE EXCEPTION 'this session has not prepared "%"', gid USING ERRCODE = '55000';
     END IF;
@@ -83,7 +76,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION 'prepared transaction with identifier "%" does not exist', name USING ERRCODE = '42704';
     END IF;
-    IF x.owner <> mtm.client_role() AND NOT (SELECT rolsuper FROM pg_roles WHERE rolname = mtm.client_role()) THEN
+    IF NOT EXISTS (SELECT FROM mtm.client_role() role JOIN pg_roles ON rolname = role WHERE rolname = x.owner OR rolsuper) THEN
         RAISE EXCEPTION 'permission denied to finish prepared transaction' USING ERRCODE = '42501',
             HINT = 'Must be superuser or the user that prepared the transaction.';
     END IF;

@@ -17,7 +17,7 @@ BEGIN
         RAISE EXCEPTION 'default_transaction_read_only of a replicated database cannot be set or reset from another one' USING ERRCODE = 'feature_not_supported',
             HINT = 'Connect to that database. In place of RESET ALL, you can reset each setting by its name.';
     END IF;
-    IF NOT pg_has_role(mtm.client_role(), db.datdba, 'USAGE') THEN -- the statement fails, or is about another database
+    IF pg_has_role(mtm.client_role(), db.datdba, 'USAGE') IS NOT TRUE THEN -- the statement fails, or is about another database
         RETURN 'nothing';
     END IF;
     IF up THEN

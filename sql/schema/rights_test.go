@@ -72,3 +72,17 @@ func TestANameStaysWhileItsTableIsRead(t *testing.T) {
 	require.NoError(t, <-done)
 	mustExec(t, owner, "RESET lock_timeout; ALTER SCHEMA lent RENAME TO other")
 }
+
+func TestConfinedCodeHasNoSessionsRights(t *testing.T) {
+	node := connectAs(t, newDatabase(t), "postgres")
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	mustExec(t, node, `CREATE ROLE confined; GRANT CREATE ON SCHEMA public TO confined; CREATE TABLE theirs (n int); CREATE INDEX theirs_n ON theirs (n);
+		SET ROLE confined;
+		CREATE FUNCTION may_drop() RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+			AS $$ BEGIN RETURN mtm.concurrent_table('DROP INDEX', 'public.theirs_n', '') IS NOT NULL; END $$;
+		CREATE TABLE own AS SELECT 1 AS n; CREATE MATERIALIZED VIEW refreshed AS SELECT may_drop() WITH NO DATA;
+		RESET ROLE; REFRESH MATERIALIZED VIEW refreshed`)
+	require.Equal(t, []string{"true"}, query(t, node, `SELECT may_drop()::text`), "the superuser calls it")
+	require.Equal(t, []string{"false"}, query(t, node, `SELECT may_drop::text FROM refreshed`))
+	require.Equal(t, []string{"false"}, query(t, node, `SELECT mtm.read_as('own', 'SELECT public.may_drop()::text FROM t')`))
+}

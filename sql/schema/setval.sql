@@ -15,7 +15,7 @@ END $$;
 
 -- Whether the session's role has one of those privileges.
 CREATE OR REPLACE FUNCTION mtm.may_use(seq oid, privileges text) RETURNS boolean LANGUAGE sql STABLE
-RETURN has_sequence_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), seq, privileges);
+RETURN has_sequence_privilege(mtm.client_role(), seq, privileges) IS TRUE;
 
 -- Whether a setting lists an entry, in parentheses.
 CREATE OR REPLACE FUNCTION mtm.is_noted(setting text, entry text) RETURNS boolean LANGUAGE sql STABLE
