@@ -2,6 +2,7 @@ package statement
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
@@ -14,7 +15,7 @@ type Index struct {
 	Table string // of CREATE
 
 	Expressions bool // it may have an expression or a predicate
-	Strings     bool // it has a string constant
+	Strings     bool // it has a string constant, or other syntax whose parsing may run the checks of a domain
 
 	unique bool
 	from   string // the text from ON on
@@ -92,8 +93,20 @@ func createdIndex(w words, i int) (Index, bool) {
 			}
 		}
 		x.Expressions = x.Expressions || depth > 1 || w.at(i) == t.Token_WHERE
+		x.Strings = x.Strings || x.Expressions && !isInert(w, i)
 	}
 	return x, x.Table != ""
+}
+
+// inertKeywords are the reserved words whose expressions PostgreSQL parses without loading a domain's checks. RETURNING, for one, loads them.
+var inertKeywords = strings.Fields(`and any array as asc case cast collate desc distinct else end false from ilike in is isnull left like not
+	notnull null or right then true using when where with`)
+
+// isInert reports whether token i is no reserved word, or one of inertKeywords.
+func isInert(w words, i int) bool {
+	token := w.tokens[i]
+	word := strings.ToLower(w.text[token.Start:token.End])
+	return token.Alias || word[0] < 'a' || word[0] > 'z' || slices.Contains(inertKeywords, word)
 }
 
 // dottedName reads a[.b[.c]] from token i on, without blanks and comments, and returns the token after it.

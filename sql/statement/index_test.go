@@ -12,6 +12,9 @@ func TestParseIndex(t *testing.T) {
 		`CREATE UNIQUE INDEX IF NOT EXISTS "I" ON ONLY s . /* */ "T" (lower(a))`: {
 			Name: `"I"`, Table: `s."T"`, Expressions: true, unique: true, from: `ON ONLY s . /* */ "T" (lower(a))`,
 		},
+		"create index on t ((json_value(j, p returning d)))":  {Table: "t", Expressions: true, Strings: true, from: "on t ((json_value(j, p returning d)))"},
+		"create index on t (lower(name)) where a is not null": {Table: "t", Expressions: true, from: "on t (lower(name)) where a is not null"},
+
 		"create index if on t (a) where a <> 'x'": {Name: "if", Table: "t", Expressions: true, Strings: true, from: "on t (a) where a <> 'x'"},
 		"drop index if exists s.i restrict":       {Drop: true, Name: "s.i"},
 	} {
