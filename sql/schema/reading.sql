@@ -63,20 +63,20 @@ BEGIN
     RETURN format('mtm.%I', concat('read ', gen_random_uuid()));
 END $$;
 
--- A query for all rows of a relation, with ctid and xmin if it has them, that role may run. With lock, it may also lock them.
--- If role lacks the privileges, the query reads a new view, which the caller rolls back.
+-- Makes a view of all rows of a relation, with ctid and xmin if it has them, and grants role privileges on it. The caller rolls it back.
+CREATE OR REPLACE FUNCTION mtm.lend_view(role oid, rel regclass, privileges text, OUT view text) LANGUAGE plpgsql AS $$
+BEGIN
+    view := mtm.passing_view();
+    EXECUTE format('CREATE VIEW %1$s AS %2$s; GRANT %3$s ON %1$s TO %4$I', view, mtm.rows_for(0, rel), privileges, pg_get_userbyid(role));
+END $$;
+
+-- A query for those rows that role may run, if need be through such a view. With lock, it may lock them too, by a column that nobody can update.
 CREATE OR REPLACE FUNCTION mtm.rows_for(role oid, rel regclass, lock boolean DEFAULT false) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE
-    rows CONSTANT text := format('SELECT %s* FROM ONLY %s', CASE WHEN (SELECT relkind FROM pg_class WHERE oid = rel) <> 'v' THEN 'ctid, xmin, ' END, rel);
-    view text;
 BEGIN
     IF role = 0 OR starts_with(ltrim(mtm.granted(role, rel), 'a'), CASE WHEN lock THEN 'rw' ELSE 'r' END) THEN
-        RETURN rows;
+        RETURN format('SELECT %s* FROM ONLY %s', CASE WHEN (SELECT relkind FROM pg_class WHERE oid = rel) <> 'v' THEN 'ctid, xmin, ' END, rel);
     END IF;
-    view := mtm.passing_view();
-    EXECUTE format('CREATE VIEW %1$s AS %2$s; GRANT SELECT%3$s ON %1$s TO %4$I', view, rows,
-        CASE WHEN lock THEN ', UPDATE (ctid)' END, pg_get_userbyid(role)); -- a column that nobody can update
-    RETURN 'SELECT * FROM ' || view;
+    RETURN 'SELECT * FROM ' || mtm.lend_view(role, rel, CASE WHEN lock THEN 'SELECT, UPDATE (ctid)' ELSE 'SELECT' END);
 END $$;
 
 -- Has role parse a query of one text column into a view of its own, and returns a query of that. The caller rolls it back.

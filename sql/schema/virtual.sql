@@ -7,27 +7,29 @@
 
 -- Has PostgreSQL check a table as it does before a DELETE, and reports whether the table passes. With hidden, mtm's publication does not count.
 -- It gives NULL for a table that another session has locked or dropped, and never waits: the caller's statement may not use the table at all.
--- For the same reason, a client's session evaluates none of the table's expressions. To hide them is as dear as to hide the publication, so only
--- the check with hidden does, and such a table fails the other.
+-- For the same reason, a client's session evaluates none of the table's expressions and policies. To hide them is as dear as to hide the publication,
+-- so only the check with hidden does, and such a table fails the other.
 CREATE OR REPLACE FUNCTION mtm.passes_publications(rel regclass, hidden boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off SET lock_timeout = '10ms' AS $$
 DECLARE
+    probe CONSTANT text := 'EXPLAIN DELETE FROM ONLY %s WHERE false';
     computes boolean;
-    probe text;
+    target text := rel;
     role oid;
     runner name;
     answer record;
 BEGIN
     EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', rel);
     computes := current_setting('mtm.gateway', true) = 'on' AND (mtm.plans_expressions(rel) OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = rel));
-    IF computes AND NOT hidden THEN
-        RAISE EXCEPTION USING ERRCODE = 'invalid_column_reference';
-    END IF;
     PERFORM mtm.pin_name(rel);
-    probe := format('EXPLAIN DELETE FROM ONLY %s WHERE false', rel);
     role := mtm.controlling_role(rel);
-    IF role <> 0 THEN
+    IF NOT hidden AND (computes OR role <> 0 AND strpos(mtm.granted(role, rel), 'd') = 0) THEN
+        RAISE EXCEPTION USING ERRCODE = 'invalid_column_reference';
+    ELSIF role <> 0 THEN
         runner := CASE WHEN mtm.has_runner(role) THEN mtm.runner_name(role) ELSE (mtm.lend_runner(role)).runner END;
+        IF strpos(mtm.granted(role, rel), 'd') = 0 THEN -- no policy applies to a superuser's view
+            target := mtm.lend_view(role, rel, 'DELETE');
+        END IF;
     END IF;
     IF hidden THEN
         FOR n IN 1..1000 LOOP -- Sessions take turns by polling, for about a second: a lock wait would be settled as a conflict.
@@ -42,9 +44,9 @@ BEGIN
     END IF;
     PERFORM set_config('transaction_read_only', 'on', true);
     IF role = 0 THEN
-        EXECUTE probe;
+        EXECUTE format(probe, target);
     ELSE
-        EXECUTE format('CALL mtm.%I($1, NULL, NULL)', runner) INTO answer USING ARRAY[probe];
+        EXECUTE format('CALL mtm.%I($1, NULL, NULL)', runner) INTO answer USING ARRAY[format(probe, target)];
     END IF;
     RAISE EXCEPTION USING ERRCODE = 'MTM00';
 EXCEPTION
