@@ -216,7 +216,7 @@ BEGIN
 END $$;
 
 -- A permanent object that needs a temporary one goes, or loses a part, when this session ends: on this node alone. A column's default may
--- do so, for the other nodes never get it.
+-- do so, for the other nodes never get it. Temporary statistics count too: each plan for their table evaluates their expressions.
 CREATE OR REPLACE FUNCTION mtm.refuse_temporary_needs(since bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     need record;
@@ -229,7 +229,10 @@ BEGIN
     SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
     FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
     WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
-        AND NOT mtm.is_temporary(d.classid, d.objid, NULL, coalesce(o.schema, '') ~ '^pg_temp');
+        AND NOT mtm.is_temporary(d.classid, d.objid, NULL, coalesce(o.schema, '') ~ '^pg_temp')
+    UNION ALL SELECT pg_describe_object(c.tableoid, c.oid, 0), pg_describe_object(own.class, own.object, 0)
+    FROM own JOIN pg_statistic_ext s ON (s.tableoid, s.oid) = (own.class, own.object) JOIN pg_class c ON c.oid = s.stxrelid
+    WHERE s.stxexprs IS NOT NULL AND c.relpersistence <> 't';
     IF FOUND THEN
         RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';
@@ -365,7 +368,7 @@ BEGIN
     IF tag IS NULL OR since IS NULL OR state.scope = 'nothing' THEN
         RETURN;
     ELSIF state.scope = 'temporary' THEN
-        PERFORM mtm.refuse_permanent_shells(since, tag);
+        PERFORM mtm.refuse_permanent_shells(since, tag), CASE tag WHEN 'CREATE STATISTICS' THEN mtm.refuse_temporary_needs(since) END;
         RETURN;
     END IF;
     IF pg_my_temp_schema() <> 0 THEN

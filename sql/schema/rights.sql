@@ -116,7 +116,7 @@ BEGIN
 END $$;
 
 -- All that a worker needs to know of that: catalog.Rights. A user's code is each function that is not compiled, whoever owns it, and each
--- check that is not known to depend on its value alone.
+-- check that is not known to depend on its value alone. A range type counts too: its bounds may name objects that only some nodes have.
 CREATE OR REPLACE FUNCTION mtm.rights_on(rel regclass, path text DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     role CONSTANT oid := mtm.controlling_role(rel, path);
@@ -125,6 +125,7 @@ DECLARE
 BEGIN
     SELECT count(f.oid) = 0 AND NOT bool_or(u.class = 'pg_type'::regclass AND EXISTS (SELECT FROM pg_type WHERE oid = u.id AND typtype = 'd' OFFSET 0)),
         array_agg(pg_describe_object(u.class, u.id, 0) ORDER BY u.class, u.id) FILTER (WHERE f.pronamespace <> 'mtm'::regnamespace OR CASE u.class
+            WHEN 'pg_type'::regclass THEN (SELECT typtype = 'r' FROM pg_type WHERE oid = u.id)
             WHEN 'pg_constraint'::regclass THEN (SELECT NOT mtm.is_pure(replace(conbin::text, 'COERCETODOMAINVALUE', 'VAR'), false)
                 FROM pg_constraint WHERE oid = u.id AND contype = 'c') END)
     INTO plain, code FROM mtm.parts_of(rel) u LEFT JOIN LATERAL (SELECT p.oid, pronamespace FROM pg_proc p JOIN pg_language l ON l.oid = prolang

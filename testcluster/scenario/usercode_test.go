@@ -55,6 +55,7 @@ func TestAUsersCodeExcludesNoNode(t *testing.T) {
 		{"it raises any error", raisesAnyError},
 		{"it is in any place", failsInAnyPlace},
 		{"it removes a row that the transaction changes next", removesTheNextRow},
+		{"it is an object or a value that differs between healthy nodes", differsOnOneNode},
 		{"it is slow", isSlowOnOneNode},
 		{"it hangs", hangsOnOneNode},
 	} {
@@ -117,6 +118,28 @@ func removesTheNextRow(t *testing.T, h hooked) {
 		_ = h.refused(t, "BEGIN; INSERT INTO t VALUES (1); UPDATE plain SET id = 2; COMMIT")
 		return checkMatches(t, h.c, `node 3: could not apply other nodes' commits.*"plain"`)
 	})
+}
+
+func differsOnOneNode(t *testing.T, h hooked) {
+	_, err := h.onThree.Exec(t.Context(), "CREATE STATISTICS pg_temp.s ON (id + 1 / 0) FROM plain")
+	require.ErrorContains(t, err, "cannot depend on temporary")
+
+	// Only nodes 1 and 2 have the schema.
+	for _, n := range h.c.Nodes()[:2] {
+		pg := writableDirectly(t, n)
+		execSQL(t, pg, "CREATE SCHEMA only_here")
+		defer execSQL(t, pg, "DROP SCHEMA only_here")
+	}
+	execAll(t, h.app, "CREATE TYPE schemas AS RANGE (subtype = regnamespace)", "CREATE TABLE ranged (r schemas)", "CREATE TABLE named (n regnamespace)")
+	for _, sql := range []string{"INSERT INTO ranged VALUES ('[only_here,only_here]')", "INSERT INTO named VALUES ('only_here')"} {
+		require.Equal(t, "3F000", sqlState(h.refused(t, sql)), sql)
+	}
+
+	// Node 3 stores the value as it came, and the others compress it. So only there it is too long for the index.
+	execAll(t, h.app, "CREATE TABLE long (id int PRIMARY KEY, v text, indexed bool)", "CREATE INDEX ON long (v) WHERE indexed")
+	execAll(t, h.onThree, "SET default_toast_compression = lz4",
+		"INSERT INTO long SELECT 1, string_agg(repeat(chr(33 + hashint4(n) & 63), 3) || 'abc', '') FROM generate_series(1, 1500) n")
+	require.Equal(t, "54000", sqlState(h.refused(t, "UPDATE long SET indexed = true")))
 }
 
 // isSlowOnOneNode delays all commits for longer than the latency of a member is sampled.

@@ -50,7 +50,8 @@ func isSuspicious(err error) bool {
 		return own.Code != mtm.CodeSerialization && own.Code != "55000"
 	}
 	code := postgres.SQLState(err)
-	return !strings.HasPrefix(code, "40") && code != "55P03" // Conflicts (class 40) and unavailable locks (55P03) also occur on healthy nodes.
+	// These are conflicts, unavailable locks, and size limits. A value's size depends on how each node has compressed it.
+	return !strings.HasPrefix(code, "40") && code != "55P03" && !strings.HasPrefix(code, "54")
 }
 
 // isInRoutine reports whether err arose in a function that is about no one table, such as those that follow a sequence or run deferred checks.
@@ -60,14 +61,14 @@ func isInRoutine(err error) bool {
 	return is && st.rel == nil && st.err.Where != ""
 }
 
-// excusedError wraps an apply failure that healthy nodes can have too, as with regclass columns, so that it does not get this node excluded.
+// excusedError wraps an apply failure that healthy nodes can have too, so that it does not get this node excluded.
 type excusedError struct{ error }
 
 func (e *excusedError) Unwrap() error { return e.error }
 
-// valueErrorClasses are the SQLSTATE classes that a row's values can cause: through a type, a constraint, a name, a size limit, or a
+// valueErrorClasses are the SQLSTATE classes that a row's values can cause: through a type, a constraint, a name, or a
 // user's function.
-var valueErrorClasses = []string{"22", "23", "42", "54", "P0"}
+var valueErrorClasses = []string{"22", "23", "42", "P0"}
 
 // isAboutValues reports whether a row's values can cause err. No check of the server would find its cause.
 func isAboutValues(err error) bool {
@@ -82,24 +83,14 @@ func isAboutValues(err error) bool {
 const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
 	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
 
-// Excuse wraps the apply failure err so that it is not blamed on this node, if it may come from something that differs between healthy nodes: the
-// OIDs in a column of a type such as regclass, or an index that is being built concurrently. The transaction must have been rolled back.
+// Excuse wraps the apply failure err so that it is not blamed on this node, if it may come from an index that is being built concurrently. The
+// transaction must have been rolled back.
 func (s *Session) Excuse(ctx context.Context, err error) error {
-	rel, missing := missingRow(err)
-	if !missing {
-		st, is := errors.AsType[*stmtError](err)
-		if !is || st.rel == nil || !isAboutValues(err) {
-			return err
-		}
-		rel = st.rel
-	}
-	if rel.facts != nil && len(rel.facts.Aliases) > 0 {
-		return &excusedError{err}
-	}
-	if missing {
+	st, is := errors.AsType[*stmtError](err)
+	if _, missing := missingRow(err); missing || !is || st.rel == nil || !isAboutValues(err) {
 		return err
 	}
-	if rows, failed := postgres.Query(ctx, s.Conn, buildsSQL, rel.name); failed == nil && len(rows) > 0 {
+	if rows, failed := postgres.Query(ctx, s.Conn, buildsSQL, st.rel.name); failed == nil && len(rows) > 0 {
 		return &excusedError{err}
 	}
 	return err

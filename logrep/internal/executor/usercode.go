@@ -16,13 +16,13 @@ import (
 // anyCode stands for code that no table's facts list.
 var anyCode = &catalog.UserCode{}
 
-// userCode is catalog.TableFacts.Code.
+// userCode is catalog.TableFacts.Code. The input of a type such as regclass counts: it looks up names and OIDs, which differ between healthy nodes.
 func userCode(table string, f *catalog.TableFacts) *catalog.UserCode {
 	names, casts := slices.Clone(f.Rights.Code), false
 	for _, fk := range f.ForeignKeys {
 		names, casts = append(names, fk.Rights.Code...), casts || fk.Casts
 	}
-	if len(names) == 0 && !casts {
+	if len(names) == 0 && !casts && len(f.Aliases) == 0 {
 		return nil
 	}
 	slices.Sort(names)
