@@ -59,8 +59,9 @@ var (
 )
 
 // beginSQL overrides what the owner of a database can set.
-const beginSQL = `SET statement_timeout = 0; BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL search_path = pg_catalog, pg_temp;
-	SET LOCAL lock_timeout = '250ms'; SET LOCAL session_replication_role = replica; SET LOCAL jit = off; SET LOCAL statement_timeout = `
+const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL search_path = pg_catalog, pg_temp;
+	SET LOCAL standard_conforming_strings = on; SET LOCAL temp_buffers = 100; SET LOCAL work_mem = '1MB'; SET LOCAL jit = off;
+	SET LOCAL lock_timeout = '250ms'; SET LOCAL session_replication_role = replica; SET LOCAL statement_timeout = `
 
 // Check returns the fault that it finds, or nil. connect opens a superuser's session in the database where the error arose.
 func (s Suspicion) Check(ctx context.Context, connect func(context.Context) (*pgconn.PgConn, error)) error {
@@ -69,9 +70,11 @@ func (s Suspicion) Check(ctx context.Context, connect func(context.Context) (*pg
 	conn, err := connect(ctx)
 	if err == nil {
 		defer func() { _ = conn.Close(ctx) }() // which rolls back
-		err = conn.Exec(ctx, beginSQL+strconv.FormatInt(Limit.Milliseconds(), 10)+";"+s.sql()).Close()
+		if err = conn.Exec(ctx, beginSQL+strconv.FormatInt(Limit.Milliseconds(), 10)).Close(); err == nil {
+			err = conn.Exec(ctx, s.sql()).Close()
+		}
 	}
-	if ctx.Err() != nil || isWait(err) {
+	if ctx.Err() != nil || !isFault(err) {
 		return nil
 	}
 	return err
@@ -85,8 +88,12 @@ func (s Suspicion) sql() string {
 	return strings.NewReplacer(":file", s.file, ":block", s.block).Replace(fileSQL)
 }
 
-// isWait reports whether the check has failed for another session's lock, or for lack of time.
-func isWait(err error) bool {
+// isFault reports whether the check has failed on the connection, a resource or a file. Any other failure, as for a lock, confirms nothing.
+func isFault(err error) bool {
 	pg, is := errors.AsType[*pgconn.PgError](err)
-	return is && (pg.Code == "55P03" || pg.Code == "57014" || strings.HasPrefix(pg.Code, "40"))
+	if !is {
+		return err != nil
+	}
+	return slices.Contains([]string{"md.c", "genfile.c", "tablespace.c"}, pg.File) ||
+		slices.ContainsFunc([]string{"53", "57P", "58", "XX001", "XX002"}, func(class string) bool { return strings.HasPrefix(pg.Code, class) })
 }
