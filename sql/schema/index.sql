@@ -65,7 +65,8 @@ $$;
 
 -- At the start of a build. Its session has logged in as a superuser. PostgreSQL evaluates an index's expressions as the table's owner, where
 -- the role cannot be changed; but before that it reads the string constants, and one of an array or row type runs the checks of domains.
--- So does JSON_VALUE ... RETURNING. There must be no such check with a user's code. The locks last until the constants are read: the build then commits for the first time.
+-- So does JSON_VALUE ... RETURNING. There must be no such check with a user's code.
+-- The locks last until the constants are read: the build then commits for the first time.
 CREATE OR REPLACE FUNCTION mtm.guard_index_constants(rel regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -135,10 +135,10 @@ func differsOnOneNode(t *testing.T, h hooked) {
 		require.Equal(t, "3F000", sqlState(h.refused(t, sql)), sql)
 	}
 
-	// Node 3 stores the value as it came, and the others compress it. So only there it is too long for the index.
+	// Node 3 compresses the value with lz4, and the others with pglz. So only there it is too long for the index.
 	execAll(t, h.app, "CREATE TABLE long (id int PRIMARY KEY, v text, indexed bool)", "CREATE INDEX ON long (v) WHERE indexed")
 	execAll(t, h.onThree, "SET default_toast_compression = lz4",
-		"INSERT INTO long SELECT 1, string_agg(repeat(chr(33 + hashint4(n) & 63), 3) || 'abc', '') FROM generate_series(1, 1500) n")
+		"INSERT INTO long SELECT 1, string_agg(left(md5((hashint4(n) & 31)::text), 4), '') FROM generate_series(1, 1500) n")
 	require.Equal(t, "54000", sqlState(h.refused(t, "UPDATE long SET indexed = true")))
 }
 
