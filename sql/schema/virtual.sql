@@ -64,6 +64,9 @@ DECLARE
     rel oid;
     allowed boolean := true;
 BEGIN
+    IF current_setting('transaction_read_only')::boolean THEN
+        RETURN true;
+    END IF;
     every := every OR current_setting('transaction_isolation') = 'serializable'; -- such transactions would conflict in mtm.full_identity
     BEGIN
         rels := ARRAY(SELECT id FROM unnest(coalesce(rels, CASE WHEN every THEN ARRAY(SELECT oid FROM pg_class WHERE relreplident = 'f')
