@@ -91,6 +91,8 @@ type earlyStarts struct {
 // through which the writer of the spill file reports new data.
 type earlyStart struct {
 	Growing
+	interrupter // the aheadWatcher's
+
 	applier *Applier
 	// tables is the cache of table definitions when the first rows were to be applied. DDL replaces the node's cache, so a different pointer shows
 	// that the rows may have been applied to outdated definitions.

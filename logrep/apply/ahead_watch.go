@@ -112,7 +112,7 @@ func examineEarlyStarts(ctx context.Context, s lockwait.Session, running map[uin
 		if !e.applying.Load() || !e.early.IsCancelled() {
 			continue
 		}
-		if err := s.Cancel(ctx, pid); err != nil {
+		if err := e.interrupt(ctx, s, pid, &e.early); err != nil {
 			return err
 		}
 	}

@@ -58,6 +58,8 @@ type Applier struct {
 // applyJob is one Apply.
 type applyJob struct {
 	executor.Job
+	interrupter // the lock monitor's
+
 	age     uint64
 	crowded atomic.Bool            // cancelled to make room
 	behind  atomic.Pointer[string] // cancelled because it waits for what a user prepared by this name

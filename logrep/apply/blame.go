@@ -13,6 +13,7 @@ import (
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -24,6 +25,8 @@ const (
 	verdictAge = 100 * time.Millisecond
 	// noticeableCode is how long an apply that runs a user's code must take to explain a late vote.
 	noticeableCode = 20 * time.Millisecond
+	// cancelGrace is how long a user's code may go on after its statement was first cancelled.
+	cancelGrace = 500 * time.Millisecond
 )
 
 // lastCheck is the latest check of this node. Its mutex lets one run at a time.
@@ -76,4 +79,18 @@ func (a *Applier) InUserCode() bool {
 		delayed = delayed || job.longInUserCode()
 	}
 	return delayed
+}
+
+// interrupter stops the statements of one cancelled job. Only one goroutine uses it.
+type interrupter struct{ since time.Time }
+
+// interrupt cancels the statement of backend pid. A user's code can catch that, and later commits wait for the job, so its session then ends.
+func (i *interrupter) interrupt(ctx context.Context, s lockwait.Session, pid uint32, job *executor.Job) error {
+	if i.since.IsZero() {
+		i.since = time.Now()
+	}
+	if time.Since(i.since) > cancelGrace && (job.RunsUserCode() || job.Defines()) {
+		return s.Terminate(ctx, pid)
+	}
+	return s.Cancel(ctx, pid)
 }

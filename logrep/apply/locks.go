@@ -163,7 +163,7 @@ func (m *lockMonitor) due(now time.Time) (probes, cancels []suspect) {
 // examine asks PostgreSQL about all of them at once.
 func (m *lockMonitor) examine(ctx context.Context, s lockwait.Session, probes, cancels []suspect) error {
 	for _, c := range cancels {
-		if err := s.Cancel(ctx, c.pid); err != nil {
+		if err := c.job.interrupt(ctx, s, c.pid, &c.job.Job); err != nil {
 			return err
 		}
 	}

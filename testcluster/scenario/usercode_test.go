@@ -57,7 +57,7 @@ func TestAUsersCodeExcludesNoNode(t *testing.T) {
 		{"it removes a row that the transaction changes next", removesTheNextRow},
 		{"it is an object or a value that differs between healthy nodes", differsOnOneNode},
 		{"it is slow", isSlowOnOneNode},
-		{"it hangs", hangsOnOneNode},
+		{"it hangs, and catches the cancel", hangsOnOneNode},
 	} {
 		require.True(t, t.Run(way.name, func(t *testing.T) {
 			way.run(t, h)
@@ -151,8 +151,10 @@ func isSlowOnOneNode(t *testing.T, h hooked) {
 }
 
 func hangsOnOneNode(t *testing.T, h hooked) {
-	h.order(t, "SELECT pg_sleep(3600)")
+	h.order(t, "DO $$ BEGIN LOOP BEGIN PERFORM pg_sleep(3600); EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$")
 	require.Equal(t, "40001", sqlState(h.refused(t, "BEGIN; INSERT INTO t VALUES (1); COMMIT")))
+	awaitRows(t, h.c, h.c.Node(3).ConnectPg(), "SELECT count(*)::text FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "0")
+	execSQL(t, h.c.Node(2).Connect(), "INSERT INTO plain VALUES (50)")
 }
 
 func stopsRecovery(t *testing.T, h hooked) {

@@ -23,8 +23,8 @@ var (
 	// Conflicts has the statements that find out who blocks a session and what the blocker is doing, and that cancel or terminate the blocker.
 	Conflicts = Questions{askBlockers, askHolder, askWorking, askRuns, askCancel, askTerminate}
 	// Standings has the SQL statements for monitoring remote transactions that are applied before their commit: one finds out whether their sessions
-	// block others or are blocked, and one cancels a session's statement.
-	Standings = Questions{askStanding, askCancel}
+	// block others or are blocked, and the others cancel or end one.
+	Standings = Questions{askStanding, askCancel, askTerminate}
 )
 
 // Session inspects lock waits over one connection. It is not safe for concurrent use.

@@ -8,12 +8,18 @@ import (
 
 var (
 	askCancel    = &question{"cancel", "SELECT pg_cancel_backend($1::int4) WHERE $2::int4 = 0 OR $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}}
-	askTerminate = &question{"terminate", "SELECT pg_terminate_backend($1::int4) WHERE $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}}
+	askTerminate = &question{"terminate", "SELECT pg_terminate_backend($1::int4) WHERE $2::int4 = 0 OR $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}}
 )
 
 // Cancel cancels the running statement of backend pid.
 func (s Session) Cancel(ctx context.Context, pid uint32) error {
 	_, err := s.ask(ctx, askCancel, postgres.Decimal(pid), "0")
+	return err
+}
+
+// Terminate ends the session of backend pid.
+func (s Session) Terminate(ctx context.Context, pid uint32) error {
+	_, err := s.ask(ctx, askTerminate, postgres.Decimal(pid), "0")
 	return err
 }
 
