@@ -53,7 +53,8 @@ type features struct {
 	admin        atomic.Bool // the client is an operator, and is served even while the node is not online
 	// stopped is set if the session is restoring a dump and has failed to empty the main database. The session must then end, because the restore
 	// would add its rows to the old ones.
-	stopped atomic.Bool
+	stopped   atomic.Bool
+	reindexed atomic.Bool // the session has run REINDEX CONCURRENTLY, which its end may have interrupted
 	// verified is false only while a client that claims to be an operator has not yet been checked for membership in the role mtm_admin.
 	verified bool
 	// ending makes the session pause at most once (in Config.Ending) before its PostgreSQL process is ended in a shutdown or a drain. The pause keeps
@@ -106,7 +107,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		},
 		Drop: func(ctx context.Context, x index.HiddenIndex) { conf.Indexes.Drop(ctx, HiddenIndex(x)) },
 	}, conf.Indexes != nil)
-	reindexing := index.Reindexing{Failed: conf.ReindexFailed}
+	reindexing := index.Reindexing{Failed: conf.ReindexFailed, Began: func() { f.reindexed.Store(true) }}
 	if conf.Everywhere != nil {
 		reindexing.Everywhere = func(ctx context.Context, o index.Reindex) []*mtm.Error { return conf.Everywhere(ctx, Reindex(o)) }
 	}
@@ -138,6 +139,9 @@ func (f *features) close() {
 	f.rows.Close()
 	f.advisory.Close()
 	f.listen.Close()
+	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexed.Load() {
+		failed()
+	}
 }
 
 // inspectMessage lets the session's plug-ins, such as those for cluster-wide locks, see a message of PostgreSQL first, and may block. If the message

@@ -56,6 +56,7 @@ func TestAUsersCodeExcludesNoNode(t *testing.T) {
 		{"it is in any place", failsInAnyPlace},
 		{"it removes a row that the transaction changes next", removesTheNextRow},
 		{"it is an object or a value that differs between healthy nodes", differsOnOneNode},
+		{"it ends its own REINDEX", endsAReindex},
 		{"it is slow", isSlowOnOneNode},
 		{"it hangs, and catches the cancel", hangsOnOneNode},
 	} {
@@ -140,6 +141,27 @@ func differsOnOneNode(t *testing.T, h hooked) {
 	execAll(t, h.onThree, "SET default_toast_compression = lz4",
 		"INSERT INTO long SELECT 1, string_agg(left(md5((hashint4(n) & 31)::text), 4), '') FROM generate_series(1, 1500) n")
 	require.Equal(t, "54000", sqlState(h.refused(t, "UPDATE long SET indexed = true")))
+}
+
+// endsAReindex leaves an index on node 3 that is invalid, but unique.
+func endsAReindex(t *testing.T, h hooked) {
+	execAll(t, h.app, "CREATE TABLE rebuilt (id int)", "CREATE UNIQUE INDEX once ON rebuilt (id)")
+	pg, rebuilder := h.c.Node(3).ConnectPg(), connectAs(t, h.c.Node(3), "app", nil, nil)
+	const invalid = "SELECT count(*)::text FROM pg_index WHERE indrelid = 'rebuilt'::regclass AND indisready AND NOT indisvalid"
+	execAll(t, h.onThree, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT count(*) FROM pg_class")
+	ended := execLater(t, rebuilder, "REINDEX INDEX CONCURRENTLY once")
+	awaitRows(t, h.c, pg, invalid, "1")
+	execSQL(t, pg, "SELECT pg_terminate_backend(pid) FROM pg_stat_progress_create_index")
+	require.Error(t, <-ended)
+	execSQL(t, h.onThree, "ROLLBACK")
+	awaitRows(t, h.c, pg, invalid, "0")
+
+	// Until it is dropped, such an index may refuse a row.
+	direct := writableDirectly(t, h.c.Node(3))
+	execAll(t, h.app, "DROP INDEX once", "INSERT INTO rebuilt VALUES (1)")
+	execAll(t, direct, "CREATE UNIQUE INDEX leftover ON rebuilt (id)", "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'leftover'::regclass")
+	require.Equal(t, "23505", sqlState(h.refused(t, "INSERT INTO rebuilt VALUES (1)")))
+	execSQL(t, direct, "DROP INDEX leftover")
 }
 
 // isSlowOnOneNode delays all commits for longer than the latency of a member is sampled.

@@ -81,10 +81,10 @@ func isAboutValues(err error) bool {
 }
 
 const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
-	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
+	WHERE x.indrelid = pg_catalog.to_regclass($1) AND (NOT x.indisvalid OR pg_catalog.starts_with(i.relname, '_mtm_'))`
 
-// Excuse wraps the apply failure err so that it is not blamed on this node, if it may come from an index that is being built concurrently. The
-// transaction must have been rolled back.
+// Excuse wraps the apply failure err so that it is not blamed on this node, if it may come from an index that a concurrent build makes or
+// has left. The transaction must have been rolled back.
 func (s *Session) Excuse(ctx context.Context, err error) error {
 	st, is := errors.AsType[*stmtError](err)
 	if _, missing := missingRow(err); missing || !is || st.rel == nil || !isAboutValues(err) {
