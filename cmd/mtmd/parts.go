@@ -246,13 +246,14 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
 		[]func(context.Context) error{d.guard.Job("the scrub", d.scrub.Run), d.guard.Job("the delivery of mtmctl config", d.pgConfig.Run)},
+		[]func(context.Context) error{d.guard.Job("the check of storage errors", d.storage.Run)},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}, d.guard),
 		[]func(context.Context) error{
-			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.storage.Run, d.databases.RunSweeper, d.others.run,
+			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run,
 		},
 		d.home.parts(),
 	) {

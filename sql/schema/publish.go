@@ -65,6 +65,10 @@ type PeerState struct {
 	Mode        ReceiverMode
 }
 
+// endSquattersSQL ends the sessions of ordinary roles that have the daemon's lock, or wait for it. None of them is a daemon.
+const endSquattersSQL = `SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid) JOIN pg_roles r ON r.oid = usesysid
+	WHERE (locktype, classid, objid, objsubid) = ('advisory', 1836346733, 1, 2) AND datname = current_database() AND NOT rolsuper`
+
 // Announce tells PostgreSQL that the daemon lives: it takes an advisory lock that conn's session keeps for as long as it
 // lasts. It waits up to wait for another session to let go, a predecessor's that PostgreSQL has not yet missed; then
 // it gives 55006 and names the holder. conn may be used for other things, and must not reach PostgreSQL through a pooler.
@@ -72,6 +76,9 @@ func Announce(ctx context.Context, conn *pgx.Conn, version string, wait time.Dur
 	err := inTx(ctx, conn, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, `SELECT set_config('lock_timeout', $1, true)`, fmt.Sprintf("%dms", max(wait.Milliseconds(), 1)))
 		if err != nil {
+			return err
+		}
+		if _, err := tx.Exec(ctx, endSquattersSQL); err != nil {
 			return err
 		}
 		_, err = tx.Exec(ctx, `SELECT pg_advisory_lock(1836346733, 1)`)

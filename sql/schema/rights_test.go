@@ -86,3 +86,12 @@ func TestConfinedCodeHasNoSessionsRights(t *testing.T) {
 	require.Equal(t, []string{"false"}, query(t, node, `SELECT may_drop::text FROM refreshed`))
 	require.Equal(t, []string{"false"}, query(t, node, `SELECT mtm.read_as('own', 'SELECT public.may_drop()::text FROM t')`))
 }
+
+func TestNoRoleKeepsTheDaemonFromItsLock(t *testing.T) {
+	db := newDatabase(t)
+	node := connectAs(t, db, "postgres")
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	mustExec(t, node, "CREATE ROLE squatter LOGIN")
+	mustExec(t, connectAs(t, db, "squatter"), "SELECT pg_advisory_lock(1836346733, 1)")
+	require.NoError(t, Announce(testContext(t), node, "test", 30*time.Second))
+}

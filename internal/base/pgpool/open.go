@@ -26,11 +26,11 @@ const loginTriggers = "event_triggers"
 // EventTriggersOn lets event triggers fire in a session of Open. It must follow RESET ALL.
 const EventTriggersOn = "SELECT pg_catalog.set_config('event_triggers', 'on', false) WHERE pg_catalog.current_setting('event_triggers', true) IS NOT NULL"
 
-// plain has the settings by which the owner of a database could otherwise take a session's rights, keep it from starting or lasting, or spoil its plans.
+// plain has the settings by which the owner of a database could otherwise take a session's rights, keep it from starting or lasting, or spoil its plans or texts.
 // The scenario TestEveryDatabase tries the extremes of all that the server knows.
 var plain = map[string]string{
 	"role": "none", "local_preload_libraries": "", "exit_on_error": "off", "wal_sender_timeout": "60s", "tcp_user_timeout": "0",
-	"jit": "off", "enable_indexscan": "on", "enable_tidscan": "on", "enable_nestloop": "on",
+	"jit": "off", "enable_indexscan": "on", "enable_tidscan": "on", "enable_nestloop": "on", "standard_conforming_strings": "on",
 }
 
 // server is what connecting to one has taught: an attempt in vain costs it a process.
