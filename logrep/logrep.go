@@ -112,7 +112,7 @@ func Describe(p mtm.Payload, spills Spills, limit int) ([]string, error) {
 }
 
 // Own opens a session for mtm itself, without the timeouts and login event triggers that apply to clients. connect must use conf, and may
-// be called twice.
+// be called several times.
 func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
 	return pgpool.Open(context.Background(), pgpool.Foreign, conf, connect)
 }

@@ -40,7 +40,7 @@ type Source struct {
 	snapshot string
 	print    string // of the schema, as the snapshot shows it
 	pgDump   string
-	logins   bool // the server knows login triggers
+	options  string // of pg_dump's session
 }
 
 // lockPatience is how long a table's lock is waited for.
@@ -73,10 +73,11 @@ func OpenSource(ctx context.Context, dsn string) (s *Source, err error) {
 
 func (s *Source) findPgDump(ctx context.Context, conn *pgx.Conn) error {
 	var dir string
-	if err := conn.QueryRow(ctx, `SELECT setting, current_setting('server_version_num')::int >= 170000 FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir, &s.logins); err != nil {
+	var known []string
+	if err := conn.QueryRow(ctx, `SELECT setting, ARRAY(SELECT name FROM pg_settings) FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir, &known); err != nil {
 		return err
 	}
-	s.pgDump = filepath.Join(dir, "pg_dump")
+	s.pgDump, s.options = filepath.Join(dir, "pg_dump"), pgpool.Options(known)
 	if _, err := os.Stat(s.pgDump); err != nil {
 		if s.pgDump, err = exec.LookPath("pg_dump"); err != nil {
 			return fmt.Errorf("pg_dump not found in %s or in PATH: install PostgreSQL's client programs there: %w", dir, err)
@@ -199,15 +200,7 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	}
 	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
-	var options string
-	params := map[string]string{"standard_conforming_strings": "on", "lc_monetary": "C", "quote_all_identifiers": "off"} // as connect reads it
-	if pgpool.Shield(params); s.logins {
-		params["event_triggers"] = "off"
-	}
-	for name, value := range params {
-		options += " -c " + name + "=" + value
-	}
-	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password, "PGOPTIONS="+os.Getenv("PGOPTIONS")+options)
+	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password, "PGOPTIONS="+os.Getenv("PGOPTIONS")+s.options)
 	var said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = w, &said
 	if err := cmd.Run(); err != nil {
@@ -295,9 +288,7 @@ func (s *Source) Close() {
 
 // connect opens a session with settings in which a value is written the same way everywhere; database empty: that of dsn.
 func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
-	return connectWith(ctx, dsn, database, map[string]string{
-		"DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3", "TimeZone": "UTC", "bytea_output": "hex",
-	})
+	return connectWith(ctx, dsn, database, pgpool.Notation())
 }
 
 func connectWith(ctx context.Context, dsn, database string, styles map[string]string) (*pgx.Conn, error) {
@@ -309,12 +300,9 @@ func connectWith(ctx context.Context, dsn, database string, styles map[string]st
 		conf.Database = database
 	}
 	conf.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	pgpool.Unpin(conf.RuntimeParams)
 	maps.Copy(conf.RuntimeParams, styles)
-	maps.Copy(conf.RuntimeParams, map[string]string{
-		"lc_monetary": "C", "xmloption": "content", "row_security": "off", "default_transaction_read_only": "off",
-		"default_transaction_isolation": "read committed", "client_min_messages": "error", "standard_conforming_strings": "on",
-		"check_function_bodies": "off", "synchronous_commit": "off", "client_encoding": "UTF8", "jit": "off",
-	})
+	maps.Copy(conf.RuntimeParams, map[string]string{"lc_monetary": "C", "check_function_bodies": "off", "synchronous_commit": "off", "default_tablespace": ""})
 	if conf.ConnectTimeout == 0 {
 		conf.ConnectTimeout = 10 * time.Second
 	}

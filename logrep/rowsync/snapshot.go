@@ -62,7 +62,7 @@ var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIA
 // Open connects and locks a table against DDL, in order to read it. table is the name as written in SQL. The caller must call Take next.
 func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	conn, err := n.cfg.Connect(ctx, pgpool.Compare, map[string]string{
-		"lock_timeout": postgres.Milliseconds(holdLimit), "jit": "off", "client_connection_check_interval": "1s",
+		"lock_timeout": postgres.Milliseconds(holdLimit), "client_connection_check_interval": "1s",
 	})
 	if err != nil {
 		return nil, err

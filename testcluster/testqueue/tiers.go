@@ -42,6 +42,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},
 	{"logrep/initcopy/ internal/members/", "NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
+	{"internal/base/pgpool/", "HostileSettings"},
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/upgrade.md", "InstallationManual FifteenCommands"},

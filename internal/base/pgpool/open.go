@@ -3,8 +3,6 @@ package pgpool
 import (
 	"context"
 	"crypto/tls"
-	"errors"
-	"maps"
 	"net"
 	"strconv"
 	"sync"
@@ -13,30 +11,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Limits are those that a DBA sets for clients. Open turns them off, unless the configuration names them.
-var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
-
-// limitOf17 is another. Earlier versions refuse a session that names it.
-const limitOf17 = "transaction_timeout"
-
-// loginTriggers is the setting, from 17 on, by which Open keeps login event triggers from firing: what they write would be on this node only,
-// and one that fails would lock mtmd out.
-const loginTriggers = "event_triggers"
-
-// EventTriggersOn lets event triggers fire in a session of Open. It must follow RESET ALL.
-const EventTriggersOn = "SELECT pg_catalog.set_config('event_triggers', 'on', false) WHERE pg_catalog.current_setting('event_triggers', true) IS NOT NULL"
-
-// plain has the settings by which the owner of a database could otherwise take a session's rights, keep it from starting or lasting, or spoil its plans or texts.
-// The scenario TestEveryDatabase tries the extremes of all that the server knows.
-var plain = map[string]string{
-	"role": "none", "local_preload_libraries": "", "exit_on_error": "off", "wal_sender_timeout": "60s", "tcp_user_timeout": "0",
-	"jit": "off", "enable_indexscan": "on", "enable_tidscan": "on", "enable_nestloop": "on", "standard_conforming_strings": "on",
-}
-
 // server is what connecting to one has taught: an attempt in vain costs it a process.
 type server struct {
-	before17 bool
-	plain    bool // it speaks no TLS
+	version string
+	lacks   int  // how many entries of newer
+	plain   bool // it speaks no TLS
 }
 
 var (
@@ -65,7 +44,7 @@ func inLine(u Use) (done func()) {
 	}
 }
 
-// Open opens a session for u by connect, which uses conf and may be called twice. It waits up to ten seconds for a place.
+// Open opens a superuser's session for u by connect, which uses conf and may be called several times. It waits up to ten seconds for a place.
 func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func() (C, error)) (c C, err error) {
 	stored, _ := pools.LoadOrStore(address(conf)+"/"+conf.Database, &places{})
 	pool := stored.(*places)
@@ -80,12 +59,13 @@ func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func()
 		closed = conn.CleanupDone()
 		noteOwn(conn)
 		_, secure := conn.Conn().(*tls.Conn)
-		learn(conf, func(s *server) { s.plain = !secure })
-		if _, off := conf.RuntimeParams[loginTriggers]; off {
-			if _, err := conn.Exec(ctx, EventTriggersOn).ReadAll(); err != nil {
-				return err
+		learn(conf, func(s *server) {
+			version := conn.ParameterStatus("server_version")
+			if s.version != "" && s.version != version { // it was upgraded
+				s.lacks = 0
 			}
-		}
+			s.plain, s.version = !secure, version
+		})
 		if after == nil {
 			return nil
 		}
@@ -94,46 +74,10 @@ func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func()
 	if u.App != "" {
 		conf.RuntimeParams["application_name"] = u.App
 	}
-	conf.RuntimeParams["session_replication_role"] = "replica"
-	if !knownOf(conf).before17 {
-		conf.RuntimeParams[loginTriggers] = "off"
-	}
-	if c, err = Shielded(conf, connect); err != nil {
+	if c, err = asSuperuser(conf, connect); err != nil {
 		closed = nil
 	}
 	pool.keep(place, closed)
-	return c, err
-}
-
-// Shield adds to the parameters of a session what keeps the settings for clients from it, in all versions of PostgreSQL.
-func Shield(params map[string]string) {
-	for _, name := range Limits {
-		if _, set := params[name]; !set {
-			params[name] = "0"
-		}
-	}
-	maps.Copy(params, plain)
-}
-
-// Shielded opens a session by connect, which uses conf and may be called twice. It sheds the limits that a DBA sets for clients: mtm's
-// own work takes as long as it needs. Any role may do that.
-func Shielded[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
-	Shield(conf.RuntimeParams)
-	known := knownOf(conf)
-	if known.plain {
-		plainFirst(conf)
-	}
-	if !known.before17 {
-		conf.RuntimeParams[limitOf17] = "0"
-	}
-	c, err := connect()
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42704" {
-		delete(conf.RuntimeParams, limitOf17)
-		delete(conf.RuntimeParams, loginTriggers)
-		if c, err = connect(); err == nil {
-			learn(conf, func(s *server) { s.before17 = true })
-		}
-	}
 	return c, err
 }
 

@@ -58,12 +58,11 @@ var (
 	fileSQL string
 )
 
-// beginSQL overrides what the owner of a database can set.
-const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL search_path = pg_catalog, pg_temp;
-	SET LOCAL standard_conforming_strings = on; SET LOCAL temp_buffers = 100; SET LOCAL work_mem = '1MB'; SET LOCAL jit = off;
+// beginSQL bounds the memory and the waits of the check.
+const beginSQL = `BEGIN; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL temp_buffers = 100; SET LOCAL work_mem = '1MB';
 	SET LOCAL lock_timeout = '250ms'; SET LOCAL session_replication_role = replica; SET LOCAL statement_timeout = `
 
-// Check returns the fault that it finds, or nil. connect opens a superuser's session in the database where the error arose.
+// Check returns the fault that it finds, or nil. connect opens a session by pgpool.Open, in the database where the error arose.
 func (s Suspicion) Check(ctx context.Context, connect func(context.Context) (*pgconn.PgConn, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, Limit)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/selfcheck"
 	"mtm/internal/base/testpg"
 )
@@ -23,7 +24,11 @@ var server = &testpg.Server{Settings: []string{
 func TestMain(m *testing.M) { testpg.Main(m, nil, server) }
 
 func connect(ctx context.Context) (*pgconn.PgConn, error) {
-	return pgconn.Connect(ctx, server.DSN("postgres"))
+	conf, err := pgconn.ParseConfig(server.DSN("postgres"))
+	if err != nil {
+		return nil, err
+	}
+	return pgpool.Open(ctx, pgpool.SelfCheck, conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, conf) })
 }
 
 // run gives the first value of the last statement, in a new session, which has no file open.

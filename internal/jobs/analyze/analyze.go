@@ -101,7 +101,7 @@ func (svc *Service) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mt
 // operation. Nor can they write, which would be on this node only.
 func run(ctx context.Context, conn *pgconn.PgConn, req *mtmpb.AnalyzeRequest) error {
 	settings := [][2]string{
-		{"client_encoding", "UTF8"}, {"default_transaction_read_only", "on"}, {"client_connection_check_interval", "1s"},
+		{"row_security", "on"}, {"default_transaction_read_only", "on"}, {"client_connection_check_interval", "1s"},
 		{"session_authorization", req.GetSessionUser()}, {"role", req.GetRole()},
 	}
 	for name, value := range req.GetSettings() {

@@ -224,9 +224,6 @@ func (r *Registry) CheckReplaceable(ctx context.Context, name string) error {
 
 // nameCopies completes the addition of this node, which has left them under their hidden names.
 func (r *Registry) nameCopies(ctx context.Context, conn *pgx.Conn) error {
-	if _, err := conn.Exec(ctx, "SET client_encoding = UTF8"); err != nil {
-		return err
-	}
 	rows, _ := conn.Query(ctx, `SELECT id, due_name::text FROM mtm.databases WHERE due_name IS NOT NULL`)
 	due, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
 		ID   mtm.DatabaseID

@@ -81,7 +81,6 @@ func (r *Registry) undisturbed(order schema.DatabaseOrder) error {
 // orderSession is in the home. The end of a context cancels its statement: a copy of a database would go on without it.
 func (r *Registry) orderSession(ctx context.Context) (*pgx.Conn, error) {
 	return r.cfg.Server.ConnectAt(ctx, pgpool.Order, func(conf *pgconn.Config) error {
-		conf.RuntimeParams["client_encoding"], conf.RuntimeParams["default_transaction_isolation"] = "UTF8", "read committed"
 		conf.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 			return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: cancelLimit}
 		}

@@ -33,7 +33,7 @@ const (
 	lookupLimit  = 10 * time.Second
 	lookupLinger = 30 * time.Second
 	// SQL_ASCII passes names as they are stored, which is how clients give them when they connect.
-	lookupSetup = "SET default_transaction_isolation = 'read committed'; SET client_encoding = SQL_ASCII"
+	lookupSetup = "SET client_encoding = SQL_ASCII"
 )
 
 // Config is what a Registry needs.
@@ -201,7 +201,7 @@ func (r *Registry) Connect(id mtm.DatabaseID) localpg.ConnectFunc {
 // within runs f in a database that is not replicated yet.
 func (r *Registry) within(ctx context.Context, name string, f func(*pgx.Conn) error) error {
 	conn, err := r.cfg.Server.ConnectAt(ctx, pgpool.Order, func(conf *pgconn.Config) error {
-		conf.Database, conf.RuntimeParams["client_encoding"] = name, "UTF8"
+		conf.Database = name
 		return nil
 	})
 	if err != nil {

@@ -106,9 +106,7 @@ func (svc *Service) connect(ctx context.Context, use pgpool.Use, lockTimeoutMs i
 	if err != nil {
 		return nil, err
 	}
-	_, err = conn.Exec(ctx, "SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; SET quote_all_identifiers = off; "+
-		"SET default_transaction_isolation = 'read committed'; SET session_replication_role = replica; "+
-		"SET client_connection_check_interval = 200; SET lock_timeout = "+strconv.FormatInt(lockTimeoutMs, 10))
+	_, err = conn.Exec(ctx, "SET session_replication_role = replica; SET client_connection_check_interval = 200; SET lock_timeout = "+strconv.FormatInt(lockTimeoutMs, 10))
 	if err != nil {
 		localpg.CloseNow(conn)
 		return nil, err

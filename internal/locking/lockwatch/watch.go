@@ -75,12 +75,10 @@ const (
 // idleLimit is how long the session stays open without use.
 const idleLimit = 10 * time.Second
 
-const setupSQL = "SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; SET default_transaction_isolation = 'read committed'"
-
 // New makes a Watcher. It starts no goroutine.
 func New(cfg Config) *Watcher {
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(mtm.HomeDatabase)(ctx, pgpool.Locks) }
-	return &Watcher{cfg: cfg, pg: pgpool.Keep(connect, setupSQL, idleLimit), peers: peers{dial: cfg.Dial}, view: viewTurn{turn: make(chan struct{}, 1)}}
+	return &Watcher{cfg: cfg, pg: pgpool.Keep(connect, "", idleLimit), peers: peers{dial: cfg.Dial}, view: viewTurn{turn: make(chan struct{}, 1)}}
 }
 
 // use runs f in a session of a database. Only the home's is kept.
@@ -93,9 +91,6 @@ func (w *Watcher) use(ctx context.Context, database mtm.DatabaseID, f func(*pgx.
 		return err
 	}
 	defer localpg.CloseNow(conn)
-	if _, err := conn.Exec(ctx, setupSQL); err != nil {
-		return err
-	}
 	return f(conn)
 }
 

@@ -40,7 +40,7 @@ const (
 	xidsLimit  = 20 * time.Second       // for one step
 
 	passSQL   = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id()::pg_catalog.xid8; COMMIT; END LOOP; END $$"
-	xidsSetup = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = off"
+	xidsSetup = "SET synchronous_commit = off"
 )
 
 // xids is this node's part in that. One goroutine runs it.

@@ -38,7 +38,7 @@ var taskWarm = retry.Task{Failure: "could not read the position of the replicati
 // keepWarm keeps decoding recently written databases, which would stop when idle, while the slot's restart_lsn is far behind. Their next commit would
 // otherwise wait for decoding to reread the WAL from there. keepWarm runs until ctx ends.
 func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log *slog.Logger) error {
-	pg := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Warm) }, "SET search_path = pg_catalog, pg_temp", driverLinger)
+	pg := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Warm) }, "", driverLinger)
 	defer pg.Close()
 	return retry.Every(ctx, warmEvery, func() {
 		if len(o.committedLately()) == 0 {

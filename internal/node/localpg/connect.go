@@ -50,24 +50,23 @@ func (s *Server) ConnectAt(ctx context.Context, use pgpool.Use, locate func(*pgc
 	if err != nil {
 		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
 	}
+	pgpool.Unpin(cfg.RuntimeParams)
 	if err := locate(&cfg.Config); err != nil {
 		return nil, err
 	}
-	cfg.RuntimeParams["default_transaction_read_only"] = "off"
 	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // an ordinary role may be able to write the usual schemas
 	cfg.ConnectTimeout = 5 * time.Second
+	cfg.DialFunc = pgpool.InTurn(cfg.DialFunc, s.End)
+	ordinary := cfg.Copy()
 	cfg.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error { // from here on triggers fire
 		_, err := conn.Exec(ctx, "SET session_replication_role = origin").ReadAll()
 		return err
 	}
-	cfg.DialFunc = pgpool.InTurn(cfg.DialFunc, s.End)
 	conn, err := pgpool.Open(ctx, use, &cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) && pg.Code == "42501" { // no superuser: what is checked when a cluster is made says so better
-		delete(cfg.RuntimeParams, "session_replication_role")
-		delete(cfg.RuntimeParams, "event_triggers")
-		cfg.AfterConnect = nil
-		return pgx.ConnectConfig(ctx, cfg)
+		ordinary.RuntimeParams["application_name"] = use.App
+		return pgpool.Shielded(&ordinary.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, ordinary) })
 	}
 	return conn, err
 }

@@ -156,7 +156,7 @@ const appointmentSQL = `SELECT value::int, xmin FROM mtm.cluster_settings WHERE 
 const routedSQL = `SELECT $1 OR EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c WHERE pg_catalog.lower(c) = 'mtm.route=leader')`
 
 // A backend that waits for a lock would outlive the session, and a serializable read would disturb the users' transactions.
-const setupSQL = `SET lock_timeout = '1s'; SET default_transaction_isolation = 'read committed'; SET search_path = pg_catalog, pg_temp`
+const setupSQL = `SET lock_timeout = '1s'`
 
 // Run repeats a failed read, and closes the session in PostgreSQL when ctx ends.
 func (c *Cluster) Run(ctx context.Context) error {

@@ -166,8 +166,5 @@ func dropHidden(ctx context.Context, conn *pgx.Conn) error {
 	if is, err := isHome(ctx, conn); err != nil || !is {
 		return err
 	}
-	if _, err := conn.Exec(ctx, "SET default_transaction_read_only = off"); err != nil {
-		return err
-	}
 	return hidden.DropAll(ctx, conn)
 }

@@ -14,7 +14,7 @@ const ServerSetting FindingKind = "setting"
 func (v *verifier) serverSettings(ctx context.Context, sources []Source) error {
 	each := make([]pgconf.Results, len(sources))
 	err := v.each(func(i int) error {
-		conn, err := sources[i].connectWith(ctx, "")
+		conn, err := sources[i].connectWith(ctx, "RESET ALL; SET search_path = pg_catalog")
 		if err != nil {
 			return err
 		}

@@ -163,9 +163,7 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 // settings make every node print the same value in the same way.
 const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle', 'ISO'),
 	('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('extra_float_digits', '1'), ('bytea_output', 'hex'),
-	('lc_monetary', 'C'), ('row_security', 'off'), ('statement_timeout', '0'), ('lock_timeout', '0'), ('jit', 'off'),
-	('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'on')) AS s (name, value)
-	WHERE name IN (SELECT name FROM pg_settings)`
+	('lc_monetary', 'C'), ('default_transaction_read_only', 'on')) AS s (name, value)`
 
 func (v *verifier) connect(ctx context.Context, sources []Source) error {
 	return v.each(func(i int) (err error) {
@@ -186,7 +184,6 @@ func (s Source) connectWith(ctx context.Context, setup string) (*pgx.Conn, error
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // no cached plan outlives a change of its table
 	cfg.DialFunc, cfg.ConnectTimeout = remote.DialSocket, cmp.Or(cfg.ConnectTimeout, remote.ConnectWait)
 	cfg.RuntimeParams["application_name"] = "mtmctl verify"
-	cfg.RuntimeParams["client_encoding"] = "UTF8"
 	conn, err := pgpool.Shielded(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConnect, err)

@@ -20,25 +20,10 @@ import (
 	"mtm/logrep/conninfo"
 )
 
-// Every connection reads and writes values in one fixed notation, so that nodes agree on what they compare.
-// search_path is empty on both ends, so that regclass and the like are spelled with their schema.
-var fixedNotation = map[string]string{
-	"client_encoding": "UTF8", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3",
-	"TimeZone": "UTC", "bytea_output": "hex", "lc_monetary": "C", "xmloption": "content", "search_path": "",
-	"array_nulls": "on", "quote_all_identifiers": "off",
-}
-
-// What else a DBA sets for clients, and is not for us.
-var ourWay = map[string]string{
-	"row_security": "off", "default_transaction_read_only": "off", "default_transaction_isolation": "read committed",
-	"default_transaction_deferrable": "off", "client_min_messages": "error", "standard_conforming_strings": "on",
-	"zero_damaged_pages": "off",
-}
-
 // HideConnInfo is an error of pgx.ParseConfig without the connection string, in which pgx does not find every password.
 func HideConnInfo(err error) error { return conninfo.Hide(err) }
 
-// Connect opens a connection with the settings above and params over them.
+// Connect opens a connection with the settings of pgpool, and params over them.
 func (c Config) Connect(ctx context.Context, use pgpool.Use, params map[string]string) (*pgconn.PgConn, error) {
 	return c.ConnectBy(ctx, use, params, nil, pgproto3.NewFrontend)
 }
@@ -67,14 +52,10 @@ func (c Config) sessionConfig(params map[string]string, onWait func(), build pgc
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
 	}
-	for _, name := range pgpool.Limits {
-		delete(conf.RuntimeParams, name)
-	}
-	for _, set := range []map[string]string{fixedNotation, ourWay, params} {
-		for k, v := range set {
-			conf.RuntimeParams[k] = v
-		}
-	}
+	pgpool.Unpin(conf.RuntimeParams)
+	maps.Copy(conf.RuntimeParams, pgpool.Notation())
+	conf.RuntimeParams["search_path"] = "" // on both ends, so that regclass and the like are spelled with their schema
+	maps.Copy(conf.RuntimeParams, params)
 	if onWait != nil {
 		conf.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 			if n.Code == "00000" && strings.Contains(n.Message, WaitNotice) {
