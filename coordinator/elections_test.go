@@ -622,7 +622,7 @@ func TestOnlyReadsAndOrdersAreServedBeforeThereIsASlot(t *testing.T) {
 func TestANodeWithoutASlotStands(t *testing.T) {
 	s := electionStage(t)
 	n := s.nodes[3]
-	n.noSlot = true
+	n.capture = captureLost
 	s.item(3, mtm.RecoverDone{Stream: n.rec.stream, Seq: 1})
 	s.elapse([]string{"1", "2", "3"}, s.now+500)
 	require.True(t, n.gen.Members.Has(3))
@@ -650,6 +650,9 @@ func TestAMemberDoesNotWaitForASlotThatIsLostWhileItIsReplaced(t *testing.T) {
 	require.True(t, n.gateOpen && n.ordersOnly, s.done)
 	require.Negative(t, s.said("3: do Recapture"), "the first request still stands")
 
+	s.step(3, Recaptured{})
+	require.True(t, n.ordersOnly, "that request came before the loss")
+	require.GreaterOrEqual(t, s.said("3: do Recapture"), 0)
 	s.step(3, Recaptured{})
 	require.Equal(t, mtm.StatusOnline, n.Status().Status)
 }

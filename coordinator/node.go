@@ -67,6 +67,7 @@ type Plant struct {
 	NoPromises      bool // leave promises out of checkpoints
 	HearsLost       bool // go on with the commit protocol for transactions that a forced quorum decides
 	AnyEpoch        bool // see generations.Config
+	ForgetsLoss     bool // ignore a loss of capture that is reported during the renewal after another
 
 	VotesIgnored     bool // a resolver aborts what all but its origin have voted for
 	VoteAfterPromise bool // vote with an acceptance after a promise
@@ -152,7 +153,7 @@ type Node struct {
 	pending     []pendingTxn
 	taken       uint64 // bytes of payloads that went there
 	capture     captureState
-	noSlot      bool        // see Config
+	renewAt     uint64      // see captureFailed
 	retriesAt   uint64      // when to look next who waits too long
 	restsUntil  uint64      // see Rest
 	capturedAt  uint64      // when it was new last
@@ -177,7 +178,10 @@ type Node struct {
 
 // New makes a Node that knows nothing yet.
 func New(cfg Config) *Node {
-	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
+	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, peers: map[mtm.NodeID]uint64{}}
+	if cfg.NoSlot {
+		n.capture = captureLost // Start asks for the renewal
+	}
 	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*peerDelays{}
 	n.reset()
 	return n

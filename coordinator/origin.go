@@ -17,7 +17,7 @@ func (n *Node) permitted(ev Permitted) {
 	if n.stale(t) || !n.online() {
 		n.abort(t, n.movedOn())
 	}
-	if n.noSlot && !ev.Order {
+	if n.noSlot() && !ev.Order {
 		n.abort(t, errSlotLost)
 	}
 	n.extendReserve()
@@ -36,8 +36,8 @@ func (n *Node) extendReserve() {
 }
 
 func (n *Node) openGate() {
-	n.gateOpen, n.gateClosed, n.queue.starved, n.ordersOnly = true, false, false, n.noSlot
-	n.do(OpenGate{Gen: n.gen.Num, First: n.next, Below: n.reserved, Limit: n.limit(), OrdersOnly: n.noSlot})
+	n.gateOpen, n.gateClosed, n.queue.starved, n.ordersOnly = true, false, false, n.noSlot()
+	n.do(OpenGate{Gen: n.gen.Num, First: n.next, Below: n.reserved, Limit: n.limit(), OrdersOnly: n.noSlot()})
 }
 
 // limit is how many transactions of this origin may be unfinished: every node must have room for those of all.
@@ -55,7 +55,7 @@ func (n *Node) checkGate() {
 	lull := may && n.planned.lull
 	switch {
 	case may && !lull:
-		if !n.gateOpen || n.ordersOnly != n.noSlot {
+		if !n.gateOpen || n.ordersOnly != n.noSlot() {
 			n.openGate()
 		}
 	case n.gateOpen, !may && n.planned.closing && !n.gateClosed:

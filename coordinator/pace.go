@@ -285,7 +285,7 @@ func (n *Node) summary() mtm.Pace {
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
 		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd, Busy: p.own.busy() && (p.othersAt == 0 || n.now >= p.othersAt+n.paceWindow()),
-		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot, UserCode: n.now < p.codeEnd,
+		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot(), UserCode: n.now < p.codeEnd,
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {

@@ -102,6 +102,7 @@ func (n *Node) tick(now uint64) {
 		n.retriesAt = now + uint64(len(n.txns))/retryShare
 		n.retryAll()
 	}
+	n.tickCapture()
 	n.doChores()
 }
 

@@ -124,7 +124,8 @@ type TellOutcome struct {
 // Recapture is asked for when a node that is behind has nearly everything, before it stands for being a member again: what was
 // recovered is of no interest to capture, but a slot delivers in order, so what sessions prepare from now on would wait
 // until all of it is decoded, and hold its rows everywhere meanwhile. Let the slot go on from here. → Recaptured, in a while.
-// It is asked for at the start, too, if there is no slot (Config.NoSlot), and after SlotLost.
+// It is asked for at the start, too, if there is no slot (Config.NoSlot), and after SlotLost: then it must make good every loss that was
+// reported before it, or fail. Only one is under way at a time.
 type Recapture struct{}
 
 // Gone: this node has left the others, or as far as it could, and its process may end. It comes once, after Leave. No event comes
@@ -260,14 +261,15 @@ type Recovered struct {
 	At uint64
 }
 
-// Recaptured: capture delivers soon what is prepared from now on. Where it was made to pass over something, Prepared is
-// what PostgreSQL holds prepared of this node's own since then: of these, what was not captured never will be.
+// Recaptured answers Recapture: capture delivers soon, and whole, what is prepared from now on. Where it was made to pass over something, or is
+// lost, Prepared is what PostgreSQL holds prepared of this node's own, in all databases: of these, what was not captured never will be.
 type Recaptured struct {
 	Prepared []mtm.GID
-	Failed   bool // the slot could not be replaced, and has to be read to its end first
+	Failed   bool // the slot could not be replaced: it has to be read to its end first, or is still lost
 }
 
-// SlotLost: capture delivers nothing before the next Recaptured. It is repeated while that lasts.
+// SlotLost: in some database, capture leaves out transactions or parts of them. It comes before any Captured that lacks a part, and may be
+// repeated.
 type SlotLost struct{}
 
 // Hold stops elections as far as this node goes, or lets it take part again. It is not remembered: tell it after each start.

@@ -70,7 +70,7 @@ func (n *Node) driveRecovery() {
 	// With nobody online in reach there is nobody to catch up with first: the election finds who is ahead.
 	alone := n.now > n.donorAt+n.cfg.RecoverAfter
 	// A first slot is not waited for: it is made when all that is prepared has ended, which may take an election that needs this node.
-	ready := r.caughtUp && (r.mark == n.gen.Num || (n.noSlot || n.recapture()) && (r.near(n.now) || n.cfg.Plant.Outvote.Unready))
+	ready := r.caughtUp && (r.mark == n.gen.Num || (n.noSlot() || n.recapture()) && (r.near(n.now) || n.cfg.Plant.Outvote.Unready))
 	if r.behind > 0 && r.behind < nearlyThere && !n.gen.Members.Has(n.cfg.ID) {
 		n.recapture() // it takes a while, and need not wait for the rest
 	}
@@ -471,8 +471,8 @@ func (n *Node) takeMark(d mtm.RecoverDone) bool {
 	if d.Gen == 0 {
 		if !n.rec.caughtUp {
 			n.rec.firstEnd = n.now
-			if n.capture == captureNew && n.now > n.capturedAt+captureFresh && !n.gen.Members.Has(n.cfg.ID) {
-				n.capture = captureOld // much may have been done here since
+			if n.now > n.capturedAt+captureFresh && !n.gen.Members.Has(n.cfg.ID) {
+				n.ageCapture() // much may have been done here since
 			}
 		}
 		n.rec.behind, n.rec.caughtUp, n.rec.endSeq = 0, true, d.Seq

@@ -139,7 +139,7 @@ func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
 	n.next = max(n.next, n.reserved)
 	n.ownNumbers()
 	n.extendReserve()
-	if n.noSlot {
+	if n.noSlot() {
 		n.do(Recapture{})
 	}
 	n.checkGate()

@@ -98,7 +98,7 @@ func (n *Node) Status() Status {
 		}
 		s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
 		s.Superseded, s.Sealed = n.m.Superseded(), n.m.Sealed()
-		s.NoSlot, s.Out = n.noSlot, n.m.HasLeft()
+		s.NoSlot, s.Out = n.noSlot(), n.m.HasLeft()
 		s.Truncated = !n.m.Online() && n.needsCopy()
 		s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck
 	}

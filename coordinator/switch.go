@@ -177,7 +177,7 @@ func (n *Node) becomeOnline() {
 	}
 	n.stopRecovery()
 	n.endEarlierEpochs(nil) // all their commits are here by now
-	n.capture = captureOld
+	n.ageCapture()
 	n.mark()
 	n.m.BecomeOnline()
 	n.takeMachine()
@@ -255,7 +255,7 @@ func (n *Node) statusOf() mtm.Status {
 	switch {
 	case !n.started, n.m.Detached():
 		return mtm.StatusDisabled
-	case n.m.Online() && n.noSlot:
+	case n.m.Online() && n.noSlot():
 		return mtm.StatusRecovery
 	case n.m.Online() && n.m.Agreed():
 		return mtm.StatusOnline

@@ -28,7 +28,7 @@ import (
 //	say from= to= type= gid= [ballot=n,node] [commit] [for=] [upto=]    a message that nobody sent
 //	restart node= [prepared=gid,…] [committed=gid,…] [lose=n]    with the journal less its last n records; no link is up
 //	checkpoint node=              the journal is replaced by a checkpoint
-//	slotlost node=                recaptured node= [prepared=gid,…]
+//	slotlost node=                recaptured node= [prepared=gid,…] [failed]
 //	status node= | outcome node= gid= | behind node= of=
 //
 // With elections (cluster nodes=3 elections), heartbeats and campaigns are not shown:
@@ -259,7 +259,7 @@ func (s *stage) command(d *datadriven.TestData) {
 	case "slotlost":
 		s.step(id, SlotLost{})
 	case "recaptured":
-		s.step(id, Recaptured{Prepared: argGIDs(d, "prepared")})
+		s.step(id, Recaptured{Prepared: argGIDs(d, "prepared"), Failed: d.HasArg("failed")})
 	case "stream":
 		s.stream(id, d)
 	case "probed":

@@ -51,8 +51,8 @@ type Config struct {
 	// nil: the session is not the gateway's, and Capture terminates it.
 	AbortSession func(pid uint32, cause *mtm.Error) bool
 
-	// SlotLost is told, repeatedly, that Capture delivers nothing until Capture.Renew has succeeded. It must not block. nil: Capture.Run
-	// fails when a transaction waits for a slot that is gone.
+	// SlotLost is told, repeatedly, that Capture or one of its followers delivers nothing until Capture.Renew has succeeded. It must not block.
+	// nil: Capture.Run fails when a transaction waits for a slot that is gone, and changes of the publication go unnoticed.
 	SlotLost func(cause error)
 
 	// Follow is told of the spill file of a large transaction of this node that may still run, and its result how the file grows. It must

@@ -33,6 +33,7 @@ type Capture struct {
 
 	home   *Capture // of a follower; else nil
 	others *others
+	losses *losses // the home's
 
 	missedLarge atomic.Bool // see MissedLargeObjects
 
@@ -76,6 +77,7 @@ type Capture struct {
 	quiet     time.Time                // no incident is told before
 	ending    mtm.LSN                  // where the transaction ends whose last message is being handled; only the reader touches it
 	began     mtm.LSN                  // where WAL ended as this life began; only the reader touches it
+	since     mtm.LSN                  // of a follower: where the replication of its database began; only the reader touches it
 	health    slotHealth               // of slot
 	muted     int                      // how many were not
 
@@ -109,6 +111,7 @@ func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 	}
 	c.namer, c.occupier = rowclaim.NewNamer(cfg), rowclaim.NewOccupier(cfg)
 	c.others = &others{home: c, unseen: map[uint32]span{}, running: map[*Capture]int{}}
+	c.losses = &losses{reporters: map[*Capture]bool{}}
 	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
 	return c
 }
@@ -129,7 +132,10 @@ func (c *Capture) Run(ctx context.Context) error {
 	defer cancel()
 	var gone time.Time // since when there is no slot for what is prepared, or no connection to read it
 	for n := 1; ; n++ {
-		start := time.Now()
+		start, slot := time.Now(), c.losses.current()
+		if c.forgetEarlierSlot(slot) {
+			n, gone = 1, time.Time{}
+		}
 		err := c.session(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -144,14 +150,14 @@ func (c *Capture) Run(ctx context.Context) error {
 			c.giveWay()
 		}
 		slotGone := errors.Is(err, errSlotGone)
-		if lasts := slotGone && c.awaited() || refusesConnection(err); !lasts {
+		if lasts := slotGone && c.awaited() || c.home == nil && refusesConnection(err); !lasts {
 			gone = time.Time{}
 		} else if gone.IsZero() {
 			gone = start
 		}
 		overdue := !gone.IsZero() && time.Since(gone) > goneLimit
-		if c.cfg.SlotLost != nil && (slotGone || overdue || c.unreadable()) {
-			c.cfg.SlotLost(err)
+		if c.cfg.SlotLost != nil && (slotGone || overdue || errors.Is(err, errPublication) || c.unreadable()) {
+			c.reportLoss(slot, err)
 		} else if slotGone && overdue {
 			return err
 		}
@@ -168,6 +174,9 @@ func (c *Capture) Run(ctx context.Context) error {
 
 // session is one connection: a reader and a writer of status updates.
 func (c *Capture) session(parent context.Context) error {
+	if c.losses.unpublished(c) { // another stream would only decode its way to the same change
+		return errPublication
+	}
 	ctx, end := context.WithCancelCause(parent)
 	defer end(nil)
 	c.heard.Add(1)
@@ -197,6 +206,9 @@ func (c *Capture) session(parent context.Context) error {
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
+	}
+	if c.home != nil && s.log == nil { // the copy is new, so no other slot would help
+		return err
 	}
 	return c.streamFailed(s.at, err)
 }

@@ -61,6 +61,7 @@ type resumption struct {
 const (
 	codeLockTimeout   = "55P03"
 	codeUndefined     = "42704"
+	codeNoFreeSlot    = "53400"
 	codeLimitExceeded = "54000"
 	codeSystemError   = "58000"
 	codeInternal      = "XX000"
@@ -70,10 +71,10 @@ const (
 // error, for example by skipping the transaction.
 func (c *Capture) streamFailed(at decoding, err error) error {
 	switch {
-	case errors.Is(err, errRestart), errors.Is(err, errRenewed), errors.Is(err, context.Canceled):
+	case errors.Is(err, errRestart), errors.Is(err, errRenewed), errors.Is(err, errPublication), errors.Is(err, context.Canceled):
 		return err
 	case missesPublication(err):
-		return c.publicationFailed(err)
+		return fmt.Errorf("%w: %w", errPublication, err)
 	case at.xid == 0:
 		c.noteFailure(err)
 		return err

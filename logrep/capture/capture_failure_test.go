@@ -25,6 +25,13 @@ type origin struct {
 }
 
 func newOrigin(t *testing.T, setup string, tune func(*captureLimits)) *origin {
+	o := newIdleOrigin(t, setup, tune)
+	o.Run(o.capture.Run)
+	return o
+}
+
+// newIdleOrigin is newOrigin with a capture that does not run yet.
+func newIdleOrigin(t *testing.T, setup string, tune func(*captureLimits)) *origin {
 	o := &origin{pair: &pair{Pair: &pgtest.Pair{T: t, A: pgtest.NewNode(t, pgtest.ServerA, 1), Sink: pgtest.NewSink()}}, lost: make(chan error, 1), aborted: make(chan *mtm.Error, 100)}
 	o.A.Exec(setup + "; CREATE PUBLICATION mtm FOR ALL TABLES")
 	_, err := slots.CreateSlot(t.Context(), o.A.Cfg)
@@ -42,7 +49,6 @@ func newOrigin(t *testing.T, setup string, tune func(*captureLimits)) *origin {
 	if tune != nil {
 		tune(&o.capture.limits)
 	}
-	o.Run(o.capture.Run)
 	return o
 }
 
@@ -267,16 +273,23 @@ func TestWhatWaitsForAStreamThatStandsStillIsRefused(t *testing.T) {
 	require.Empty(t, m.expected)
 }
 
-// repaired plays the daemon's part once capture has reported its slot: gid, prepared meanwhile, is refused, and a new slot is made.
+// renewed makes a new slot, which must deliver whole transactions.
+func (o *origin) renewed() {
+	o.T.Helper()
+	_, err := o.capture.Renew(o.T.Context())
+	require.NoError(o.T, err)
+	o.delivered(o.begin(halved), "left out")
+}
+
+// repaired plays the daemon's part once capture has reported its slot: gid, prepared meanwhile, is rolled back, and a new slot is made.
 func (o *origin) repaired(gid mtm.GID) {
 	o.T.Helper()
-	renewed := make(chan error, 1)
-	go func() {
-		_, err := o.capture.Renew(o.T.Context())
-		renewed <- err
-	}()
-	require.Equal(o.T, mtm.CodeSerialization, o.refusal(gid).Code)
-	require.NoError(o.T, pgtest.Wait(o.T, renewed, "Renew"))
+	inTheWay, err := o.capture.Renew(o.T.Context())
+	require.Error(o.T, err)
+	require.Equal(o.T, []mtm.GID{gid}, inTheWay)
+	o.A.Exec(gid.SQL("ROLLBACK PREPARED"))
+	_, err = o.capture.Renew(o.T.Context())
+	require.NoError(o.T, err)
 	next := o.begin("INSERT INTO t VALUES ('repaired')")
 	c := pgtest.Wait(o.T, o.Sink.Captures, "Captured")
 	if c.GID == gid { // the old slot may get past it, now that it is rolled back
@@ -306,6 +319,7 @@ func TestAFrozenWalsenderIsLeftForANewSlot(t *testing.T) {
 }
 
 func TestALostSlotOrPublicationIsMadeAgain(t *testing.T) {
+	testsize.Long(t)
 	o := newOrigin(t, "CREATE TABLE t (v text)", nil)
 	o.goesOn()
 	require.NoError(t, o.capture.CheckPublication(t.Context(), o.A.Conn))

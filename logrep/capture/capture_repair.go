@@ -3,37 +3,34 @@ package capture
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
 
-// A slot that is gone or cannot be read, and a publication that is gone or altered, are repaired in one way: capture reports it
-// (Config.SlotLost), the node stops serving and aborts what was not captured, and Renew makes a new slot. A new publication needs a
-// new slot too: PostgreSQL decodes each change by the catalog as it was when the change was made.
+// A loss is a slot that is gone or cannot be read, or a publication that was changed, in any database. All are handled in one way: the Capture
+// that finds one reports it (Config.SlotLost), the node stops its writes and aborts what was not captured, and Renew repairs the publications and
+// replaces the home database's slot, of which the other databases read copies. A repaired publication needs a new slot, because PostgreSQL decodes
+// each change by the catalog as it was when the change was made.
 
 // slotHealth records the signs that the current replication slot must be replaced.
 type slotHealth struct {
+	slot uint64 // see losses.current
 	// failures counts the replication streams in a row that have failed at one WAL position, outside any transaction. At a limit, the slot is
 	// replaced.
 	failures int
 	// at is the WAL position at which the latest replication streams have failed. Repeated failures at one position show that the slot is unreadable.
-	at          mtm.LSN
-	unpublished bool // the publication was found missing or altered, so it must be repaired and the replication slot replaced
+	at mtm.LSN
 }
 
 // failuresUnreadable is how many streams must fail at the same WAL position before the slot is replaced.
 const failuresUnreadable = 2
-
-var (
-	errPublication = errors.New("mtm's publication was dropped or altered")
-	errUnreadable  = mtm.Conflict("The replication slot of this node cannot be read, and is being replaced.")
-)
 
 // noteFailure counts the failures of the replication stream at one WAL position; after failuresUnreadable of them, the slot is replaced. It ignores
 // transient causes, such as a lock timeout, a cancellation or a shutdown.
@@ -51,13 +48,22 @@ func (c *Capture) noteFailure(err error) {
 	c.health.failures++
 }
 
-// unreadable reports whether the replication slot exists but has to be replaced, because streams keep failing at the same WAL position, or because
-// the publication was dropped or altered.
+// forgetEarlierSlot drops the failures that were counted under another slot than this one, and reports whether the slot has changed.
+func (c *Capture) forgetEarlierSlot(slot uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	changed := c.health.slot != slot
+	if changed {
+		c.health = slotHealth{slot: slot}
+	}
+	return changed
+}
+
+// unreadable reports whether streams keep failing at the same WAL position.
 func (c *Capture) unreadable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	stuck := c.health.failures >= failuresUnreadable && c.health.at == max(c.idle, c.delivered)
-	return c.from == 0 && (stuck || c.health.unpublished)
+	return c.health.failures >= failuresUnreadable && c.health.at == max(c.idle, c.delivered)
 }
 
 // refusesConnection reports whether err means that PostgreSQL is up but rejects the connection: no walsender is free, or pg_hba.conf forbids it.
@@ -67,88 +73,101 @@ func refusesConnection(err error) bool {
 	return connecting && code != "" && code != codeLockTimeout && !strings.HasPrefix(code, "57")
 }
 
-// missesPublication reports whether a stream failed for the lack of its publication.
-func missesPublication(err error) bool {
-	pg, is := errors.AsType[*pgconn.PgError](err)
-	return is && (pg.Routine == "LoadPublications" || pg.Code == codeUndefined && strings.Contains(strings.ToLower(pg.Routine), "publication"))
+// losses is what the Captures of a node's databases have reported since the slot was last replaced.
+type losses struct {
+	mu   sync.Mutex // lock order: take this mutex before the mu of any Capture
+	slot uint64     // counts the replacements
+	// reporters has true for a Capture whose publication was changed. Any other loss lasts only while that Capture is unreadable.
+	reporters map[*Capture]bool
 }
 
-// publicationFailed records that the publication is missing or altered, which gets it repaired and the slot replaced. It returns errPublication with
-// the given cause.
-func (c *Capture) publicationFailed(cause error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.health.unpublished = true
-	return fmt.Errorf("%w: %w", errPublication, cause)
+// current identifies the present slot. A stream asks before it starts.
+func (l *losses) current() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.slot
 }
 
-// publicationSQL returns whether publication $1 covers all tables, and whether it covers all kinds of change. It returns no row if $1 is
-// missing.
-const publicationSQL = "SELECT puballtables::text, (pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot)::text " +
-	"FROM pg_catalog.pg_publication WHERE pubname = $1"
-
-// publicationRepair returns the SQL that restores mtm's publication, or "" if the publication is intact.
-func publicationRepair(ctx context.Context, conn *pgconn.PgConn, publication string) (string, error) {
-	name := slotName(publication)
-	rows, err := postgres.Query(ctx, conn, publicationSQL, name)
-	if err != nil {
-		return "", fmt.Errorf("read publication %q: %w", name, err)
+// note records a loss that c has found under slot, and returns false if that slot was replaced since. A loss that has outlasted the
+// replacement is found again by c's next stream.
+func (l *losses) note(c *Capture, slot uint64, unpublished bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slot == l.slot {
+		l.reporters[c] = l.reporters[c] || unpublished
 	}
-	options := "publish = 'insert, update, delete, truncate', publish_via_partition_root = false"
-	if postgres.ServerVersion(conn) >= 18 {
-		options += ", publish_generated_columns = stored"
-	}
-	create := fmt.Sprintf(`CREATE PUBLICATION "%s" FOR ALL TABLES WITH (%s)`, name, options)
-	switch {
-	case len(rows) == 0:
-		return create, nil
-	case string(rows[0][0]) != "true":
-		return fmt.Sprintf(`DROP PUBLICATION "%s"; %s`, name, create), nil
-	case string(rows[0][1]) != "true":
-		return fmt.Sprintf(`ALTER PUBLICATION "%s" SET (%s)`, name, options), nil
-	}
-	return "", nil
+	return slot == l.slot
 }
 
-// CheckPublication calls Config.SlotLost if the publication was dropped or altered, since PostgreSQL then leaves out changes without an error.
-// It also does so if the slot is unreadable. Call it about once a second. It returns only errors of conn.
-func (c *Capture) CheckPublication(ctx context.Context, conn *pgconn.PgConn) error {
-	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
-	if err != nil || c.cfg.SlotLost == nil {
-		return err
-	}
-	if repair != "" {
-		c.cfg.SlotLost(c.publicationFailed(errors.New("if it was altered, transactions of the last second may lack changes on the other nodes: run mtmctl verify")))
-	} else if c.unreadable() {
-		c.cfg.SlotLost(errUnreadable)
-	}
-	return nil
+// unpublished reports whether c has found its publication changed under the present slot.
+func (l *losses) unpublished(c *Capture) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.reporters[c]
 }
 
-// clearForSlot prepares for the creation of a slot in place of a lost one. It repairs the publication, and has this node's prepared transactions
-// rolled back if they were not decoded yet. Without the old slot they can never be replicated, and PostgreSQL creates no slot before they have ended.
-func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
-	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
-	if err != nil {
-		return err
-	}
-	if repair != "" {
-		if err := postgres.Run(ctx, conn, repair); err != nil {
-			return fmt.Errorf("%w, and cannot be repaired: %w", errPublication, err)
-		}
-		c.cfg.Log.Warn("the publication was repaired", "by", repair)
-	}
-	own, err := c.ownPrepared(ctx, conn)
-	for _, gid := range own {
-		c.mu.Lock()
-		_, delivered := c.recent[gid]
-		// The slot is lost, so a transaction that was not decoded yet must be aborted. Refused does that, and takes a WAL position to acknowledge
-		// afterwards. Pass one that is already acknowledged, so that no slot advances.
-		acked := max(c.acked, 1)
-		c.mu.Unlock()
-		if !delivered {
-			c.sink.Refused(gid, acked, errUnreadable)
+// pending lists the Captures that need a new slot although there is one.
+func (l *losses) pending() (lost []*Capture) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c, unpublished := range l.reporters {
+		if unpublished || c.unreadable() {
+			lost = append(lost, c)
 		}
 	}
-	return err
+	return lost
+}
+
+func (l *losses) replaced() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.slot++
+	clear(l.reporters)
+}
+
+// reportLoss tells Config.SlotLost of a loss that was found under slot.
+func (c *Capture) reportLoss(slot uint64, cause error) {
+	if c.cfg.SlotLost != nil && c.losses.note(c, slot, errors.Is(cause, errPublication)) {
+		c.cfg.SlotLost(cause)
+	}
+}
+
+// replaceLost makes one attempt to repair the publications of the home database and of lost, and to create a slot. gone means that there is no
+// slot at all.
+func (c *Capture) replaceLost(ctx context.Context, conn *pgconn.PgConn, lost []*Capture, gone bool) error {
+	if err := c.eachDatabase(ctx, conn, lost, (*Capture).repairPublication); err != nil {
+		return err
+	}
+	if err := noUsersPrepared(ctx, conn); err != nil {
+		return err
+	}
+	err := c.replace(ctx, conn, gone) // a frozen walsender keeps its slot from being dropped, so that comes last
+	if !gone && postgres.SQLState(err) == codeNoFreeSlot {
+		err = c.replace(ctx, conn, true)
+	}
+	if err != nil {
+		return err
+	}
+	c.cfg.Log.Info("created a new replication slot")
+	// The creation may have waited long. The new streams would find a publication that was changed meanwhile, but only after writes have resumed.
+	return c.eachDatabase(ctx, conn, lost, (*Capture).CheckPublication)
+}
+
+// eachDatabase calls do for the home database, to which conn belongs, and for the other databases of lost. It passes over one that refuses
+// connections, as after its DROP: nothing is captured there before a stream has checked it.
+func (c *Capture) eachDatabase(ctx context.Context, conn *pgconn.PgConn, lost []*Capture, do func(*Capture, context.Context, *pgconn.PgConn) error) error {
+	errs := []error{do(c, ctx, conn)}
+	for _, f := range lost {
+		if f == c {
+			continue
+		}
+		other, err := f.connectToRenew(ctx)
+		if err != nil {
+			c.cfg.Log.Warn("could not connect to a database to check its publication", logkey.Error, err)
+			continue
+		}
+		errs = append(errs, do(f, ctx, other))
+		postgres.CloseConn(other)
+	}
+	return errors.Join(errs...)
 }

@@ -38,9 +38,10 @@ type captureStream struct {
 
 	skipsApplied bool // PostgreSQL leaves out what has a replication origin
 
-	logMu sync.Mutex // flush uses log too
-	log   *wal.Reader
-	looks uint64 // see catalog.Naming.Enter
+	logMu    sync.Mutex // flush uses log too
+	log      *wal.Reader
+	intactAt mtm.LSN // where the WAL ended when the publication was found intact; 0 once log has passed that
+	looks    uint64  // see catalog.Naming.Enter
 }
 
 // drop throws away what was not complete when the stream broke: it comes again, from its start.

@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,6 @@ const (
 	renewLag   = 1 << 20          // bytes of WAL that may be left to decode: Capture.renewLag
 	renewLimit = 10 * time.Second // then the node comes back all the same
 	renewPause = 100 * time.Millisecond
-	usersPause = time.Second
 )
 
 var (
@@ -33,90 +33,71 @@ var (
 	errUsersPrepared = errors.New("cannot replace the slot while users have prepared transactions")
 )
 
-// Renew makes sure that what is prepared from now on is delivered soon: it replaces the slot if there is much to decode yet. It
-// gives what PostgreSQL holds prepared under gids of this node after that: of these, what was not delivered never will be. Call
-// it while no session may prepare anything, from one goroutine. After an error the old slot may still have much to decode.
+// Renew makes sure that what is prepared from now on is delivered soon and whole, in all databases. It replaces the slot if there is much to decode
+// yet, or after a loss (Config.SlotLost). It gives what PostgreSQL holds prepared under gids of this node after that: of these, what was not
+// delivered never will be. Call it while no session may prepare anything, from one goroutine.
+//
+// After an error the old slot may still have much to decode, or be lost. In the second case Renew gives the prepared transactions too. The caller
+// must roll back those that were not delivered, since PostgreSQL creates no slot before they have ended, and call Renew again.
 func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 	c.Rest(false)
 	defer c.restless.Store(false)
-	limited, cancel := context.WithTimeout(ctx, renewLimit)
-	defer cancel()
-	conn, err := c.cfg.Connect(limited, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
+	deadline := time.Now().Add(renewLimit)
+	conn, err := c.connectToRenew(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer postgres.CloseConn(conn)
 	for {
 		lag, err := c.lag(ctx, conn)
-		if err != nil {
+		switch lost := c.losses.pending(); {
+		case err != nil:
 			return nil, err
-		}
-		if lag != noSlot && limited.Err() != nil {
-			return nil, limited.Err()
-		}
-		if lag <= c.renewLag {
+		case lag == noSlot || len(lost) > 0:
+			failed := c.replaceLost(ctx, conn, lost, lag == noSlot)
+			own, err := c.ownPrepared(ctx, conn)
+			return own, cmp.Or(failed, err)
+		case lag <= c.renewLag:
 			return nil, nil
-		}
-		pause := renewPause
-		if lag != unknownLag {
-			log := c.cfg.Log.With("bytes", lag)
-			if lag == noSlot {
-				log = c.cfg.Log.With("slot", "none")
-			}
-			if lag == noSlot {
-				if err := c.clearForSlot(ctx, conn); err != nil {
-					return nil, err
-				}
-			}
-			// A slot is made only when all that is prepared has ended, and users may take their time.
-			users, err := usersPrepared(ctx, conn)
-			if err != nil {
+		case time.Now().After(deadline):
+			return nil, context.DeadlineExceeded
+		case lag != unknownLag:
+			if err := noUsersPrepared(ctx, conn); err != nil {
 				return nil, err
 			}
-			if users > 0 {
-				if lag != noSlot {
-					return nil, errUsersPrepared
-				}
-				taskUsers.Failed(log, errUsersPrepared, "transactions", users)
-				pause = usersPause
-			} else {
-				unreadable := c.unreadable() // a frozen walsender keeps its slot from being dropped
-				done, err := c.replace(ctx, conn, lag == noSlot && !unreadable)
-				if unreadable && postgres.SQLState(err) == "53400" {
-					done, err = c.replace(ctx, conn, true)
-				}
-				if postgres.SQLState(err) == "53400" { // no slot is free
-					return nil, err
-				}
-				if done && lag == noSlot {
-					log.Info("created a new replication slot")
-					return c.ownPrepared(ctx, conn)
-				}
-				if done {
-					log.Info("replaced the replication slot to skip decoding of recovered transactions")
-					return c.ownPrepared(ctx, conn)
-				}
-				if err != nil {
-					taskReplace.FailedAs(log, slog.LevelInfo, logkey.Error, err)
-				}
+			log, err := c.cfg.Log.With("bytes", lag), c.replace(ctx, conn, false)
+			if err == nil {
+				log.Info("replaced the replication slot to skip decoding of recovered transactions")
+				return c.ownPrepared(ctx, conn)
 			}
+			if postgres.SQLState(err) == codeNoFreeSlot {
+				return nil, err
+			}
+			taskReplace.FailedAs(log, slog.LevelInfo, logkey.Error, err)
 		}
-		if err := await.Sleep(ctx, pause); err != nil {
+		if err := await.Sleep(ctx, renewPause); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// usersPrepared counts what is prepared and none of the cluster's own.
-func usersPrepared(ctx context.Context, conn *pgconn.PgConn) (n int, err error) {
+func (c *Capture) connectToRenew(ctx context.Context) (*pgconn.PgConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, renewLimit)
+	defer cancel()
+	return c.cfg.Connect(ctx, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
+}
+
+// noUsersPrepared returns errUsersPrepared if something is prepared that is none of the cluster's own. A slot is made only when all that is
+// prepared has ended, and users may take their time.
+func noUsersPrepared(ctx context.Context, conn *pgconn.PgConn) error {
 	rows, err := postgres.Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts")
 	for _, row := range rows {
 		_, _, recovered := postgres.ParseRecoveredName(string(row[0]))
 		if _, ours := mtm.ParseGID(string(row[0])); !ours && !recovered {
-			n++
+			return errUsersPrepared
 		}
 	}
-	return n, err
+	return err
 }
 
 const (
@@ -128,7 +109,7 @@ const (
 // promoted has none, and PostgreSQL gives one up that keeps too much WAL.
 func (c *Capture) lag(ctx context.Context, conn *pgconn.PgConn) (int64, error) {
 	rows, err := slots.Live(ctx, conn, c.cfg.Slot)
-	if err == nil && (len(rows) == 0 || c.unreadable()) {
+	if err == nil && len(rows) == 0 {
 		return noSlot, nil
 	}
 	for _, row := range rows {
@@ -142,7 +123,7 @@ func (c *Capture) lag(ctx context.Context, conn *pgconn.PgConn) (int64, error) {
 }
 
 // replace makes the new slot, and lets Run read it. The old one is of use until then, unless it is dead: then it only takes a place.
-func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) (done bool, err error) {
+func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) error {
 	c.slots.Lock()
 	defer c.slots.Unlock()
 	old, names := c.slotNow(), slots.Names(c.cfg.Slot)
@@ -151,35 +132,34 @@ func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) (
 		name = names[1]
 	}
 	if err := slots.Drop(ctx, conn, name); err != nil { // left by a crash
-		return false, err
+		return err
 	}
 	if dead {
 		if err := slots.Drop(ctx, conn, old); err != nil {
-			return false, err
+			return err
 		}
 	}
 	from, err := slots.Create(ctx, conn, name)
 	if err != nil {
-		return false, err
+		return err
 	}
 	c.mu.Lock()
 	c.slot, c.from = name, from
 	c.mu.Unlock()
-	select {
-	case c.renewed <- struct{}{}:
-	default:
-	}
+	c.losses.replaced()
+	await.Signal(c.renewed)
+	c.cfg.Revival.Tell()                               // streams that have failed need not wait for their next attempt
 	if err := slots.Drop(ctx, conn, old); err != nil { // TendSlot does it
 		c.cfg.Log.Warn("could not drop the old replication slot; will retry", logkey.Error, err)
 	}
-	return true, nil
+	return nil
 }
 
-// ownPrepared lists what PostgreSQL holds prepared of this node's own.
+// ownPrepared lists what PostgreSQL holds prepared of this node's own, in all databases.
 func (c *Capture) ownPrepared(ctx context.Context, conn *pgconn.PgConn) (own []mtm.GID, err error) {
-	all, err := postgres.ListPrepared(ctx, conn)
-	for _, gid := range all {
-		if gid.Origin == c.cfg.Node {
+	rows, err := postgres.Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts ORDER BY prepared")
+	for _, row := range rows {
+		if gid, ours := mtm.ParseGID(string(row[0])); ours && gid.Origin == c.cfg.Node {
 			own = append(own, gid)
 		}
 	}
@@ -221,7 +201,7 @@ func (c *Capture) choose(ctx context.Context, conn *pgconn.PgConn) (string, erro
 			delete(c.user, gid)
 			stale = append(stale, t)
 		}
-		c.from, c.health = 0, slotHealth{}
+		c.from = 0
 	}
 	c.slot = string(res[0].Rows[0][0])
 	slot := c.slot

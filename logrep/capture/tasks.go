@@ -1,10 +1,6 @@
 package capture
 
-import (
-	"log/slog"
-
-	"mtm/internal/base/retry"
-)
+import "mtm/internal/base/retry"
 
 // These tasks describe, for the log, the operations that this package retries until they succeed.
 var (
@@ -21,9 +17,3 @@ var (
 		Hint: "PostgreSQL may keep more WAL meanwhile. Remove the cause; its log may say more.",
 	}
 )
-
-var taskUsers = retry.Task{
-	Failure: "this node has no slot, and takes no writes", Level: slog.LevelWarn,
-	Hint: "End the transactions in pg_prepared_xacts with COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member. " +
-		"With one writer, connect with application_name=mtm_admin.",
-}

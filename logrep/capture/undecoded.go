@@ -18,6 +18,9 @@ func (s *captureStream) openLog(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := s.watchPublication(ctx); err != nil {
+		return err
+	}
 	s.others.opened(s.began, s.log.Passed())
 	s.log.WatchOrigins(fmt.Sprintf("%s%d-", mtm.GIDPrefix, s.cfg.Node))
 	if s.home == nil {
@@ -61,11 +64,14 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 }
 
 // readWALTo reads the raw WAL up to end. It returns errRestart if that shows a client's use of a replication origin while the walsender omits all
-// changes with an origin. Call it before anything up to end is delivered, skipped or confirmed, or the client's changes could be lost. The caller
-// holds logMu.
+// changes with an origin, and errPublication if it shows a change of the publication. Call it before anything up to end is delivered, skipped or
+// confirmed, or a client's changes could be lost. The caller holds logMu.
 func (s *captureStream) readWALTo(ctx context.Context, end mtm.LSN) error {
 	if err := s.log.CatchUp(ctx, end); err != nil {
 		return err
+	}
+	if s.log.PublicationChanged() {
+		return errPublication
 	}
 	return s.checkOrigins()
 }
@@ -98,7 +104,7 @@ func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	if err := s.readWALTo(ctx, end); err != nil {
+	if err := s.readWholeTo(ctx, end); err != nil {
 		return err
 	}
 	if t.unreadable {

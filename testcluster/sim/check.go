@@ -20,6 +20,8 @@ type record struct {
 	toldYes   mtm.NodeSet // these say that it is committed, in their journals or to who asked
 	toldNo    mtm.NodeSet // … that it is aborted
 
+	incomplete bool // capture has delivered it with rows left out
+
 	group *record   // in which it left its origin last
 	parts []mtm.GID // of a group
 	saw   []*record // see inTurn
@@ -187,6 +189,7 @@ func (c *checker) recovered(n *node, it recoverItem) {
 // commit: COMMIT PREPARED ran on n.
 func (c *checker) commit(n *node, x *xact) {
 	gid, r := x.gid, c.txns[x.gid]
+	c.whole(r, "committed")
 	switch {
 	case n.lost:
 		return
@@ -263,6 +266,7 @@ func (c *checker) rolledBack(n *node, gid mtm.GID, atMark bool) {
 func (c *checker) acknowledged(n *node, gid mtm.GID) {
 	r := c.txns[gid]
 	r.acked = true
+	c.whole(r, "acknowledged")
 	c.agree(gid, r)
 	c.acks++
 	c.w.steady.commits = append(c.w.steady.commits, c.w.now)

@@ -10,9 +10,11 @@ import (
 // plantMixedGroup joins transactions of several databases.
 const plantMixedGroup = "mixed-group"
 
+const maxDatabases = 3
+
 func (w *world) databases() int {
 	if w.plant == plantMixedGroup || w.plant == "" && w.seed%3 == 0 {
-		return 3
+		return maxDatabases
 	}
 	return 1
 }

@@ -47,6 +47,10 @@ func (n *node) act(a coordinator.Action) {
 		n.checkDatabase(a.GID, a.Payload)
 		n.applyRecovered(a)
 	case coordinator.Recapture:
+		if n.pg.slot.renewing {
+			n.w.fail("n%d asks for two renewals of capture at a time", n.id)
+		}
+		n.pg.slot.renewing = true
 		n.recapture()
 	case coordinator.LockAnswered:
 		n.w.locks.answered(a.Answer)

@@ -193,6 +193,7 @@ func (c *checker) committedParts(n *node, r *record) {
 	}
 	for _, gid := range r.parts {
 		p := c.txns[gid]
+		c.whole(p, "committed in a group")
 		if r.forced && p.committed == 0 { // its lost origin may have proposed it again
 			p.group = r
 		}

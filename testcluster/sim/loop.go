@@ -40,7 +40,6 @@ type node struct {
 	longest  uint64 // the durable LongestLease
 	sickness sickness
 	stall    uint64 // how bad it is
-	noSlot   bool   // before the first recapture
 	unread   bool   // see watchPledges
 	readAt   uint64 // when a client last came
 
@@ -86,11 +85,11 @@ func (n *node) start() {
 	w.steady.configure(n, &cfg)
 	n.pg.endAll() // nothing of the earlier life may prepare after this
 	cfg.Recovered = n.pg.recovered
-	if cfg.NoSlot = w.elections && w.user == 0 && n.life > 1 && w.chance(0.1); cfg.NoSlot {
-		n.pg.slot.pass() // what it had yet to deliver never comes
+	if w.elections && w.user == 0 && n.life > 1 && w.chance(0.1) {
+		n.pg.slot.lost = true
 	}
-	cfg.NoSlot = cfg.NoSlot || n.pg.slot.lost
-	n.noSlot = cfg.NoSlot
+	cfg.NoSlot = n.pg.slot.lost
+	n.pg.slot.restarted()
 	n.brain = coordinator.New(cfg)
 	for _, peer := range n.met {
 		if peer.Node != 0 && cfg.CarryFor > 0 {

@@ -45,11 +45,12 @@ func (pg *postgres) holdOpen(c *client, fails *mtm.Error) {
 // stream delivers it: all of it, for it does nothing more. It may come twice, and after its end.
 func (pg *postgres) stream(x *xact) {
 	w, n := pg.w, pg.n
-	if !n.alive || !pg.up || n.life != x.life {
+	if !n.alive || !pg.up || n.life != x.life || pg.slot.lost {
 		return
 	}
 	rec := w.check.txns[x.gid]
-	n.push(coordinator.Captured{GID: x.gid, LSN: mtm.LSN(1000 + x.gid.Seq), Payload: n.payload(rec.images, rec.waitLocal, mtm.PayloadStreamed)})
+	images := pg.slot.decode(rec)
+	n.push(coordinator.Captured{GID: x.gid, LSN: mtm.LSN(1000 + x.gid.Seq), Payload: n.payload(images, rec.waitLocal, mtm.PayloadStreamed)})
 	if w.chance(0.1) {
 		w.after(w.between(1*ms, 100*ms), func() { pg.stream(x) })
 	}

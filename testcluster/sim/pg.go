@@ -29,6 +29,8 @@ type image struct {
 	key  int
 	val  int64
 	prev mtm.GID
+
+	omitted bool // decoding leaves it out
 }
 
 // row is one row: what is committed, and who has it locked with what it will become.
@@ -117,7 +119,7 @@ func (pg *postgres) exec(x *xact, s stmt) result {
 		val += s.val
 	}
 	r.pending.exists, r.pending.val = s.op != opDelete, val
-	x.images = append(x.images, image{s.op, s.key, val, r.last})
+	x.images = append(x.images, image{s.op, s.key, val, r.last, x.session && pg.slot.omits(s.key)})
 	return resDone
 }
 

@@ -91,7 +91,11 @@ type slot struct {
 	pos      int       // next to deliver
 	conn     uint64
 	inFlight bool
-	lost     bool // it delivers nothing until it is replaced
+
+	lost         bool // it delivers nothing until it is replaced
+	untold       bool // … and that is not reported yet
+	renewing     bool // a Recapture is under way
+	publications [maxDatabases]publication
 
 	handed map[coordinator.AckCapture]bool // what may be acknowledged
 }

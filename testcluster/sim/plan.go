@@ -54,7 +54,7 @@ const (
 
 var refereePlants = []string{plantTwoGrants, plantGrantLost, plantEarlyClear, plantNoWait, plantSoft}
 
-var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn, plantOutOfTurn}
+var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn, plantOutOfTurn, plantForgetsLoss}
 
 var plants = []string{plantMajority, plantStale, plantNoDeps, plantForget, plantSend, plantNoPromise}
 
@@ -200,6 +200,7 @@ func (p plan) config() coordinator.Config {
 			NoPromises:      p.plant == plantNoPromise,
 			HearsLost:       p.plant == plantHearsLost,
 			AnyEpoch:        p.plant == plantAnyEpoch,
+			ForgetsLoss:     p.plant == plantForgetsLoss,
 			Locks:           lockPlant(p.plant),
 			Pledge:          pledgePlant(p.plant),
 		},

@@ -1,9 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"slices"
-
 	"mtm"
 	"mtm/coordinator"
 )
@@ -246,15 +243,14 @@ func (n *node) recapture() {
 		if !n.alive || n.life != life {
 			return
 		}
-		if n.pg.slot.lost {
-			n.replaceLostSlot()
-			return
-		}
-		if !n.pg.up || n.noSlot && len(n.pg.prepared) > 0 {
+		if !n.pg.up {
 			n.recapture()
 			return
 		}
-		n.noSlot = false
+		if n.pg.slot.broken() {
+			n.replaceLostSlot()
+			return
+		}
 		var prepared []mtm.GID
 		if (n.gate.opened || n.gate.preparing > 0) && !n.gate.ordersOnly {
 			w.fail("S1 n%d replaces its slot while sessions prepare", n.id)
@@ -262,14 +258,9 @@ func (n *node) recapture() {
 		replaced := len(n.pg.user) == 0 && w.chance(0.8)
 		if replaced {
 			n.pg.slot.pass()
-			for gid := range n.pg.prepared {
-				if gid.Origin == n.id {
-					prepared = append(prepared, gid)
-				}
-			}
-			slices.SortFunc(prepared, func(a, b mtm.GID) int { return cmp.Compare(a.Seq, b.Seq) })
+			prepared = n.ownPrepared()
 		}
-		n.post(w.between(20, 5*ms), life, coordinator.Recaptured{Prepared: prepared, Failed: !replaced})
+		n.recaptured(coordinator.Recaptured{Prepared: prepared, Failed: !replaced})
 	})
 }
 

@@ -1,62 +1,192 @@
 package main
 
 import (
+	"maps"
+	"slices"
+
 	"mtm"
 	"mtm/coordinator"
 )
 
-// This file is about a slot that is lost while its node runs.
+// This file is about losses of capture: the slot is dropped, or the publication of a database is changed, at any moment.
+//
+// The driver does the least that coordinator.SlotLost asks of it. It may report a loss only once, and as late as just before a delivery, and it
+// goes on to deliver transactions with rows left out.
 
-// slotEvery is about how often that happens; 0: never in this run.
+// plantForgetsLoss ignores a loss that is reported during a renewal.
+const plantForgetsLoss = "second-loss-forgotten"
+
+// publication is the state of mtm's publication in one database.
+type publication struct {
+	harmed  bool // it leaves out rows
+	spoiled bool // it was changed since the slot began, so that decoding may leave out rows
+	again   bool // … since the slot began that is being made
+	untold  bool // a change is not reported yet
+}
+
+// slotEvery is about how often a loss happens; 0: never in this run.
 func (w *world) slotEvery() uint64 {
-	if !w.elections || w.seed%8 != 5 {
-		return 0
+	if w.elections && (w.plant == "" && w.seed%4 == 1 || w.plant == plantForgetsLoss) {
+		return 400 * ms
 	}
-	return 400 * ms
+	return 0
 }
 
-func (w *world) slotFault() {
-	n := w.nodes[w.rng.IntN(len(w.nodes))]
-	if s := &n.pg.slot; !s.lost && !n.noSlot {
+func (w *world) slotFault() { w.nodes[w.rng.IntN(len(w.nodes))].loseCapture() }
+
+// loseCapture causes a loss, and often another during the renewal or just after it.
+func (n *node) loseCapture() {
+	w, s := n.w, &n.pg.slot
+	if w.calm {
+		return
+	}
+	if w.chance(0.3) {
 		w.tracef("n%d LOSES its slot", n.id)
-		s.lost = true
+		s.lost, s.untold = true, true
 		s.reconnect()
-		n.reportLostSlot()
+	} else {
+		database := w.rng.IntN(w.databases())
+		harmed := !s.publications[database].harmed || w.chance(0.5) // else somebody undoes the harm
+		w.tracef("n%d has the PUBLICATION of database %d changed, harmed %v", n.id, database, harmed)
+		s.publications[database] = publication{harmed: harmed, spoiled: true, again: true, untold: true}
+	}
+	s.watch()
+	if w.chance(0.5) {
+		w.after(w.between(50, 60*ms), n.loseCapture)
 	}
 }
 
-// reportLostSlot is capture, which says so again and again.
-func (n *node) reportLostSlot() {
-	n.w.after(n.w.between(50, 30*ms), func() {
-		if !n.pg.slot.lost {
+// watch notices the losses after a while, and sometimes repeats its report.
+func (s *slot) watch() {
+	w, n, life := s.pg.w, s.pg.n, s.pg.n.life
+	w.after(w.between(50, pick[uint64](w.rng, 5*ms, 30*ms, 300*ms)), func() {
+		if !n.alive || n.life != life || !s.broken() {
 			return
 		}
-		if n.alive {
-			n.push(coordinator.SlotLost{})
+		for i := range s.publications {
+			s.report(&s.publications[i].untold)
 		}
-		n.reportLostSlot()
+		s.report(&s.untold)
+		if w.chance(0.2) {
+			s.untold = true
+			s.watch()
+		}
 	})
 }
 
-// replaceLostSlot is one attempt at a new slot. PostgreSQL makes it when what is prepared has ended, so what the old one has not
-// delivered is refused first.
+func (s *slot) report(untold *bool) {
+	if *untold {
+		*untold = false
+		s.pg.n.push(coordinator.SlotLost{})
+	}
+}
+
+// restarted: a new process knows of a missing slot from the start, and has yet to notice the publications.
+func (s *slot) restarted() {
+	s.untold, s.renewing = false, false
+	for i := range s.publications {
+		s.publications[i].untold = s.publications[i].spoiled
+	}
+	if s.broken() {
+		s.watch()
+	}
+}
+
+func (s *slot) broken() bool {
+	return s.lost || slices.ContainsFunc(s.publications[:], func(p publication) bool { return p.spoiled })
+}
+
+func (s *slot) publicationOf(key int) *publication {
+	return &s.publications[s.pg.w.writtenIn([]image{{key: key}})]
+}
+
+// omits decides whether decoding will leave out a change of that row which is made now.
+func (s *slot) omits(key int) bool {
+	p := s.publicationOf(key)
+	return p.harmed || p.spoiled && s.pg.w.chance(0.5)
+}
+
+func isOmitted(im image) bool { return im.omitted }
+
+// decode returns what capture delivers of a transaction's rows. It first reports a loss that has touched them.
+func (s *slot) decode(rec *record) []image {
+	w := s.pg.w
+	if w.users.orders[rec.gid].uncaptured {
+		return rec.images
+	}
+	all := rec.images
+	if u := w.users.byGID[rec.gid]; u != nil {
+		all = slices.Concat(u.images, all)
+	}
+	if !slices.ContainsFunc(all, isOmitted) {
+		return rec.images
+	}
+	rec.incomplete = true
+	for _, im := range all {
+		s.report(&s.publicationOf(im.key).untold)
+	}
+	return slices.DeleteFunc(slices.Clone(rec.images), isOmitted)
+}
+
+// whole asserts that a transaction which was captured incompletely is neither committed anywhere nor acknowledged.
+func (c *checker) whole(r *record, what string) {
+	if r != nil && r.incomplete {
+		c.w.fail("S10 %s is %s, and was captured incompletely", r.gid, what)
+	}
+}
+
+// replaceLostSlot repairs the publications that were reported, and begins a new slot.
 func (n *node) replaceLostSlot() {
-	s := &n.pg.slot
-	waits := !n.pg.up || n.gate.opened && !n.gate.ordersOnly || n.gate.preparing > 0 || len(n.pg.user) > 0
-	for _, gid := range s.entries[s.acked:] {
-		if n.pg.up && n.pg.prepared[gid] != nil {
-			if waits = true; n.w.users.orders[gid].uncaptured {
+	pg := n.pg
+	for i := range pg.slot.publications {
+		p := &pg.slot.publications[i]
+		p.harmed = p.harmed && p.untold
+		p.again = p.harmed
+	}
+	n.awaitSlot(slices.Collect(maps.Values(pg.prepared)))
+}
+
+// awaitSlot makes the slot when the transactions have ended that PostgreSQL waits for: older, and those of this node's sessions. It may give up.
+func (n *node) awaitSlot(older []*xact) {
+	w, pg, s, life := n.w, n.pg, &n.pg.slot, n.life
+	w.after(w.between(50, 20*ms), func() {
+		if !n.alive || n.life != life {
+			return
+		}
+		waits := !pg.up || n.gate.preparing > 0 || len(pg.user) > 0 ||
+			slices.ContainsFunc(older, func(x *xact) bool { return x.state != xactDead }) ||
+			slices.ContainsFunc(s.entries[s.acked:], func(gid mtm.GID) bool { return pg.prepared[gid] != nil })
+		for _, x := range slices.Clone(pg.live) {
+			if !slices.ContainsFunc(x.images, isOmitted) {
 				continue
 			}
-			n.push(coordinator.Cancelled{GID: gid, Err: mtm.Conflict("The slot is lost.")})
-			s.handOver(coordinator.Captured{GID: gid, LSN: mtm.LSN(s.acked), Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
+			if waits = true; x.state == xactActive && w.chance(0.5) {
+				pg.kill(x, mtm.NotOnline(mtm.StatusRecovery, "Its slot is being recreated."))
+			}
 		}
-	}
-	if waits {
-		n.recapture()
-		return
-	}
-	s.pass()
-	n.noSlot = false
-	n.post(n.w.between(20, 5*ms), n.life, coordinator.Recaptured{})
+		switch {
+		case !waits:
+			w.tracef("n%d has a new slot", n.id)
+			s.pass()
+			for i := range s.publications {
+				p := &s.publications[i]
+				p.spoiled, p.untold = p.again, p.untold && p.again
+			}
+			n.recaptured(coordinator.Recaptured{Prepared: n.ownPrepared()})
+		case w.chance(0.05):
+			n.recaptured(coordinator.Recaptured{Prepared: n.ownPrepared(), Failed: true})
+		default:
+			n.awaitSlot(older)
+		}
+	})
+}
+
+func (n *node) ownPrepared() []mtm.GID {
+	return slices.DeleteFunc(n.pg.preparedGIDs(), func(gid mtm.GID) bool { return gid.Origin != n.id })
+}
+
+// recaptured ends a renewal. A report of a later loss may overtake its answer.
+func (n *node) recaptured(ev coordinator.Recaptured) {
+	n.pg.slot.renewing = false
+	n.post(n.w.between(20, 5*ms), n.life, ev)
 }

@@ -148,7 +148,7 @@ func (x *xact) conflict(key int) {
 func (s *slot) deliver(gid mtm.GID, lsn mtm.LSN) {
 	w, n := s.pg.w, s.pg.n
 	rec := w.check.txns[gid]
-	images := rec.images
+	images := s.decode(rec)
 	if rec.rolled.Has(n.id) && len(images) > 0 && w.chance(0.5) {
 		images = images[:w.rng.IntN(len(images))]
 	}

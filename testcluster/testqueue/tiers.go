@@ -35,6 +35,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"coordinator/ generations/ testcluster/sim/", "simulator planted-bugs"},
 	{"coordinator/ dmq/ internal/node/engine/ logrep/recovery/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
 	{"coordinator/outvote.go internal/base/selfcheck/ logrep/apply/ logrep/internal/executor/", "Outvote UnlistedWays BrokenLeader UsersCode"},
+	{"coordinator/recapture.go internal/node/engine/renew.go logrep/capture/ logrep/internal/wal/publication.go", "CaptureIsRenewed"},
 	{"generations/ referee/", "TwoOfThreeDown TestLimping LostWinner"},
 	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},

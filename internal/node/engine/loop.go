@@ -226,7 +226,7 @@ func (l *loop) step(ev coordinator.Event) bool {
 	case coordinator.PeerDown:
 		l.log.Warn("peer is unreachable", logkey.Node, ev.Node)
 		return true
-	case coordinator.SlotLost:
+	case coordinator.SlotLost, coordinator.Recaptured:
 		return true
 	case coordinator.Received:
 		switch body := ev.Message.Body.(type) {

@@ -62,12 +62,13 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	}
 	sink.features, sink.readers, sink.abilities = queue.Features, e.readers, r.abilities
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
-	var renew *renewer
+	renew := &renewer{post: e.mail.post, endAll: links.Gateway.EndAll, log: log, wants: make(chan struct{}, 1)}
+	renew.noSlot.Store(r.node.Status().NoSlot)
 	sink.serial, lr.Certify = e.gate.serial, e.gate.serial.arrive
 	e.gate.serial.inherit(r.prepared)
 	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
-	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
+	lr.SlotLost = renew.slotLost
 	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
@@ -87,7 +88,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	}
 	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.others, open: e.gate.end}
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
-	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
+	renew.renew = m.Capture.Renew
 	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, frozen: m.applier.Frozen, busy: e.busy, userCode: m.applier.InUserCode,
 		failures: e.cfg.Metrics.FailedProbes, log: log, asked: make(chan struct{}, 1)}
 	acts := &actor{
@@ -120,6 +121,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 			recoverer.Warm()
 		}
 		m.Capture.Rest(s.Rests)
+		renew.follow(s.NoSlot)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
 		links.Status(s)
 		if c := e.stirred.Swap(nil); c != nil {

@@ -13,33 +13,51 @@ import (
 )
 
 var taskSlot = retry.Task{
-	Failure: "this node still has no slot, and commits nothing", Level: slog.LevelError, Slow: true,
-	Hint: "Remove the cause. A new slot needs room in max_replication_slots, and the end of all open and prepared transactions.",
+	Failure: "this node has no slot, and takes no writes", Level: slog.LevelError, Slow: true,
+	Hint: "A new slot needs room in max_replication_slots, and the end of all open and prepared transactions. End those in pg_prepared_xacts with " +
+		"COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member. With one writer, connect with application_name=mtm_admin.",
 }
 
-// renewer carries out coordinator.Recapture.
+// slotPatience is how long clients' open transactions may block the recreation of a lost replication slot before they are aborted.
+const slotPatience = time.Second
+
+var errSlotRecreating = mtm.NotOnline(mtm.StatusRecovery, "Its replication slot is being recreated, which requires all open transactions to end.")
+
+// renewer carries out coordinator.Recapture, with one attempt for each. The state machine decides when another is due.
 type renewer struct {
-	renew   func(context.Context) ([]mtm.GID, error)
-	post    func(coordinator.Event)
-	log     *slog.Logger
-	wants   chan struct{}
-	missing atomic.Bool   // there is no slot that can be read: coordinator.Config.NoSlot, coordinator.SlotLost
-	losses  atomic.Uint64 // how often it came to that
-}
+	renew  func(context.Context) ([]mtm.GID, error)
+	post   func(coordinator.Event)
+	endAll func(*mtm.Error) // aborts the transactions of all clients
+	log    *slog.Logger
+	wants  chan struct{}
 
-func newRenewer(renew func(context.Context) ([]mtm.GID, error), post func(coordinator.Event), log *slog.Logger, missing bool) *renewer {
-	r := &renewer{renew: renew, post: post, log: log, wants: make(chan struct{}, 1)}
-	r.missing.Store(missing)
-	return r
+	noSlot   atomic.Bool // coordinator.Status.NoSlot
+	patience *time.Timer // only the event loop touches it
 }
 
 func (r *renewer) want() {
 	wake(r.wants)
 }
 
-const slotRetry = 3 * time.Second
+// slotLost implements logrep.Config.SlotLost.
+func (r *renewer) slotLost(cause error) {
+	if !r.noSlot.Load() {
+		r.log.Error("this node cannot capture its transactions, and takes no writes until it can", logkey.Error, cause)
+	}
+	r.post(coordinator.SlotLost{})
+}
 
-// run works until ctx ends. A slot that cannot be replaced keeps nobody out for long: the node is slow for a while. One that is missing has to be made.
+// follow takes each new value of coordinator.Status.NoSlot, and calls endAll when a loss has lasted for slotPatience.
+func (r *renewer) follow(noSlot bool) {
+	switch was := r.noSlot.Swap(noSlot); {
+	case noSlot && !was:
+		r.patience = time.AfterFunc(slotPatience, func() { r.endAll(errSlotRecreating) })
+	case !noSlot && r.patience != nil:
+		r.patience.Stop()
+	}
+}
+
+// run works until ctx ends.
 func (r *renewer) run(ctx context.Context) error {
 	for {
 		select {
@@ -48,20 +66,14 @@ func (r *renewer) run(ctx context.Context) error {
 		case <-r.wants:
 		}
 		prepared, err := r.renew(ctx)
-		for err != nil && r.missing.Load() && ctx.Err() == nil {
-			taskSlot.Failed(r.log, err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(slotRetry):
-				prepared, err = r.renew(ctx)
-			}
-		}
-		taskSlot.Succeeded(r.log)
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return ctx.Err()
-		}
-		r.missing.Store(false)
-		if err != nil {
+		case err == nil:
+			taskSlot.Succeeded(r.log)
+		case r.noSlot.Load():
+			taskSlot.Failed(r.log, err)
+		default:
 			r.log.Warn("could not recreate the slot; commits may be delayed", logkey.Error, err)
 		}
 		r.post(coordinator.Recaptured{Prepared: prepared, Failed: err != nil})

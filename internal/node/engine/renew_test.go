@@ -15,30 +15,44 @@ import (
 	"mtm/coordinator"
 )
 
-// A node that has no slot must not serve before it has one; one that cannot replace its slot is not kept out for that.
-func TestAMissingSlotIsTriedForUntilItIsThere(t *testing.T) {
+// The state machine repeats a renewal that fails, and needs the prepared transactions to roll back those that are in the way.
+func TestEachRenewalIsOneAttemptWithOneAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		var tries, posted atomic.Int32 // a sleep does not synchronize the test with the renewer
-		counts := func() []int { return []int{int(tries.Load()), int(posted.Load())} }
-		renew := func(context.Context) ([]mtm.GID, error) {
-			if tries.Add(1) == 3 {
-				return nil, nil
-			}
-			return nil, errors.New("no slot is free")
+		prepared, answers := []mtm.GID{{Origin: 1, Gen: 1, Seq: 7}}, make(chan coordinator.Event, 10)
+		results := []error{errors.New("no slot is free"), nil}
+		r := &renewer{post: func(ev coordinator.Event) { answers <- ev }, log: slog.New(slog.DiscardHandler), wants: make(chan struct{}, 1)}
+		r.renew = func(context.Context) (_ []mtm.GID, err error) {
+			err, results = results[0], results[1:]
+			return prepared, err
 		}
-		r := newRenewer(renew, func(coordinator.Event) { posted.Add(1) }, slog.New(slog.DiscardHandler), true)
+		r.noSlot.Store(true)
 		done := make(chan error, 1)
 		go func() { done <- r.run(ctx) }()
-		r.want()
-		time.Sleep(slotRetry + time.Second)
-		require.Equal(t, []int{2, 0}, counts())
-		time.Sleep(slotRetry)
-		require.Equal(t, []int{3, 1}, counts())
-		r.want()
-		synctest.Wait()
-		require.Equal(t, []int{4, 2}, counts())
+		for _, failed := range []bool{true, false} {
+			r.want()
+			require.Equal(t, coordinator.Recaptured{Prepared: prepared, Failed: failed}, <-answers)
+			time.Sleep(time.Minute)
+			require.Empty(t, answers)
+		}
 		cancel()
 		<-done
+	})
+}
+
+func TestClientsTransactionsAreEndedOnlyIfALossLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ended atomic.Int32
+		r := &renewer{endAll: func(*mtm.Error) { ended.Add(1) }}
+		for _, noSlot := range []bool{true, false, true, false} {
+			r.follow(noSlot)
+			time.Sleep(slotPatience * 3 / 4)
+		}
+		require.Zero(t, ended.Load())
+		for range 3 {
+			r.follow(true)
+			time.Sleep(2 * slotPatience)
+			require.EqualValues(t, 1, ended.Load())
+		}
 	})
 }

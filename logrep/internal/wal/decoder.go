@@ -11,9 +11,11 @@ import (
 type format struct {
 	magic     uint16 // XLOG_PAGE_MAGIC: the first field of each WAL page, which identifies the format's version
 	statsItem int    // bytes of an entry in a commit record's list of dropped statistics
+	// publicationNames is the ID of the catalog cache PUBLICATIONNAME.
+	publicationNames int8
 }
 
-var formats = map[int]format{15: {0xd110, 12}, 16: {0xd113, 12}, 17: {0xd116, 12}, 18: {0xd118, 16}}
+var formats = map[int]format{15: {0xd110, 12, 46}, 16: {0xd113, 12, 46}, 17: {0xd116, 12, 46}, 18: {0xd118, 16, 48}}
 
 // The sizes and flags of a WAL page's header. The first page of a segment has the long header.
 const (

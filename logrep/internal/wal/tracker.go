@@ -77,6 +77,8 @@ type tracker struct {
 
 	// changed, if not nil, is called at each commit with the relations and other objects whose definitions the transaction may have changed.
 	changed func([]mtm.CatalogChange)
+
+	publication publicationWatch
 }
 
 func newTracker(database uint32, f format) *tracker {
@@ -159,7 +161,9 @@ func (k *tracker) xact(r *record, c *cursor) {
 	switch r.info & opMask {
 	case xactCommit:
 		k.noteUnsent(r)
-		k.invalidated(r.xid, k.invalidations(r, c))
+		messages := k.invalidations(r, c)
+		k.invalidated(r.xid, messages)
+		k.republished(r, messages)
 		k.retired.take(k.open[r.xid])
 		k.end(r.xid)
 	case xactAbort: // aborts a transaction, or a subtransaction together with those that were released into it
@@ -172,6 +176,7 @@ func (k *tracker) xact(r *record, c *cursor) {
 		messages := k.invalidations(r, c)
 		xid := c.u32()
 		k.invalidated(xid, messages)
+		k.republished(r, messages)
 		k.retired.take(k.open[xid])
 		k.end(xid)
 	case xactAbortPrepared:
