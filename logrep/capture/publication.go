@@ -19,7 +19,7 @@ import (
 //   - The WAL has no change of it from the slot's restart_lsn, which precedes all transactions that the slot has yet to deliver, up to that
 //     start and up to the transaction's end.
 //
-// Any change is a loss, even one that was undone.
+// Any such change is a loss, even one that was undone.
 
 var errPublication = errors.New("mtm's publication was dropped or altered")
 

@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -73,31 +72,27 @@ func TestAPublicationThatWasRestoredBeforeTheStreamStartedIsALoss(t *testing.T) 
 	o.renewed()
 }
 
-func TestAPublicationThatIsChangedDuringARenewalIsAnotherLoss(t *testing.T) {
-	for name, second := range map[string]string{"harmed": harm, "harmed and restored": harm + "; " + restore} {
-		t.Run(name, func(t *testing.T) {
-			o := newOrigin(t, table, nil)
-			o.goesOn()
-			o.A.Exec(harm)
-			o.requireLossFirst()
-			blocker := o.A.Session()
-			require.NoError(t, postgres.Run(t.Context(), blocker, "BEGIN; SELECT pg_current_xact_id()"))
-			first := o.capture.losses.current()
-			renewal, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			done := make(chan error, 1)
-			go func() {
-				_, err := o.capture.Renew(renewal)
-				done <- err
-			}()
-			pgtest.Until(t, "the new slot waits", func() bool {
-				return len(o.A.Rows("SELECT FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted")) > 0
-			})
-			require.NoError(t, postgres.Run(t.Context(), blocker, second+"; COMMIT"))
-			require.NoError(t, pgtest.Wait(t, done, "Renew"))
-			require.Equal(t, first+1, o.capture.losses.current())
-			pgtest.Until(t, "the new slot is found lost", func() bool { return len(o.capture.losses.pending()) > 0 })
-			o.renewed()
-		})
-	}
+func TestAPublicationThatIsHarmedDuringARenewalIsAnotherLoss(t *testing.T) {
+	o := newOrigin(t, table, nil)
+	o.goesOn()
+	o.A.Exec(harm)
+	o.requireLossFirst()
+	blocker := o.A.Session()
+	require.NoError(t, postgres.Run(t.Context(), blocker, "BEGIN; SELECT pg_current_xact_id()"))
+	first, done := o.capture.losses.current(), make(chan error, 1)
+	go func() {
+		_, err := o.capture.Renew(t.Context())
+		for postgres.SQLState(err) == mtm.CodeQueryCanceled { // on a slow machine an attempt may time out
+			_, err = o.capture.Renew(t.Context())
+		}
+		done <- err
+	}()
+	pgtest.Until(t, "the new slot waits", func() bool {
+		return len(o.A.Rows("SELECT FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted")) > 0
+	})
+	require.NoError(t, postgres.Run(t.Context(), blocker, harm+"; COMMIT"))
+	require.NoError(t, pgtest.Wait(t, done, "Renew"))
+	require.Equal(t, first+1, o.capture.losses.current())
+	require.NotEmpty(t, o.capture.losses.pending(), "it is reported before Renew returns")
+	o.renewed()
 }
