@@ -59,6 +59,6 @@ func (s *Session) Cleanse() error {
 		return &BrokenError{err}
 	}
 	s.rels, s.texts = map[string]*applyRel{}, map[string]*applyStmt{} // quirks stay: what is learned twice would be tried for ever
-	s.fresh, s.nstmt, s.tainted = s.fresh[:0], 0, false
+	s.fresh, s.nstmt, s.tainted, r.used = s.fresh[:0], 0, false, false
 	return nil
 }

@@ -62,7 +62,7 @@ type runnerState struct {
 	// called is set if the current transaction has run statements with an ordinary role's rights or settings. Deferred constraints must then be
 	// checked as that role, and after a failure the session's own settings must be restored.
 	called bool
-	// used is set once the session has run a statement as an ordinary role. A permission error may then mean that cached privileges are stale.
+	// used is set if the session has run a statement as an ordinary role since Cleanse last dropped its prepared statements. runnerStmts applies then.
 	used bool
 }
 
@@ -290,7 +290,7 @@ func (s *Session) tampered(st *stmtError) bool {
 // revoked reports whether the error st may come from privileges that changed without replicated DDL. If so, it clears the cached table facts, so
 // that the next attempt reads the privileges again.
 func (s *Session) revoked(st *stmtError) bool {
-	if st.err.Code != codeForbidden || s.waived.reread || !s.runners.used {
+	if st.err.Code != codeForbidden || s.waived.reread {
 		return false
 	}
 	s.waived.reread = true
