@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/backups"
 	"mtm/testcluster"
 )
 
@@ -92,6 +93,17 @@ func TestWhatANodeShowsOverHTTP(t *testing.T) {
 					require.True(retry, regexp.MustCompile(`(?m)^`+name+`[ {]`).MatchString(exported), "%s of %s is not exported", name, file)
 				}
 			}
+		}, time.Minute, 100*time.Millisecond)
+	})
+	t.Run("a container's backups", func(t *testing.T) {
+		dir := filepath.Join(filepath.Dir(c.Node(1).Info().MtmdConf), "mtmd")
+		require.DirExists(t, dir)
+		require.NoError(t, backups.State{Every: time.Hour, Failed: true}.Write(dir))
+		require.NoError(t, os.Chmod(filepath.Join(dir, backups.File), 0o644)) // mtmd may run as another user
+		require.EventuallyWithT(t, func(retry *assert.CollectT) {
+			exported := httpText(t, c.Node(1).HTTP()+"/metrics")
+			require.Contains(retry, exported, `mtm_problem{code="backup_failed",severity="warning"} 1`)
+			require.Contains(retry, exported, `mtm_problem{code="backup_old",severity="warning"} 1`)
 		}, time.Minute, 100*time.Millisecond)
 	})
 	t.Run("status page in a browser", func(t *testing.T) {

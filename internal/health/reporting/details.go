@@ -40,6 +40,7 @@ type observed struct {
 	certificate atomic.Pointer[cert.Watch]
 	server      atomic.Pointer[server]
 	disks       atomic.Pointer[[]disk]
+	backups     atomic.Pointer[[]overview.Warning]
 	exits       [mtm.MaxNodes + 1]atomic.Pointer[exit] // by node
 }
 

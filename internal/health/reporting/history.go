@@ -107,6 +107,7 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 	refusals := map[mtm.NodeID]string{}
 	for {
 		rep.measureDisks()
+		rep.seen.backups.Store(new(backupProblems(rep.cfg.Monitoring.DataDir, time.Now())))
 		rep.logRefusals(refusals)
 		now := rep.Report()
 		now.Problems = hang.keep(time.Now(), now.Problems)

@@ -48,6 +48,9 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, rep.whyNotServing(s)...)
 	}
 	all = append(all, rep.retryProblems()...)
+	if found := rep.seen.backups.Load(); found != nil {
+		all = append(all, *found...)
+	}
 	if s != nil {
 		all = append(all, refusalProblems(*s)...)
 		if s.Held {

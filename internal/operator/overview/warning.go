@@ -76,6 +76,8 @@ const (
 	CodeWraparound  Code = "wraparound"
 
 	CodeArchiveBehind Code = "archive_behind"
+	CodeBackupFailed  Code = "backup_failed"
+	CodeBackupOld     Code = "backup_old"
 )
 
 // Causes that have to do with slow nodes.

@@ -99,6 +99,26 @@ groups:
         annotations:
           summary: "The disk for {{ $labels.disk }} on {{ $labels.instance }} has under 10 % free"
           description: "A node with a full disk stops."
+      - alert: MtmArchivingFails
+        expr: mtm_problem{code="archive_behind"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The WAL of {{ $labels.instance }} is not being archived"
+          description: "Backups lack the latest commits, and the disk fills. PostgreSQL's log says why archive_command fails."
+      - alert: MtmBackupFailed
+        expr: mtm_problem{code="backup_failed"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The base backup of {{ $labels.instance }} keeps failing"
+          description: "The log of the node's container has pgBackRest's error."
+      - alert: MtmBackupOld
+        expr: mtm_problem{code="backup_old"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The full backup of {{ $labels.instance }} is overdue"
+          description: "See pgbackrest info, and the log of the node's container. A node that does not serve takes no backup."
       - alert: MtmCertificateExpires
         expr: mtm_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

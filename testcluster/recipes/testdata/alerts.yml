@@ -34,6 +34,10 @@ tests:
       - {series: 'mtm_problem{job="mtm",instance="a",code="incidents",severity="critical"}', values: 1x40}
       - {series: 'mtm_problem{job="mtm",instance="a",code="too_far_behind",severity="warning"}', values: 1x40}
       - {series: 'mtm_problem{job="mtm",instance="a",code="commits_hang",severity="critical"}', values: 1x40}
+      - {series: 'mtm_problem{job="mtm",instance="a",code="archive_behind",severity="warning"}', values: 1x40}
+      - {series: 'mtm_problem{job="mtm",instance="a",code="backup_failed",severity="warning"}', values: 1x40}
+      - {series: 'mtm_problem{job="mtm",instance="a",code="backup_old",severity="warning"}', values: 1x40}
+      - {series: 'mtm_problem{job="mtm",instance="retried",code="backup_failed",severity="warning"}', values: _x35 1x5}
       - {series: 'mtm_commit_hang_seconds{job="mtm",instance="a",node="2"}', values: 70x40}
       - {series: 'mtm_node_slow_seconds{job="mtm",instance="a",node="3",symptom="postgres"}', values: 2x40}
       - {series: 'mtm_node_kept_out_seconds{job="mtm",instance="a",node="3"}', values: 8x40}
@@ -68,6 +72,9 @@ tests:
           - {labels: '{alertname="MtmElectionsPaused"}', value: 1}
           - {labels: '{alertname="MtmMembershipFlaps"}', value: 1}
           - {labels: '{alertname="MtmDiskAlmostFull"}', value: 1}
+          - {labels: '{alertname="MtmArchivingFails"}', value: 1}
+          - {labels: '{alertname="MtmBackupFailed"}', value: 1}
+          - {labels: '{alertname="MtmBackupOld"}', value: 1}
           - {labels: '{alertname="MtmCertificateExpires"}', value: 1}
           - {labels: '{alertname="MtmNodeSlow"}', value: 1}
           - {labels: '{alertname="MtmNodeKeptOut"}', value: 1}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/backups"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/units"
@@ -106,7 +107,9 @@ func (c *Config) currentArchive() (*archive, error) {
 }
 
 // endStanza makes the next openArchive name a new stanza. The backups of the old one stay in the repository.
-func (c *Config) endStanza() error { return c.unmark(stanzaMark) }
+func (c *Config) endStanza() error {
+	return errors.Join(os.RemoveAll(filepath.Join(c.dataDir(), backups.File)), c.unmark(stanzaMark))
+}
 
 // env has the variables that tell pgBackRest the stanza and its server.
 func (a *archive) env() []string {
@@ -178,17 +181,30 @@ func BackUp(ctx context.Context, data string, options []string) error {
 	return a.backUp(ctx, options...)
 }
 
-// keepBackups creates the stanza, and takes a full backup whenever the last one is older than every, until ctx ends.
+// keepBackups creates the stanza, and takes a full backup whenever the last one is older than every, until ctx ends. It tells mtmd how that goes.
 func (a *archive) keepBackups(ctx context.Context, every time.Duration, log *slog.Logger) {
+	state := backups.State{Stanza: a.stanza, Since: time.Now()}
+	if known, _ := backups.Read(a.server.dataDir()); known != nil && known.Stanza == a.stanza { // one that cannot be read is replaced
+		state = *known
+	}
+	state.Every = every
+	tell := func() {
+		if err := state.Write(a.server.dataDir()); err != nil {
+			log.Warn("could not save the state of the backups", "error", err)
+		}
+	}
+	tell()
 	for afterFailure := backupRetry; ; {
-		pause, err := a.backUpIfDue(ctx, every)
-		switch {
-		case ctx.Err() != nil:
+		pause, err := a.backUpIfDue(ctx, &state)
+		if ctx.Err() != nil {
 			return
-		case err != nil:
+		}
+		state.Failed = err != nil
+		tell()
+		if err != nil {
 			taskBackup.Failed(log, err, "stanza", a.stanza)
 			pause, afterFailure = afterFailure, min(2*afterFailure, backupRetryMax)
-		default:
+		} else {
 			taskBackup.Succeeded(log)
 			afterFailure = backupRetry
 		}
@@ -199,8 +215,8 @@ func (a *archive) keepBackups(ctx context.Context, every time.Duration, log *slo
 	}
 }
 
-// backUpIfDue returns how long to pause before the next call.
-func (a *archive) backUpIfDue(ctx context.Context, every time.Duration) (time.Duration, error) {
+// backUpIfDue returns how long to pause before the next call. It sets state.Since if there is a full backup.
+func (a *archive) backUpIfDue(ctx context.Context, state *backups.State) (time.Duration, error) {
 	accepts := func() bool {
 		return command(ctx, nil, "pg_isready", "--quiet", "--host", socketDir, "--port", port, "--username", role, "--dbname", "template1").Run() == nil
 	}
@@ -221,8 +237,11 @@ func (a *archive) backUpIfDue(ctx context.Context, every time.Duration) (time.Du
 		return 0, fmt.Errorf("pgbackrest info: %w", err)
 	}
 	last, err := lastFullBackup(text)
-	if wait := time.Until(last.Add(every)); err != nil || wait > 0 {
-		return min(wait, every), err
+	if last.Unix() > 0 {
+		state.Since = last
+	}
+	if wait := time.Until(last.Add(state.Every)); err != nil || wait > 0 {
+		return min(wait, state.Every), err
 	}
 	return 0, a.backUp(ctx, "--type=full")
 }

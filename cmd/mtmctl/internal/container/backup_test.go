@@ -1,13 +1,17 @@
 package container
 
 import (
+	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/backups"
 	"mtm/internal/operator/admin"
 )
 
@@ -33,6 +37,36 @@ func TestAStanzaEndsWhereTheWALHasAGap(t *testing.T) {
 	a, err = c.openArchive()
 	require.NoError(t, err)
 	require.NotEqual(t, "earlier", a.stanza)
+}
+
+func TestMtmdLearnsOfAFailedBackup(t *testing.T) {
+	programs := t.TempDir()
+	for name, status := range map[string]string{"pg_isready": "0", "pgbackrest": "1"} {
+		require.NoError(t, os.WriteFile(filepath.Join(programs, name), []byte("#!/bin/sh\nexit "+status+"\n"), 0o700))
+	}
+	t.Setenv("PATH", programs)
+	c := &Config{data: t.TempDir(), backup: backupConfig{archives: true}}
+	require.NoError(t, os.Mkdir(c.stateDir(), 0o700))
+	a, err := c.openArchive()
+	require.NoError(t, err)
+	since := time.Unix(100, 0)
+	require.NoError(t, backups.State{Stanza: a.stanza, Since: since}.Write(c.dataDir()))
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var keeper sync.WaitGroup
+	keeper.Go(func() { a.keepBackups(ctx, time.Hour, slog.New(slog.DiscardHandler)) })
+	defer keeper.Wait()
+	defer cancel()
+	var state *backups.State
+	require.Eventually(t, func() bool {
+		state, _ = backups.Read(c.dataDir())
+		return state != nil && state.Failed
+	}, time.Minute, 10*time.Millisecond)
+	require.Equal(t, time.Hour, state.Every)
+	require.True(t, state.Since.Equal(since), "a restart does not make the last backup younger")
+
+	require.NoError(t, c.endStanza())
+	require.NoFileExists(t, filepath.Join(c.dataDir(), backups.File))
 }
 
 func TestOnlyAFullBackupPostponesTheNext(t *testing.T) {

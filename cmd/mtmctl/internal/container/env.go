@@ -190,6 +190,9 @@ func SetRefereeDefaults(args []string) error {
 // stateDir is inside PGDATA, since that may be all that the volume has. The journal and the server must never be parted.
 func (c *Config) stateDir() string { return filepath.Join(c.data, "mtm") }
 
+// dataDir is mtmd's data_dir.
+func (c *Config) dataDir() string { return filepath.Join(c.stateDir(), "data") }
+
 func (c *Config) passFile() string { return filepath.Join(c.stateDir(), "pgpass") }
 
 // daemonEnv is the environment of mtmd. What environ sets of its settings stands, but for the place of its data.
@@ -200,7 +203,7 @@ func (c *Config) daemonEnv(environ []string) []string {
 		"MTM_LISTEN=:" + port, "MTM_PEER_LISTEN=:" + peerPort, "MTM_PEER_ADVERTISE=" + c.self.Peer, "MTM_HEALTH_LISTEN=" + defaultHealth,
 		"MTM_DRAIN_ON_STOP=30s", "MTM_TRUST_REMOTE=" + strconv.FormatBool(c.method == "trust"),
 	}, slices.DeleteFunc(withoutClientSettings(environ), variables.IsUnknown), certificateEnv(c.certs, c.cluster), []string{
-		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
+		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_DATA_DIR=" + c.dataDir(),
 		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname=%s passfile=%s", socketDir, port, role, conninfo.Quote(c.database), conninfo.Quote(c.passFile())),
 	})
 }
