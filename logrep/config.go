@@ -73,6 +73,9 @@ type Config struct {
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
 
+	// Stamps numbers the ends of prepared transactions, and admits the sessions of a Finisher and a Recoverer; nil: all are admitted.
+	Stamps Stamps
+
 	// Databases knows the other replicated databases; nil: there are none. An Applier and a Recoverer serve them all.
 	Databases Databases
 
@@ -90,6 +93,9 @@ type Config struct {
 
 // Databases knows the replicated databases beside the home.
 type Databases postgres.Databases
+
+// Stamps lets the daemon recognize an older copy of PostgreSQL.
+type Stamps postgres.Stamps
 
 // ErrNoDatabase is the error of Databases.Locate for one that was dropped, or is not created yet.
 var ErrNoDatabase = postgres.ErrNoDatabase
@@ -125,6 +131,7 @@ func (c Config) inner() postgres.Config {
 		Missing:         c.Missing,
 		ReportOnce:      c.ReportOnce,
 		Ending:          c.Ending,
+		Stamps:          c.Stamps,
 		Databases:       c.Databases,
 		Database:        c.Database,
 		FinishSeat:      c.FinishSeat,

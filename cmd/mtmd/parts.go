@@ -75,11 +75,13 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
+		AwaitNote: func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
 	})
 	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
-		Silence:       cfg.HeartbeatRecv,
+		NodeID: cfg.NodeID, Silence: cfg.HeartbeatRecv, Undone: d.engine.Undone,
+		Ends:          func(ctx context.Context) ([]mtm.Ended, error) { return logrep.PeekEnds(ctx, d.logrepConfig()) },
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
 		Reloaded:      func() { d.pgConfig.Reloaded() },
@@ -271,6 +273,7 @@ func (d *daemon) logrepConfig() logrep.Config {
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
 		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Proves: d.tokens.proves, Ending: d.pg.End,
 		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once, Databases: d.databases,
+		Stamps: d.monitor,
 	}
 }
 

@@ -39,9 +39,17 @@ type finishJob struct {
 	commit  bool
 	tries   int
 	missing bool // it was to be committed, and was not prepared
+
+	stamped func() // if set, the job only leaves a stamp, and then calls it
 }
 
+// commitNothing writes a commit record, which carries the session's stamp, and does not wait for the disk.
+const commitNothing = "SET LOCAL lock_timeout = 1; SELECT pg_catalog.pg_current_xact_id()"
+
 func (j finishJob) sql() string {
+	if j.stamped != nil {
+		return commitNothing
+	}
 	if j.commit {
 		return j.gid.SQL("COMMIT PREPARED")
 	}
@@ -64,6 +72,9 @@ func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
 // Finish commits or rolls back what is prepared under gid, however long it takes; Finished tells when it is done. A gid
 // that PostgreSQL does not know counts as done; see Config.Missing.
 func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, commit: commit}) }
+
+// Stamp leaves a stamp in the WAL for a transaction that another session is going to commit, and then calls done, which must not block.
+func (f *Finisher) Stamp(done func()) { f.put(finishJob{stamped: done}) }
 
 // Connected returns when a worker has a session, or with the error of ctx.
 func (f *Finisher) Connected(ctx context.Context) error {
@@ -225,9 +236,13 @@ func (w *finishWorker) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	w.dog.Watch(s, postgres.AppFinish, nil)
+	if err := w.cfg.Stamps.Admit(ctx, s.Conn); err != nil {
+		s.Close()
+		return err
+	}
 	w.s = s
 	w.sessions.Add(1)
-	w.dog.Watch(s, postgres.AppFinish, nil)
 	return nil
 }
 
@@ -246,14 +261,7 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		}
 		return w.s.SimpleAnswer()
 	}
-	if err := w.s.StampCommits(ctx); err != nil {
-		w.put(batch...)
-		return err
-	}
-	for _, job := range batch {
-		w.s.SendQuery(job.sql())
-	}
-	if err := w.s.Flush(); err != nil {
+	if err := w.send(batch); err != nil {
 		w.put(batch...)
 		return err
 	}
@@ -266,6 +274,10 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		}
 		job.missing = err != nil && job.commit && w.cfg.Missing != nil
 		switch {
+		case job.stamped != nil:
+			if err == nil || w.cfg.Stamps.Waive() == nil {
+				job.stamped()
+			}
 		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
 			w.again(ctx, job, err)
 		case job.missing || w.cfg.Catalog.IsAnnouncing(job.gid):
@@ -285,6 +297,29 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		w.done(job)
 	}
 	return nil
+}
+
+// send writes the statements of a batch, behind a stamp or else after a waiver.
+func (w *finishWorker) send(batch []finishJob) error {
+	write := func() error {
+		for _, job := range batch {
+			w.s.SendQuery(job.sql())
+		}
+		return w.s.Flush()
+	}
+	if w.s.HasOrigin() {
+		w.s.QueueStamp(w.cfg.Stamps.Stamp())
+		if err := write(); err != nil {
+			return err
+		}
+		if stamped, err := w.s.StampAnswer(); stamped || err != nil {
+			return err
+		}
+	}
+	if err := w.cfg.Stamps.Waive(); err != nil {
+		return err
+	}
+	return write()
 }
 
 func (w *finishWorker) done(job finishJob) {

@@ -26,7 +26,8 @@ func (w *finishWorker) landing(job finishJob) bool {
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
 	if job.missing {
-		rows, err := postgres.Query(ctx, conn, "SELECT pg_catalog.pg_current_wal_flush_lsn()")
+		// The transaction ID makes this query leave the stamp that the COMMIT PREPARED would have left.
+		rows, err := postgres.Query(ctx, conn, "SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_xact_id()")
 		if err != nil {
 			return err
 		}

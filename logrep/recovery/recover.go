@@ -416,7 +416,10 @@ func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64,
 		return nil, 0, err
 	}
 	conn := s.Conn
-	err = r.cfg.EndOwnSessions(ctx, conn, "application_name = $1", postgres.AppRecover)
+	err = r.cfg.Stamps.Admit(ctx, conn)
+	if err == nil {
+		err = r.cfg.EndOwnSessions(ctx, conn, "application_name = $1", postgres.AppRecover)
+	}
 	if err == nil {
 		err = postgres.SetOrigin(ctx, conn, r.cfg.RecoverOrigin)
 	}

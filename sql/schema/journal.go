@@ -28,12 +28,12 @@ func ReadJournal(ctx context.Context, conn *pgx.Conn) (m JournalMark, err error)
 	return m, nil
 }
 
-// NoteJournal has PostgreSQL keep m. It waits neither for the disk (what is committed later takes m there along) nor long for a lock, and does nothing
+// NoteJournal has PostgreSQL keep m. It waits for the local disk, but for no standby and not long for a lock, and does nothing
 // before Upgrade has made the table.
 func NoteJournal(ctx context.Context, conn *pgx.Conn, m JournalMark) error {
 	err := inTx(ctx, conn, func(tx pgx.Tx) error {
 		b := &pgx.Batch{}
-		b.Queue(`SET LOCAL synchronous_commit = off`)
+		b.Queue(`SET LOCAL synchronous_commit = local`)
 		b.Queue(`SET LOCAL lock_timeout = '500ms'`)
 		b.Queue(`INSERT INTO mtm.journal (id, life, record) VALUES ($1, $2, $3)
 			ON CONFLICT (only_row) DO UPDATE SET (id, life, record) = (excluded.id, excluded.life, excluded.record)`, m.ID, m.Life, m.Record)

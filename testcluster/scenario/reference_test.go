@@ -340,7 +340,7 @@ func standbyPromoted(t *testing.T, c *testcluster.Cluster, l *load) {
 	require.NoError(t, spare.Start(t.Context()))
 	require.NoError(t, spare.Promote(t.Context()))
 	require.NoError(t, spare.Stop(t.Context()))
-	refusedPast(t, spare, n, "PostgreSQL is on timeline 3, but was last seen on timeline 2")
+	refusedPast(t, spare, n, "is a standby that had not received everything")
 }
 
 // olderCopy: a PostgreSQL that lacks what this node has committed is refused.

@@ -80,6 +80,7 @@ var (
 	Scrub      = outside("mtm_scrub")     // two, during a turn of the scrub
 	Collations = outside("mtm_advisor")   // two, for a moment after a start
 	SelfCheck  = outside("mtm_selfcheck") // two, for a moment after an error
+	Admit      = outside("mtm_start")     // one, for a moment after a restart of PostgreSQL
 	Settle     = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 
 	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,

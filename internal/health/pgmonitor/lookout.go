@@ -24,9 +24,9 @@ var taskLook = retry.Task{Failure: "could not check for sessions that block logi
 type lookout struct {
 	connect func(context.Context) (*pgx.Conn, error)
 	capture *logrep.Capture
-	past    *pasts
+	admit   func(context.Context, *pgconn.PgConn) error
+	due     func() bool                            // a note
 	note    func(context.Context, *pgx.Conn) error // has PostgreSQL keep how far the journal is
-	noted   time.Time
 	log     *slog.Logger
 	asked   atomic.Pointer[time.Time] // when the question was that has no answer yet; nil: all have
 }
@@ -44,7 +44,7 @@ func (l *lookout) late() time.Duration {
 func (l *lookout) Run(ctx context.Context) error {
 	for {
 		err := l.look(ctx)
-		if back := (*goneBackError)(nil); errors.As(err, &back) {
+		if final(err) {
 			return err
 		}
 		if ctx.Err() == nil {
@@ -71,7 +71,7 @@ func (l *lookout) look(ctx context.Context) error {
 	defer localpg.CloseNow(conn)
 	for {
 		err := l.ask(func() error {
-			if err := errors.Join(l.capture.Unblock(ctx, conn.PgConn()), l.past.met(ctx, conn), l.capture.CheckPublication(ctx, conn.PgConn())); err != nil {
+			if err := errors.Join(l.capture.Unblock(ctx, conn.PgConn()), l.admit(ctx, conn.PgConn()), l.capture.CheckPublication(ctx, conn.PgConn())); err != nil {
 				return err
 			}
 			return l.noteJournal(ctx, conn)
@@ -87,17 +87,15 @@ func (l *lookout) look(ctx context.Context) error {
 	}
 }
 
-// noteJournal notes how far the journal is when a life begins, and then once per pastEvery. Only a session that broke is an error:
-// the next note makes up for one that failed.
+// noteJournal writes a note if one is due. Only a session that broke is an error: the next note makes up for one that failed.
 func (l *lookout) noteJournal(ctx context.Context, conn *pgx.Conn) error {
-	if time.Since(l.noted) < pastEvery {
+	if !l.due() {
 		return nil
 	}
 	err := l.note(ctx, conn)
 	if conn.IsClosed() {
 		return err
 	}
-	l.noted = time.Now()
 	if err != nil {
 		taskNote.Failed(l.log, err)
 	} else {

@@ -3,6 +3,7 @@ package pgmonitor
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -25,12 +26,16 @@ import (
 
 // Config is what a Monitor needs.
 type Config struct {
+	NodeID  mtm.NodeID
 	DataDir string // for messages
 	Journal *journal.Journal
 	Store   *store.Store
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
 	Silence time.Duration // heartbeat_recv_timeout: PostgreSQL may pause for as long
+
+	Ends   func(context.Context) ([]mtm.Ended, error)      // logrep.PeekEnds
+	Undone func(prepared []mtm.GID, recovered uint64) bool // engine.Engine.Undone
 
 	Incident func(text string) // records that the nodes may differ
 	Gateway  func() movein.Gateway
@@ -50,7 +55,8 @@ type Config struct {
 // Monitor watches the local PostgreSQL.
 type Monitor struct {
 	cfg        Config
-	past       *pasts // set by Verify
+	notes      notes // loaded by Verify
+	checked    checked
 	advisor    advisor
 	shared     atomic.Pointer[sharedLook]
 	outage     outage
@@ -58,7 +64,9 @@ type Monitor struct {
 }
 
 // New makes a Monitor. Until Verify has succeeded only Warnings and Outage may be called.
-func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
+func New(cfg Config) *Monitor {
+	return &Monitor{cfg: cfg, notes: notes{put: cfg.Store.SavePostgresMark}, checked: checked{turn: make(chan struct{}, 1)}}
+}
 
 // Facts is what Verify finds.
 type Facts struct {
@@ -72,8 +80,12 @@ func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, 
 	if err != nil {
 		return Facts{}, err
 	}
-	if mon.past, err = mon.loadPasts(); err != nil {
+	text, err := mon.cfg.Store.PostgresMark()
+	if err != nil {
 		return Facts{}, err
+	}
+	if err := mon.notes.load(text); err != nil {
+		return Facts{}, fmt.Errorf("journal in %s: its record of PostgreSQL is damaged: %w", mon.cfg.DataDir, err)
 	}
 	facts, err := mon.meetPostgres(ctx, cluster)
 	if err == nil {
@@ -100,7 +112,7 @@ const AdvisorJob = "the checks of PostgreSQL"
 func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context) error {
 	look := &lookout{
 		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, pgpool.Lookout) },
-		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
+		capture: h.Capture, admit: mon.Admit, due: func() bool { return mon.notes.due(mon.Stamp()) }, note: mon.noteJournal, log: mon.cfg.Log,
 	}
 	watch := &pgWatch{
 		connect: func(ctx context.Context) (*pgx.Conn, error) {
@@ -115,9 +127,6 @@ func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context)
 		suspend: func(err error) {
 			mon.outage.suspended(err)
 			h.Suspend(err)
-			if err := mon.past.away(); err != nil {
-				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
-			}
 		},
 		stuck: func() error {
 			err := cmp.Or(mon.misordered(), h.Stuck())
@@ -143,18 +152,18 @@ func (mon *Monitor) Warnings() []string {
 // stopLimit bounds NoteEnd.
 const stopLimit = time.Second
 
-// NoteEnd: this node has done what it does in PostgreSQL. Where that cannot be noted, the next start takes it for a crash.
+// NoteEnd: this node has done what it does in PostgreSQL. No copy from before this note is accepted.
 func (mon *Monitor) NoteEnd(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stopLimit)
 	defer cancel()
-	conn, err := mon.cfg.Connect(ctx, pgpool.Stop)
+	conn, err := mon.connectKnown(ctx, pgpool.Stop)
 	if err == nil {
-		if err = mon.past.stopped(ctx, conn); err == nil {
+		if err = mon.cfg.Journal.Sync(); err == nil {
 			err = mon.noteJournal(ctx, conn)
 		}
 		localpg.CloseNow(conn)
 	}
 	if err != nil {
-		mon.cfg.Log.Warn("could not persist WAL and journal positions", logkey.Error, err)
+		mon.cfg.Log.Warn(taskNote.Failure, logkey.Error, err)
 	}
 }

@@ -9,8 +9,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"mtm"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
@@ -19,7 +17,7 @@ import (
 	"mtm/sql/schema"
 )
 
-// This file is the reverse of past.go: PostgreSQL keeps how far the journal has been. Beside an older copy of it a node would do again what it has
+// This file is the reverse of content.go: PostgreSQL keeps how far the journal has been. Beside an older copy of it a node would do again what it has
 // finished since, use numbers twice, and break its word to the others.
 
 // errOutdated is for a PostgreSQL and a data_dir that belong together, and are both of an earlier day: only the other nodes can tell.
@@ -119,21 +117,9 @@ func (mon *Monitor) journalMark() (schema.JournalMark, error) {
 	return schema.JournalMark{ID: mon.cfg.Journal.ID(), Life: life, Record: mon.cfg.Journal.Durable()}, err
 }
 
-// noteJournal has PostgreSQL keep it.
-func (mon *Monitor) noteJournal(ctx context.Context, conn *pgx.Conn) error {
-	now, err := mon.journalMark()
-	if err != nil {
-		return err
-	}
-	return schema.NoteJournal(ctx, conn, now)
-}
-
-// meetJournal compares the journal with what PostgreSQL knows of it.
-func (mon *Monitor) meetJournal(ctx context.Context, conn *pgx.Conn) error {
-	was, err := schema.ReadJournal(ctx, conn)
-	if err != nil {
-		return err
-	}
+// meetJournal compares the journal with what PostgreSQL knows of it: its note, and the highest other stamp.
+func (mon *Monitor) meetJournal(was schema.JournalMark, stamp uint64) error {
+	was.Record = max(was.Record, stamp)
 	now, err := mon.journalMark()
 	if err != nil {
 		return err

@@ -1,161 +1,206 @@
 package pgmonitor
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
+	"strconv"
 	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
+	"mtm/sql/schema"
 )
 
-// past is how far this node's PostgreSQL has been, on its disk, at least. One that is not that far any more was restored from an older copy,
-// or is a standby that was promoted and lacked something: transactions that this node has answered for are not there, and as the journal has
-// them as done, nobody would bring them again.
-type past struct {
-	System   string  `json:"system_identifier"`
-	Timeline uint32  `json:"timeline"`
-	LSN      mtm.LSN `json:"lsn"`
-	Clean    bool    `json:"clean"` // the node was stopped there, so nothing followed
+// This file has each run of PostgreSQL checked (content.go) before mtmd stamps it, so that an older copy never gets the stamp that it lacks.
+
+// server is a run of PostgreSQL, and how far it is.
+type server struct {
+	started  string
+	timeline uint64
+	lsn      uint64 // flushed
+	stamp    uint64 // the highest one in the replication origins of the sessions that finish transactions
 }
 
-// presence is how far PostgreSQL is, and its timeline's history file.
-type presence struct {
-	past
-	history string
+const serverSQL = `SELECT extract(epoch FROM pg_catalog.pg_postmaster_start_time()), ('x' || pg_catalog.substr(pg_catalog.pg_walfile_name(at), 1, 8))::bit(32)::int8,
+	at - '0/0', (SELECT coalesce(pg_catalog.max(remote_lsn - '0/0'), 0) FROM pg_catalog.pg_show_replication_origin_status() WHERE external_id ~ '^mtm_f[0-9]+$')
+	FROM pg_catalog.pg_current_wal_flush_lsn() at`
+
+// askServer works in any database. A standby gives an error (55000): it may be promoted some day.
+func askServer(ctx context.Context, conn *pgconn.PgConn) (s server, err error) {
+	result := conn.ExecParams(ctx, serverSQL, nil, nil, nil, nil).Read()
+	if result.Err != nil {
+		return s, result.Err
+	}
+	row := result.Rows[0]
+	s.started = string(row[0])
+	for i, to := range []*uint64{&s.timeline, &s.lsn, &s.stamp} {
+		if *to, err = strconv.ParseUint(string(row[i+1]), 10, 64); err != nil {
+			return s, fmt.Errorf("read the position of PostgreSQL: %w", err)
+		}
+	}
+	return s, nil
 }
 
-const (
-	pastEvery = time.Minute // between two notes on disk of what is known in memory
-)
+// keepsWAL reports whether the positions in the WAL of was may still be valid in s.
+func (s server) keepsWAL(was server) bool { return s.timeline == was.timeline && s.lsn >= was.lsn }
 
-const askPresence = `SELECT system_identifier::text, timeline, lsn,
-	coalesce(pg_catalog.pg_read_file('pg_wal/' || pg_catalog.lpad(pg_catalog.upper(pg_catalog.to_hex(timeline)), 8, '0') || '.history', 0, 1048576, true), '')
-	FROM pg_catalog.pg_control_system(), LATERAL (SELECT pg_catalog.pg_current_wal_flush_lsn() AS at) w,
-	LATERAL (SELECT (at - '0/0')::int8 AS lsn, ('x' || pg_catalog.substr(pg_catalog.pg_walfile_name(at), 1, 8))::bit(32)::int AS timeline) t`
-
-// askPast asks PostgreSQL. A standby gives an error (55000): it may be promoted some day.
-func askPast(ctx context.Context, conn *pgx.Conn) (now presence, err error) {
-	var lsn int64
-	var timeline int32
-	err = conn.QueryRow(ctx, askPresence).Scan(&now.System, &timeline, &lsn, &now.history)
-	now.LSN, now.Timeline = mtm.LSN(lsn), uint32(timeline)
-	return now, err
+// continues reports whether s is the same run as was. A virtual machine that is put back with its memory keeps its start time.
+func (s server) continues(was server) bool {
+	return s.started == was.started && s.keepsWAL(was) && s.stamp >= was.stamp
 }
 
-// follows returns why now cannot be what p has become: nil, or an error for the operator.
-func (p past) follows(now presence) error {
-	switch {
-	case p.System != now.System: // a node that was dropped and added
-		return nil
-	case p.Timeline != now.Timeline:
-		if end, ok := endOfTimeline(now.history, p.Timeline); ok && p.Clean && end >= p.LSN {
+// checked is the run of PostgreSQL that has passed the check.
+type checked struct {
+	turn chan struct{} // capacity 1: held during a check
+
+	mu sync.Mutex
+	verdict
+}
+
+type verdict struct {
+	server  server
+	checks  int
+	refusal error // final for this process
+}
+
+func (c *checked) get() verdict {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.verdict
+}
+
+// advance takes what PostgreSQL has said since before. Several may ask at the same time, and be answered in any order.
+func (c *checked) advance(before verdict, now server) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.checks == before.checks && now.continues(c.server) {
+		c.server = now
+	}
+}
+
+func (c *checked) set(now server, refusal error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.verdict = verdict{server: now, checks: c.checks + 1, refusal: refusal}
+}
+
+// errExchanged ends a process whose memory no longer fits PostgreSQL, although its journal does.
+var errExchanged = errors.New("PostgreSQL was replaced by a copy or a standby while mtmd ran; it has what the journal requires: start mtmd again")
+
+// final reports whether err ends this process.
+func final(err error) bool {
+	_, back := errors.AsType[*goneBackError](err)
+	return back || errors.Is(err, errExchanged)
+}
+
+// Admit fails unless the server of conn has passed the check. It checks a server that has been restarted. It implements logrep.Stamps.
+func (mon *Monitor) Admit(ctx context.Context, conn *pgconn.PgConn) error {
+	for {
+		before := mon.checked.get()
+		if before.refusal != nil {
+			return before.refusal
+		}
+		now, err := askServer(ctx, conn)
+		if err != nil {
+			return err
+		}
+		if now.continues(before.server) {
+			mon.checked.advance(before, now)
 			return nil
 		}
-		return fmt.Errorf("PostgreSQL is on timeline %d, but was last seen on timeline %d at %s: it was promoted from a standby, or restored "+
-			"from a backup, and may lack transactions that this node has committed; only a standby that had all WAL when mtmd and PostgreSQL were "+
-			"stopped can take its place: %s", now.Timeline, p.Timeline, p.LSN, store.AddAnew)
-	case now.LSN < p.LSN:
-		return fmt.Errorf("PostgreSQL is at %s, but had already reached %s: it was restored from an older copy, and lacks transactions that this "+
-			"node has committed: %s", now.LSN, p.LSN, store.AddAnew)
-	}
-	return nil
-}
-
-// endOfTimeline reads in a history file where a timeline ended.
-func endOfTimeline(history string, timeline uint32) (end mtm.LSN, ok bool) {
-	for line := range strings.Lines(history) {
-		var tli, high, low uint32
-		if n, _ := fmt.Sscanf(line, "%d %X/%X", &tli, &high, &low); n == 3 && tli == timeline {
-			return mtm.LSN(high)<<32 | mtm.LSN(low), true
+		if err := mon.checkAgain(ctx, before, now); err != nil {
+			return err
 		}
 	}
-	return 0, false
 }
 
-// pasts keeps the past of this node's PostgreSQL, in memory and, at times, on disk.
-type pasts struct {
-	put func(text []byte) error
-
-	mu    sync.Mutex
-	known past
-	saved time.Time
-}
-
-// loadPasts reads what was known when this node ran last.
-func (mon *Monitor) loadPasts() (*pasts, error) {
-	p := &pasts{put: mon.cfg.Store.SaveWALMark}
-	text, err := mon.cfg.Store.WALMark()
-	if err != nil || text == nil {
-		return p, err
+// checkAgain checks the run now in place of before, unless somebody else has been faster.
+func (mon *Monitor) checkAgain(ctx context.Context, before verdict, now server) error {
+	select {
+	case mon.checked.turn <- struct{}{}:
+		defer func() { <-mon.checked.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	if err := json.Unmarshal(text, &p.known); err != nil {
-		return nil, fmt.Errorf("journal in %s: its record of PostgreSQL is damaged: %w", mon.cfg.DataDir, err)
-	}
-	return p, nil
-}
-
-// met compares PostgreSQL with its past, and goes on from there. Several may ask at the same time, and be answered in any order.
-func (p *pasts) met(ctx context.Context, conn *pgx.Conn) error {
-	p.mu.Lock()
-	before := p.known
-	p.mu.Unlock()
-	now, err := askPast(ctx, conn)
-	if err != nil {
-		return err
-	}
-	return p.compare(before, now)
-}
-
-// compare takes what PostgreSQL said when before was known.
-func (p *pasts) compare(before past, now presence) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if err := before.follows(now); err != nil {
-		return &goneBackError{errors.Join(err, p.save())} // the next start must know it, too
-	}
-	if p.known != before && p.known.follows(now) != nil {
-		return nil // another one was told more meanwhile
-	}
-	changed := p.known.Clean || p.known.Timeline != now.Timeline || p.known.System != now.System
-	p.known = now.past
-	if !changed && time.Since(p.saved) < pastEvery {
+	if mon.checked.get().checks != before.checks {
 		return nil
 	}
-	return p.save()
-}
-
-// away: PostgreSQL does not answer. What it is when it is back is compared with what was known.
-func (p *pasts) away() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.save()
-}
-
-// stopped notes that nothing follows.
-func (p *pasts) stopped(ctx context.Context, conn *pgx.Conn) error {
-	if err := p.met(ctx, conn); err != nil {
-		return err
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.known.Clean = true
-	return p.save()
-}
-
-func (p *pasts) save() error {
-	text, err := json.Marshal(p.known)
+	conn, err := mon.cfg.Connect(ctx, pgpool.Admit)
 	if err != nil {
 		return err
 	}
-	p.saved = time.Now()
-	return p.put(text)
+	defer localpg.CloseNow(conn)
+	found, has, err := mon.check(ctx, conn)
+	switch {
+	case err != nil && !final(err):
+		return err
+	case err != nil:
+	case found.started != now.started:
+		return errors.New("the setting postgres leads to more than one server")
+	case !found.keepsWAL(before.server) || mon.cfg.Undone(has.prepared, has.recovered):
+		err = errExchanged
+	}
+	mon.checked.set(found, err)
+	return err
+}
+
+// check compares the home database's server with the journal; goneBackError: one of them is an older copy.
+func (mon *Monitor) check(ctx context.Context, conn *pgx.Conn) (now server, has content, err error) {
+	log := mon.cfg.Journal
+	from, last := log.ReplayFrom(), log.Last() // first: PostgreSQL must not be asked before it has what they say
+	mark := mon.notes.get()
+	noted, err := schema.ReadJournal(ctx, conn)
+	if err != nil {
+		return now, has, err
+	}
+	if now, err = askServer(ctx, conn.PgConn()); err != nil {
+		return now, has, err
+	}
+	if err := mon.meetJournal(noted, now.stamp); err != nil { // first: an older journal may take a sound PostgreSQL for another one
+		return now, has, err
+	}
+	if what := mark.lacking(noted, now, from); what != "" {
+		return now, has, olderCopy(what)
+	}
+	if has, err = readContent(ctx, conn); err != nil {
+		return now, has, err
+	}
+	if now, err = askServer(ctx, conn.PgConn()); err != nil {
+		return now, has, err
+	}
+	if has.stamp = max(now.stamp, noted.Record); !mark.stamped() || has.stamp >= last {
+		return now, has, nil
+	}
+	has.ended = sync.OnceValue(func() []mtm.Ended {
+		ends, _ := mon.cfg.Ends(ctx) // what cannot be read proves nothing
+		return ends
+	})
+	claims := newClaims(mon.cfg.NodeID)
+	err = log.Replay(from, func(index uint64, r mtm.Record) error {
+		if index > last {
+			return nil
+		}
+		return claims.add(index, r)
+	})
+	if err != nil {
+		return now, has, err
+	}
+	what, err := claims.lacking(has, mon.notes.get().Waived)
+	if what != "" {
+		return now, has, cmp.Or(ctx.Err(), olderCopy(what))
+	}
+	return now, has, err
+}
+
+func olderCopy(lacks string) error {
+	return &goneBackError{fmt.Errorf("PostgreSQL lacks %s: it was restored from an older copy, or is a standby that had not received everything: %s", lacks, store.AddAnew)}
 }
 
 // goneBackError: PostgreSQL, or the journal, is not what it was, and never will be.

@@ -1,52 +1,95 @@
 package pgmonitor
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/coordinator/journal"
+	"mtm/internal/node/store"
+	"mtm/sql/schema"
 )
 
-func TestPast(t *testing.T) {
-	was := past{System: "7", Timeline: 2, LSN: 0x3000060}
-	now := func(system string, timeline uint32, lsn mtm.LSN, history string) presence {
-		return presence{past: past{System: system, Timeline: timeline, LSN: lsn}, history: history}
+func TestAnotherRunOfPostgres(t *testing.T) {
+	was := server{started: "a", timeline: 2, lsn: 100, stamp: 7}
+	require.True(t, server{"a", 2, 101, 8}.continues(was))
+	for _, now := range []server{{"b", 2, 100, 7}, {"a", 3, 100, 7}, {"a", 2, 99, 7}, {"a", 2, 200, 6}} {
+		require.False(t, now.continues(was), "%+v", now)
 	}
-	history := "1\t0/1000000\tno recovery target specified\n\n2\t0/3000060\tno recovery target specified\n"
-	clean := was
-	clean.Clean = true
+
+	var c checked
+	c.set(was, nil)
+	before := c.get()
+	c.advance(before, server{"a", 2, 300, 9})
+	c.advance(before, server{"a", 2, 200, 8})
+	require.Equal(t, server{"a", 2, 300, 9}, c.get().server, "asked at the same time, and answered earlier")
+	c.set(was, nil)
+	c.advance(before, server{"a", 2, 400, 9})
+	require.Equal(t, was, c.get().server, "answered before the last check")
+}
+
+func TestMark(t *testing.T) {
+	const (
+		killed  = `{"system_identifier":"7","timeline":2,"lsn":100,"clean":false}` // as 0.1.0 to 0.5.0 write it
+		stopped = `{"system_identifier":"7","timeline":2,"lsn":100,"clean":true}`
+		noted   = `{"format":1,"life":3,"record":50}`
+	)
+	note := func(life, record uint64) schema.JournalMark {
+		return schema.JournalMark{ID: "a", Life: life, Record: record}
+	}
 	for name, c := range map[string]struct {
-		was  past
-		now  presence
-		want string
+		mark  string
+		note  schema.JournalMark
+		now   server
+		from  uint64
+		older bool
 	}{
-		"never seen":                    {past{}, now("7", 1, 1, ""), ""},
-		"the same place":                {was, now("7", 2, 0x3000060, ""), ""},
-		"further":                       {was, now("7", 2, 0x4000000, ""), ""},
-		"back":                          {was, now("7", 2, 0x300005f, ""), "PostgreSQL is at 0/300005F, but had already reached 0/3000060"},
-		"another server":                {was, now("8", 1, 1, ""), ""},
-		"promoted after a clean stop":   {clean, now("7", 3, 0x3000100, history), ""},
-		"promoted, and lacks something": {clean, now("7", 3, 0x3000100, "2\t0/3000000\tx\n"), "timeline 3"},
-		"promoted after a crash":        {was, now("7", 3, 0x3000100, history), "timeline 3"},
-		"promoted, no history":          {clean, now("7", 3, 0x3000100, "2\tx\n"), "timeline 3"},
-		"an earlier timeline":           {clean, now("7", 1, 0x3000100, ""), "timeline 1"},
+		"never seen":                  {mark: `{}`, now: server{timeline: 1}, from: 9},
+		"earlier release":             {mark: killed, now: server{timeline: 2, lsn: 100}, from: 9},
+		"earlier release, back":       {mark: killed, now: server{timeline: 2, lsn: 99}, older: true},
+		"promoted after a clean stop": {mark: stopped, now: server{timeline: 3, lsn: 200}},
+		"promoted after a crash":      {mark: killed, now: server{timeline: 3, lsn: 200}, older: true},
+		"the last note":               {mark: noted, note: note(3, 50), from: 1},
+		"a note that was not saved":   {mark: noted, note: note(4, 60), from: 55},
+		"no note":                     {mark: `{"format":1}`, older: true},
+		"an earlier note":             {mark: noted, note: note(3, 49), now: server{lsn: 1 << 60, stamp: 99}, older: true},
+		"an earlier start":            {mark: noted, note: note(2, 50), older: true},
+		"before the checkpoint":       {mark: noted, note: note(3, 50), from: 52, older: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := c.was.follows(c.now)
-			if c.want == "" {
-				require.NoError(t, err)
-				return
-			}
-			require.ErrorContains(t, err, c.want)
+			var n notes
+			require.NoError(t, n.load([]byte(c.mark)))
+			require.Equal(t, c.older, n.get().lacking(c.note, c.now, c.from) != "")
 		})
 	}
-	p := &pasts{put: func([]byte) error { return nil }, known: was}
-	require.NoError(t, p.compare(was, now("7", 2, 0x5000000, "")))
-	require.NoError(t, p.compare(was, now("7", 2, 0x4000000, "")), "asked at the same time, and answered earlier")
-	require.Equal(t, mtm.LSN(0x5000000), p.known.LSN)
-	require.Error(t, p.compare(p.known, now("7", 2, 0x4000000, "")))
-	end, ok := endOfTimeline("2\t1A/300\tx", 2)
-	require.True(t, ok)
-	require.Equal(t, mtm.LSN(0x1A00000300), end)
+}
+
+func TestWhenANoteIsDue(t *testing.T) {
+	j, err := journal.Open(t.TempDir(), journal.Options{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, j.Close()) }()
+	mon := New(Config{Journal: j, Store: store.New(store.Config{Journal: j})})
+	n := &mon.notes
+	require.True(t, n.due(0))
+	require.True(t, n.due(0), "until the first has been written")
+	require.NoError(t, n.noted(schema.JournalMark{Record: 10}))
+	require.False(t, n.due(11))
+	n.at = n.at.Add(-noteEvery)
+	require.False(t, n.due(10), "an idle node writes nothing")
+	require.True(t, n.due(11))
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.NoError(t, mon.AwaitNote(ended, 10))
+	require.ErrorIs(t, mon.AwaitNote(ended, 12), context.Canceled)
+	require.True(t, n.due(12), "a checkpoint waits")
+	limited, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	waited := make(chan error)
+	go func() { waited <- mon.AwaitNote(limited, 12) }()
+	require.NoError(t, n.noted(schema.JournalMark{Record: 12}))
+	require.NoError(t, <-waited)
+	require.False(t, n.due(13))
 }

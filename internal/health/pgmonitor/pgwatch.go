@@ -57,7 +57,7 @@ type pgWatch struct {
 func (w *pgWatch) Run(ctx context.Context) error {
 	for {
 		conn, err := w.open(ctx)
-		if back := (*goneBackError)(nil); errors.As(err, &back) {
+		if final(err) {
 			return err
 		}
 		if err == nil {

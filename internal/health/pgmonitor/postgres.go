@@ -25,7 +25,7 @@ func (mon *Monitor) connectKnown(ctx context.Context, use pgpool.Use) (*pgx.Conn
 	if err != nil {
 		return nil, err
 	}
-	if err := mon.past.met(ctx, conn); err != nil {
+	if err := mon.Admit(ctx, conn.PgConn()); err != nil {
 		localpg.CloseNow(conn)
 		return nil, err
 	}
@@ -76,14 +76,15 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 	if err != nil {
 		return f, err
 	}
-	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
+	if f.Outdated, err = schema.Outdated(ctx, conn); err != nil {
 		return f, err
 	}
-	if err := mon.past.met(ctx, conn); err != nil {
+	now, _, err := mon.check(ctx, conn)
+	if err != nil {
 		return f, err
 	}
-	if f.Outdated, err = schema.Outdated(ctx, conn); err != nil || cluster.Home != 0 {
-		return f, err
+	if mon.checked.set(now, nil); cluster.Home != 0 {
+		return f, nil
 	}
 	cluster.Home = home
 	return f, mon.cfg.Store.SaveCluster(cluster)

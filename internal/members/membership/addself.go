@@ -592,7 +592,7 @@ func (a *adder) become(ctx context.Context) error {
 	if err := mgr.cfg.Store.ResetIncarnation(); err != nil {
 		return err
 	}
-	if err := mgr.cfg.Store.SaveWALMark(nil); err != nil { // of an earlier node, in the same data directory
+	if err := mgr.cfg.Store.SavePostgresMark(nil); err != nil { // of an earlier node, in the same data directory
 		return err
 	}
 	state := &store.Cluster{

@@ -213,7 +213,7 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 	fault.Point("init-installed")
 	err = mgr.createSlot(ctx, conn)
 	if err == nil {
-		err = mgr.cfg.Store.SaveWALMark(nil)
+		err = mgr.cfg.Store.SavePostgresMark(nil)
 	}
 	if err == nil {
 		err = mgr.cfg.Store.SaveCluster(state)

@@ -95,26 +95,44 @@ func (l *loop) write(batch []coordinator.Ready) error {
 	}
 	fault.Point("after-persist")
 	persistFaultPoints(recs)
-	return l.shorten(first, recs)
+	l.count(first, recs)
+	return nil
 }
 
-// shorten keeps the replay of mtmd's journal at startup short. It counts the written records recs, so that a checkpoint (a dump of the state machine)
-// is written after enough of them. If recs contain a checkpoint, later replays start there. first is the journal index of recs[0].
-func (l *loop) shorten(first uint64, recs []mtm.Record) error {
+// count counts the written records recs, so that a checkpoint (a dump of the state machine) is written after enough of them, and hands a checkpoint
+// among them to shorten. first is the journal index of recs[0].
+func (l *loop) count(first uint64, recs []mtm.Record) {
 	l.records.Add(int64(len(recs)))
 	if !l.marking.Load() {
-		return nil
+		return
 	}
 	for i, r := range recs {
 		if _, ok := r.(mtm.RecCheckpoint); ok {
 			l.due.Store(max(checkpointEvery, checkpointShare*int64(len(recs)-i)))
 			l.records.Store(0)
-			err := l.journal.Checkpoint(first + uint64(i))
-			l.marking.Store(false)
-			return err
+			l.written <- first + uint64(i)
+			return
 		}
 	}
-	return nil
+}
+
+// shorten makes later replays start at each checkpoint, once PostgreSQL has a note that covers it. Until then, the records before the checkpoint
+// are needed to recognize an older copy of PostgreSQL.
+func (l *loop) shorten(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case index := <-l.written:
+			if err := l.awaitNote(ctx, l.journal.Durable()); err != nil {
+				return err
+			}
+			if err := l.journal.Checkpoint(index); err != nil {
+				return err
+			}
+			l.marking.Store(false)
+		}
+	}
 }
 
 func persistFaultPoints(recs []mtm.Record) {

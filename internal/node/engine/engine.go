@@ -38,7 +38,9 @@ type Config struct {
 	Metrics        *metrics.Metrics
 	// Incident records, for the operator, a write that bypassed replication, after which the nodes' data may differ.
 	Incident func(text string)
-	Log      *slog.Logger
+	// AwaitNote returns when PostgreSQL records that the journal has reached record, or with the error of ctx.
+	AwaitNote func(ctx context.Context, record uint64) error
+	Log       *slog.Logger
 }
 
 // Engine is the daemon's interface to the state machine of the commit and election protocols: sessions commit, take cluster-wide locks and check the

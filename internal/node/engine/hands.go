@@ -108,11 +108,13 @@ func (s *sink) Stalled(gid mtm.GID, pid uint32) bool {
 
 func (s *sink) Recovered(at uint64) {
 	s.serial.recovered()
+	s.ledger.recovered.Store(at)
 	s.mail.post(coordinator.Recovered{At: at})
 }
 
 func (s *sink) Finished(gid mtm.GID) {
 	s.serial.finished(gid)
+	s.ledger.finished(gid)
 	s.others.finished(gid)
 	s.others.unplace(gid, false)
 	s.mail.post(coordinator.Finished{GID: gid})
@@ -156,6 +158,7 @@ type actor struct {
 	gone      func()
 	outdated  func()
 	warm      func()
+	stamp     func(done func())
 	log       *slog.Logger
 }
 
@@ -207,7 +210,7 @@ func (a *actor) act(action coordinator.Action) {
 		a.prober.ask()
 	case coordinator.Confirm:
 		a.gate.holds.catalog.Load().PinNames(x.GID, true)
-		a.gate.confirm(x.GID)
+		a.stamp(func() { a.gate.confirm(x.GID) }) // the session's COMMIT carries no stamp
 	case coordinator.AckCapture:
 		a.others.captureIn(x.Database).Ack(x.LSN)
 	case coordinator.OpenGate:

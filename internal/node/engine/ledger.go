@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mtm"
@@ -39,12 +40,16 @@ type Ledger struct {
 	// to report to the operator, to look for in the WAL, or to save for the next startup.
 	wake chan struct{}
 
+	recovered atomic.Uint64 // recovered is the position of the last missed transaction that PostgreSQL has committed durably.
+
 	mu sync.Mutex
 	// last is the LSN of the newest COMMIT or ROLLBACK PREPARED seen in the WAL: [false] for the main (home) database, [true] for the others. A
 	// restarted replication stream repeats older ones, which are skipped.
 	last map[bool]mtm.LSN
 	// ordered holds how the state machine has recently told PostgreSQL to end each prepared transaction: true to commit, false to roll back.
 	ordered recent[bool]
+	// committed holds those of ordered whose COMMIT PREPARED has returned.
+	committed recent[struct{}]
 	// ends holds the recent ROLLBACK PREPARED records in the WAL, and the COMMIT PREPARED records that mtmd did not order. They are kept to be
 	// compared with the cluster's outcome.
 	ends recent[mtm.Ended]

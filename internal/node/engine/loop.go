@@ -53,6 +53,9 @@ type loop struct {
 	extra    []mtm.Record          // the checkpoint, to go after what Ready holds
 	answers  []coordinator.Action  // to questions, to go after what Ready holds
 	behind   []caughtAsk           // questions that wait for this node
+
+	written   chan uint64                         // capacity 1: the first record of the checkpoint, once it is durable
+	awaitNote func(context.Context, uint64) error // Config.AwaitNote
 }
 
 const (
@@ -75,6 +78,7 @@ func newLoop(node *coordinator.Node, mail *mailbox, j *journal.Journal, h hands,
 		shown:    func(s coordinator.Status) coordinator.Status { return s },
 		ready:    make(chan coordinator.Ready, 1024),
 		applying: map[mtm.GID]time.Time{},
+		written:  make(chan uint64, 1), awaitNote: func(context.Context, uint64) error { return nil },
 	}
 	l.due.Store(checkpointEvery)
 	l.records.Store(int64(j.Last() + 1 - j.ReplayFrom()))
@@ -86,6 +90,7 @@ func (l *loop) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.think(ctx) })
 	g.Go(func() error { return l.carryOut(ctx) })
+	g.Go(func() error { return l.shorten(ctx) })
 	return g.Wait()
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -84,6 +85,13 @@ func TestCheckpointIsDueByVolume(t *testing.T) {
 	node.Start(nil)
 	h := hands{send: func(mtm.Message) {}, reply: func(coordinator.Reply) {}, mark: func(mtm.GID, string) {}, heard: func(mtm.GID, mtm.NodeID) {}, act: func(coordinator.Action) {}}
 	l := newLoop(node, newMailbox(), j, h, metrics.New(), slog.New(slog.DiscardHandler), newClock())
+	var notes atomic.Int32
+	l.awaitNote = func(_ context.Context, record uint64) error {
+		assert.Equal(t, j.Last(), record, "the note covers the checkpoint")
+		assert.GreaterOrEqual(t, j.Grown(), int64(checkpointBytes), "the checkpoint counts before PostgreSQL has noted it")
+		notes.Add(1)
+		return nil
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- l.Run(ctx) }()
@@ -93,6 +101,7 @@ func TestCheckpointIsDueByVolume(t *testing.T) {
 	first = j.ReplayFrom()
 	load()
 	require.Eventually(t, moved, time.Minute, time.Millisecond, "no checkpoint under load")
+	require.EqualValues(t, 2, notes.Load())
 	cancel()
 	<-done
 }

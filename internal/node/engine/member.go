@@ -45,6 +45,7 @@ type Member struct {
 	catchUp  *catchUp
 	referee  *judge
 	holds    *holds
+	ledger   *Ledger
 	absence  absence
 	gone     chan struct{} // gone is closed when this node has left, and the other nodes go on without it.
 	older    chan struct{} // older is closed when this node turns out to have been restored from an older copy of itself.
@@ -69,7 +70,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = renew.slotLost
-	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
+	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
@@ -94,7 +95,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	acts := &actor{
 		others: m.others, recovers: links.Recovers, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
-		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }), prober: prober,
+		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }), prober: prober, stamp: m.Finisher.Stamp,
 	}
 	send := func(m mtm.Message) {
 		if p, ok := m.Body.(mtm.Prepare); ok {
@@ -106,7 +107,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	}
 	effects := hands{send: send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
-	loop.readers = e.readers
+	loop.readers, loop.awaitNote = e.readers, e.cfg.AwaitNote
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
 	slow := &slowHistory{log: log}

@@ -25,13 +25,13 @@ func New(cfg Config) *Store { return &Store{cfg: cfg} }
 // AddAnew is the remedy for a node whose stored state is of no more use.
 const AddAnew = "run mtmctl reinit with this node's ID"
 
-const walMarkKey = "postgres"
+const postgresKey = "postgres"
 
-// WALMark is the saved WAL high-water mark, as package pgmonitor encodes it; nil: there is none.
-func (s *Store) WALMark() ([]byte, error) { return s.cfg.Journal.Get(walMarkKey) }
+// PostgresMark is how far PostgreSQL has been, as package pgmonitor encodes it; nil: there is none.
+func (s *Store) PostgresMark() ([]byte, error) { return s.cfg.Journal.Get(postgresKey) }
 
-// SaveWALMark makes it durable; nil removes it.
-func (s *Store) SaveWALMark(text []byte) error { return s.cfg.Journal.Put(walMarkKey, text) }
+// SavePostgresMark makes it durable; nil removes it.
+func (s *Store) SavePostgresMark(text []byte) error { return s.cfg.Journal.Put(postgresKey, text) }
 
 // ResetIncarnation continues the count from the clock, above every incarnation of an earlier node with the same number.
 func (s *Store) ResetIncarnation() error {

@@ -42,6 +42,7 @@ type Session struct {
 
 	code atomic.Pointer[catalog.UserCode] // see mayRun; only recovery reads and clears it
 
+	hasOrigin  bool
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
 	runners    runnerState
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
@@ -94,7 +95,8 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 	if err != nil {
 		return nil, err
 	}
-	if err := postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n)); err != nil {
+	err = postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n))
+	if s.hasOrigin = err == nil; err != nil {
 		if !noOriginLeft(err) {
 			s.Close()
 			return nil, err

@@ -1,13 +1,10 @@
 package executor
 
 import (
-	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"mtm"
-	"mtm/logrep/internal/postgres"
 )
 
 // A "feed" is a user's logical replication slot. It decodes what this node has written, not what the origin did. So a transaction checks for a feed
@@ -34,7 +31,6 @@ const (
 	// otherwise keep reporting the time of the session's first commit.
 	stampCommit = "SELECT pg_catalog.pg_replication_origin_xact_setup('0/0', pg_catalog.clock_timestamp()) " +
 		"WHERE pg_catalog.pg_replication_origin_session_is_setup()"
-	stampEvery = time.Second
 )
 
 // feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
@@ -43,8 +39,7 @@ type feedWatch struct {
 	// assume saves that round trip: it raises an error if there is such a slot, and the transaction is then retried in order.
 	exists, ask, assume string
 
-	seen    bool // seen is set if the last check found a user's logical slot, so that the session asks before it reorders changes.
-	stamped time.Time
+	seen bool // seen is set if the last check found a user's logical slot, so that the session asks before it reorders changes.
 }
 
 // newFeedWatch builds the queries that detect users' logical slots, ignoring mtm's own slot, named own. They read no catalog table, because a
@@ -106,24 +101,3 @@ func (s *Session) feedAppeared(st *stmtError) bool {
 
 // Feeds reports whether the database had a user's logical slot at the last check, in which case changes are not merged or reordered.
 func (s *Session) Feeds() bool { return s.feed.seen }
-
-// StampCommits sets the commit time that logical decoding reports for the session's next commits to now. Under a replication origin, PostgreSQL would
-// otherwise keep reporting an old time. It does so on each call if a user's logical slot exists, and otherwise once per stampEvery. It never waits
-// for a lock, whose holder could be a prepared transaction that the caller is about to commit, and fails only if the connection does.
-func (s *Session) StampCommits(ctx context.Context) error {
-	if !s.feed.seen && time.Since(s.feed.stamped) < stampEvery {
-		return nil
-	}
-	sql, looks := "SET LOCAL lock_timeout = 1; "+stampCommit, time.Since(s.feed.stamped) >= stampEvery
-	if looks {
-		sql, s.feed.stamped = sql+"; SELECT 1 WHERE "+s.feed.exists, time.Now()
-	}
-	results, err := s.Conn.Exec(ctx, sql).ReadAll()
-	switch {
-	case err == nil && looks:
-		s.feed.seen = len(results[len(results)-1].Rows) > 0
-	case err != nil && (s.Conn.IsClosed() || postgres.SQLState(err) == ""):
-		return &BrokenError{err}
-	}
-	return nil
-}

@@ -50,6 +50,7 @@ type Config struct {
 	Missing         func(gid mtm.GID, lsn mtm.LSN)
 	ReportOnce      func(lsn mtm.LSN, report func())
 	Ending          func()
+	Stamps          Stamps
 
 	Database   mtm.DatabaseID
 	Databases  Databases
@@ -78,6 +79,9 @@ func (c Config) WithDefaults() Config {
 		c.Catalog = catalog.NewCatalog()
 	}
 	setDefault(&c.RecoverOrigin, "mtm_recovered")
+	if c.Stamps == nil {
+		c.Stamps = noStamps{}
+	}
 	if c.Revival == nil {
 		c.Revival = &await.Revival{}
 	}
