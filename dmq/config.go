@@ -75,7 +75,8 @@ type Config struct {
 	MaxQueueBytes     int           // unacknowledged, or undelivered, per peer; default 64 MiB
 	MaxQueue          int           // messages, likewise; default 1<<18
 
-	known *atomic.Uint64 // the peers, as an mtm.NodeSet
+	known  *atomic.Uint64                  // the peers, as an mtm.NodeSet
+	guests *[mtm.MaxNodes + 1]atomic.Int32 // invitations, by node
 }
 
 // The keys of what is logged.
@@ -136,7 +137,7 @@ func (c *Config) checkPeer(id mtm.NodeID, addr string) error {
 }
 
 func (c *Config) fill() {
-	c.known = new(atomic.Uint64)
+	c.known, c.guests = new(atomic.Uint64), new([mtm.MaxNodes + 1]atomic.Int32)
 	if c.Incarnation == 0 {
 		c.Incarnation = rand.Uint64() | 1
 	}

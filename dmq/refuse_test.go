@@ -189,6 +189,27 @@ func TestOperatorMayCallAdminOnly(t *testing.T) {
 	require.Equal(t, codes.PermissionDenied, status.Code(err), "no node of this cluster's configuration")
 }
 
+func TestAGuestMayCopyWhileItIsInvited(t *testing.T) {
+	dir, n, as := alone(t)
+	guest := as(dir, "node-3")
+	refused := func() bool {
+		stream, err := mtmpb.NewAdminClient(guest).Watch(t.Context(), &mtmpb.AdminRequest{})
+		require.NoError(t, err)
+		_, err = stream.Recv()
+		return status.Code(err) == codes.PermissionDenied
+	}
+	require.True(t, refused())
+	ctx, end := context.WithCancel(t.Context())
+	n.Invite(ctx, 3)
+	require.False(t, refused())
+	_, err := mtmpb.NewAdminClient(guest).Call(t.Context(), &mtmpb.AdminRequest{})
+	require.Equal(t, codes.PermissionDenied, status.Code(err))
+	_, err = greet(t, guest, hello())
+	require.Equal(t, codes.PermissionDenied, status.Code(err))
+	end()
+	require.Eventually(t, refused, patience, time.Millisecond)
+}
+
 func TestGarbageEndsTheStreamAndNothingElse(t *testing.T) {
 	dir, n, as := alone(t)
 	bad := []*mtmpb.LinkFrame{

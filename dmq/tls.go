@@ -75,7 +75,7 @@ func (c *Config) caller(ctx context.Context) (string, error) {
 	return name, nil
 }
 
-// admit decides who may call what: peers everything, the operator everything but Peer, others nothing. While this node waits
+// admit decides who may call what: peers everything, the operator everything but Peer, guests a copy, others nothing. While this node waits
 // to be made one of a cluster any node of that may do so; a cluster of one does not wait.
 func (c *Config) admit(ctx context.Context, method string) error {
 	name, err := c.caller(ctx)
@@ -93,12 +93,30 @@ func (c *Config) admit(ctx context.Context, method string) error {
 	if name == adminName && forAdmin {
 		return nil
 	}
+	if method == mtmpb.Admin_Watch_FullMethodName && c.isGuest(name) {
+		return nil
+	}
 	level := slog.LevelWarn
 	if c.Waits && c.known.Load() == 0 { // this node waits to be added, and the others look whether it is there yet
 		level = slog.LevelDebug
 	}
 	c.Logger.Log(ctx, level, "call refused", keyMethod, method, keyName, name)
 	return status.Errorf(codes.PermissionDenied, "dmq: the certificate of %q does not allow %s", name, method)
+}
+
+// Invite lets a node that is no peer call the methods of a copy, until ctx ends. The node gets no link.
+func (q *Queue) Invite(ctx context.Context, id mtm.NodeID) {
+	q.cfg.guests[id].Add(1)
+	context.AfterFunc(ctx, func() { q.cfg.guests[id].Add(-1) })
+}
+
+func (c *Config) isGuest(name string) bool {
+	for id := mtm.NodeID(1); id <= mtm.MaxNodes; id++ {
+		if c.guests[id].Load() > 0 && nodeName(id) == name {
+			return true
+		}
+	}
+	return false
 }
 
 func isNodeName(name string) bool {

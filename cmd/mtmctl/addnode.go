@@ -27,6 +27,7 @@ func newAddNode() *cobra.Command {
 	var o admin.AddOptions
 	var c change
 	var wait time.Duration
+	var skipRehearsal bool
 	cmd := &cobra.Command{
 		Use: "add-node ID=HOST:PORT", Short: "Add a node to a running cluster",
 		Long: `add-node adds a node to the cluster. The new node's mtmd must be running, and its database must be empty.
@@ -64,10 +65,12 @@ Exit codes:
 			defer t.close()
 			r := addResult{DryRun: c.dryRun}
 			var checks error
-			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && !c.dryRun {
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("timed out after --wait %v", wait))
-				defer cancel()
-				o.Progress = addProgress(cmd)
+			ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("timed out after --wait %v", wait))
+			defer cancel()
+			o.Progress = addProgress(cmd)
+			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && c.dryRun && !skipRehearsal {
+				checks = admin.WithRehearsal(ctx, r.Nodes, fresh, nodes, o)
+			} else if checks == nil && !c.dryRun {
 				if err = admin.Add(ctx, fresh, nodes, o); err == nil {
 					r.Added = fresh.ID
 				}
@@ -84,7 +87,8 @@ Exit codes:
 	t.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.Cluster, "cluster", "", "cluster name (default: from the new node's configuration)")
-	f.BoolVar(&c.dryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
+	f.BoolVar(&c.dryRun, "dry-run", false, "only check the prerequisites, and rehearse the copy; --output json lists every check")
+	f.BoolVar(&skipRehearsal, "skip-rehearsal", false, "with --dry-run: do not rehearse the copy")
 	f.BoolVarP(&c.yes, "yes", "y", false, "accepted for scripts: add-node destroys nothing, and never asks")
 	o.OtherDonors = true // not so for reinit, whose donor may have been chosen because the nodes differ
 	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")

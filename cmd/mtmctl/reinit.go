@@ -24,8 +24,9 @@ The node's PostgreSQL must be running; its database is created if it is missing.
 too, or be restarted again and again, as systemd does: reinit waits 30 seconds for it. A majority of the
 other nodes must be online. Specify all nodes with --node.
 
-reinit checks the prerequisites, shows its plan and asks. It then drops the node from the cluster, waits
-until no transaction depends on it, destroys its old copy, and adds it as add-node does.
+reinit checks the prerequisites, shows its plan and asks. It then rehearses the copy in a scratch database
+on the node, as --dry-run does too. Only if that succeeds does it drop the node from the cluster, wait
+until no transaction depends on it, destroy its old copy, and add it as add-node does.
 If reinit is interrupted, run it again.
 
 reinit refuses while the node holds data that no other node has: rows of local and unlogged
@@ -85,6 +86,7 @@ func newReinit() *cobra.Command {
 	f.IntVar(&c.options.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
 	f.IntVar(&c.options.Jobs, "jobs", 4, "number of tables, or parts of large tables, to copy in parallel; at most 32")
 	f.BoolVar(&c.options.DiscardLocalData, "discard-local-data", false, "also destroy data that no other node has")
+	f.BoolVar(&c.options.SkipRehearsal, "skip-rehearsal", false, "save the time of the rehearsal, at the risk of a node without data")
 	f.DurationVar(&c.timeout, "timeout", 24*time.Hour, "maximum time to wait")
 	return cmd
 }
@@ -106,7 +108,9 @@ func (c *reinit) run(cmd *cobra.Command, id int) error {
 
 	r := reinitResult{Node: id, DryRun: c.change.dryRun}
 	r.ReinitPlan, err = admin.PlanReinit(ctx, node, slices.Delete(nodes, at, at+1), c.options)
-	if err == nil && !r.DryRun {
+	if err == nil && r.DryRun {
+		err = r.Rehearse(ctx, node, c.options)
+	} else if err == nil {
 		err = c.carryOut(ctx, cmd, node, r)
 		r.Done = err == nil
 	}

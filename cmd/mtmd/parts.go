@@ -95,7 +95,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Gateway: d.gatewayConfig, Log: log,
 		CheckReplaceable: func(ctx context.Context, name string) error { return d.databases.CheckReplaceable(ctx, name) },
-		Subscriptions:    d.subscriptions,
+		Subscriptions:    d.subscriptions, Rehearser: supervisor.Rehearser(),
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
@@ -295,7 +295,7 @@ func (d *daemon) register(s *grpc.Server) {
 	guarded := d.guard.Services(s)
 	databases.Route(s, d.home.services, d.others.services)
 	d.reporter.Register(guarded)
-	d.reinit.Register(s, d.store, d.engine.Status)
+	d.reinit.Register(s, d.store, d.engine.Status, d.members)
 	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(guarded)
 	d.soleLock.Register(s)

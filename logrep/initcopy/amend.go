@@ -10,7 +10,7 @@ import (
 	"mtm"
 )
 
-// A database restored from pg_dump's output can differ from the original in the names of NOT NULL constraints, in shell operators and in tablespaces.
+// A database restored from pg_dump's output can differ from the original in NOT NULL constraints and their names, in shell operators and in tablespaces.
 // This file corrects those when a node copies another node's database.
 
 // NotNull holds the name of a NOT NULL constraint, which has one from PostgreSQL 18 on. A dump omits a name that looks generated, and the
@@ -41,6 +41,10 @@ const (
 		JOIN pg_class c ON c.oid = conrelid JOIN pg_attribute ON (attrelid, attnum) = (conrelid, conkey[1])
 	WHERE contype = 'n' AND (namesakes > 1 OR coninhcount > 0) AND ` + relations
 
+	nullableSQL = `SELECT DISTINCT a.attrelid::regclass::text, attname::text, '' FROM pg_inherits JOIN pg_attribute a ON a.attrelid = inhrelid
+		JOIN pg_attribute parent USING (attname) JOIN pg_class c ON c.oid = inhrelid
+	WHERE parent.attrelid = inhparent AND parent.attnotnull AND NOT a.attnotnull AND NOT a.attisdropped AND ` + relations
+
 	placementsSQL = `SELECT c.oid::regclass::text, spcname::text FROM pg_class c JOIN pg_tablespace s ON s.oid = reltablespace
 	WHERE relkind IN ('r', 'p', 'm', 'i', 'I') AND ` + relations + ` ORDER BY c.oid`
 )
@@ -48,6 +52,10 @@ const (
 func readAmendments(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
 	rows, _ := conn.Query(ctx, notNullsSQL)
 	if d.NotNulls, err = pgx.CollectRows(rows, pgx.RowToStructByPos[NotNull]); err != nil {
+		return err
+	}
+	rows, _ = conn.Query(ctx, nullableSQL)
+	if d.Nullable, err = pgx.CollectRows(rows, pgx.RowToStructByPos[NotNull]); err != nil {
 		return err
 	}
 	rows, _ = conn.Query(ctx, shellsSQL)
@@ -70,6 +78,13 @@ func renameSQL(d Description) string {
 	return `UPDATE pg_constraint SET conname = x."Name" FROM ` + recordsOf(d.NotNulls, `"Table" text, "Column" text, "Name" text`) + `
 		JOIN pg_attribute ON (attrelid, attname) = (to_regclass(x."Table"), x."Column"::name)
 		WHERE contype = 'n' AND (conrelid, conkey[1]) = (attrelid, attnum) AND conname <> x."Name"`
+}
+
+// relaxSQL returns the statement that takes from children a NOT NULL that they have only by inheriting it anew. From PostgreSQL 18 on, where it
+// is a constraint, they must keep it.
+func relaxSQL(d Description) string {
+	return `UPDATE pg_attribute SET attnotnull = false FROM ` + recordsOf(d.Nullable, `"Table" text, "Column" text`) + `
+		WHERE (attrelid, attname) = (to_regclass(x."Table"), x."Column"::name) AND attnotnull AND current_setting('server_version_num')::int < 180000`
 }
 
 // sql returns the statements that create the shell operator if it is missing, and set its owner. SQL cannot create a shell directly, so a helper

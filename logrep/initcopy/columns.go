@@ -101,7 +101,7 @@ LEFT JOIN LATERAL (SELECT attstorage, attgenerated FROM pg_inherits JOIN pg_attr
 
 // restore runs after the dump entry o was created. If o has made a table that inherits, and its column order differs from the donor's, restore
 // creates the table again with the donor's order.
-func (orders columnOrders) restore(ctx context.Context, conn *pgx.Conn, o object) error {
+func (orders columnOrders) restore(ctx context.Context, t *Target, conn *pgx.Conn, o object) error {
 	inherits, kind := o.find(")", "INHERITS", "("), o.find("TABLE")
 	if inherits < 0 {
 		return nil
@@ -130,7 +130,7 @@ func (orders columnOrders) restore(ctx context.Context, conn *pgx.Conn, o object
 		return err
 	}
 	o.lexed = lex(o.insert(inherits+3, firstParent+", "))
-	if err := create(ctx, conn, o, nil); err != nil {
+	if err := t.create(ctx, conn, o, nil); err != nil {
 		return err
 	}
 	return run(ctx, conn, "ALTER TABLE "+table+" NO INHERIT "+firstParent+"; DROP TABLE "+firstParent,

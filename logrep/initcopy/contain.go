@@ -3,14 +3,11 @@ package initcopy
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep"
 )
 
 // A superuser fills the copy, and much of that work evaluates code that ordinary roles wrote: COPY, the validation of foreign keys and
@@ -88,55 +85,23 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	}
 }
 
-// lendPathSQL gives the usual search_path to each user's function that looks up names when it runs, and has no path of its own. returnPathSQL takes it
-// back. It knows those functions by the last schema of the path, which does not exist.
-const (
-	lentMark    = contained + "_path"
-	lendPathSQL = `UPDATE pg_proc SET proconfig = proconfig || (SELECT 'search_path=' || concat_ws(',', nullif(reset_val, ''), '` + lentMark + `')
-		FROM pg_settings WHERE name = 'search_path')
-	WHERE oid >= 16384 AND prosqlbody IS NULL AND prolang IN (SELECT oid FROM pg_language WHERE lanname NOT IN ('c', 'internal'))
-		AND pronamespace IS DISTINCT FROM to_regnamespace('mtm') AND NOT EXISTS (SELECT FROM unnest(proconfig) c WHERE starts_with(c, 'search_path='))`
-	returnPathSQL = `UPDATE pg_proc SET proconfig = nullif(trim_array(proconfig, 1), '{}') WHERE proconfig[cardinality(proconfig)] ~ '^search_path=.*` + lentMark + `$'`
-)
-
-// create runs e, an entry of pg_dump's script. e may call a user's function that fails for lack of a search_path or a privilege. create then retries
-// with the default search_path for the functions, after running the GRANTs among the later entries (rest), with that path for the session, and
-// finally with the schemas that e names. The session's path comes late because it can change what the names in e mean.
-func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
-	var lent, pathSet, granted, widened bool
-	for {
-		sql := e.settings + e.unvalidated()
-		if lent && !pathSet { // in one transaction
-			sql = strings.Join([]string{lendPathSQL, sql, resetSQL, returnPathSQL}, "\n;")
-		}
-		err := run(ctx, conn, sql)
-		pg, _ := errors.AsType[*pgconn.PgError](err)
-		switch {
-		case err == nil:
-			return run(ctx, conn, resetSQL, containNewSQL)
-		case !lent && logrep.NeedsPath(err):
-			lent = true
-		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)):
-			// A user's function may lack a privilege that the dump grants only later, so run the dump's GRANTs now. A missing USAGE on a schema shows
-			// as an unknown name, because search_path skips that schema.
-			granted = true
-			grantEarly(ctx, conn, rest)
-		case !pathSet && logrep.NeedsPath(err):
-			pathSet = true
-			if err := run(ctx, conn, usualPath); err != nil {
-				return err
-			}
-		case !widened && logrep.NeedsPath(err):
-			// A user's function may rely on a search_path that the application sets in each session, and that no dump has. As a last guess, add the
-			// schemas that this dump entry names.
-			widened = true
-			if err := run(ctx, conn, e.ownPath()); err != nil {
-				return err
-			}
-		case logrep.NeedsPath(err):
-			return fmt.Errorf("%w; if its functions need a setting, make that a default of the database: ALTER DATABASE ... SET", err)
-		default:
-			return err
-		}
+// HoldEventTriggers makes SchemaOf disable each event trigger that it creates, until release is called. One that fires in every session would
+// write rows that the donor lacks, or refuse the rest of the copy.
+func (t *Target) HoldEventTriggers() (release func(context.Context) error) {
+	held := new([]string)
+	t.held = held
+	return func(ctx context.Context) error {
+		t.held = nil
+		return t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, *held...) })
 	}
+}
+
+func (t *Target) hold(ctx context.Context, conn *pgx.Conn, e object) error {
+	if t.held == nil || !e.has(0, "CREATE", "EVENT", "TRIGGER") {
+		return nil
+	}
+	enable, err := names(ctx, conn, `UPDATE pg_event_trigger e SET evtenabled = 'D' FROM pg_event_trigger was WHERE e.oid = was.oid AND e.evtname = `+
+		mtm.QuoteLiteral(e.name(3))+` RETURNING format('UPDATE pg_event_trigger SET evtenabled = %L WHERE oid = %s', was.evtenabled, e.oid)`)
+	*t.held = append(*t.held, enable...)
+	return err
 }

@@ -132,7 +132,7 @@ func (o object) index() string {
 
 // rebuildEarly rebuilds, with their proper settings, the indexes that may have existed before their rows were loaded: those of materialized
 // views and of extensions' tables.
-func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
+func (t *Target) rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	early, err := names(ctx, conn, `SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class c ON c.oid = indrelid
 		WHERE relkind = 'm' OR EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))`)
 	if err != nil {
@@ -141,7 +141,7 @@ func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	settings := d.indexSettings(ctx, conn)
 	for _, name := range early {
 		if set := settings[canonical(name)]; set != "" {
-			if err := create(ctx, conn, object{lexed: lex("REINDEX INDEX " + name), settings: set}, nil); err != nil {
+			if err := t.create(ctx, conn, object{lexed: lex("REINDEX INDEX " + name), settings: set}, nil); err != nil {
 				return fmt.Errorf("index %s: %w", name, err)
 			}
 		}

@@ -38,6 +38,7 @@ type Description struct {
 	Storage         []string          // statements that say how columns are stored, if any table inherits
 	Indexes         []Index
 	NotNulls        []NotNull   `json:",omitempty"`
+	Nullable        []NotNull   `json:",omitempty"` // columns that lack the NOT NULL of a parent; they have no Name
 	Placements      []Placement `json:",omitempty"`
 	Shells          []Shell     `json:",omitempty"`
 	FreeOfOIDs      bool        // no definition depends on OIDs; the caller of Describe may say so

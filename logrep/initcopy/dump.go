@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -98,6 +97,7 @@ type object struct {
 	lexed
 	heading  string
 	settings string // SET statements to run before the entry's own statements
+	computed bool   // it creates an index that has expressions or a predicate
 }
 
 var errUnreadable = errors.New("the output of pg_dump on the donor cannot be read as SQL with standard strings: upgrade mtm there, or choose another donor")
@@ -175,19 +175,6 @@ func (o object) ours() bool {
 	return o.has(kind, "PUBLICATION") && o.name(kind+1) == "mtm"
 }
 
-// ownPath returns a statement that puts the schemas which the dump entry names at the front of search_path. That is a guess at the path which a
-// user's function needs, if restoring the entry calls one.
-func (o object) ownPath() string {
-	var schemas strings.Builder
-	for i := range o.tokens {
-		if o.word(i+1) == "." && o.word(i) != "pg_catalog" {
-			schemas.WriteString(o.word(i) + ",")
-		}
-	}
-	return "SELECT pg_catalog.set_config('search_path', pg_catalog.rtrim(pg_catalog.concat(" + mtm.QuoteLiteral(schemas.String()) +
-		", pg_catalog.current_setting('search_path')), ','), false)"
-}
-
 // uncompressed leaves out the SET COMPRESSION that pg_dump writes for an inherited column of a foreign table. PostgreSQL refuses it.
 func (o object) uncompressed() object {
 	for at := o.find("SET", "COMPRESSION"); at >= 0 && o.has(0, "CREATE", "FOREIGN", "TABLE"); at = o.find("SET", "COMPRESSION") {
@@ -213,11 +200,11 @@ func (o object) extension() string {
 	return o.name(5)
 }
 
-// unvalidated returns the SQL of o, an entry of pg_dump's script. If o adds a CHECK constraint to a loaded table, the SQL is changed to mark it valid
+// unvalidated returns the SQL of o, an entry of pg_dump's script. If o adds a CHECK constraint to a loaded table or a domain, the SQL is changed to mark it valid
 // without evaluating it. The check is valid at the source, and evaluating it could run any query.
 func (o object) unvalidated() string {
 	add, end := o.find("ADD", "CONSTRAINT"), o.find(";")
-	if !o.has(0, "ALTER", "TABLE") || add < 0 || !o.has(add+3, "CHECK") || !o.has(end-1, ")") && !o.has(end-2, "NO", "INHERIT") {
+	if !o.has(0, "ALTER", "TABLE") && !o.has(0, "ALTER", "DOMAIN") || add < 0 || !o.has(add+3, "CHECK") || !o.has(end-1, ")") && !o.has(end-2, "NO", "INHERIT") {
 		return o.sql
 	}
 	return o.insert(end, " NOT VALID; UPDATE pg_catalog.pg_constraint SET convalidated = true "+

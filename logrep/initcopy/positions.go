@@ -45,7 +45,7 @@ func (t *Target) Advance(ctx context.Context, sequences []string, former Positio
 				values = append(values, fmt.Sprintf("SELECT (%d)::bigint", last))
 			}
 			for _, value := range values {
-				if err := run(ctx, conn, fmt.Sprintf(advanceSQL, mtm.QuoteLiteral(name), name, value), resetSQL); err != nil {
+				if err := t.create(ctx, conn, object{lexed: lex(fmt.Sprintf(advanceSQL, mtm.QuoteLiteral(name), name, value))}, nil); err != nil {
 					return fmt.Errorf("sequence %s: %w", name, err)
 				}
 			}

@@ -14,34 +14,46 @@ import (
 // Roles makes the roles that are not there; AlignRoles brings those that are in line. It calls note with their names before it does; Undo wants to know them.
 func (t *Target) Roles(ctx context.Context, d Description, note func(roles []string) error) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		have, err := names(ctx, conn, "SELECT rolname::text FROM pg_roles")
+		fresh, sql, err := t.freshRoles(ctx, conn, d)
 		if err != nil {
 			return err
-		}
-		var fresh []string
-		var sql []string
-		for _, r := range d.Roles {
-			if !slices.Contains(have, r.Name) {
-				fresh = append(fresh, r.Name)
-				sql = append(sql, r.SQL)
-			}
-		}
-		if !slices.Contains(have, "mtm_admin") { // rights may have been granted to it
-			fresh = append(fresh, "mtm_admin")
-			sql = append(sql, "CREATE ROLE mtm_admin NOLOGIN")
 		}
 		if err := note(fresh); err != nil {
 			return err
 		}
-		// Indexes may run functions as a role that has their rights by its membership.
-		return run(ctx, conn, append(sql, t.belongingsSQL(d, func(role string) bool { return slices.Contains(fresh, role) })...)...)
+		return run(ctx, conn, sql...)
 	})
+}
+
+// freshRoles returns the roles that the server lacks, and the statements that make them.
+func (t *Target) freshRoles(ctx context.Context, conn *pgx.Conn, d Description) (fresh, sql []string, err error) {
+	have, err := names(ctx, conn, "SELECT rolname::text FROM pg_roles")
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range d.Roles {
+		if !slices.Contains(have, r.Name) {
+			fresh = append(fresh, r.Name)
+			sql = append(sql, r.SQL)
+		}
+	}
+	if !slices.Contains(have, "mtm_admin") { // rights may have been granted to it
+		fresh = append(fresh, "mtm_admin")
+		sql = append(sql, "CREATE ROLE mtm_admin NOLOGIN")
+	}
+	// Indexes may run functions as a role that has their rights by its membership.
+	return fresh, append(sql, t.belongingsSQL(d, func(role string) bool { return slices.Contains(fresh, role) })...), nil
 }
 
 // AlignRoles makes all roles what they are at the source, but the one that mtmd itself has only gets further memberships and settings.
 // Undo does not bring back what they were. strangers
 // are roles that the source does not have; they stay.
 func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []string, err error) {
+	return t.alignRoles(ctx, d, "COMMIT")
+}
+
+// alignRoles ends its transaction with the statement end.
+func (t *Target) alignRoles(ctx context.Context, d Description, end string) (strangers []string, err error) {
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		var self, first string
 		if err := conn.QueryRow(ctx, "SELECT current_user::text, pg_get_userbyid(10)::text").Scan(&self, &first); err != nil {
@@ -75,7 +87,7 @@ func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []str
 		if err != nil {
 			return err
 		}
-		return run(ctx, conn, strings.Join(append(sql, grants...), "; "))
+		return run(ctx, conn, strings.Join(slices.Concat([]string{"BEGIN"}, sql, grants, []string{end}), "; "))
 	})
 	return strangers, err
 }

@@ -225,9 +225,10 @@ func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
 	if err := conn.QueryRow(ctx, "SELECT to_regproc('mtm.read_as') IS NOT NULL").Scan(&installed); err != nil {
 		return err
 	}
+	// The transaction is never committed, but mtm.read_as may have to write.
+	begin := "BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT " + mtm.QuoteLiteral(s.snapshot)
 	copyTo := func(lend bool) error {
-		// The transaction is never committed, but mtm.read_as may have to write.
-		if err := run(ctx, conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT "+mtm.QuoteLiteral(s.snapshot)); err != nil {
+		if err := run(ctx, conn, begin); err != nil {
 			return err
 		}
 		if installed && !lend && !q.whole {
@@ -252,7 +253,15 @@ func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
 	if err := run(ctx, conn, again...); err != nil {
 		return err
 	}
-	return copyTo(installed)
+	if err = copyTo(installed); !installed || !logrep.NeedsPath(err) {
+		return err
+	}
+	// No default path has what the table's indexes or statistics call. To hide them locks their rows in the catalog, so it comes last.
+	if err := run(ctx, conn, "ROLLBACK"); err != nil {
+		return err
+	}
+	begin += "; SELECT mtm.hide_expressions(" + mtm.QuoteLiteral(q.table) + "::regclass)"
+	return copyTo(true)
 }
 
 // rawBytes keeps PostgreSQL from converting or judging text: both databases have the same encoding.

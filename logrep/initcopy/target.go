@@ -30,7 +30,9 @@ type Target struct {
 	database    string // which is replaced
 	maintenance string // a database that is not
 	version     int
-	filling     string // the database that is filled
+	filling     string    // the database that is filled
+	held        *[]string // statements that enable event triggers again; nil: they are not held
+	notes       *[]string
 }
 
 // NewTarget is about the database of dsn, a superuser's connection string.
@@ -39,8 +41,15 @@ func NewTarget(ctx context.Context, dsn string) (*Target, error) {
 	if err != nil {
 		return nil, logrep.HideConnInfo(err)
 	}
-	t := &Target{dsn: dsn, database: conf.Database, filling: filling}
+	t := &Target{dsn: dsn, database: conf.Database, filling: filling, notes: new([]string)}
 	return t, t.findMaintenance(ctx)
+}
+
+// Notes returns what SchemaOf has found since the last call that an operator should know.
+func (t *Target) Notes() []string {
+	notes := *t.notes
+	*t.notes = nil
+	return notes
 }
 
 // elsewhere runs f in a session with a database that is not being replaced.
@@ -60,11 +69,21 @@ func (t *Target) Create(ctx context.Context, d Description) error {
 
 func (t *Target) setPath(ctx context.Context, conn *pgx.Conn, d Description) (err error) {
 	for _, s := range d.Settings {
-		if err == nil && s.Database && s.Role == "" && strings.HasPrefix(s.SQL, "SET "+ident("search_path")+" ") {
-			err = run(ctx, conn, "ALTER DATABASE "+ident(t.filling)+" "+s.SQL)
+		if err == nil && s.Database && s.Role == "" && s.isPath() {
+			err = run(ctx, conn, t.settingSQL(s))
 		}
 	}
 	return err
+}
+
+func (s Setting) isPath() bool { return strings.HasPrefix(s.SQL, "SET "+ident("search_path")+" ") }
+
+// settingSQL gives the filled database a setting of the source's, or of a role in it.
+func (t *Target) settingSQL(s Setting) string {
+	if s.Role == "" {
+		return "ALTER DATABASE " + ident(t.filling) + " " + s.SQL
+	}
+	return "ALTER ROLE " + ident(s.Role) + " IN DATABASE " + ident(t.filling) + " " + s.SQL
 }
 
 // alone runs a statement that wants a database without sessions.
@@ -99,9 +118,17 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 	}
 	orders := d.columnOrders()
 	return t.contain(ctx, func(conn *pgx.Conn) error {
+		for _, s := range d.Settings {
+			if s.Database && s.Role != "" && s.isPath() { // for lendPathSQL
+				if err := run(ctx, conn, t.settingSQL(s)); err != nil {
+					return err
+				}
+			}
+		}
 		settings := d.indexSettings(ctx, conn)
 		for i, e := range entries {
-			e.settings += settings[e.index()]
+			own, computed := settings[e.index()]
+			e.settings, e.computed = e.settings+own, computed
 			if len(d.Storage) > 0 && e.find(")", "INHERITS", "(") >= 0 {
 				if err := run(ctx, conn, plainStorageSQL); err != nil {
 					return err
@@ -109,16 +136,19 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 			}
 			e, err := e.uncompressed().withOwner(ctx, conn, d)
 			if err == nil {
-				err = create(ctx, conn, e, entries[i+1:])
+				err = t.create(ctx, conn, e, entries[i+1:])
 			}
 			if err == nil && d.Version != 0 {
-				err = orders.restore(ctx, conn, e)
+				err = orders.restore(ctx, t, conn, e)
+			}
+			if err == nil {
+				err = t.hold(ctx, conn, e)
 			}
 			if err != nil {
 				return fmt.Errorf("restore an object (%s): %w", e.heading, err)
 			}
 		}
-		if err := errors.Join(run(ctx, conn, renameSQL(d)), place(ctx, conn, d)); err != nil {
+		if err := errors.Join(run(ctx, conn, renameSQL(d), relaxSQL(d)), place(ctx, conn, d)); err != nil {
 			return err
 		}
 		return orders.check(ctx, conn)
@@ -265,13 +295,13 @@ func (t *Target) LateViews(ctx context.Context, d *Description) (late []Piece, e
 // FillLate is Rows for a piece of LateViews.
 func (t *Target) FillLate(ctx context.Context, p Piece, r io.Reader) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
-		if err := run(ctx, conn, "BEGIN; "+p.viewSQL(true)); err != nil {
+		if err := run(ctx, conn, "BEGIN; "+p.viewSQL(true), object{lexed: lex(p.Table)}.lendPathSQL(widePath)); err != nil { // it has its indexes
 			return err
 		}
 		if err := copyIn(ctx, conn, p, r); err != nil {
 			return err
 		}
-		return run(ctx, conn, p.viewSQL(false)+"; COMMIT")
+		return run(ctx, conn, returnPathSQL, p.viewSQL(false)+"; COMMIT")
 	})
 }
 
@@ -289,15 +319,11 @@ func (t *Target) inside(ctx context.Context, f func(*pgx.Conn) error) error {
 // tables count by go past what is in the tables, since this node's numbers may have been another's before.
 func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
-		if err := errors.Join(d.columnOrders().check(ctx, conn), rebuildEarly(ctx, conn, d)); err != nil { // an older mtmd may have begun the copy
+		if err := errors.Join(d.columnOrders().check(ctx, conn), t.rebuildEarly(ctx, conn, d)); err != nil { // an older mtmd may have begun the copy
 			return err
 		}
 		for _, step := range sequencesSQL(d, past) {
-			err := run(ctx, conn, step, resetSQL)
-			if logrep.NeedsPath(err) { // the plan for a table evaluates the expressions of its indexes
-				err = run(ctx, conn, usualPath, step, resetSQL)
-			}
-			if err != nil {
+			if err := t.create(ctx, conn, object{lexed: lex(step)}, nil); err != nil { // the plan for a table evaluates the expressions of its indexes
 				return err
 			}
 		}
@@ -306,11 +332,8 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 			sql = append(sql, shell.sql()...)
 		}
 		for _, s := range d.Settings {
-			switch {
-			case s.Database && s.Role == "":
-				sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" "+s.SQL)
-			case s.Database:
-				sql = append(sql, "ALTER ROLE "+ident(s.Role)+" IN DATABASE "+ident(t.filling)+" "+s.SQL)
+			if s.Database {
+				sql = append(sql, t.settingSQL(s))
 			}
 		}
 		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner), "COMMENT ON DATABASE "+ident(t.filling)+" IS "+mtm.QuoteLiteral(d.Comment))

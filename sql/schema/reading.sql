@@ -57,8 +57,8 @@ BEGIN
     PERFORM set_config('session_replication_role', 'replica', true);
     IF current_setting('event_triggers', true) IS NOT NULL THEN -- from PostgreSQL 17 on
         PERFORM set_config('event_triggers', 'off', true);
-    ELSIF current_setting('mtm.gateway', true) = 'on' THEN -- ours would take it for a client's DDL
-        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A';
+    ELSE -- behind the gateway, ours would take it for a client's DDL
+        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtenabled IN ('A', 'R') AND (evtname !~ '^[!~]mtm_' OR current_setting('mtm.gateway', true) = 'on');
     END IF;
     RETURN format('mtm.%I', concat('read ', gen_random_uuid()));
 END $$;

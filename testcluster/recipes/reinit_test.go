@@ -169,7 +169,7 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 		awaitMembers(c, 1, 2, 3)
 		first := make(chan string, 1)
 		go func() {
-			out, _ := m.try("echo $$ >pid; exec mtmctl reinit 3 --yes")
+			out, _ := m.try("echo $$ >pid; exec mtmctl reinit 3 --yes --skip-rehearsal")
 			first <- out
 		}()
 		n.WaitMtmdGone()
@@ -180,7 +180,7 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 		loose := load.runAhead(3)
 		interrupt(point)
 		n.LaunchMtmd()
-		m.sh("mtmctl reinit 3 --yes")
+		m.sh("mtmctl reinit 3 --yes --skip-rehearsal")
 		load.requireBeyond(3, loose)
 		load.awaitAll()
 	}
@@ -192,7 +192,7 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 	n.StopMtmd()
 	m.sh(`psql -h db3 -p 5432 other -c "TABLE precious"`)
 	n.StartMtmd()
-	requireExit(m, "mtmctl reinit 3 --yes --admin-cert $MTM_CERT_DIR/node-1.crt --admin-key $MTM_CERT_DIR/node-1.key", 1, "only the admin certificate")
+	requireExit(m, "mtmctl reinit 3 --yes --skip-rehearsal --admin-cert $MTM_CERT_DIR/node-1.crt --admin-key $MTM_CERT_DIR/node-1.key", 1, "only the admin certificate")
 	m.sh("mtmctl reinit 3 --yes")
 	load.finish()
 	m.verify(1, 2, 3)

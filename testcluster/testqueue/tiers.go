@@ -42,7 +42,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
 	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},
-	{"logrep/initcopy/ internal/members/", "NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
+	{"logrep/initcopy/ internal/members/", "ThatRunsIsCopied IsRehearsed NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
 	{"internal/base/pgpool/", "HostileSettings"},
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},

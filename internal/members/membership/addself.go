@@ -68,6 +68,11 @@ func (mgr *Manager) AddSelf(ctx context.Context, req AddRequest, tell func(AddPr
 		return admin.ErrAdding
 	}
 	defer mgr.adding.Unlock()
+	release, err := mgr.cfg.Rehearser.exclude(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
 	if err := mgr.checkIdentity(JoinRequest{Cluster: req.Cluster, NodeID: req.NodeID}); err != nil {
 		return err
 	}
@@ -181,7 +186,8 @@ type adder struct {
 	start  copyStart
 	tell   func(AddProgress) error
 
-	database mtm.DatabaseID // that target, and what start describes, are of
+	database mtm.DatabaseID  // that target, and what start describes, are of
+	omitted  map[string]bool // by pieceKey: pieces for which a rehearsal has no room
 
 	mu    sync.Mutex
 	said  AddProgress
@@ -310,14 +316,22 @@ func (a *adder) loadDefined(ctx context.Context, afterRows func() error) error {
 	if err != nil {
 		return err
 	}
+	release := t.HoldEventTriggers()
 	steps := []func() error{
 		func() error { return t.Views(ctx, what, false) },
 		func() error { return a.say(AddProgress{Phase: "indexes"}) },
 		func() error { return t.SchemaOf(ctx, what, post) },
 		func() error { return a.lateViews(ctx, late) },
 		func() error { return t.Complete(ctx, what, a.usedBefore()) },
+		func() error {
+			if notes := t.Notes(); len(a.omitted) == 0 { // else rows may seem to be missing
+				return a.warn(notes...)
+			}
+			return nil
+		},
 		func() error { return a.advanceSequences(ctx) },
 		func() error { return a.install(ctx) },
+		func() error { return release(ctx) },
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -386,8 +400,7 @@ func (a *adder) define(ctx context.Context, pre, post string) error {
 	for _, x := range what.Indexes {
 		if x.Doubtful {
 			note := fmt.Sprintf("index %s may need other settings than its table's owner has. Afterwards, run this with the application's: REINDEX INDEX CONCURRENTLY %[1]s", x.Name)
-			a.mgr.cfg.Log.Warn("an index of the copy may differ from the donor's", "hint", note)
-			if err := a.tell(AddProgress{Phase: "schema", Donor: a.said.Donor, Database: a.said.Database, Note: note}); err != nil {
+			if err := a.warn(note); err != nil {
 				return err
 			}
 		}
@@ -396,6 +409,17 @@ func (a *adder) define(ctx context.Context, pre, post string) error {
 		return err
 	}
 	return t.Mark(ctx, what, pre, post)
+}
+
+// warn tells the log and the operator about indexes and constraints.
+func (a *adder) warn(notes ...string) error {
+	for _, note := range notes {
+		a.mgr.cfg.Log.Warn("an index or a constraint of the copy needs attention", "hint", note)
+		if err := a.tell(AddProgress{Phase: a.said.Phase, Donor: a.said.Donor, Database: a.said.Database, Note: note}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (a *adder) schema(ctx context.Context, s initcopy.Section) (string, error) {
@@ -429,7 +453,7 @@ func (a *adder) rows(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(jobs)
 	for n, p := range a.start.What.Pieces {
-		if done[n] {
+		if done[n] || a.omitted[pieceKey(p)] {
 			a.bytes.Add(p.Bytes)
 			continue
 		}

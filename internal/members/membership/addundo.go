@@ -21,6 +21,8 @@ var taskTidy = retry.Task{
 	Hint: retry.SeePostgres,
 }
 
+var taskRemove = retry.Task{Failure: "could not clean up after an interrupted rehearsal of a copy", Level: slog.LevelWarn, Slow: true, Hint: retry.SeePostgres}
+
 // This file remembers what add changes, and makes it undone: after an error, or at the next start after a crash.
 
 const (

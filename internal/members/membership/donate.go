@@ -35,6 +35,8 @@ type CopyRequest struct {
 	AllTables bool           `json:"all_tables"`         // of copy: … and Adaptations.AllTables
 	Only      string         `json:"only,omitempty"`     // of copy: the name of a database that is being added, and is all that is wanted
 	Database  mtm.DatabaseID `json:"database,omitempty"` // of Only, Section and Piece
+
+	Rehearsal bool `json:"rehearsal,omitempty"` // of copy: it may be for a guest, ends no other copy, and is not resumed
 }
 
 // copyStart is what the new node is told first.
@@ -84,7 +86,7 @@ func (mgr *Manager) Donate(ctx context.Context, req CopyRequest, send func([]byt
 	}
 	c.attach(1)
 	defer c.attach(-1)
-	if req.Only != "" { // such a copy begins anew, and its sessions would keep the database from being opened again
+	if req.Only != "" || req.Rehearsal { // such a copy begins anew, and its sessions would keep the database from being opened again
 		defer c.end()
 	}
 	if err := send(c.start); err != nil {
@@ -128,11 +130,11 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 		return mgr.copyOf(req)
 	}
 	r := mgr.roster.Load()
-	if r == nil || !r.now.Load().Members().Has(req.NodeID) {
+	if r == nil || !req.Rehearsal && !r.now.Load().Members().Has(req.NodeID) {
 		return nil, fmt.Errorf("node %d is not running as a member, or does not know node %d", mgr.cfg.NodeID, req.NodeID)
 	}
 	mgr.copies.Range(func(_, v any) bool {
-		if old := v.(*heldCopy); old.node == req.NodeID {
+		if old := v.(*heldCopy); old.node == req.NodeID && !req.Rehearsal {
 			old.end()
 		}
 		return true

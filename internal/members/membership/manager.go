@@ -49,6 +49,7 @@ type Config struct {
 	CheckReplaceable func(ctx context.Context, database string) error // fails if this server has data under that name
 
 	Subscriptions schema.FindSubscriptions
+	Rehearser     *Rehearser
 
 	Log *slog.Logger
 }

@@ -41,16 +41,21 @@ func (a *adder) checkOthers(ctx context.Context) error {
 
 func (a *adder) loadOthers(ctx context.Context) error {
 	for _, o := range a.start.Others {
-		other := &adder{
-			mgr: a.mgr, req: a.req, donor: a.donor, tell: a.tell, database: o.ID, said: AddProgress{Donor: a.said.Donor, Database: o.Name},
-			target: a.target.Beside(hidden.Database(hidden.New, o.ID)), start: a.start,
-		}
-		other.start.What, other.start.Adaptations, other.start.Others = o.What, o.Adaptations, nil
-		if err := other.loadOther(ctx, o.Properties); err != nil {
+		if err := a.other(o, a.target.Beside(hidden.Database(hidden.New, o.ID))).loadOther(ctx, o.Properties); err != nil {
 			return fmt.Errorf("database %q: %w", o.Name, err)
 		}
 	}
 	return nil
+}
+
+// other returns an adder that copies one database of a's snapshot into target.
+func (a *adder) other(o otherStart, target *initcopy.Target) *adder {
+	other := &adder{
+		mgr: a.mgr, req: a.req, donor: a.donor, tell: a.tell, database: o.ID, said: AddProgress{Donor: a.said.Donor, Database: o.Name},
+		target: target, start: a.start,
+	}
+	other.start.What, other.start.Adaptations, other.start.Others = o.What, o.Adaptations, nil
+	return other
 }
 
 func (a *adder) loadOther(ctx context.Context, p initcopy.Properties) error {

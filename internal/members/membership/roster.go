@@ -34,6 +34,7 @@ type Roster struct {
 type Peers interface {
 	AddPeer(id mtm.NodeID, addr string) error
 	RemovePeer(id mtm.NodeID)
+	Invite(ctx context.Context, id mtm.NodeID)
 }
 
 const (

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"context"
 	"log/slog"
 	"testing"
 
@@ -18,6 +19,7 @@ type links map[mtm.NodeID]string
 
 func (l links) AddPeer(id mtm.NodeID, addr string) error { l[id] = addr; return nil }
 func (l links) RemovePeer(id mtm.NodeID)                 { delete(l, id) }
+func (links) Invite(context.Context, mtm.NodeID)         {}
 
 func testRoster(t *testing.T, status *coordinator.Status) (*Roster, links) {
 	mgr := testManager(t, Config{NodeID: 1, Cluster: "c"})

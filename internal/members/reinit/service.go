@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/coordinator"
+	"mtm/internal/members/membership"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
@@ -31,8 +32,9 @@ type service struct {
 	state func() (nodeState, error)
 }
 
-// Register adds the gRPC service Reinit to the peer port of a daemon. status is that of its state machine, or nil.
-func (sup *Supervisor) Register(s *grpc.Server, stored *store.Store, status func() *coordinator.Status) {
+// Register adds the gRPC services Reinit and Rehearsal to the peer port of a daemon. status is that of its state machine, or nil.
+func (sup *Supervisor) Register(s *grpc.Server, stored *store.Store, status func() *coordinator.Status, members *membership.Manager) {
+	ctl.RegisterRehearsal(s, rehearsals{sup: sup, members: members})
 	ctl.RegisterReinit(s, service{sup: sup, state: func() (nodeState, error) {
 		cluster, err := stored.LoadCluster()
 		now := nodeState{phase: ctl.CopyMember, status: status()}

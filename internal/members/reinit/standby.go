@@ -29,6 +29,7 @@ func (sup *Supervisor) standBy(ctx context.Context, phase ctl.CopyPhase, problem
 	s.report(problem)
 	queue, err := sup.listen(func(server *grpc.Server) {
 		ctl.RegisterReinit(server, service{sup: sup, state: s.state})
+		ctl.RegisterRehearsal(server, rehearsals{sup: sup})
 		mtmpb.RegisterAdminServer(server, s)
 	})
 	if err != nil {

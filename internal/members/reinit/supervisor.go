@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,6 +17,7 @@ import (
 	"mtm/internal/base/retry"
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
+	"mtm/internal/members/membership"
 	"mtm/internal/node/config"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
@@ -40,16 +42,29 @@ type Supervisor struct {
 	asked    chan struct{} // capacity 1: mtmctl reinit has called
 	ordered  chan struct{} // capacity 1: the order was written
 	ordering sync.Mutex    // held from the checks of an order until it is written
+
+	rehearser  *membership.Rehearser
+	rehearsing atomic.Int32 // calls that are running
 }
 
 // New makes a Supervisor. It starts no goroutine.
 func New(cfg config.Config, version string, log *slog.Logger) *Supervisor {
-	return &Supervisor{cfg: cfg, version: version, log: log, asked: make(chan struct{}, 1), ordered: make(chan struct{}, 1)}
+	sup := &Supervisor{cfg: cfg, version: version, log: log, asked: make(chan struct{}, 1), ordered: make(chan struct{}, 1)}
+	sup.rehearser = membership.NewRehearser(membership.Config{
+		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers, Certs: cfg.CertFiles(),
+		CheckReplaceable: sup.checkReplaceable, Log: retry.NewBoard(time.Now).Logger(log),
+	}, cfg.DataDir)
+	return sup
 }
 
 // Run returns what daemon returns, unless an order has ended it. daemon must have closed the journal and its listeners by then.
 // reload reads the settings for each further start.
 func (sup *Supervisor) Run(ctx context.Context, reload func() (config.Config, error), daemon func(context.Context, config.Config) error) error {
+	var tidying sync.WaitGroup
+	defer tidying.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	tidying.Go(func() { sup.rehearser.Tidy(ctx) })
 	for cfg := sup.cfg; ; cfg = sup.reloaded(cfg, reload) {
 		if sup.hasOrder() {
 			if err := sup.standBy(ctx, ctl.CopyDiscarding, nil, sup.discard); err != nil {
@@ -102,7 +117,9 @@ func (sup *Supervisor) linger(ctx context.Context, _ func(error)) error {
 		case <-sup.ordered:
 			return nil
 		case <-time.After(wait):
-			return nil
+			if sup.rehearsing.Load() == 0 {
+				return nil
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

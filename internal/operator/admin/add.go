@@ -31,6 +31,8 @@ type AddProgress struct {
 	Note  string `json:"note,omitempty"`
 
 	Database string `json:"database,omitempty"` // that is being copied; empty: the home
+
+	Rehearsal bool `json:"-"` // the copy is only rehearsed
 }
 
 // AddOptions say how a node is added.

@@ -11,9 +11,13 @@ func ProgressLine(p AddProgress) string {
 	if p.Database != "" {
 		source = fmt.Sprintf("database %q of %s", p.Database, source)
 	}
+	verb := "copying"
+	if p.Rehearsal {
+		verb = "rehearsing a copy of"
+	}
 	switch p.Phase {
 	case "rows":
-		return fmt.Sprintf("copying %s: %s of about %s, %d of %d parts", source, Size(p.Bytes), Size(p.Total), p.Parts, p.All)
+		return fmt.Sprintf("%s %s: %s of about %s, %d of %d parts", verb, source, Size(p.Bytes), Size(p.Total), p.Parts, p.All)
 	case "catching up":
 		return fmt.Sprintf("catching up: %s behind", Size(p.Bytes))
 	case "retry":
@@ -22,9 +26,9 @@ func ProgressLine(p AddProgress) string {
 		return "the copy is complete"
 	}
 	if p.Note != "" {
-		return fmt.Sprintf("copying %s: warning: %s", source, p.Note)
+		return fmt.Sprintf("%s %s: warning: %s", verb, source, p.Note)
 	}
-	return fmt.Sprintf("copying %s: %s", source, p.Phase)
+	return fmt.Sprintf("%s %s: %s", verb, source, p.Phase)
 }
 
 // Size is a number of bytes in words, as pg_size_pretty gives it.

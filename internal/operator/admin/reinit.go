@@ -8,12 +8,16 @@ import (
 )
 
 // Reinit carries out a plan of PlanReinit, and returns when node serves again. After an error a new plan continues the work.
+// It rehearses the copy before it destroys data: with ErrPrecheck nothing was changed.
 //
 // The node is dropped and added, never refilled in place: it has forgotten its votes and acceptances, so it must not count until the
 // others have decided all that depended on them.
 func Reinit(ctx context.Context, node Node, plan ReinitPlan, o ReinitOptions) error {
 	if len(plan.peers) == 0 {
 		return errors.New("the plan names no other node")
+	}
+	if err := plan.rehearseFirst(ctx, node, o); err != nil {
+		return err
 	}
 	if plan.Drop {
 		o.report("dropping node %d from the cluster", node.ID)

@@ -21,6 +21,7 @@ type ReinitOptions struct {
 	Report func(line string) // is told each step, and what it waits for; may be nil
 
 	DiscardLocalData bool // go on although no other node has some of the data
+	SkipRehearsal    bool // destroy the old copy without a proof that a new one can be made
 }
 
 func (o ReinitOptions) report(format string, args ...any) {
@@ -44,6 +45,8 @@ type ReinitPlan struct {
 	system string          // of the node's PostgreSQL
 	locale initcopy.Locale // of the cluster
 	peers  []Node          // the other nodes of the cluster
+
+	hasData bool // Discard destroys more than an empty database
 }
 
 const (
@@ -162,6 +165,7 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o R
 	plan.Database, plan.Bytes, plan.LocalTables, plan.Problem = state.Database, state.Bytes, state.LocalTables, state.Problem
 	plan.Others = state.Others
 	plan.Discard = state.Phase != CopyWaiting || !state.Blank || state.Locale != plan.locale
+	plan.hasData = state.Exists && !state.Blank
 	if state.SystemIdentifier == "" {
 		return state.Checks, donors, nil
 	}
