@@ -29,15 +29,17 @@ type Prober struct {
 	conn    *pgx.Conn
 	reader  *printed.Reader
 	amcheck string // the quoted schema of that extension, if the session may use it
+	super   bool
 }
 
-const amcheckSQL = `SELECT coalesce((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'amcheck' AND current_setting('is_superuser')::boolean), '')`
+const amcheckSQL = `SELECT coalesce((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'amcheck' AND current_setting('is_superuser')::boolean), ''),
+	current_setting('is_superuser')::boolean`
 
 // New finds out what the session can do.
 func New(ctx context.Context, conn *pgx.Conn) (_ *Prober, err error) {
 	p := &Prober{conn: conn}
 	if p.reader, err = printed.NewReader(ctx, conn); err == nil {
-		err = conn.QueryRow(ctx, amcheckSQL).Scan(&p.amcheck)
+		err = conn.QueryRow(ctx, amcheckSQL).Scan(&p.amcheck, &p.super)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("prepare to check indexes: %w", err)
@@ -49,52 +51,44 @@ func New(ctx context.Context, conn *pgx.Conn) (_ *Prober, err error) {
 type Faults struct {
 	Lost       int64  // rows that the subject does not find
 	Duplicates int64  // rows whose unique key another row has
+	Stray      int64  // entries that lead to a row with another key, or that an index-only scan answers wrongly
 	Example    string // the beginning of such a key, or of a partition's row
 	Digest     int64  // of all such keys
 	At         string // up to 50 of the rows, for Rows.At
 }
 
 // None reports whether all is well.
-func (f Faults) None() bool { return f.Lost == 0 && f.Duplicates == 0 }
+func (f Faults) None() bool { return f.Lost == 0 && f.Duplicates == 0 && f.Stray == 0 }
 
 // Probe computes the keys of rows under settings, and looks them up. Where several indexes could answer, the planner chooses.
 func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Settings) (f Faults, err error) {
-	text, err := p.read(ctx, s, settings, Subject.probeSQL, rows)
+	return decodeFaults(p.read(ctx, s, settings, func(s Subject) printed.Text { return s.probeSQL(rows) }))
+}
+
+func decodeFaults(text string, err error) (f Faults, _ error) {
 	if err == nil {
 		err = json.Unmarshal([]byte(text), &f)
 	}
 	return f, err
 }
 
-// Amcheck gives what the extension amcheck finds wrong with a B-tree; nothing if that is not installed, or the session is no superuser's.
+// Amcheck fails if the extension amcheck finds a fault in a B-tree. It needs that to be installed, and a superuser's session.
 // It compares an index with its table only if no expression is involved, which may depend on settings. It runs an operator class
 // as the table's owner, so a superuser's table is left out if an ordinary role may control it.
-func (p *Prober) Amcheck(ctx context.Context, s Subject) (string, error) {
-	if p.amcheck == "" || s.Method != "btree" {
-		return "", nil
+func (p *Prober) Amcheck(ctx context.Context, s Subject) error {
+	if p.amcheck == "" || s.Method != "btree" && !s.IsToast() {
+		return nil
 	}
-	query := fmt.Sprintf(`SELECT count(%s.bt_index_check(%s::regclass, %t))::text FROM pg_class c JOIN pg_roles o ON o.oid = relowner
-		WHERE c.oid = %s::regclass AND (NOT rolsuper OR %s)`, p.amcheck, mtm.QuoteLiteral(s.Name), !s.Computed, mtm.QuoteLiteral(s.Table), p.reader.Trusted("c.oid"))
-	err := p.run(ctx, s, func() error {
+	query := fmt.Sprintf(`SELECT count(%s.bt_index_check(%d::regclass, %t))::text FROM pg_class c JOIN pg_roles o ON o.oid = relowner
+		WHERE c.oid = %s::regclass AND (NOT rolsuper OR %s)`, p.amcheck, s.Index, !s.Computed, mtm.QuoteLiteral(s.Table), p.reader.Trusted("c.oid"))
+	return p.run(ctx, s, func() error {
 		_, err := p.conn.Exec(ctx, query)
 		return err
 	})
-	if message := Corruption(err); message != "" {
-		return message, nil
-	}
-	return "", err
-}
-
-// Corruption is the message of an error by which PostgreSQL reports a damaged index or table; else it is empty.
-func Corruption(err error) string {
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "XX001" || pg.Code == "XX002") {
-		return pg.Message
-	}
-	return ""
 }
 
 // read runs a query of the subject's rows that gives one text.
-func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query func(Subject, Rows) printed.Text, rows Rows) (text string, err error) {
+func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query func(Subject) printed.Text) (text string, err error) {
 	err = p.run(ctx, s, func() (err error) {
 		table := p.reader.Table(s.Table)
 		if s.Computed || s.IsPartition() { // else its definition is a list of names
@@ -103,7 +97,7 @@ func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query f
 			}
 		}
 		if _, err = p.conn.Exec(ctx, fmt.Sprintf(plannerSQL, s.Method == "gin")+settings.SQL()); err == nil {
-			text, err = table.Read(ctx, query(s, rows))
+			text, err = table.Read(ctx, query(s))
 		}
 		return err
 	})
@@ -127,7 +121,7 @@ func (p *Prober) define(ctx context.Context, s Subject, table printed.Table) (Su
 
 // plannerSQL leaves a lookup no way but an index. A bitmap scan could combine several, so only GIN, which has no other, gets that.
 const plannerSQL = `SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = %t; SET LOCAL enable_indexscan = on; SET LOCAL enable_tidscan = on;
-	SET LOCAL constraint_exclusion = off; SET LOCAL row_security = off;`
+	SET LOCAL enable_indexonlyscan = on; SET LOCAL constraint_exclusion = off; SET LOCAL row_security = off;`
 
 // run calls f in a transaction that it rolls back.
 func (p *Prober) run(ctx context.Context, s Subject, f func() error) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/printed"
 )
 
 // Settings are values by the names of settings, in lower case. None of them changes how a definition that PostgreSQL has printed is read.
@@ -74,9 +75,10 @@ func (p *Prober) DependsOnSettings(ctx context.Context, s Subject, rows Rows, us
 	if !s.Computed {
 		return false
 	}
-	first, err := p.read(ctx, s, usual, Subject.valuesSQL, rows)
+	values := func(s Subject) printed.Text { return s.valuesSQL(rows) }
+	first, err := p.read(ctx, s, usual, values)
 	return err != nil || len(p.ownSettings(ctx, s)) > 0 || slices.ContainsFunc(extremes, func(extreme Settings) bool {
-		other, err := p.read(ctx, s, usual.with(extreme), Subject.valuesSQL, rows)
+		other, err := p.read(ctx, s, usual.with(extreme), values)
 		return err != nil || other != first
 	})
 }

@@ -1,4 +1,5 @@
 // Package indexprobe finds the rows of one PostgreSQL that their index or partition does not find, and the settings under which there are none.
+// It also finds the entries of a B-tree that lead to the wrong row.
 //
 // PostgreSQL believes a function that is declared IMMUTABLE, although it may depend on the session's time zone, say. Nothing records the settings
 // under which an index entry was computed. But they can be tried: each row's key is computed anew, and looked up in the index.
@@ -28,7 +29,7 @@ type Subject struct {
 	OID        uint32 // of the table
 	Owner      uint32 // of the table
 	Bytes      int64  // of the table
-	Method     string // "btree"; empty: it is a partition
+	Method     string // "btree", or "toast" for the index of a TOAST table, whose Name is no SQL; empty: it is a partition
 	Unique     bool
 	Computed   bool           // it has expressions, which may depend on settings
 	WholeRow   bool           // an expression takes the table's row, and so needs the table's own name
@@ -36,7 +37,15 @@ type Subject struct {
 	Keys       []printed.Text // the expressions of an index, or the columns of a partition
 	Collations []string       // a COLLATE clause for each key, or empty
 	Operators  []string       // the equality of each key; none: the index cannot be asked for a key
+	Order      []string       // of a B-tree: what follows each key in ORDER BY, so that the first ascends
+	Bounds     []string       // of a B-tree: the operators > and <= of its first key
+	Stored     []string       // the columns that an index has as they are
+	Plain      bool           // an index, on a table whose plans evaluate no expression
+	Index      uint32         // its OID
 }
+
+// IsToast reports whether it is the index of a table's TOAST data.
+func (s Subject) IsToast() bool { return s.Method == "toast" }
 
 // IsPartition reports whether it is one, and no index.
 func (s Subject) IsPartition() bool { return s.Method == "" }

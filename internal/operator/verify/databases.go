@@ -104,6 +104,7 @@ func (lists databaseLists) difference(d schema.Database, changing bool) Differen
 // include adds the result of another database. What the whole server shares is listed once.
 func (r *Result) include(other *Result, d schema.Database) {
 	r.Equal, r.Tables, r.Rows = r.Equal && other.Equal, r.Tables+other.Tables, r.Rows+other.Rows
+	r.Others = append(r.Others, d.ID)
 	for _, x := range other.Definitions {
 		listed := func(y Difference) bool {
 			return y.Database == "" && y.Kind == x.Kind && y.Name == x.Name && slices.Equal(y.On, x.On)
@@ -121,7 +122,7 @@ func (r *Result) include(other *Result, d schema.Database) {
 		if f.Kind == ServerSetting {
 			continue
 		}
-		f.Database = d.Name
+		f.Database, f.DatabaseID = d.Name, d.ID
 		r.Findings = append(r.Findings, f)
 	}
 	for _, m := range other.Misplaced {

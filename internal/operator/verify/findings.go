@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/sql/schema"
 )
 
@@ -21,7 +22,14 @@ type Finding struct {
 	Repair  string      `json:"repair"`
 	Warning bool        `json:"warning,omitempty"` // the nodes count as equal all the same
 
-	Database string `json:"database,omitempty"` // of RunAll: one beside the home
+	Table string `json:"table,omitempty"` // of a finding about its pages or its index
+	Alike bool   `json:"alike,omitempty"` // all nodes have the same fault, so they do not differ
+	// Computed says that an index's function may explain the fault, and not its pages.
+	Computed bool `json:"-"`
+
+	// Of RunAll, for a database beside the home.
+	Database   string         `json:"database,omitempty"`
+	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
 // FindingKind says what a Finding is about. The values are part of the interface.
@@ -29,6 +37,8 @@ type FindingKind string
 
 // The kinds.
 const (
+	Unreadable     FindingKind = "unreadable"
+	BlankPages     FindingKind = "blank pages"
 	BrokenIndex    FindingKind = "index"
 	DuplicateKeys  FindingKind = "duplicate keys"
 	WrongPartition FindingKind = "partition"

@@ -27,6 +27,7 @@ func (v *verifier) largeTables(ctx context.Context) ([]table, error) {
 	}
 	list := table{
 		Name: rowdigest.ObjectsTable, Catalog: rowdigest.ObjectList(), Key: []string{"oid"}, KeyTypes: []string{"pg_catalog.oid"}, Estimate: slices.Max(objects),
+		Plain: true,
 	}
 	for _, c := range rowdigest.ObjectColumns {
 		list.Columns = append(list.Columns, c.Name)
@@ -37,7 +38,7 @@ func (v *verifier) largeTables(ctx context.Context) ([]table, error) {
 	}
 	return []table{{
 		Name: rowdigest.PagesTable, Catalog: "*", Columns: []string{"loid", "pageno", "data"},
-		Key: []string{"loid", "pageno"}, KeyTypes: []string{"pg_catalog.oid", "pg_catalog.int4"}, Estimate: slices.Max(pages),
+		Key: []string{"loid", "pageno"}, KeyTypes: []string{"pg_catalog.oid", "pg_catalog.int4"}, Estimate: slices.Max(pages), Plain: true,
 	}, list}, nil
 }
 

@@ -21,18 +21,16 @@ func (v *verifier) withRights(ctx context.Context, f func() error) error {
 		if v.readers[i] == nil {
 			v.readers[i], err = printed.NewReader(ctx, v.conns[i])
 		}
-		if err == nil && v.readers[i].Shields() {
-			_, err = v.conns[i].Exec(ctx, v.readers[i].Begin())
+		if err == nil {
+			_, err = v.conns[i].Exec(ctx, v.readers[i].Begin()+"; SET LOCAL enable_indexonlyscan = off") // an index has rows that its table has lost
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return errors.Join(f(), v.each(func(i int) (err error) {
-		if v.readers[i].Shields() {
-			_, err = v.conns[i].Exec(ctx, "ROLLBACK")
-		}
+	return errors.Join(f(), v.each(func(i int) error {
+		_, err := v.conns[i].Exec(ctx, "ROLLBACK")
 		return err
 	}))
 }
@@ -46,7 +44,7 @@ func (v *verifier) query(ctx context.Context, i int, t table, types []string, sq
 		if err := v.readers[i].Table(t.Name).Disarm(ctx); err != nil {
 			return nil, err
 		}
-		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "*")+" FROM ONLY "+t.Name+" t) "+sql)
+		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "ctid, *")+" FROM ONLY "+t.Name+" t) "+sql)
 	}
 	names, texts, values := make([]string, len(types)), make([]string, len(types)), make([]string, len(types))
 	for c, typ := range types {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
 
@@ -138,6 +139,9 @@ func (s *stream) next() error {
 		s.key = strconv.FormatInt(s.hash, 10)
 		s.now.text = copies(s.now)
 	}
+	if !utf8.ValidString(s.key) {
+		return errGarbledKey
+	}
 	return nil
 }
 
@@ -147,7 +151,7 @@ func copies(r reading) string { return r.version + " × " + r.text }
 func (s *stream) close() { s.rows.Close() }
 
 // nextGroups takes from all streams the rows whose key has the smallest hash that any has.
-func nextGroups(streams []*stream) (groups []map[string]reading, end bool, err error) {
+func (v *verifier) nextGroups(streams []*stream) (groups []map[string]reading, end bool, err error) {
 	end = true
 	var smallest int64
 	for _, s := range streams {
@@ -161,7 +165,7 @@ func nextGroups(streams []*stream) (groups []map[string]reading, end bool, err e
 		for s.ok && s.hash == smallest && !end {
 			groups[i][s.key] = s.now
 			if err := s.next(); err != nil {
-				return nil, false, err
+				return nil, false, v.onNode(i, err)
 			}
 		}
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
 	"mtm/internal/base/indexprobe"
 	"mtm/internal/base/printed"
 )
@@ -37,6 +36,11 @@ type Cursor struct {
 	Offset int64         // pages or rows of the object that are done
 	Size   int64         // pages or rows for the step; 0: the first size
 	Least  time.Duration // that a step of the object has taken; 0: none was taken
+
+	Round    uint32   // how often the object has been gone through
+	Reported []string // the nodes that are known to be wrong in the table
+	Open     []int32  // of a sweep: the buckets that no earlier round has found equal
+	Sums     []uint64 // of a sweep: the digests of the round so far, by node and then by bucket
 }
 
 // Skip moves the cursor behind its object.
@@ -46,6 +50,11 @@ func (c *Cursor) Skip() {
 		return
 	}
 	*c = Cursor{Stage: c.Stage, Object: c.Object + "\x01"} // the next name in byte order
+}
+
+// nextRound goes through the object once more.
+func (c *Cursor) nextRound() {
+	*c = Cursor{Stage: c.Stage, Object: c.Object, Round: c.Round + 1, Reported: c.Reported}
 }
 
 // String names what the next step compares.
@@ -127,9 +136,9 @@ func (s *Stepper) Step(ctx context.Context, c *Cursor) (*Result, error) {
 		*c = Cursor{Stage: c.Stage, Object: s.objects[at].name}
 	}
 	if c.Stage == Indexes {
-		return v.result, s.checkPages(ctx, c, s.objects[at].size)
+		return v.result, s.checkIndex(ctx, c, s.objects[at].size)
 	}
-	return v.result, s.compareRange(ctx, c, s.tables[at])
+	return v.result, s.compareTable(ctx, c, s.tables[at])
 }
 
 func (s *Stepper) find(name string) (int, bool) {
@@ -146,6 +155,8 @@ func (s *Stepper) Done(c Cursor) float64 {
 	done, all := int64(0), int64(1)
 	for i, o := range s.objects {
 		if all += o.size; i < at {
+			done += o.size
+		} else if i == at && c.Round > 0 {
 			done += o.size
 		} else if i == at {
 			done += min(c.Offset, o.size)
@@ -193,85 +204,4 @@ func (s *Stepper) listTables(ctx context.Context) error {
 		s.objects = append(s.objects, sized{t.Name, t.Estimate})
 	}
 	return nil
-}
-
-const (
-	pageBytes = 8192
-	// wholePages is the size up to which the indexes of a table are checked in one step: 16 MB.
-	wholePages = 2048
-)
-
-// checkPages looks up the rows of some pages in an index.
-func (s *Stepper) checkPages(ctx context.Context, c *Cursor, pages int64) error {
-	check := &indexCheck{verifier: s.v, probers: s.probers, name: c.Object, on: pick(s.indexes, c.Object)}
-	size, began := cmp.Or(c.Size, firstPages), time.Now()
-	if pages > wholePages {
-		check.rows = indexprobe.Rows{FromPage: c.Offset, Pages: size}
-	}
-	if err := check.run(ctx); err != nil {
-		return err
-	}
-	if c.advance(size, firstPages, time.Since(began)); pages <= wholePages || c.Offset >= pages || s.v.result.damaged() {
-		c.Skip()
-	}
-	return nil
-}
-
-// compareRange compares the rows of some keys. A table that cannot be read in the order of its key is compared whole.
-func (s *Stepper) compareRange(ctx context.Context, c *Cursor, t table) error {
-	size, began := cmp.Or(c.Size, firstRows), time.Now()
-	var last []string
-	err := s.v.withRights(ctx, func() (err error) {
-		if len(t.KeyTypes) > 0 {
-			if len(c.After) == len(t.Key) {
-				t.Range = t.keyIs(">", c.After)
-			}
-			if last, err = s.v.nthKey(ctx, t, size); err != nil {
-				return err
-			}
-			t.Estimate = size
-		}
-		if last != nil {
-			t.Range = cmp.Or(t.Range, "true") + " AND " + t.keyIs("<=", last)
-		}
-		return s.v.table(ctx, t)
-	})
-	if err != nil {
-		return err
-	}
-	differs := len(s.v.result.Differing) > 0 && !s.v.result.Undecided()
-	if c.After = last; last == nil || differs {
-		c.Skip()
-	} else {
-		c.advance(size, firstRows, time.Since(began))
-	}
-	return nil
-}
-
-// keyIs is the condition that compares a row's key with the texts of another key.
-func (t table) keyIs(operator string, texts []string) string {
-	values := make([]string, len(texts))
-	for i, text := range texts {
-		values[i] = mtm.QuoteLiteral(text) + "::" + t.KeyTypes[i]
-	}
-	return fmt.Sprintf("(%s) %s (%s)", t.keyColumns(), operator, strings.Join(values, ", "))
-}
-
-func (t table) keyColumns() string { return "t." + strings.Join(t.Key, ", t.") }
-
-// nthKey gives the texts of the nth key in the table's range on the first node; nil if the range has fewer rows.
-func (v *verifier) nthKey(ctx context.Context, t table, n int64) ([]string, error) {
-	rows, err := v.query(ctx, 0, t, slices.Repeat([]string{"text"}, len(t.Key)),
-		fmt.Sprintf("SELECT %s FROM (SELECT %s FROM t ORDER BY %[2]s OFFSET %d LIMIT 1) t", t.keyList(), t.keyColumns(), n-1))
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	var key []string
-	for rows.Next() {
-		for _, text := range rows.RawValues() {
-			key = append(key, string(text))
-		}
-	}
-	return key, rows.Err()
 }

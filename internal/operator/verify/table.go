@@ -23,6 +23,9 @@ type table struct {
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
 	Estimate int64    // of rows
+	Pages    int64    // on the node that has most
+	Plain    bool     // its plans evaluate no expression
+	Excused  []bool   // by node: rows in which only these differ are passed over; may be nil
 	Catalog  string   // not empty: it is a system catalog, and this select list gives Columns
 	Range    string   // not empty: only the rows that meet this condition are compared
 }
@@ -42,7 +45,9 @@ const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 		WITH RECURSIVE naming AS (SELECT oid FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 			UNION SELECT t.oid FROM pg_type t JOIN naming n ON n.oid IN (t.typbasetype, t.typelem)) TABLE naming))),
 	coalesce(k.names, '{}'), CASE WHEN k.simple THEN k.types ELSE '{}' END,
-	greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 500)
+	greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 500), coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int,
+	NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND num_nonnulls(indexprs, indpred) > 0)
+		AND NOT EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid AND 'e' = ANY (stxkind))
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (
 	SELECT array_agg(format('%I', a.attname) ORDER BY p.n) AS names,
@@ -92,7 +97,7 @@ func (v *verifier) readTables(ctx context.Context, i int) (map[string]table, err
 	}
 	all := map[string]table{}
 	_, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t table, err error) {
-		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Naming, &t.Key, &t.KeyTypes, &t.Estimate)
+		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Naming, &t.Key, &t.KeyTypes, &t.Estimate, &t.Pages, &t.Plain)
 		if slices.ContainsFunc(t.Key, func(c string) bool { return slices.Contains(t.Naming, c) }) { // see textOf
 			t.Key, t.KeyTypes = nil, nil
 		}
@@ -123,7 +128,7 @@ next:
 			if !slices.Equal(other.Key, t.Key) || !slices.Equal(other.KeyTypes, t.KeyTypes) {
 				t.Key, t.KeyTypes = nil, nil
 			}
-			t.Estimate = max(t.Estimate, other.Estimate)
+			t.Estimate, t.Pages = max(t.Estimate, other.Estimate), max(t.Pages, other.Pages)
 		}
 		common = append(common, t)
 	}
@@ -151,7 +156,7 @@ func (v *verifier) tables(ctx context.Context) error {
 			if pass > 1 && !slices.ContainsFunc(due, t.continues) {
 				continue
 			}
-			compare := func() error { return v.withRights(ctx, func() error { return v.table(ctx, t) }) }
+			compare := func() error { return v.readTable(ctx, t, func() error { return v.table(ctx, t) }) }
 			err := compare()
 			if needsPath(err) {
 				err = v.usualPath(ctx, compare)
@@ -263,7 +268,17 @@ func (v *verifier) differingBuckets(ctx context.Context, t table) (differ []int3
 	for _, d := range each[0] {
 		rows += d.rows
 	}
-	return rowdigest.Differing(each...), rows, nil
+	return rowdigest.Differing(unexcused(t, each)...), rows, nil
+}
+
+// unexcused leaves out what the excused nodes have.
+func unexcused[T any](t table, each []T) (rest []T) {
+	for i, one := range each {
+		if t.Excused == nil || !t.Excused[i] {
+			rest = append(rest, one)
+		}
+	}
+	return rest
 }
 
 // differingRows gives the rows of these buckets that are not the same everywhere, at most Rows of them.
@@ -281,14 +296,14 @@ func (v *verifier) differingRows(ctx context.Context, t table, buckets []int32) 
 	}()
 	now := time.Now()
 	for err == nil {
-		groups, end, e := nextGroups(streams)
+		groups, end, e := v.nextGroups(streams)
 		if e != nil || end {
 			err = e
 			break
 		}
 		for key := range union(groups) {
 			at := pick(groups, key)
-			if same(at) {
+			if same(unexcused(t, at)) {
 				continue
 			}
 			if more = len(open) == v.Rows; more {

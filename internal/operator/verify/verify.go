@@ -43,6 +43,8 @@ type Result struct {
 	Differing   []Table      `json:"differing"`
 	Misplaced   []Misplaced  `json:"misplaced,omitempty"`
 	Findings    []Finding    `json:"findings,omitempty"`
+
+	Others []mtm.DatabaseID `json:"-"` // of RunAll: the databases beside the home that were compared
 }
 
 // Difference is one thing that is not the same everywhere: an object, or a row.
@@ -53,6 +55,21 @@ type Difference struct {
 	Undecided bool     `json:"undecided,omitempty"`
 
 	Database string `json:"database,omitempty"` // of RunAll: one beside the home
+}
+
+// Outvoted reports, for each node, whether it lacks what more than half of so many nodes have. It is nil if they have nothing in common.
+func (d Difference) Outvoted(nodes int) []bool {
+	alike := map[string]int{}
+	for _, value := range d.On {
+		if alike[value]++; 2*alike[value] > nodes {
+			outvoted := make([]bool, len(d.On))
+			for i, other := range d.On {
+				outvoted[i] = other != value
+			}
+			return outvoted
+		}
+	}
+	return nil
 }
 
 // LargeObjects is the Kind of the undecided Difference which says that the contents of large objects could not be read.
@@ -209,12 +226,24 @@ func (v *verifier) each(f func(i int) error) error {
 	for i := range v.conns {
 		g.Go(func() error {
 			if err := f(i); err != nil {
-				return fmt.Errorf("node %s: %w", v.result.Nodes[i], err)
+				return v.onNode(i, err)
 			}
 			return nil
 		})
 	}
 	return g.Wait()
+}
+
+// nodeError is an error on the node at a position of Result.Nodes.
+type nodeError struct {
+	error
+	at int
+}
+
+func (e nodeError) Unwrap() error { return e.error }
+
+func (v *verifier) onNode(i int, err error) error {
+	return nodeError{fmt.Errorf("node %s: %w", v.result.Nodes[i], err), i}
 }
 
 // changedUnderway reports whether an object was dropped or altered between two looks at it.
