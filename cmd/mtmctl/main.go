@@ -122,8 +122,8 @@ Exit codes:
   2  invalid usage
   3  a node could not be reached
   4  a prerequisite is not met; nothing was changed
-  5  verify: the nodes differ
-  6  verify: undecided, because data kept changing
+  5  verify, repair: the nodes differ
+  6  verify, repair: undecided, because data kept changing
   7  not confirmed; nothing was changed
   8  the time given by --timeout has passed`,
 		SilenceErrors: true, SilenceUsage: true,
@@ -190,6 +190,7 @@ Exit codes:
 		// Disasters
 		newForceQuorum(),
 		newReinit(),
+		newRepair(),
 		newVerify(),
 		newFinishRestore(),
 

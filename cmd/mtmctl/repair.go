@@ -2,352 +2,223 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"mtm"
 	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/proto/mtmpb"
 )
 
-const repairHelp = `With --repair-from N, verify makes the rows that differ equal to those of node N, on all other nodes. It shows the
-differences and what it would change, asks, repairs, and compares again. Clients may keep writing: their writes to a
-table wait while a batch of it is repaired. No trigger fires. Roles are repaired too, but none is dropped. Other
-definitions are not repaired: use reinit for those.
+const repairHelp = `repair compares the nodes as verify does, and mends what is wrong while clients keep writing. It shows its plan, and asks.
 
-If the nodes are equal in the end, --repair-from and --clear-incidents clear their incidents, which ends the warning
-of status. Both need --node or --dev, and can be repeated after any failure. Further exit codes: 7 not confirmed.
-With --dry-run, the exit code is that of the comparison.`
+It gives each row the version that a majority of the nodes has. On each node that was wrong in a table, it rebuilds
+that table's indexes and maps. It then compares again, and gives a node that is still wrong a fresh copy, as reinit
+does. If the nodes are equal in the end, it clears their incidents, which ends a quarantine.
 
-// repairFlags are the flags with which verify changes something.
-type repairFlags struct {
-	change
-	from  int
-	clear bool
-}
+It refuses to change a row on which no majority agrees, or on which only damaged nodes agree. It then names the node
+that --trust should name, if only one shows no damage. It can be repeated after any failure.
 
-func (r *repairFlags) addTo(cmd *cobra.Command) {
-	cmd.Flags().IntVar(&r.from, "repair-from", 0, "ID of the node whose rows are right; the others are changed to match")
-	cmd.Flags().BoolVar(&r.clear, "clear-incidents", false, "if the nodes are equal, clear their incidents")
-	r.addDestructiveFlags(cmd)
-}
+It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other libpq variables apply.
 
-// wanted reports whether verify is to change something, and checks that the flags fit.
-func (r *repairFlags) wanted(cmd *cobra.Command, f *verifyFlags) (bool, error) {
-	switch given := cmd.Flags().Changed("repair-from"); {
-	case given && r.from < 1:
-		return false, usageError{fmt.Errorf("--repair-from %d: must be the ID of a node", r.from)}
-	case !given && !r.clear:
-		return false, nil
-	case len(f.urls) > 0 || f.database != "":
-		return false, usageError{errors.New("--repair-from and --clear-incidents work on all of the cluster's databases: use --node or --dev, without --url and --database")}
+Exit codes:
+  0  the nodes are equal
+  1  failure
+  2  invalid usage
+  3  a node could not be reached
+  4  a prerequisite of a fresh copy is not met
+  5  the nodes still differ; with --dry-run: they differ
+  6  undecided, because data kept changing; run it again
+  7  not confirmed`
+
+func newRepair() *cobra.Command {
+	var f verifyFlags
+	cmd := &cobra.Command{
+		Use: "repair", Short: "Repair damaged nodes from the majority, while they are in use", Long: repairHelp, Args: noArgs,
+		Example: "  mtmctl repair --dry-run --cert-dir certs --node db1:7433\n  mtmctl repair --trust 2",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return f.repair(cmd, (*repairer).byMajority) },
 	}
-	return true, nil
+	f.addComparing(cmd)
+	f.fix.addDestructiveFlags(cmd)
+	cmd.Flags().IntVar(&f.fix.trust, "trust", 0, "ID of the node that decides what no majority decides, in the tables in which it shows no damage")
+	cmd.Flags().BoolVar(&f.fix.discardData, "discard-local-data", false, "let a fresh copy destroy data that no other node has")
+	return cmd
 }
 
-// tableRepair is what is changed in one table on one node.
-type tableRepair struct {
-	Table string `json:"table"`
-	Node  int    `json:"node"`
-	admin.RepairedRows
-	Error string `json:"error,omitempty"`
+// repairRounds is how often the tables are repaired. One repair can bring the next fault to light, as when a table becomes readable.
+const repairRounds = 2
 
-	// Beside the home.
-	Database   string         `json:"database,omitempty"`
-	DatabaseID mtm.DatabaseID `json:"-"`
-}
-
-// repairResult is the last comparison, and what was changed before and after it. With DryRun, nothing was.
-type repairResult struct {
-	*verify.Result
-	RepairFrom       int           `json:"repair_from,omitempty"`
-	DryRun           bool          `json:"dry_run"`
-	Repairs          []tableRepair `json:"repairs"`
-	IncidentsCleared []int         `json:"incidents_cleared"` // nodes
-	IncidentsLeft    []int         `json:"incidents_left"`    // nodes that have had one since the comparison began
-	Reinit           []int         `json:"reinit"`            // nodes whose definitions differ from those of RepairFrom
-	RolesRepaired    bool          `json:"roles_repaired"`
-}
-
-// repairer is one run of verify that may change something.
-type repairer struct {
-	repairFlags
-	cmd     *cobra.Command
-	sources []verify.Source
-	options verify.Options
-	ids     []int // in the order of sources
-	conns   map[int]*admin.Conn
-	seen    map[int]admin.Incidents // before the last comparison
-	result  repairResult
-}
-
-func (f *verifyFlags) repair(cmd *cobra.Command, sources []verify.Source, o verify.Options) error {
-	r := &repairer{repairFlags: f.fix, cmd: cmd, sources: sources, options: o, seen: map[int]admin.Incidents{}}
-	r.result = repairResult{RepairFrom: r.from, DryRun: r.dryRun, Repairs: []tableRepair{}, IncidentsCleared: []int{}, IncidentsLeft: []int{}, Reinit: []int{}}
-	for _, s := range sources {
-		id, err := strconv.Atoi(s.Name)
-		if err != nil {
-			return err
-		}
-		r.ids = append(r.ids, id)
-	}
-	if r.from != 0 && !slices.Contains(r.ids, r.from) {
-		return usageError{fmt.Errorf("--repair-from %d: the nodes to compare are %s", r.from, ids(r.ids))}
-	}
-	defer f.close()
-	var err error
-	if r.conns, err = f.connsOf(cmd.Context(), r.ids); err != nil {
+// byMajority is the work of repair.
+func (r *repairer) byMajority(ctx context.Context) error {
+	all, sources := r.ids, r.sources
+	r.result.byMajority = true
+	if err := r.setStuckAside(ctx); err != nil {
 		return err
 	}
-	err = r.run(cmd.Context())
-	if r.result.Result == nil || errors.Is(err, errDeclined) {
-		return err
-	}
-	if shown := show(cmd, r.result, r.result.text); err != nil || shown != nil {
-		return errors.Join(err, shown)
-	}
-	return verdictOf(r.result.Result)
-}
-
-// connsOf connects to nodes. The address of one that --node does not give is taken from the others.
-func (t *target) connsOf(ctx context.Context, wanted []int) (map[int]*admin.Conn, error) {
-	given, err := t.open()
-	if err != nil {
-		return nil, err
-	}
-	files, err := t.files()
-	if err != nil {
-		return nil, err
-	}
-	known := slices.Clone(given)
-	conns := map[int]*admin.Conn{}
-	for _, id := range wanted {
-		find := func() int { return slices.IndexFunc(known, func(n admin.Node) bool { return n.ID == id }) }
-		for ; find() < 0 && len(given) > 0; given = given[1:] {
-			var members []admin.Node
-			err = ask(ctx, given[0], "nodes", &members)
-			known = append(known, members...)
-		}
-		if find() < 0 {
-			return nil, errors.Join(fmt.Errorf("the address of node %d is unknown: specify it with --node", id), err)
-		}
-		if conns[id], err = admin.Dial(known[find()].Peer, id, files); err != nil {
-			return nil, err
-		}
-		t.connections = append(t.connections, conns[id])
-	}
-	return conns, nil
-}
-
-func (r *repairer) run(ctx context.Context) error {
 	if err := r.compare(ctx); err != nil {
 		return err
 	}
-	if r.from != 0 && slices.ContainsFunc(r.result.Definitions, verify.Difference.OfRoles) { // first: large objects name them
-		if err := r.repairRoles(ctx); err != nil {
-			return err
-		}
-	}
-	if r.from != 0 && len(r.result.Differing) > 0 {
-		if err := r.repairRows(ctx); err != nil {
-			return err
-		}
-	}
-	if !r.result.Equal {
-		return nil
-	}
-	return r.clearIncidents(ctx)
-}
-
-// compare reads the incidents first: a later one may concern a table that is compared already.
-func (r *repairer) compare(ctx context.Context) error {
-	for _, id := range r.ids {
-		call, cancel := context.WithTimeout(ctx, askWait)
-		seen, err := r.conns[id].Incidents(call)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("node %d: %w", id, err)
-		}
-		r.seen[id] = seen
-	}
-	compared, err := verify.RunAll(ctx, r.sources, r.options)
-	if err != nil {
-		return err
-	}
-	r.result.Result, r.result.Reinit = compared, []int{}
-	source := slices.Index(r.ids, r.from)
-	for i, id := range r.ids {
-		if source >= 0 && slices.ContainsFunc(compared.Definitions, func(d verify.Difference) bool {
-			return !d.Undecided && !d.OfRoles() && d.On[i] != d.On[source]
-		}) {
-			r.result.Reinit = append(r.result.Reinit, id)
-		}
-	}
-	return nil
-}
-
-// repairRoles asks, has the source send its roles to all nodes, and compares again.
-func (r *repairer) repairRoles(ctx context.Context) error {
-	if r.dryRun {
-		r.result.RolesRepaired = true
-		return nil
-	}
-	if !r.yes {
-		verifyText(r.cmd.ErrOrStderr(), r.result.Result)
-	}
-	if err := r.confirm(r.cmd, fmt.Sprintf("Change the roles and passwords of all nodes to match node %d?", r.from)); err != nil {
-		return err
-	}
-	call, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if err := r.conns[r.from].Call(call, "repair_roles", nil, nil); err != nil {
-		return fmt.Errorf("node %d could not repair the roles: %w", r.from, err)
-	}
-	r.result.RolesRepaired = true
-	return r.compare(ctx)
-}
-
-// repairRows plans, asks, repairs, and compares again.
-func (r *repairer) repairRows(ctx context.Context) error {
-	var plan []tableRepair
-	source := slices.Index(r.ids, r.from)
-	for _, t := range r.result.Differing {
-		for i, id := range r.ids {
-			if i == source || !t.More && !slices.ContainsFunc(t.Rows, func(d verify.Difference) bool { return d.Undecided || d.On[i] != d.On[source] }) {
-				continue
-			}
-			step, err := r.repairTable(ctx, tableRepair{Table: t.Name, Node: id, Database: t.Database, DatabaseID: t.DatabaseID}, true)
-			if err != nil {
+	if roles := r.definitions(true); len(roles) > 0 {
+		outvoted, split := r.outvoted(roles)
+		if source := r.arbiter("the roles", outvoted, split); source != 0 {
+			if err := r.repairRoles(ctx, source); err != nil {
 				return err
 			}
-			if step.RepairedRows != (admin.RepairedRows{}) || step.Error != "" {
+		}
+	}
+	for round, refused := 0, r.result.Refused; round < repairRounds && (round == 0 || !r.dryRun); round++ {
+		r.result.Refused = slices.Clone(refused)
+		plan, err := r.planByVote(ctx)
+		if err != nil {
+			return err
+		}
+		if len(plan) == 0 {
+			break
+		}
+		if err := r.carryOut(ctx, plan, "Repair these tables?"); err != nil {
+			return err
+		}
+	}
+	copied, err := r.giveFreshCopies(ctx)
+	if copied {
+		r.ids, r.sources = all, sources
+		err = r.compare(ctx)
+	}
+	if err == nil && r.result.isSound() && !r.dryRun {
+		r.restartScrub(ctx)
+	}
+	return err
+}
+
+// restartScrub begins a pass if the last one has left a warning, which only the next can end. A failure leaves that warning, with its hint.
+func (r *repairer) restartScrub(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	conn := r.conn(r.ids[0], mtm.HomeDatabase)
+	if scrub, err := conn.ChangeScrub(ctx, &mtmpb.ScrubChange{}); err == nil && len(scrub.Skipped) > 0 {
+		_, _ = conn.ChangeScrub(ctx, &mtmpb.ScrubChange{Start: true})
+	}
+}
+
+// arbiter chooses a node that no majority contradicts, or the trusted one. Without such a node it records a refusal, and gives 0.
+func (r *repairer) arbiter(subject string, wrong mtm.NodeSet, split bool) int {
+	sound := r.compared().Minus(wrong)
+	switch {
+	case sound.Has(mtm.NodeID(r.trust)):
+		return r.trust
+	case sound != 0 && !split:
+		return int(sound.IDs()[0])
+	}
+	r.refuse(subject, "no node agrees with a majority in all of them", r.choice(0))
+	return 0
+}
+
+// planByVote has the nodes vote on each table in which something was found.
+func (r *repairer) planByVote(ctx context.Context) (plan []tableRepair, _ error) {
+	outvoted, _ := r.outvoted(r.definitions(false))
+	r.needsCopy(outvoted)
+	for _, t := range r.suspectTables() {
+		steps, err := r.planTable(ctx, t)
+		if isFatal(ctx, err) {
+			return nil, fmt.Errorf("table %s: %w", t, err)
+		}
+		for _, step := range steps {
+			if !slices.Contains(r.result.Reinit, step.Node) && !slices.ContainsFunc(r.result.Repairs, step.wasBusy) {
 				plan = append(plan, step)
 			}
 		}
 	}
-	if r.dryRun || !slices.ContainsFunc(plan, func(step tableRepair) bool { return step.Error == "" }) {
-		r.result.Repairs = append(r.result.Repairs, plan...)
-		return nil
-	}
-	if !r.yes {
-		verifyText(r.cmd.ErrOrStderr(), r.result.Result)
-		repairsText(r.cmd.ErrOrStderr(), plan, true)
-	}
-	if err := r.confirm(r.cmd, fmt.Sprintf("Change these rows to match node %d? Their present values are lost.", r.from)); err != nil {
-		return err
-	}
-	for _, step := range plan {
-		var err error
-		if step.Error == "" {
-			step, err = r.repairTable(ctx, step, false)
-		}
-		if r.result.Repairs = append(r.result.Repairs, step); err != nil {
-			return err
-		}
-	}
-	return r.compare(ctx)
+	return plan, nil
 }
 
-// repairTable returns an error only if it would be the same for the next table.
-func (r *repairer) repairTable(ctx context.Context, step tableRepair, dryRun bool) (tableRepair, error) {
-	table, id := step.Table+inDatabase(step.Database), step.Node
-	tell, doing := r.options.Progress, "repairing"
-	if tell == nil {
-		tell = func(string, ...any) {}
-	}
-	if dryRun {
-		doing = "counting the differences of"
-	}
-	tell("%s %s on node %d", doing, table, id)
-	told := time.Now()
-	conn := admin.In(r.conns[id], step.DatabaseID)
-	defer admin.In(conn, mtm.HomeDatabase)
-	rows, err := conn.RepairTable(ctx, admin.RepairRequest{Source: r.from, Table: step.Table, DryRun: dryRun}, func(n admin.RepairedRows) {
-		if time.Since(told) > time.Second {
-			told = time.Now()
-			tell("  %d rows so far", n.Inserted+n.Updated+n.Deleted)
-		}
-	})
-	if step.RepairedRows = rows; err != nil {
-		step.Error = err.Error()
-		if ctx.Err() != nil || errors.Is(err, admin.ErrNotReachable) {
-			return step, fmt.Errorf("node %d, table %s: %w", id, table, err)
-		}
-	}
-	return step, nil
+// wasBusy reports whether earlier was an attempt at the same step that could not lock the table.
+func (step tableRepair) wasBusy(earlier tableRepair) bool {
+	return step.isLike(earlier) && earlier.busy
 }
 
-func (r *repairer) clearIncidents(ctx context.Context) error {
+// planTable gives a step for each node that is wrong in a table. If a row stays in dispute, it records a refusal.
+func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []tableRepair, err error) {
+	var vote admin.Vote
+	var tally admin.Tally
+	var mend mendFunc
+	equal := t.rows.Name == "" && !t.unread // or it is local, or dropped
+	if !equal {
+		r.options.Progress("voting on the rows of %s", t)
+		vote, tally, err = r.holdVote(ctx, t)
+	}
+	switch open := tally.Undecided + tally.Distrusted; {
+	case equal:
+	case err != nil:
+		r.refuse("table "+t.String(), "the nodes could not vote on its rows: "+err.Error(),
+			"Remove the cause, and repeat the command. Or give the damaged node a fresh copy with mtmctl reinit.")
+		return nil, err
+	case tally.Materialized: // it is rebuilt where its rows are right; the other nodes need a fresh copy
+		outvoted, _ := r.outvoted(t.rows.Rows)
+		t.faulty = t.faulty.Minus(outvoted)
+	case open > 0:
+		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.choice(vote.Doubted))
+		if tally.Distrusted > 0 || t.damaged != 0 { // a repair of the other rows would remove the evidence
+			return nil, nil
+		}
+		fallthrough
+	default:
+		mend = func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error) {
+			tally, err := admin.RepairByVote(ctx, conn, vote, progress)
+			return tally.Done, err
+		}
+	}
 	for _, id := range r.ids {
-		seen := r.seen[id]
-		if !r.dryRun {
-			call, cancel := context.WithTimeout(ctx, askWait)
-			now, err := r.conns[id].ClearIncidents(call, seen)
-			cancel()
-			if err != nil {
-				return fmt.Errorf("node %d: %w", id, err)
-			}
-			if now.Total > now.Cleared {
-				r.result.IncidentsLeft = append(r.result.IncidentsLeft, id)
-				continue
-			}
-		}
-		if seen.Total > seen.Cleared {
-			r.result.IncidentsCleared = append(r.result.IncidentsCleared, id)
+		if rows, outvoted := tally.Outvoted[id]; outvoted || t.faulty.Has(mtm.NodeID(id)) {
+			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend})
 		}
 	}
-	return nil
+	return plan, nil
 }
 
-func (r repairResult) text(w io.Writer) {
-	if !r.DryRun {
-		repairsText(w, r.Repairs, false)
+// holdVote finds the nodes that are doubted in a table, and counts the votes. It returns the vote that changes the rows.
+func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vote, tally admin.Tally, err error) {
+	at := max(slices.IndexFunc(r.ids, func(id int) bool { return !slices.Contains(r.result.Reinit, id) }), 0)
+	count := func() {
+		tally, err = admin.RepairByVote(ctx, r.conn(r.ids[at], t.DatabaseID), vote, r.counter())
 	}
-	verifyText(w, r.Result)
-	cleared := "its incidents are cleared"
-	if r.DryRun {
-		repairsText(w, r.Repairs, true)
-		cleared = "its incidents would be cleared"
+	vote = admin.Vote{Table: t.Table, DryRun: true, Damaged: t.damaged, Doubted: t.damaged}
+	count()
+	first, disputed := vote, tally.Undecided+tally.Distrusted > 0
+	for id, rows := range tally.Outvoted {
+		if disputed = disputed || rows.Deleted > 0; rows.Inserted > 0 {
+			vote.Doubted = vote.Doubted.With(mtm.NodeID(id))
+		}
 	}
-	switch {
-	case r.RolesRepaired && r.DryRun:
-		_, _ = fmt.Fprintf(w, "roles would be changed to match node %d\n", r.RepairFrom)
-	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, verify.Difference.OfRoles):
-		_, _ = fmt.Fprintf(w, "roles were changed to match node %d. A role that it lacks stays: drop that on a direct connection, or repair from its node\n", r.RepairFrom)
-	case r.RolesRepaired:
-		_, _ = fmt.Fprintf(w, "roles were changed to match node %d\n", r.RepairFrom)
+	for _, id := range r.ids {
+		if err == nil && disputed && !t.damaged.Has(mtm.NodeID(id)) {
+			var blank int64
+			if blank, err = admin.CountBlankPages(ctx, r.conn(id, t.DatabaseID), t.Table); blank > 0 {
+				t.damaged = t.damaged.With(mtm.NodeID(id))
+			}
+		}
 	}
-	for _, id := range r.Reinit {
-		_, _ = fmt.Fprintf(w, "node %d: its definitions differ from those of node %d, and are not repaired: run mtmctl reinit %[1]d --donor %[2]d\n", id, r.RepairFrom)
+	vote.Damaged, vote.Doubted, vote.Trusted = t.damaged, vote.Doubted.Union(t.damaged), mtm.NodeID(r.trust)
+	if err == nil && vote != first {
+		count()
 	}
-	for _, id := range r.IncidentsCleared {
-		_, _ = fmt.Fprintf(w, "node %d: %s\n", id, cleared)
-	}
-	for _, id := range r.IncidentsLeft {
-		_, _ = fmt.Fprintf(w, "node %d: another write bypassed its gateway during the comparison: stop that client, and repeat the command\n", id)
-	}
-	if r.DryRun {
-		_, _ = fmt.Fprintln(w, "dry run: nothing was changed")
-	}
+	vote.DryRun = false
+	return vote, tally, err
 }
 
-func repairsText(w io.Writer, repairs []tableRepair, planned bool) {
-	format := "node %d, table %s: %d inserted, %d updated, %d deleted\n"
-	if planned {
-		format = "node %d, table %s: %d to insert, %d to update, %d to delete\n"
+// refuse records what is not repaired, and the way on.
+func (r *repairer) refuse(subject, why, hint string) {
+	r.result.Refused = append(r.result.Refused, refusal{subject, why, hint})
+}
+
+// choice tells the operator how to decide what no majority decides.
+func (r *repairer) choice(doubted mtm.NodeSet) string {
+	switch sound := r.compared().Minus(doubted); sound.Len() {
+	case 0:
+		return "All nodes show damage there. Restore a backup, or choose the best node for mtmctl verify --force --repair-from."
+	case 1:
+		return fmt.Sprintf("Only node %d shows no damage there. Run mtmctl repair --trust %[1]d", sound.IDs()[0])
 	}
-	for _, t := range repairs {
-		if t.Error == "" || t.RepairedRows != (admin.RepairedRows{}) {
-			_, _ = fmt.Fprintf(w, format, t.Node, t.Table+inDatabase(t.Database), t.Inserted, t.Updated, t.Deleted)
-		}
-		if t.Error != "" {
-			_, _ = fmt.Fprintf(w, "node %d, table %s: not repaired: %s\n", t.Node, t.Table+inDatabase(t.Database), t.Error)
-		}
-	}
+	return "mtmctl verify shows the values, with --skip for a node that cannot read them. Choose the node that is right, and repeat with --trust and its ID."
 }

@@ -47,9 +47,9 @@ func newVerify() *cobra.Command {
 replicated tables, by key. By default it only reads, and clients may keep writing: a difference is rechecked until
 it disappears or has persisted for --settle. Each differing row is printed with its value on each node.
 
-It also checks each node for rows that their index or partition does not find (also by amcheck, if that is installed),
-duplicate keys, and sequences behind their columns. Each finding names its repair, and counts as a difference unless
-it is a warning.
+It also checks each node for pages that it cannot read, rows that their index or partition does not find, index entries
+that lead to other rows (also by amcheck, if that is installed), duplicate keys, and sequences behind their columns.
+Each finding names its repair, and counts as a difference unless it is a warning.
 
 Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq variables apply.
   --url                   once per node; works with any PostgreSQL server
@@ -62,47 +62,59 @@ Large objects show as the tables pg_largeobject and pg_largeobject_metadata. Onl
 
 Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.
 
-` + repairHelp,
+` + repairFromHelp,
 		Example: "  mtmctl verify --cert-dir certs --node db1:7433\n" +
 			"  mtmctl verify --url postgres://db1/shop --url postgres://db2/shop --url postgres://db3/shop\n" +
 			"  mtmctl verify --repair-from 1 --dry-run\n" +
 			"  mtmctl verify --dev /tmp/dc --database regression",
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	f.addFlags(cmd)
+	f.addComparing(cmd)
 	fl := cmd.Flags()
 	fl.StringArrayVar(&f.urls, "url", nil, "connection string of a node's PostgreSQL; repeatable; replaces --node and --dev")
-	fl.StringArrayVar(&f.skip, "skip", nil, "ID of a node to skip; repeatable")
 	fl.StringVar(&f.database, "database", "", "database to compare (default: that of the connection strings, with all that it is the home of)")
-	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
-	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
-	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
 	fl.BoolVar(&f.skipIndexes, "skip-indexes", false, "do not check indexes and partitions, which reads a table once more for each")
 	f.fix.addTo(cmd)
 	return cmd
 }
 
-func (f *verifyFlags) run(cmd *cobra.Command) error {
-	if f.settle <= 0 || f.rows <= 0 {
-		return usageError{errors.New("--settle and --max-rows must be more than 0")}
+// addComparing adds the flags that verify and repair share.
+func (f *verifyFlags) addComparing(cmd *cobra.Command) {
+	f.addFlags(cmd)
+	fl := cmd.Flags()
+	fl.StringArrayVar(&f.skip, "skip", nil, "ID of a node to skip; repeatable")
+	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
+	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
+	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
+}
+
+// comparison gives the nodes to compare, and how.
+func (f *verifyFlags) comparison(cmd *cobra.Command) ([]verify.Source, verify.Options, error) {
+	o := verify.Options{Settle: f.settle, Rows: f.rows, SkipIndexes: f.skipIndexes, Progress: func(string, ...any) {}}
+	if !f.quiet {
+		o.Progress = progress(cmd)
 	}
+	if f.settle <= 0 || f.rows <= 0 {
+		return nil, o, usageError{errors.New("--settle and --max-rows must be more than 0")}
+	}
+	sources, err := f.sources(cmd.Context())
+	if err == nil && len(sources) < 2 {
+		err = usageError{errors.New("there must be at least two nodes to compare")}
+	}
+	return sources, o, err
+}
+
+func (f *verifyFlags) run(cmd *cobra.Command) error {
 	repair, err := f.fix.wanted(cmd, f)
 	if err != nil {
 		return err
 	}
-	sources, err := f.sources(cmd.Context())
+	if repair {
+		return f.repair(cmd, (*repairer).fromOneNode)
+	}
+	sources, o, err := f.comparison(cmd)
 	if err != nil {
 		return err
-	}
-	if len(sources) < 2 {
-		return usageError{errors.New("there must be at least two nodes to compare")}
-	}
-	o := verify.Options{Settle: f.settle, Rows: f.rows, SkipIndexes: f.skipIndexes}
-	if !f.quiet {
-		o.Progress = progress(cmd)
-	}
-	if repair {
-		return f.repair(cmd, sources, o)
 	}
 	r, err := verify.RunAll(cmd.Context(), sources, o)
 	if err != nil {

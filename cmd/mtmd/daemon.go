@@ -45,35 +45,36 @@ import (
 
 // daemon is one mtmd. It first waits to be made a node (init-cluster or add-node), and then is a member of its cluster.
 type daemon struct {
-	cfg       config.Config
-	log       *slog.Logger
-	guard     *contain.Guard
-	metrics   *metrics.Metrics
-	journal   *journal.Journal
-	room      *large.Guard
-	events    *events.Log
-	store     *store.Store
-	reinit    *reinit.Supervisor
-	pg        *localpg.Server
-	engine    *engine.Engine
-	locks     *lockwatch.Watcher
-	monitor   *pgmonitor.Monitor
-	members   *membership.Manager
-	quorum    *quorum.Service
-	ahead     *large.Ahead
-	incidents *repair.Incidents
-	reporter  *reporting.Reporter
-	storage   *reporting.StorageErrors
-	settings  *settings.Cluster
-	pgConfig  *serverconf.Keeper
-	router    *routing.Router
-	soleLock  *solelock.Lease
-	drain     *drain.Service
-	databases *databases.Registry
-	feeds     *feeds.Keeper
-	scrub     *scrub.Scrubber
-	home      *served
-	others    *others
+	cfg        config.Config
+	log        *slog.Logger
+	guard      *contain.Guard
+	metrics    *metrics.Metrics
+	journal    *journal.Journal
+	room       *large.Guard
+	events     *events.Log
+	store      *store.Store
+	reinit     *reinit.Supervisor
+	pg         *localpg.Server
+	engine     *engine.Engine
+	locks      *lockwatch.Watcher
+	monitor    *pgmonitor.Monitor
+	members    *membership.Manager
+	quorum     *quorum.Service
+	ahead      *large.Ahead
+	incidents  *repair.Incidents
+	quarantine *repair.Quarantine
+	reporter   *reporting.Reporter
+	storage    *reporting.StorageErrors
+	settings   *settings.Cluster
+	pgConfig   *serverconf.Keeper
+	router     *routing.Router
+	soleLock   *solelock.Lease
+	drain      *drain.Service
+	databases  *databases.Registry
+	feeds      *feeds.Keeper
+	scrub      *scrub.Scrubber
+	home       *served
+	others     *others
 
 	gateway *gateway.Server // set by serve
 	tokens  *tokens

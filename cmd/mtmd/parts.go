@@ -46,6 +46,7 @@ import (
 	"mtm/internal/node/threads"
 	"mtm/internal/operator/overview"
 	"mtm/logrep"
+	"mtm/proto/mtmpb"
 	"mtm/referee"
 	"mtm/sql/schema"
 )
@@ -119,12 +120,16 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.scrub = scrub.New(scrub.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Store: j, Databases: d.databases, Dial: d.members.Dial, Log: log,
-		Incident: func(what, repair string) { d.metrics.Incident.Inc(); d.incidents.RecordDrift(what, repair) },
+		Damaged:  func() (mtm.NodeSet, bool) { return d.quarantine.Nodes() },
+		Incident: func(drift *mtmpb.Drift) { d.metrics.Incident.Inc(); d.incidents.RecordDrift(drift) },
 	})
 	d.storage = reporting.NewStorageErrors()
+	d.quarantine = repair.NewQuarantine(repair.QuarantineConfig{
+		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial, Damaged: func() bool { return d.incidents.Damaged() || d.storage.Recent() },
+	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.storage.Recent,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
@@ -140,6 +145,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
+		Damage: d.quarantine.Own,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
@@ -248,7 +254,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
 		[]func(context.Context) error{d.guard.Job("the scrub", d.scrub.Run), d.guard.Job("the delivery of mtmctl config", d.pgConfig.Run)},
-		[]func(context.Context) error{d.guard.Job("the check of storage errors", d.storage.Run)},
+		[]func(context.Context) error{d.guard.Job("the check of storage errors", d.storage.Run), d.guard.Job("the quarantine", d.quarantine.Run)},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,

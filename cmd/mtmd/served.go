@@ -59,7 +59,10 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log})
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})
 	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Connect: connect, Log: log})
-	s.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Logrep: inDatabase, Incidents: d.incidents, Log: log})
+	s.repair = repair.New(repair.Config{
+		NodeID: cfg.NodeID, DataDir: cfg.DataDir, Core: core, Dial: dial, Logrep: inDatabase, Connect: connect, Incidents: d.incidents, Quarantine: d.quarantine,
+		Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
+	})
 	s.statistics = &analyze.Service{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
 	s.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),

@@ -13,7 +13,7 @@ var (
 	}
 	taskRecover = retry.Task{
 		Failure: "could not recover a transaction that other nodes committed", Slow: true,
-		Hint: "The node serves no client until it succeeds. Remove the cause on a direct connection to its PostgreSQL, or give it a fresh copy with mtmctl reinit.",
+		Hint: "The node serves no client until it succeeds. Remove the cause on a direct connection to its PostgreSQL, or give it a fresh copy with mtmctl repair or mtmctl reinit.",
 	}
 	taskUserCode = retry.Task{
 		Failure: "recovery stops at a user's function", Slow: true,

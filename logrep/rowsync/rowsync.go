@@ -16,7 +16,10 @@ const (
 )
 
 // Node reads and repairs tables in this node's PostgreSQL.
-type Node struct{ cfg postgres.Config }
+type Node struct {
+	cfg     postgres.Config
+	salvage bool
+}
 
 // New returns a Node for the PostgreSQL in cfg. It opens no connection yet.
 func New(cfg postgres.Config) *Node {

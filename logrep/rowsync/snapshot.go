@@ -52,6 +52,9 @@ type Snapshot struct {
 	values []string     // values has the SQL expression for each column, with the table aliased as t.
 	naming map[int]bool // naming marks, by index, the regclass or similar columns and arrays, in which dropped objects' OIDs are not compared.
 	keyed  bool
+
+	salvage bool
+	gaps    []pages // gaps are the pages that a salvaging snapshot cannot read, ascending.
 }
 
 var _ Reader = (*Snapshot)(nil)
@@ -63,11 +66,12 @@ var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIA
 func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	conn, err := n.cfg.Connect(ctx, pgpool.Compare, map[string]string{
 		"lock_timeout": postgres.Milliseconds(holdLimit), "client_connection_check_interval": "1s",
+		"enable_indexonlyscan": "off", // An index may have rows that its table has lost.
 	})
 	if err != nil {
 		return nil, err
 	}
-	s := &Snapshot{conn: conn, naming: map[int]bool{}}
+	s := &Snapshot{conn: conn, naming: map[int]bool{}, salvage: n.salvage}
 	if err := s.begin(ctx, table); err != nil {
 		s.Close()
 		return nil, err
@@ -209,8 +213,16 @@ func atPlaces(ctids []string) string {
 
 // Digests implements Reader.
 func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
+	if s.salvage {
+		return s.salvageDigests(ctx)
+	}
+	return s.digests(ctx, "t")
+}
+
+// digests reads those of a FROM item that is called t.
+func (s *Snapshot) digests(ctx context.Context, from string) (map[int32]string, error) {
 	rows, err := fetch(ctx, s.conn, readAs(s.name, []string{"bucket", "n", "sum"},
-		"FROM (SELECT "+s.rows().Digests()+" FROM t GROUP BY 1) d (bucket, n, sum)"))
+		"FROM (SELECT "+s.rows().Digests()+" FROM "+from+" GROUP BY 1) d (bucket, n, sum)"))
 	if err != nil {
 		return nil, err
 	}
@@ -230,9 +242,12 @@ func (s *Snapshot) Scan(ctx context.Context, which []int32) error {
 	if err := postgres.Run(ctx, s.conn, "CLOSE ALL"); err != nil {
 		return err
 	}
+	if s.isBlind() {
+		return postgres.Run(ctx, s.conn, "DECLARE scan CURSOR FOR SELECT WHERE false")
+	}
 	r := s.rows()
-	from := fmt.Sprintf("FROM (SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM t WHERE %s "+
-		"ORDER BY 1, 2) f (k, r, size, place, born) ORDER BY k, r", r.KeyHash(), r.Row.Hash(), r.Row, r.In(which...))
+	from := fmt.Sprintf("FROM (SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM %s WHERE %s "+
+		"ORDER BY 1, 2) f (k, r, size, place, born) ORDER BY k, r", r.KeyHash(), r.Row.Hash(), r.Row, s.readable(), r.In(which...))
 	return postgres.Run(ctx, s.conn, "DECLARE scan NO SCROLL CURSOR FOR "+readAs(s.name, []string{"k", "r", "size", "place", "born"}, from))
 }
 

@@ -207,6 +207,7 @@ type ReadTableRequest struct {
 	//	*ReadTableRequest_Next_
 	//	*ReadTableRequest_Rows_
 	Step          isReadTableRequest_Step `protobuf_oneof:"step"`
+	Salvage       bool                    `protobuf:"varint,7,opt,name=salvage,proto3" json:"salvage,omitempty"` // with open: rows that cannot be read count as absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +301,13 @@ func (x *ReadTableRequest) GetRows() *ReadTableRequest_Rows {
 		}
 	}
 	return nil
+}
+
+func (x *ReadTableRequest) GetSalvage() bool {
+	if x != nil {
+		return x.Salvage
+	}
+	return false
 }
 
 type isReadTableRequest_Step interface {
@@ -503,6 +511,7 @@ type IncidentRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
 	Cleared       uint64                 `protobuf:"varint,2,opt,name=cleared,proto3" json:"cleared,omitempty"`
+	Tables        []*SuspectTable        `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"` // of the incidents that are not cleared
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -551,6 +560,74 @@ func (x *IncidentRecord) GetCleared() uint64 {
 	return 0
 }
 
+func (x *IncidentRecord) GetTables() []*SuspectTable {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+// SuspectTable is a table in which a node has found a fault of its own.
+type SuspectTable struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Database      uint64                 `protobuf:"varint,1,opt,name=database,proto3" json:"database,omitempty"`
+	DatabaseName  string                 `protobuf:"bytes,2,opt,name=database_name,json=databaseName,proto3" json:"database_name,omitempty"` // empty for the home
+	Table         string                 `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspectTable) Reset() {
+	*x = SuspectTable{}
+	mi := &file_repair_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspectTable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspectTable) ProtoMessage() {}
+
+func (x *SuspectTable) ProtoReflect() protoreflect.Message {
+	mi := &file_repair_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspectTable.ProtoReflect.Descriptor instead.
+func (*SuspectTable) Descriptor() ([]byte, []int) {
+	return file_repair_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SuspectTable) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
+func (x *SuspectTable) GetDatabaseName() string {
+	if x != nil {
+		return x.DatabaseName
+	}
+	return ""
+}
+
+func (x *SuspectTable) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
 type ReadTableRequest_Digests struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -559,7 +636,7 @@ type ReadTableRequest_Digests struct {
 
 func (x *ReadTableRequest_Digests) Reset() {
 	*x = ReadTableRequest_Digests{}
-	mi := &file_repair_proto_msgTypes[8]
+	mi := &file_repair_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -571,7 +648,7 @@ func (x *ReadTableRequest_Digests) String() string {
 func (*ReadTableRequest_Digests) ProtoMessage() {}
 
 func (x *ReadTableRequest_Digests) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[8]
+	mi := &file_repair_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +673,7 @@ type ReadTableRequest_Scan struct {
 
 func (x *ReadTableRequest_Scan) Reset() {
 	*x = ReadTableRequest_Scan{}
-	mi := &file_repair_proto_msgTypes[9]
+	mi := &file_repair_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +685,7 @@ func (x *ReadTableRequest_Scan) String() string {
 func (*ReadTableRequest_Scan) ProtoMessage() {}
 
 func (x *ReadTableRequest_Scan) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[9]
+	mi := &file_repair_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +716,7 @@ type ReadTableRequest_Next struct {
 
 func (x *ReadTableRequest_Next) Reset() {
 	*x = ReadTableRequest_Next{}
-	mi := &file_repair_proto_msgTypes[10]
+	mi := &file_repair_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +728,7 @@ func (x *ReadTableRequest_Next) String() string {
 func (*ReadTableRequest_Next) ProtoMessage() {}
 
 func (x *ReadTableRequest_Next) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[10]
+	mi := &file_repair_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +753,7 @@ type ReadTableRequest_Rows struct {
 
 func (x *ReadTableRequest_Rows) Reset() {
 	*x = ReadTableRequest_Rows{}
-	mi := &file_repair_proto_msgTypes[11]
+	mi := &file_repair_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +765,7 @@ func (x *ReadTableRequest_Rows) String() string {
 func (*ReadTableRequest_Rows) ProtoMessage() {}
 
 func (x *ReadTableRequest_Rows) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[11]
+	mi := &file_repair_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +800,7 @@ type ReadTableResponse_Fingerprint struct {
 
 func (x *ReadTableResponse_Fingerprint) Reset() {
 	*x = ReadTableResponse_Fingerprint{}
-	mi := &file_repair_proto_msgTypes[12]
+	mi := &file_repair_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +812,7 @@ func (x *ReadTableResponse_Fingerprint) String() string {
 func (*ReadTableResponse_Fingerprint) ProtoMessage() {}
 
 func (x *ReadTableResponse_Fingerprint) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[12]
+	mi := &file_repair_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +867,7 @@ type ReadTableResponse_Piece struct {
 
 func (x *ReadTableResponse_Piece) Reset() {
 	*x = ReadTableResponse_Piece{}
-	mi := &file_repair_proto_msgTypes[13]
+	mi := &file_repair_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +879,7 @@ func (x *ReadTableResponse_Piece) String() string {
 func (*ReadTableResponse_Piece) ProtoMessage() {}
 
 func (x *ReadTableResponse_Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_repair_proto_msgTypes[13]
+	mi := &file_repair_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,14 +926,15 @@ const file_repair_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12&\n" +
-	"\x04have\x18\x02 \x03(\v2\x12.mtm.v1.OriginHaveR\x04have\"\x90\x03\n" +
+	"\x04have\x18\x02 \x03(\v2\x12.mtm.v1.OriginHaveR\x04have\"\xaa\x03\n" +
 	"\x10ReadTableRequest\x12\x14\n" +
 	"\x04open\x18\x01 \x01(\tH\x00R\x04open\x12.\n" +
 	"\x05align\x18\x02 \x01(\v2\x16.mtm.v1.CommitPositionH\x00R\x05align\x12<\n" +
 	"\adigests\x18\x03 \x01(\v2 .mtm.v1.ReadTableRequest.DigestsH\x00R\adigests\x123\n" +
 	"\x04scan\x18\x04 \x01(\v2\x1d.mtm.v1.ReadTableRequest.ScanH\x00R\x04scan\x123\n" +
 	"\x04next\x18\x05 \x01(\v2\x1d.mtm.v1.ReadTableRequest.NextH\x00R\x04next\x123\n" +
-	"\x04rows\x18\x06 \x01(\v2\x1d.mtm.v1.ReadTableRequest.RowsH\x00R\x04rows\x1a\t\n" +
+	"\x04rows\x18\x06 \x01(\v2\x1d.mtm.v1.ReadTableRequest.RowsH\x00R\x04rows\x12\x18\n" +
+	"\asalvage\x18\a \x01(\bR\asalvage\x1a\t\n" +
 	"\aDigests\x1a \n" +
 	"\x04Scan\x12\x18\n" +
 	"\abuckets\x18\x01 \x03(\x05R\abuckets\x1a\x06\n" +
@@ -883,10 +961,15 @@ const file_repair_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x15\n" +
 	"\x13GetIncidentsRequest\",\n" +
 	"\x15ClearIncidentsRequest\x12\x13\n" +
-	"\x05up_to\x18\x01 \x01(\x04R\x04upTo\"@\n" +
+	"\x05up_to\x18\x01 \x01(\x04R\x04upTo\"n\n" +
 	"\x0eIncidentRecord\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x18\n" +
-	"\acleared\x18\x02 \x01(\x04R\acleared2\x9f\x02\n" +
+	"\acleared\x18\x02 \x01(\x04R\acleared\x12,\n" +
+	"\x06tables\x18\x03 \x03(\v2\x14.mtm.v1.SuspectTableR\x06tables\"e\n" +
+	"\fSuspectTable\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12#\n" +
+	"\rdatabase_name\x18\x02 \x01(\tR\fdatabaseName\x12\x14\n" +
+	"\x05table\x18\x03 \x01(\tR\x05table2\x9f\x02\n" +
 	"\x06Repair\x12A\n" +
 	"\vRepairTable\x12\x1a.mtm.v1.RepairTableRequest\x1a\x14.mtm.v1.RepairedRows0\x01\x12D\n" +
 	"\tReadTable\x12\x18.mtm.v1.ReadTableRequest\x1a\x19.mtm.v1.ReadTableResponse(\x010\x01\x12C\n" +
@@ -905,7 +988,7 @@ func file_repair_proto_rawDescGZIP() []byte {
 	return file_repair_proto_rawDescData
 }
 
-var file_repair_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_repair_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_repair_proto_goTypes = []any{
 	(*RepairTableRequest)(nil),            // 0: mtm.v1.RepairTableRequest
 	(*RepairedRows)(nil),                  // 1: mtm.v1.RepairedRows
@@ -915,39 +998,41 @@ var file_repair_proto_goTypes = []any{
 	(*GetIncidentsRequest)(nil),           // 5: mtm.v1.GetIncidentsRequest
 	(*ClearIncidentsRequest)(nil),         // 6: mtm.v1.ClearIncidentsRequest
 	(*IncidentRecord)(nil),                // 7: mtm.v1.IncidentRecord
-	(*ReadTableRequest_Digests)(nil),      // 8: mtm.v1.ReadTableRequest.Digests
-	(*ReadTableRequest_Scan)(nil),         // 9: mtm.v1.ReadTableRequest.Scan
-	(*ReadTableRequest_Next)(nil),         // 10: mtm.v1.ReadTableRequest.Next
-	(*ReadTableRequest_Rows)(nil),         // 11: mtm.v1.ReadTableRequest.Rows
-	(*ReadTableResponse_Fingerprint)(nil), // 12: mtm.v1.ReadTableResponse.Fingerprint
-	(*ReadTableResponse_Piece)(nil),       // 13: mtm.v1.ReadTableResponse.Piece
-	nil,                                   // 14: mtm.v1.ReadTableResponse.DigestsEntry
-	(*OriginHave)(nil),                    // 15: mtm.v1.OriginHave
+	(*SuspectTable)(nil),                  // 8: mtm.v1.SuspectTable
+	(*ReadTableRequest_Digests)(nil),      // 9: mtm.v1.ReadTableRequest.Digests
+	(*ReadTableRequest_Scan)(nil),         // 10: mtm.v1.ReadTableRequest.Scan
+	(*ReadTableRequest_Next)(nil),         // 11: mtm.v1.ReadTableRequest.Next
+	(*ReadTableRequest_Rows)(nil),         // 12: mtm.v1.ReadTableRequest.Rows
+	(*ReadTableResponse_Fingerprint)(nil), // 13: mtm.v1.ReadTableResponse.Fingerprint
+	(*ReadTableResponse_Piece)(nil),       // 14: mtm.v1.ReadTableResponse.Piece
+	nil,                                   // 15: mtm.v1.ReadTableResponse.DigestsEntry
+	(*OriginHave)(nil),                    // 16: mtm.v1.OriginHave
 }
 var file_repair_proto_depIdxs = []int32{
-	15, // 0: mtm.v1.CommitPosition.have:type_name -> mtm.v1.OriginHave
+	16, // 0: mtm.v1.CommitPosition.have:type_name -> mtm.v1.OriginHave
 	2,  // 1: mtm.v1.ReadTableRequest.align:type_name -> mtm.v1.CommitPosition
-	8,  // 2: mtm.v1.ReadTableRequest.digests:type_name -> mtm.v1.ReadTableRequest.Digests
-	9,  // 3: mtm.v1.ReadTableRequest.scan:type_name -> mtm.v1.ReadTableRequest.Scan
-	10, // 4: mtm.v1.ReadTableRequest.next:type_name -> mtm.v1.ReadTableRequest.Next
-	11, // 5: mtm.v1.ReadTableRequest.rows:type_name -> mtm.v1.ReadTableRequest.Rows
+	9,  // 2: mtm.v1.ReadTableRequest.digests:type_name -> mtm.v1.ReadTableRequest.Digests
+	10, // 3: mtm.v1.ReadTableRequest.scan:type_name -> mtm.v1.ReadTableRequest.Scan
+	11, // 4: mtm.v1.ReadTableRequest.next:type_name -> mtm.v1.ReadTableRequest.Next
+	12, // 5: mtm.v1.ReadTableRequest.rows:type_name -> mtm.v1.ReadTableRequest.Rows
 	2,  // 6: mtm.v1.ReadTableResponse.position:type_name -> mtm.v1.CommitPosition
-	14, // 7: mtm.v1.ReadTableResponse.digests:type_name -> mtm.v1.ReadTableResponse.DigestsEntry
-	12, // 8: mtm.v1.ReadTableResponse.fingerprints:type_name -> mtm.v1.ReadTableResponse.Fingerprint
-	13, // 9: mtm.v1.ReadTableResponse.pieces:type_name -> mtm.v1.ReadTableResponse.Piece
-	0,  // 10: mtm.v1.Repair.RepairTable:input_type -> mtm.v1.RepairTableRequest
-	3,  // 11: mtm.v1.Repair.ReadTable:input_type -> mtm.v1.ReadTableRequest
-	5,  // 12: mtm.v1.Repair.GetIncidents:input_type -> mtm.v1.GetIncidentsRequest
-	6,  // 13: mtm.v1.Repair.ClearIncidents:input_type -> mtm.v1.ClearIncidentsRequest
-	1,  // 14: mtm.v1.Repair.RepairTable:output_type -> mtm.v1.RepairedRows
-	4,  // 15: mtm.v1.Repair.ReadTable:output_type -> mtm.v1.ReadTableResponse
-	7,  // 16: mtm.v1.Repair.GetIncidents:output_type -> mtm.v1.IncidentRecord
-	7,  // 17: mtm.v1.Repair.ClearIncidents:output_type -> mtm.v1.IncidentRecord
-	14, // [14:18] is the sub-list for method output_type
-	10, // [10:14] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	15, // 7: mtm.v1.ReadTableResponse.digests:type_name -> mtm.v1.ReadTableResponse.DigestsEntry
+	13, // 8: mtm.v1.ReadTableResponse.fingerprints:type_name -> mtm.v1.ReadTableResponse.Fingerprint
+	14, // 9: mtm.v1.ReadTableResponse.pieces:type_name -> mtm.v1.ReadTableResponse.Piece
+	8,  // 10: mtm.v1.IncidentRecord.tables:type_name -> mtm.v1.SuspectTable
+	0,  // 11: mtm.v1.Repair.RepairTable:input_type -> mtm.v1.RepairTableRequest
+	3,  // 12: mtm.v1.Repair.ReadTable:input_type -> mtm.v1.ReadTableRequest
+	5,  // 13: mtm.v1.Repair.GetIncidents:input_type -> mtm.v1.GetIncidentsRequest
+	6,  // 14: mtm.v1.Repair.ClearIncidents:input_type -> mtm.v1.ClearIncidentsRequest
+	1,  // 15: mtm.v1.Repair.RepairTable:output_type -> mtm.v1.RepairedRows
+	4,  // 16: mtm.v1.Repair.ReadTable:output_type -> mtm.v1.ReadTableResponse
+	7,  // 17: mtm.v1.Repair.GetIncidents:output_type -> mtm.v1.IncidentRecord
+	7,  // 18: mtm.v1.Repair.ClearIncidents:output_type -> mtm.v1.IncidentRecord
+	15, // [15:19] is the sub-list for method output_type
+	11, // [11:15] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_repair_proto_init() }
@@ -970,7 +1055,7 @@ func file_repair_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_repair_proto_rawDesc), len(file_repair_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

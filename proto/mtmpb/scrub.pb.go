@@ -363,6 +363,10 @@ type ScrubCursor struct {
 	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	Size          int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
 	LeastNanos    int64                  `protobuf:"varint,6,opt,name=least_nanos,json=leastNanos,proto3" json:"least_nanos,omitempty"`
+	Round         uint32                 `protobuf:"varint,7,opt,name=round,proto3" json:"round,omitempty"`
+	Reported      []string               `protobuf:"bytes,8,rep,name=reported,proto3" json:"reported,omitempty"`
+	Open          []int32                `protobuf:"varint,9,rep,packed,name=open,proto3" json:"open,omitempty"`
+	Sums          []uint64               `protobuf:"fixed64,10,rep,packed,name=sums,proto3" json:"sums,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,6 +441,34 @@ func (x *ScrubCursor) GetLeastNanos() int64 {
 		return x.LeastNanos
 	}
 	return 0
+}
+
+func (x *ScrubCursor) GetRound() uint32 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+func (x *ScrubCursor) GetReported() []string {
+	if x != nil {
+		return x.Reported
+	}
+	return nil
+}
+
+func (x *ScrubCursor) GetOpen() []int32 {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+func (x *ScrubCursor) GetSums() []uint64 {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
 }
 
 type ScrubChunk struct {
@@ -539,6 +571,8 @@ type Drift struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
 	Repair        string                 `protobuf:"bytes,2,opt,name=repair,proto3" json:"repair,omitempty"`
+	Damaged       bool                   `protobuf:"varint,3,opt,name=damaged,proto3" json:"damaged,omitempty"` // the node's data is known to be wrong
+	Table         *SuspectTable          `protobuf:"bytes,4,opt,name=table,proto3" json:"table,omitempty"`      // that the node must rebuild; may be absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,6 +619,20 @@ func (x *Drift) GetRepair() string {
 		return x.Repair
 	}
 	return ""
+}
+
+func (x *Drift) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Drift) GetTable() *SuspectTable {
+	if x != nil {
+		return x.Table
+	}
+	return nil
 }
 
 type DriftReported struct {
@@ -663,7 +711,7 @@ const file_scrub_proto_rawDesc = "" +
 	"\x05ended\x18\n" +
 	" \x01(\x03R\x05ended\x12\x18\n" +
 	"\askipped\x18\v \x03(\tR\askipped\x12!\n" +
-	"\flast_skipped\x18\f \x03(\tR\vlastSkipped\"\x9e\x01\n" +
+	"\flast_skipped\x18\f \x03(\tR\vlastSkipped\"\xf8\x01\n" +
 	"\vScrubCursor\x12\x14\n" +
 	"\x05stage\x18\x01 \x01(\rR\x05stage\x12\x16\n" +
 	"\x06object\x18\x02 \x01(\tR\x06object\x12\x14\n" +
@@ -671,16 +719,23 @@ const file_scrub_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x12\n" +
 	"\x04size\x18\x05 \x01(\x03R\x04size\x12\x1f\n" +
 	"\vleast_nanos\x18\x06 \x01(\x03R\n" +
-	"leastNanos\"<\n" +
+	"leastNanos\x12\x14\n" +
+	"\x05round\x18\a \x01(\rR\x05round\x12\x1a\n" +
+	"\breported\x18\b \x03(\tR\breported\x12\x12\n" +
+	"\x04open\x18\t \x03(\x05R\x04open\x12\x12\n" +
+	"\x04sums\x18\n" +
+	" \x03(\x06R\x04sums\"<\n" +
 	"\n" +
 	"ScrubChunk\x12\x1a\n" +
 	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"F\n" +
 	"\x0eScrubPositions\x124\n" +
-	"\tpositions\x18\x01 \x03(\v2\x16.mtm.v1.CommitPositionR\tpositions\"3\n" +
+	"\tpositions\x18\x01 \x03(\v2\x16.mtm.v1.CommitPositionR\tpositions\"y\n" +
 	"\x05Drift\x12\x12\n" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x12\x16\n" +
-	"\x06repair\x18\x02 \x01(\tR\x06repair\"\x0f\n" +
+	"\x06repair\x18\x02 \x01(\tR\x06repair\x12\x18\n" +
+	"\adamaged\x18\x03 \x01(\bR\adamaged\x12*\n" +
+	"\x05table\x18\x04 \x01(\v2\x14.mtm.v1.SuspectTableR\x05table\"\x0f\n" +
 	"\rDriftReported2\xab\x02\n" +
 	"\x05Scrub\x126\n" +
 	"\vChangeScrub\x12\x13.mtm.v1.ScrubChange\x1a\x12.mtm.v1.ScrubState\x127\n" +
@@ -714,27 +769,29 @@ var file_scrub_proto_goTypes = []any{
 	(*Drift)(nil),          // 7: mtm.v1.Drift
 	(*DriftReported)(nil),  // 8: mtm.v1.DriftReported
 	(*CommitPosition)(nil), // 9: mtm.v1.CommitPosition
+	(*SuspectTable)(nil),   // 10: mtm.v1.SuspectTable
 }
 var file_scrub_proto_depIdxs = []int32{
-	2, // 0: mtm.v1.ScrubState.orders:type_name -> mtm.v1.ScrubOrders
-	3, // 1: mtm.v1.ScrubState.progress:type_name -> mtm.v1.ScrubProgress
-	4, // 2: mtm.v1.ScrubProgress.cursor:type_name -> mtm.v1.ScrubCursor
-	9, // 3: mtm.v1.ScrubPositions.positions:type_name -> mtm.v1.CommitPosition
-	0, // 4: mtm.v1.Scrub.ChangeScrub:input_type -> mtm.v1.ScrubChange
-	1, // 5: mtm.v1.Scrub.ExchangeScrub:input_type -> mtm.v1.ScrubState
-	5, // 6: mtm.v1.Scrub.OpenScrubSession:input_type -> mtm.v1.ScrubChunk
-	6, // 7: mtm.v1.Scrub.AlignScrub:input_type -> mtm.v1.ScrubPositions
-	7, // 8: mtm.v1.Scrub.ReportDrift:input_type -> mtm.v1.Drift
-	1, // 9: mtm.v1.Scrub.ChangeScrub:output_type -> mtm.v1.ScrubState
-	1, // 10: mtm.v1.Scrub.ExchangeScrub:output_type -> mtm.v1.ScrubState
-	5, // 11: mtm.v1.Scrub.OpenScrubSession:output_type -> mtm.v1.ScrubChunk
-	9, // 12: mtm.v1.Scrub.AlignScrub:output_type -> mtm.v1.CommitPosition
-	8, // 13: mtm.v1.Scrub.ReportDrift:output_type -> mtm.v1.DriftReported
-	9, // [9:14] is the sub-list for method output_type
-	4, // [4:9] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	2,  // 0: mtm.v1.ScrubState.orders:type_name -> mtm.v1.ScrubOrders
+	3,  // 1: mtm.v1.ScrubState.progress:type_name -> mtm.v1.ScrubProgress
+	4,  // 2: mtm.v1.ScrubProgress.cursor:type_name -> mtm.v1.ScrubCursor
+	9,  // 3: mtm.v1.ScrubPositions.positions:type_name -> mtm.v1.CommitPosition
+	10, // 4: mtm.v1.Drift.table:type_name -> mtm.v1.SuspectTable
+	0,  // 5: mtm.v1.Scrub.ChangeScrub:input_type -> mtm.v1.ScrubChange
+	1,  // 6: mtm.v1.Scrub.ExchangeScrub:input_type -> mtm.v1.ScrubState
+	5,  // 7: mtm.v1.Scrub.OpenScrubSession:input_type -> mtm.v1.ScrubChunk
+	6,  // 8: mtm.v1.Scrub.AlignScrub:input_type -> mtm.v1.ScrubPositions
+	7,  // 9: mtm.v1.Scrub.ReportDrift:input_type -> mtm.v1.Drift
+	1,  // 10: mtm.v1.Scrub.ChangeScrub:output_type -> mtm.v1.ScrubState
+	1,  // 11: mtm.v1.Scrub.ExchangeScrub:output_type -> mtm.v1.ScrubState
+	5,  // 12: mtm.v1.Scrub.OpenScrubSession:output_type -> mtm.v1.ScrubChunk
+	9,  // 13: mtm.v1.Scrub.AlignScrub:output_type -> mtm.v1.CommitPosition
+	8,  // 14: mtm.v1.Scrub.ReportDrift:output_type -> mtm.v1.DriftReported
+	10, // [10:15] is the sub-list for method output_type
+	5,  // [5:10] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_scrub_proto_init() }

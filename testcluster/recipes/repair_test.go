@@ -132,6 +132,7 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	m := openRecipe(t, c, "Repair rows that differ")
 	m.replace("mtmctl verify", "mtmctl verify --quiet --settle 50ms")
+	m.replace("mtmctl repair", "mtmctl repair --quiet --settle 50ms")
 	damageEveryKind(t, c)
 
 	out, code := m.tryNext()

@@ -183,7 +183,7 @@ func TestRolesThatDrift(t *testing.T) {
 	require.Regexp(t, `^role stranger\n.*\n.*\n.*\nroles were changed to match node 1. A role that it lacks stays`, out)
 	_, err = logIn(t, c.Node(2), "app", "right")
 	require.NoError(t, err)
-	out, code = mtmctl(t, append(verify, "--repair-from", "2", "--yes")...)
+	out, code = mtmctl(t, append(verify, "--repair-from", "2", "--force", "--yes")...)
 	require.Zero(t, code, out)
 }
 

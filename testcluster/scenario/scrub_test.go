@@ -85,18 +85,15 @@ func TestTheScrubFindsWhatDiffers(t *testing.T) {
 	execSQL(t, writableDirectly(t, c.Node(3)), "UPDATE pg_proc SET prosrc = 'SELECT 2' WHERE proname = 'price'")
 
 	operate(t, c, "scrub", "pace", "--every", "1s") // the schedule begins the pass
-	const reindex = `mtmctl maintain --on 2 --database 'shop' 'REINDEX INDEX public.by_note'`
 	awaitCheck(t, c, `node 1: the scrub has found.* nodes 2,3 outvote node 1 in rows of table public.orders in database "shop"`)
 	operate(t, c, "scrub", "pause")
 	status := operate(t, c, "status")
-	require.Contains(t, status, "mtmctl verify --repair-from 2")
-	require.Regexp(t, `node 2: the scrub has found.* index public.by_note in database "shop" does not agree with its table on node 2.*\n.*`+reindex, status)
-	require.Regexp(t, `node 3: the scrub has found.* nodes 1,2 outvote node 3 in the definition of function public.price\(\).*\n.*mtmctl reinit 3`, status)
+	require.Regexp(t, `node 2: the scrub has found.* index public.by_note in database "shop" does not agree with its table on node 2.*\n.*Run mtmctl repair\n`, status)
+	require.Regexp(t, `node 3: the scrub has found.* nodes 1,2 outvote node 3 in the definition of function public.price\(\).*\n.*Run mtmctl repair\n`, status)
 	require.NotContains(t, strings.Join(scrubIncidents(t, c), ""), "secret")
 
-	operate(t, c, "maintain", "--on", "2", "--database", "shop", "REINDEX INDEX public.by_note")
 	execSQL(t, home, "CREATE OR REPLACE FUNCTION price() RETURNS int LANGUAGE sql AS 'SELECT 1'")
-	operate(t, c, "verify", "--repair-from", "2", "--yes", "--settle", "200ms")
+	operate(t, c, "repair", "--yes", "--settle", "200ms")
 	awaitCheck(t, c, `^MTM OK`)
 
 	execAll(t, db, stallsTheScrub...)
@@ -140,6 +137,12 @@ func TestTheScrubTakesSmallStepsAndResumes(t *testing.T) {
 	found := scrubIncidents(t, c)
 	require.Len(t, found, 2, "the pass went on behind the index")
 	require.Contains(t, found[1], "nodes 1,2 outvote node 3 in rows of table public.wide")
+
+	// The table is too large to be rewritten, and its index cannot be built before the duplicate is gone.
+	file := one[int](t, third, "SELECT pg_relation_filenode('wide')::int8")
+	require.Contains(t, operate(t, c, "repair", "--yes", "--settle", "200ms"), "node 3, table public.wide: 0 inserted, 1 updated, 0 deleted, rebuilt")
+	require.Equal(t, file, one[int](t, third, "SELECT pg_relation_filenode('wide')::int8"))
+	require.Equal(t, 2, one[int](t, third, "SELECT count(*) FROM pg_index WHERE indrelid = 'wide'::regclass"))
 }
 
 func TestAPanicEndsOnlyTheScrub(t *testing.T) {

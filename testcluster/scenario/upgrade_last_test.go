@@ -194,7 +194,7 @@ func (u *upgrade) spreadLargeObject(id int) {
 	require.Equal(u.t, 2, code, out)
 	u.awaitLog(id, "large objects (1) that an older release did not replicate")
 	u.c.ExcuseIncidents("changed a large object") // if the slot had not passed the write
-	out, code = mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms", "--repair-from", strconv.Itoa(id), "--yes")
+	out, code = mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms", "--repair-from", strconv.Itoa(id), "--force", "--yes")
 	require.Zero(u.t, code, out)
 	execSQL(u.t, u.c.Node(1).Connect(), "SELECT lo_put(7, 0, 'FROM')")
 	requireContent(u.t, u.c, 7, []byte("FROM before the cluster"))

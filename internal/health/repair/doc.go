@@ -1,5 +1,9 @@
-// Package repair is the node's part in mtmctl verify --repair-from and --clear-incidents. It runs package rowsync against another node,
-// serves that node's reads, and keeps the record of incidents: writes that bypassed the gateway, and differences that the scrub has found.
+// Package repair is the node's part in mtmctl repair and mtmctl verify --repair-from. It runs package rowsync against the majority or against
+// another node, rebuilds tables, and serves the other nodes' reads. It keeps the record of incidents, which are writes that bypassed the gateway
+// and differences that the scrub has found, and knows which nodes are quarantined.
 //
-// A node takes part in one repair at a time, as its target or as its source.
+// A node is doubted in a table if it shows damage there, or lacks rows that a majority has. The operator's program decides that, once for
+// all steps of a repair, because the first step may remove the evidence.
+//
+// A node takes part in one repair at a time, as its target or as a source.
 package repair

@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,7 +20,9 @@ import (
 	"mtm/internal/base/public"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
+	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
+	"mtm/proto/mtmpb"
 )
 
 const (
@@ -36,7 +39,17 @@ type record struct {
 	At      time.Time `json:"at"`
 	Repair  string    `json:"repair,omitempty"`  // of the last incident, if that is a difference that the scrub has found
 	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
+
+	Scrubbed uint64 `json:"scrubbed,omitempty"` // so many of the last incidents are the scrub's
+	Damaging uint64 `json:"damaging,omitempty"` // the number of the last incident that has shown the node's data to be wrong
+
+	// Tables are those in which the scrub has found a fault on this node, since all incidents were last cleared. Reading an index can hide its
+	// fault from the next comparison.
+	Tables []admin.SuspectTable `json:"tables,omitempty"`
 }
+
+// maxTables bounds record.Tables.
+const maxTables = 1000
 
 // Incidents is the node's durable count of incidents, and of those that an operator has cleared. It is safe for concurrent use.
 type Incidents struct {
@@ -63,19 +76,40 @@ func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
 }
 
 // Record adds an incident: a write that has bypassed the gateway.
-func (in *Incidents) Record(text string) { in.add(text, "") }
+func (in *Incidents) Record(text string) { in.add(&mtmpb.Drift{What: text}) }
 
-// RecordDrift adds an incident: a difference that the scrub has confirmed, and how to repair it.
-func (in *Incidents) RecordDrift(what, repair string) {
-	in.log.Error("incident: the scrub has found a difference", events.Key, overview.EventIncident, "what", what, "repair", repair)
-	in.add(what, repair)
+// RecordDrift adds an incident: a difference that the scrub has confirmed.
+func (in *Incidents) RecordDrift(d *mtmpb.Drift) {
+	in.log.Error("incident: the scrub has found a difference", events.Key, overview.EventIncident, "what", d.GetWhat(), "repair", d.GetRepair())
+	in.add(d)
 }
 
-func (in *Incidents) add(text, repair string) {
+// Damaged reports whether an incident that was not cleared has shown the node's data to be wrong.
+func (in *Incidents) Damaged() bool {
+	r := in.now.Load()
+	return r.Damaging > r.Cleared
+}
+
+// Bypassed reports whether an incident that was not cleared may be a write that only this node has.
+func (in *Incidents) Bypassed() bool {
+	r := in.now.Load()
+	return r.Total > r.Cleared+r.Scrubbed
+}
+
+func (in *Incidents) add(d *mtmpb.Drift) {
 	in.writing.Lock()
 	defer in.writing.Unlock()
 	r := *in.now.Load()
-	r.Total, r.Last, r.Repair, r.At = r.Total+1, text, repair, time.Now()
+	r.Total, r.Last, r.Repair, r.At, r.Scrubbed = r.Total+1, d.GetWhat(), d.GetRepair(), time.Now(), r.Scrubbed+1
+	if r.Repair == "" {
+		r.Scrubbed = 0
+	}
+	if d.GetDamaged() {
+		r.Damaging = r.Total
+	}
+	if t := admin.SuspectTableOf(d.GetTable()); t.Table != "" && !slices.Contains(r.Tables, t) && len(r.Tables) < maxTables {
+		r.Tables = append(slices.Clip(r.Tables), t)
+	}
 	in.now.Store(&r)
 	if err := in.save(r); err != nil {
 		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
@@ -119,7 +153,7 @@ func (in *Incidents) Problems() []overview.Warning {
 	return []overview.Warning{{
 		Severity: overview.Critical, Code: overview.CodeIncidents,
 		Message: fmt.Sprintf("%s bypassed the gateway, so the nodes may differ; last incident, at %s: %s", count, r.At.UTC().Format(time.RFC3339), r.Last),
-		Hint:    "Run mtmctl verify --clear-incidents. If rows differ, run mtmctl verify --repair-from N, where node N has the right ones.",
+		Hint:    "Run mtmctl repair, which undoes such writes. To keep them instead, run mtmctl verify --force --repair-from with the ID of this node.",
 	}}
 }
 
@@ -143,7 +177,9 @@ func (in *Incidents) clear(upTo uint64) (record, error) {
 		return r, nil
 	}
 	count := upTo - r.Cleared
-	r.Cleared = upTo
+	if r.Cleared = upTo; upTo == r.Total {
+		r.Tables = nil
+	}
 	if err := in.save(r); err != nil {
 		return r, err
 	}

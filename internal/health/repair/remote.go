@@ -22,13 +22,13 @@ type remote struct {
 	cancel context.CancelFunc
 }
 
-func openRemote(ctx context.Context, client mtmpb.RepairClient, node mtm.NodeID, core Core, table string) (_ rowsync.Source, err error) {
+func openRemote(ctx context.Context, client mtmpb.RepairClient, node mtm.NodeID, core Core, table string, salvage bool) (_ rowsync.Source, err error) {
 	r := &remote{node: node, core: core}
 	ctx, r.cancel = context.WithCancel(ctx)
 	if r.stream, err = client.ReadTable(ctx); err != nil {
 		err = r.explain(err)
 	} else {
-		_, err = r.ask(ctx, &mtmpb.ReadTableRequest{Step: &mtmpb.ReadTableRequest_Open{Open: table}})
+		_, err = r.ask(ctx, &mtmpb.ReadTableRequest{Step: &mtmpb.ReadTableRequest_Open{Open: table}, Salvage: salvage})
 	}
 	if err != nil {
 		r.Close()

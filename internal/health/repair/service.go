@@ -11,6 +11,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/node/events"
+	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
 	"mtm/logrep"
@@ -30,12 +31,17 @@ type Core interface {
 
 // Config is what a Service needs.
 type Config struct {
-	NodeID    mtm.NodeID
-	Core      Core
-	Dial      admin.Dialer
-	Logrep    func() logrep.Config
-	Incidents *Incidents
-	Log       *slog.Logger
+	NodeID      mtm.NodeID
+	DataDir     string
+	Core        Core
+	Dial        admin.Dialer
+	Logrep      func() logrep.Config
+	Connect     localpg.ConnectFunc
+	Incidents   *Incidents
+	Cleared     func() // is called when an operator has found the nodes equal
+	Quarantine  *Quarantine
+	TidyIndexes func() // drops what a failed REINDEX CONCURRENTLY has left
+	Log         *slog.Logger
 }
 
 // Service implements the gRPC service Repair.
@@ -51,8 +57,11 @@ const turnWait = 10 * time.Second
 // New makes a Service. It starts no goroutine.
 func New(cfg Config) *Service { return &Service{cfg: cfg, turn: make(chan struct{}, 1)} }
 
-// Register adds the service to s.
-func (svc *Service) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterRepairServer(s, svc) }
+// Register adds the services Repair and Damage to s.
+func (svc *Service) Register(s grpc.ServiceRegistrar) {
+	mtmpb.RegisterRepairServer(s, svc)
+	mtmpb.RegisterDamageServer(s, damageService{svc: svc})
+}
 
 // takeTurn keeps two repairs from inserting the same row twice, and a source from being mended while it is read.
 func (svc *Service) takeTurn(ctx context.Context) (release func(), err error) {
@@ -71,9 +80,7 @@ func (svc *Service) RepairTable(req *mtmpb.RepairTableRequest, out grpc.ServerSt
 	if id := req.GetSource(); id < 1 || id > mtm.MaxNodes || mtm.NodeID(id) == svc.cfg.NodeID {
 		return admin.Refusal(fmt.Errorf("the source is node %d: it must be another node of the cluster", id))
 	}
-	send := func(c rowsync.Counts) error {
-		return out.Send(&mtmpb.RepairedRows{Inserted: c.Inserted, Updated: c.Updated, Deleted: c.Deleted})
-	}
+	send := func(c rowsync.Counts) error { return out.Send(encodeCounts(c)) }
 	done, err := svc.repair(out.Context(), mtm.NodeID(req.GetSource()), rowsync.Job{
 		Table: req.GetTable(), DryRun: req.GetDryRun(),
 		Progress: func(c rowsync.Counts) { _ = send(c) }, // a caller that is gone ends the context
@@ -101,7 +108,7 @@ func (svc *Service) repair(ctx context.Context, source mtm.NodeID, job rowsync.J
 	online := func() error { return svc.bothOnline(source) }
 	err = svc.cfg.Dial.CallWhile(ctx, source, online, func(ctx context.Context, conn *admin.Conn) (err error) {
 		job.Open = func(ctx context.Context) (rowsync.Source, error) {
-			return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table)
+			return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table, false)
 		}
 		done, err = logrep.NewRowSync(svc.cfg.Logrep()).Repair(ctx, job)
 		return err
@@ -128,7 +135,11 @@ func (svc *Service) ForgetIncidents() error {
 // GetIncidents implements the service Repair.
 func (svc *Service) GetIncidents(ctx context.Context, _ *mtmpb.GetIncidentsRequest) (*mtmpb.IncidentRecord, error) {
 	r, err := svc.cfg.Incidents.settled(ctx)
-	return &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}, err
+	out := &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}
+	for _, t := range r.Tables {
+		out.Tables = append(out.Tables, &mtmpb.SuspectTable{Database: uint64(t.DatabaseID), DatabaseName: t.Database, Table: t.Table})
+	}
+	return out, err
 }
 
 // ClearIncidents implements the service Repair.
@@ -137,5 +148,6 @@ func (svc *Service) ClearIncidents(_ context.Context, req *mtmpb.ClearIncidentsR
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}
+	svc.cfg.Cleared()
 	return &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}, nil
 }

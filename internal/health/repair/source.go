@@ -44,7 +44,11 @@ func (svc *Service) read(ctx context.Context, stream readStream) error {
 		return err
 	}
 	defer release()
-	snapshot, err := logrep.NewRowSync(svc.cfg.Logrep()).Open(ctx, first.GetOpen())
+	node := logrep.NewRowSync(svc.cfg.Logrep())
+	if first.GetSalvage() {
+		node = node.Salvaging()
+	}
+	snapshot, err := node.Open(ctx, first.GetOpen())
 	if err != nil {
 		return err
 	}

@@ -74,6 +74,13 @@ func (rep *Reporter) outage() error {
 	return rep.cfg.Monitoring.Outage()
 }
 
+func (rep *Reporter) damage() overview.Damage {
+	if rep.cfg.Damage == nil {
+		return ""
+	}
+	return rep.cfg.Damage()
+}
+
 // details describes the node, whose status is s; nil: it is not part of a running cluster.
 func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	d := overview.Details{Host: hostname(), Postgres: &overview.Postgres{Up: rep.outage() == nil}, Problems: rep.problems(s)}
@@ -89,6 +96,7 @@ func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	if rep.cfg.Scrub != nil {
 		d.Scrub = rep.cfg.Scrub()
 	}
+	d.Damage = rep.damage()
 	if l := rep.cfg.Monitoring.Latency; l != nil {
 		d.Latency = l.Recent(time.Now())
 	}

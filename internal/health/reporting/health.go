@@ -7,9 +7,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+
+	"mtm/internal/operator/overview"
 )
 
-// checks are the routes for load balancers. Each answers 200 if the node serves and its function agrees, else 503.
+// checks are the routes for load balancers. Each answers 200 if the node serves, is not quarantined, and its function agrees, else 503.
 var checks = map[string]func(*Reporter) bool{
 	"/healthz": func(*Reporter) bool { return true },
 	"/primary": func(rep *Reporter) bool { return rep.cfg.Primary() },
@@ -40,7 +42,11 @@ func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
 				return
 			}
 			report, code := rep.publicReport(), http.StatusOK
-			if !agrees(rep) || !rep.serves(report) {
+			quarantine := ""
+			if report.Damage == overview.Quarantined {
+				quarantine = string(report.Damage)
+			}
+			if !agrees(rep) || !rep.serves(report) || quarantine != "" {
 				code = http.StatusServiceUnavailable
 			}
 			if detailed && path != "/healthz" {
@@ -48,7 +54,7 @@ func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
 				return
 			}
 			w.WriteHeader(code)
-			_, _ = io.WriteString(w, cmp.Or(report.Drain, report.Status)+"\n")
+			_, _ = io.WriteString(w, cmp.Or(report.Drain, quarantine, report.Status)+"\n")
 		})
 	}
 }

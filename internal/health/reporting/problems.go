@@ -17,6 +17,7 @@ import (
 	"mtm/internal/node/localpg"
 	ctl "mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
+	"mtm/internal/operator/verify"
 )
 
 const (
@@ -43,6 +44,9 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	}
 	for _, check := range rep.cfg.Checks {
 		all = append(all, check()...)
+	}
+	if rep.damage() == overview.Quarantined {
+		all = append(all, warn(overview.CodeQuarantined, "it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair))
 	}
 	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
 		all = append(all, rep.whyNotServing(s)...)

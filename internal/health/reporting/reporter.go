@@ -49,6 +49,7 @@ type Config struct {
 	Checks     []func() []overview.Warning // the problems that other parts know of; none may block
 	Shared     func() *overview.Shared     // may be nil
 	Scrub      func() *overview.Scrub      // may be nil
+	Damage     func() overview.Damage      // may be nil
 	Monitoring Monitoring
 }
 

@@ -16,6 +16,7 @@ import (
 
 const (
 	storageShown = 20 * time.Second       // for how long a confirmed storage error is a warning
+	storageAgain = 5 * time.Second        // before the last confirmed one is checked again
 	storagePause = 100 * time.Millisecond // between two checks
 	storageQueue = 16                     // suspicions that wait for a check; more are dropped
 )
@@ -46,16 +47,21 @@ func (s *StorageErrors) Suspect(connect localpg.ConnectFunc, err error) {
 	}
 }
 
-// Run makes the checks, and returns ctx's error.
+// Run makes the checks, and repeats the last that has found damage until it finds none. It returns ctx's error.
 func (s *StorageErrors) Run(ctx context.Context) error {
+	var last suspect
+	var again <-chan time.Time
 	for {
+		one := last
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case one := <-s.suspects:
-			if one.isDamaged(ctx) {
-				s.confirmed.Store(new(time.Now()))
-			}
+		case one = <-s.suspects:
+		case <-again:
+		}
+		if one.isDamaged(ctx) {
+			s.confirmed.Store(new(time.Now()))
+			last, again = one, time.After(storageAgain)
 		}
 		if err := retry.Pause(ctx, storagePause); err != nil {
 			return err
@@ -76,6 +82,9 @@ func (s suspect) isDamaged(ctx context.Context) bool {
 	return fault != nil && connected
 }
 
+// Forget ends the warning after a repair. If the file is still damaged, the next check renews it.
+func (s *StorageErrors) Forget() { s.confirmed.Store(nil) }
+
 // Recent reports whether a check has lately found damage.
 func (s *StorageErrors) Recent() bool {
 	at := s.confirmed.Load()
@@ -88,5 +97,5 @@ func (s *StorageErrors) Problems() []overview.Warning {
 		return nil
 	}
 	return []overview.Warning{warn(overview.CodeStorage, "statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",
-		"See the log of its PostgreSQL. Move the clients to another node with mtmctl drain, and remove the cause.")}
+		"See the log of its PostgreSQL, and remove the cause. If the file is damaged, run mtmctl repair")}
 }

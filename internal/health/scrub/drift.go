@@ -2,7 +2,6 @@ package scrub
 
 import (
 	"fmt"
-	"slices"
 
 	"mtm"
 	"mtm/internal/node/store"
@@ -15,84 +14,76 @@ const maxDrifts = 10
 
 // drift is a confirmed difference. Its texts name no value of a row, because the status page shows them to anybody.
 type drift struct {
-	on           mtm.NodeSet // the nodes that record it
-	what, repair string
+	on      mtm.NodeSet // the nodes that record it
+	what    string
+	damaged bool   // those nodes are the wrong ones
+	table   string // that they must rebuild; may be empty
 }
 
 // drifts are the incidents in the result of a step.
 func (t *turn) drifts(r *verify.Result) (all []drift) {
 	for _, d := range r.Definitions {
-		if !d.Undecided && !d.IsWatched() {
-			all = append(all, t.vote("the definition of "+t.name(d.Kind+" "+d.Name), []verify.Difference{d}, func(_, wrong mtm.NodeID) string {
-				return fmt.Sprintf("mtmctl verify shows the difference. Give the node a fresh copy: mtmctl reinit %d", wrong)
-			}))
+		if !d.IsWatched() {
+			all = append(all, t.vote("the definition of "+t.name(d.Kind+" "+d.Name), d)...)
 		}
 	}
 	for _, table := range r.Differing {
-		if rows := slices.DeleteFunc(table.Rows, func(d verify.Difference) bool { return d.Undecided }); len(rows) > 0 {
-			all = append(all, t.vote("rows of table "+t.name(table.Name), rows, func(right, _ mtm.NodeID) string {
-				return fmt.Sprintf("Run mtmctl verify --repair-from %d", right)
-			}))
-		}
+		all = append(all, t.vote("rows of table "+t.name(table.Name), table.Rows...)...)
 	}
 	for _, f := range r.Findings {
-		if !f.Warning {
+		if !f.Warning && !f.Alike {
 			all = append(all, t.damage(f))
 		}
 	}
 	return all[:min(len(all), maxDrifts)]
 }
 
-// vote finds the nodes that a majority outvotes in any of the differences.
-func (t *turn) vote(subject string, differences []verify.Difference, repair func(right, wrong mtm.NodeID) string) drift {
-	all := mtm.Nodes(t.nodes...)
-	right := all
+// vote gives an incident to each node that a majority outvotes in one of the differences, and to all nodes if one has no majority.
+func (t *turn) vote(subject string, differences ...verify.Difference) (all []drift) {
+	nodes := mtm.Nodes(t.nodes...)
+	damaged, _ := t.cfg.Damaged() // their word proves no other node damaged
+	var named mtm.NodeSet
+	var split bool
 	for _, d := range differences {
-		right = right.Intersect(majority(t.nodes, d.On))
-	}
-	if !right.IsMajorityOf(all) {
-		return drift{
-			on: all, what: "the nodes differ in " + subject + ", and no majority agrees",
-			repair: "mtmctl verify shows the difference. Choose the node that is right, and use mtmctl verify --repair-from or mtmctl reinit.",
+		if d.Undecided {
+			continue
+		}
+		outvoted := d.Outvoted(len(t.nodes))
+		wrong := t.those(func(i int) bool { return outvoted != nil && outvoted[i] })
+		if split = split || outvoted == nil; !named.Contains(wrong) {
+			right := nodes.Minus(wrong)
+			all = append(all, drift{
+				on: wrong.Minus(named), what: fmt.Sprintf("%s outvote %s in %s", nodeList(right), nodeList(wrong), subject), damaged: !damaged.Contains(right),
+			})
+			named = named.Union(wrong)
 		}
 	}
-	wrong := all.Minus(right)
-	return drift{on: wrong, what: fmt.Sprintf("%s outvote %s in %s", nodeList(right), nodeList(wrong), subject), repair: repair(right.IDs()[0], wrong.IDs()[0])}
+	if split {
+		all = append(all, drift{on: nodes, what: "the nodes differ in " + subject + ", and no majority agrees"})
+	}
+	return all
 }
 
-// majority is the nodes that have what more than half of them have; none if there is no such value.
-func majority(nodes []mtm.NodeID, on []string) mtm.NodeSet {
-	alike := map[string]mtm.NodeSet{}
-	for i, value := range on {
-		alike[value] = alike[value].With(nodes[i])
-	}
-	for _, group := range alike {
-		if group.IsMajorityOf(mtm.Nodes(nodes...)) {
-			return group
+// those are the nodes whose position meets a condition.
+func (t *turn) those(are func(i int) bool) (nodes mtm.NodeSet) {
+	for i, id := range t.nodes {
+		if are(i) {
+			nodes = nodes.With(id)
 		}
 	}
-	return 0
+	return nodes
 }
 
-// damage is for what a node finds wrong with itself.
-func (t *turn) damage(f verify.Finding) (d drift) {
-	for i, fault := range f.On {
-		if fault != "" {
-			d.on = d.on.With(t.nodes[i])
-		}
-	}
-	d.what, d.repair = fmt.Sprintf("index %s does not agree with its table on %s", t.name(f.Name), nodeList(d.on)), f.Repair
+// damage is for what a node finds wrong with itself. A user's function proves no node damaged.
+func (t *turn) damage(f verify.Finding) drift {
+	on, format := t.those(func(i int) bool { return f.On[i] != "" }), "index %s does not agree with its table on %s"
 	switch f.Kind {
 	case verify.WrongPartition:
-		d.what = fmt.Sprintf("partition %s has rows that belong to another on %s", t.name(f.Name), nodeList(d.on))
-	case verify.BrokenIndex:
-		command := fmt.Sprintf("mtmctl maintain --on %d", d.on.IDs()[0])
-		if t.database.ID != mtm.HomeDatabase {
-			command += " --database " + overview.ShellWord(t.database.Name)
-		}
-		d.repair = fmt.Sprintf("Run %s %s, and then mtmctl verify --clear-incidents", command, overview.ShellWord("REINDEX INDEX "+f.Name))
+		format = "partition %s has rows that belong to another on %s"
+	case verify.Unreadable:
+		format = "table %s cannot be read on %s"
 	}
-	return d
+	return drift{on, fmt.Sprintf(format, t.name(f.Name), nodeList(on)), !f.Computed, f.Table}
 }
 
 func nodeList(nodes mtm.NodeSet) string { return overview.NodeList(store.Numbers(nodes)) }

@@ -53,7 +53,8 @@ type Config struct {
 	Store     Store
 	Databases Databases
 	Dial      admin.Dialer
-	Incident  func(what, repair string) // records a difference of this node
+	Incident  func(*mtmpb.Drift)         // records a difference of this node
+	Damaged   func() (mtm.NodeSet, bool) // the nodes that are known to be damaged
 	Log       *slog.Logger
 }
 

@@ -119,6 +119,6 @@ func (svc service) ReportDrift(ctx context.Context, d *mtmpb.Drift) (*mtmpb.Drif
 	if admin.CallingNode(ctx) == 0 {
 		return nil, errNotANode
 	}
-	svc.s.cfg.Incident(d.GetWhat(), d.GetRepair())
+	svc.s.cfg.Incident(d)
 	return &mtmpb.DriftReported{}, nil
 }

@@ -23,7 +23,7 @@ import (
 
 const (
 	turnTime    = time.Second // after which a turn begins no further step
-	turnLimit   = time.Hour   // for a step over a large table without a key
+	turnLimit   = time.Hour   // for a step that confirms a fault in a large table
 	maxFailures = 3           // of one step; then its object is skipped
 	maxSkipped  = 20          // objects that are named
 )
@@ -89,7 +89,7 @@ func (t *turn) run(ctx context.Context, tell func(done float64)) error {
 		}
 		conn, wait, err := t.connect(ctx, id)
 		if err != nil {
-			if t.givesUp(ctx, t.name("anything"), err) {
+			if t.isStillIn(t.status) && t.givesUp(t.name("anything"), err) {
 				t.endDatabase()
 			}
 			return fmt.Errorf("node %d: %w", id, err)
@@ -105,14 +105,17 @@ func (t *turn) run(ctx context.Context, tell func(done float64)) error {
 	stored := t.progress.GetCursor()
 	c := verify.Cursor{
 		Stage: verify.Stage(stored.GetStage()), Object: stored.GetObject(), After: stored.GetAfter(), Offset: stored.GetOffset(), Size: stored.GetSize(),
-		Least: time.Duration(stored.GetLeastNanos()),
+		Least: time.Duration(stored.GetLeastNanos()), Round: stored.GetRound(), Reported: stored.GetReported(), Open: stored.GetOpen(), Sums: stored.GetSums(),
 	}
 	for began := time.Now(); err == nil && c.Stage < verify.Finished && time.Since(began) < turnTime; {
 		if err = t.step(ctx, stepper, &c); err == nil {
 			tell(stepper.Done(c))
 		}
 	}
-	t.progress.Cursor = &mtmpb.ScrubCursor{Stage: uint32(c.Stage), Object: c.Object, After: c.After, Offset: c.Offset, Size: c.Size, LeastNanos: int64(c.Least)}
+	t.progress.Cursor = &mtmpb.ScrubCursor{
+		Stage: uint32(c.Stage), Object: c.Object, After: c.After, Offset: c.Offset, Size: c.Size, LeastNanos: int64(c.Least),
+		Round: c.Round, Reported: c.Reported, Open: c.Open, Sums: c.Sums,
+	}
 	if c.Stage >= verify.Finished {
 		t.endDatabase()
 	}
@@ -123,20 +126,27 @@ func (t *turn) endDatabase() {
 	t.progress.Database, t.progress.Cursor = t.progress.GetDatabase()+1, nil
 }
 
-// givesUp counts a failure at the cursor, unless the cluster or the end of the turn explains it. It reports whether to skip what has failed.
-func (t *turn) givesUp(ctx context.Context, what string, err error) bool {
+// givesUp counts a failure at the cursor, unless a pause or a lag explains it. It reports whether to skip what has failed. A failure counts
+// although a node has left: a garbled row can crash PostgreSQL at each attempt.
+func (t *turn) givesUp(what string, err error) bool {
 	p := t.progress
-	if errors.Is(err, errNotAligned) || errors.Is(ctx.Err(), context.Canceled) || !t.isStillIn(t.status) {
+	if errors.Is(err, errNotAligned) || t.state().GetOrders().GetPaused() {
 		return false
 	}
 	if p.Failures++; p.GetFailures() < maxFailures {
 		return false
 	}
-	if p.Failures = 0; len(p.GetSkipped()) < maxSkipped {
-		p.Skipped = append(p.Skipped, what)
-	}
+	p.Failures = 0
+	t.skip(what)
 	t.cfg.Log.Warn("the scrub skips what it cannot compare", "what", what, "error", err)
 	return true
+}
+
+// skip notes something for which the pass cannot vouch.
+func (t *turn) skip(what string) {
+	if p := t.progress; len(p.GetSkipped()) < maxSkipped {
+		p.Skipped = append(p.Skipped, what)
+	}
 }
 
 // step moves the cursor only when the incidents of the step are recorded, or when the step has failed too often.
@@ -144,15 +154,15 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 	p, next := t.progress, *c
 	result, err := stepper.Step(ctx, &next)
 	switch {
-	case !t.isStillIn(t.status):
+	case err == nil && !t.isStillIn(t.status):
 		return errors.New("a node has left")
 	case errors.Is(err, verify.ErrListing):
-		if t.givesUp(ctx, t.name("all tables or all indexes"), err) {
+		if t.givesUp(t.name("all tables or all indexes"), err) {
 			*c = verify.Cursor{Stage: c.Stage + 1}
 		}
 		return err
 	case err != nil:
-		if *c = next; t.givesUp(ctx, t.name(c.String()), err) {
+		if *c = next; t.givesUp(t.name(c.String()), err) {
 			c.Skip()
 		}
 		return fmt.Errorf("%s: %w", t.name(next.String()), err)
@@ -160,6 +170,13 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 	for _, d := range t.drifts(result) {
 		if err := t.report(ctx, d); err != nil {
 			return err
+		}
+	}
+	for _, f := range result.Findings {
+		if f.Alike && !f.Warning {
+			t.skip(t.name(f.Name) + ", which has the same fault on all nodes")
+		} else if f.Kind == verify.BlankPages {
+			t.skip(t.name(f.Name) + ", which has blank pages on " + nodeList(t.those(func(i int) bool { return f.On[i] != "" })))
 		}
 	}
 	*c, p.Failures = next, 0
@@ -204,10 +221,14 @@ func (t *turn) align(ctx context.Context) error {
 func (t *turn) report(ctx context.Context, d drift) error {
 	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
 	defer cancel()
+	incident := &mtmpb.Drift{What: d.what, Repair: verify.RunRepair, Damaged: d.damaged}
+	if d.table != "" {
+		incident.Table = &mtmpb.SuspectTable{Database: uint64(t.database.ID), DatabaseName: t.database.Name, Table: d.table}
+	}
 	for _, id := range d.on.IDs() {
 		if peer := t.peers[id]; peer == nil {
-			t.cfg.Incident(d.what, d.repair)
-		} else if _, err := peer.Scrub().ReportDrift(ctx, &mtmpb.Drift{What: d.what, Repair: d.repair}); err != nil {
+			t.cfg.Incident(incident)
+		} else if _, err := peer.Scrub().ReportDrift(ctx, incident); err != nil {
 			return fmt.Errorf("record an incident on node %d: %w", id, err)
 		}
 	}

@@ -47,7 +47,7 @@ type Sessions interface {
 type Router interface {
 	Leader() mtm.NodeID
 	SetLeaving(on bool)
-	HandOver(ctx context.Context, to mtm.NodeID) error
+	HandOver(ctx context.Context, to mtm.NodeSet) error
 }
 
 // Config is what a Service needs.
@@ -261,7 +261,7 @@ func (svc *Service) handOver(ctx context.Context, stay mtm.NodeSet) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopGrace)
 	defer cancel()
-	if err := svc.cfg.Router.HandOver(ctx, stay.IDs()[0]); err != nil && !errors.Is(err, context.Canceled) {
+	if err := svc.cfg.Router.HandOver(ctx, stay); err != nil && !errors.Is(err, context.Canceled) {
 		svc.cfg.Log.Warn("could not hand over the leader; the other nodes will elect one", logkey.Error, err)
 	}
 }

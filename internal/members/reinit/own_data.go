@@ -98,7 +98,7 @@ func readOwnData(ctx context.Context, conn *pgx.Conn, dataDir string) (found, ta
 	if large > 0 {
 		found = append(found, fmt.Sprintf("its large objects (%d)", large))
 	}
-	if len(repair.OpenIncidents(dataDir, slog.New(slog.DiscardHandler)).Problems()) > 0 {
+	if repair.OpenIncidents(dataDir, slog.New(slog.DiscardHandler)).Bypassed() {
 		found = append(found, "the writes that bypassed its gateway (see mtmctl events --kind incident)")
 	}
 	objects, err := schema.UserObjects(ctx, conn)

@@ -42,7 +42,7 @@ type election struct {
 	next   time.Time  // no attempt before
 }
 
-// step makes the lowest online member the leader if there is none. A cluster in which nobody uses a leader commits nothing for it.
+// step makes the lowest undamaged online member the leader if there is none. A cluster in which nobody uses a leader commits nothing for it.
 func (e *election) step(ctx context.Context, now time.Time) {
 	status := e.cfg.Core.Status()
 	if status == nil || status.Status != mtm.StatusOnline {
@@ -64,7 +64,8 @@ func (e *election) step(ctx context.Context, now time.Time) {
 		e.vacant, e.since, e.named = cmp.Or(e.vacant, now), now, id
 	}
 	e.overdue.Store(now.Sub(e.vacant) >= orderLimit)
-	lowest, waited := status.Online.Minus(slotless).With(e.cfg.NodeID).IDs()[0], now.Sub(e.since)
+	fit := e.undamaged(status.Online.Minus(slotless).With(e.cfg.NodeID))
+	lowest, waited := fit.IDs()[0], now.Sub(e.since)
 	switch {
 	case !seen.Routed && !e.wanted.Load(), now.Before(e.next), lowest != e.cfg.NodeID && waited < electDelay:
 		return
@@ -72,6 +73,9 @@ func (e *election) step(ctx context.Context, now time.Time) {
 		return
 	}
 	if seen.Route() == schema.RouteLeader { // only a node itself knows that it has passed the IDs
+		if !fit.Has(e.cfg.NodeID) && now.Sub(e.vacant) < orderLimit+claimLimit {
+			return
+		}
 		lowest = e.cfg.NodeID
 	}
 	if err := e.behind(seen.Settings); err != nil {
@@ -98,11 +102,9 @@ func (r *Router) switchover(ctx context.Context, to mtm.NodeID, forwarded bool) 
 	if status == nil || status.Status != mtm.StatusOnline {
 		return 0, fmt.Errorf("node %d is not online: use another node", r.cfg.NodeID)
 	}
-	leader, candidates := r.Leader(), status.Online.IDs()
-	for i := 0; to == 0 && i < len(candidates); i++ {
-		if candidates[i] != leader {
-			to = candidates[i]
-		}
+	leader := r.Leader()
+	if candidates := r.undamaged(status.Online.Without(leader)); to == 0 && candidates != 0 {
+		to = candidates.IDs()[0]
 	}
 	switch {
 	case to == 0:
@@ -111,6 +113,8 @@ func (r *Router) switchover(ctx context.Context, to mtm.NodeID, forwarded bool) 
 		return 0, fmt.Errorf("node %d cannot be the leader: only nodes %v are online", to, status.Online)
 	case to == leader:
 		return to, nil
+	case r.isQuarantined(to):
+		return 0, fmt.Errorf("node %d cannot be the leader while it is quarantined: run mtmctl repair", to)
 	case forwarded || r.cfg.Settings.Current().Route() != schema.RouteLeader:
 	case to != r.cfg.NodeID:
 		return to, r.ask(ctx, to, &mtmpb.SwitchoverRequest{To: uint32(to)})

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -15,33 +16,44 @@ import (
 // handOverWait is how long new routed sessions wait for those of a leader that is drained. Transactions of two leaders could conflict.
 const handOverWait = 2 * time.Second
 
-// damagedPause is the least time between two switchovers that one node makes because it is damaged. All nodes may have the same damage.
+// damagedPause is the least time between two switchovers that one node makes because it is damaged, unless it is quarantined. All nodes may
+// have the same damage, and notice it only while they lead.
 const damagedPause = 10 * time.Minute
 
-// leaveWhenDamaged makes another node the leader when the clients of this one meet a file that PostgreSQL cannot use. Their statements fail
-// before the commit, so no other node could outvote this one. It returns ctx's error.
+// undamaged leaves the damaged ones out of nodes, unless that leaves none.
+func (r *Router) undamaged(nodes mtm.NodeSet) mtm.NodeSet {
+	damaged, _ := r.cfg.Damaged()
+	return cmp.Or(nodes.Minus(damaged), nodes)
+}
+
+// isQuarantined reports whether a node must not lead.
+func (r *Router) isQuarantined(id mtm.NodeID) bool {
+	damaged, quarantined := r.cfg.Damaged()
+	return quarantined && damaged.Has(id)
+}
+
+// leaveWhenDamaged makes an undamaged node the leader while this one is damaged. Its clients would read wrong rows, and write what follows
+// from them on all nodes. It returns ctx's error.
 func (r *Router) leaveWhenDamaged(ctx context.Context) error {
-	var next time.Time
+	var next, left time.Time
 	return retry.Every(ctx, restEvery, func() {
-		if r.cfg.Damaged == nil || !r.cfg.Damaged() || time.Now().Before(next) || r.Leader() != r.cfg.NodeID {
+		status, self := r.cfg.Core.Status(), r.cfg.NodeID
+		if status == nil || status.Held || time.Now().Before(next) || r.Leader() != self {
 			return
 		}
-		status := r.cfg.Core.Status()
-		if status == nil || status.Held {
+		fit := r.undamaged(status.Online.With(self))
+		if fit.Has(self) || time.Since(left) < damagedPause && !r.isQuarantined(self) {
 			return
 		}
-		var to mtm.NodeID // the next higher node, so that two damaged ones do not take turns; 0: the lowest
-		if online := status.Online.With(r.cfg.NodeID).IDs(); online[len(online)-1] != r.cfg.NodeID {
-			to = online[slices.Index(online, r.cfg.NodeID)+1]
-		}
-		to, err := r.switchover(ctx, to, false)
+		higher := slices.IndexFunc(fit.IDs(), func(id mtm.NodeID) bool { return id > self }) // so that two damaged nodes do not take turns
+		to, err := r.switchover(ctx, fit.IDs()[max(higher, 0)], false)
 		if err != nil {
 			next = time.Now().Add(electPause)
 			taskLeave.Failed(r.cfg.Log, err)
 			return
 		}
-		next = time.Now().Add(damagedPause)
-		r.cfg.Log.Warn("handed over the leadership, because PostgreSQL cannot read or write a file", "leader", to)
+		left = time.Now()
+		r.cfg.Log.Warn("handed over the leadership, because this node is damaged", "leader", to)
 	})
 }
 
@@ -54,8 +66,8 @@ var taskLeave = retry.Task{
 // As the leader it takes no new session: those wait for the next one.
 func (r *Router) SetLeaving(on bool) { r.leaving.Store(on) }
 
-// HandOver makes to the leader, if this node is. Sessions that are still in a transaction after a short wait finish it here.
-func (r *Router) HandOver(ctx context.Context, to mtm.NodeID) error {
+// HandOver makes one of to the leader, if this node is. Sessions that are still in a transaction after a short wait finish it here.
+func (r *Router) HandOver(ctx context.Context, to mtm.NodeSet) error {
 	r.switching.Lock()
 	defer r.switching.Unlock()
 	if r.Leader() != r.cfg.NodeID {
@@ -75,7 +87,7 @@ func (r *Router) HandOver(ctx context.Context, to mtm.NodeID) error {
 	if err := r.resign(ctx); err != nil {
 		return err
 	}
-	return r.appoint(ctx, r.cfg.Settings.Current().Settings, to)
+	return r.appoint(ctx, r.cfg.Settings.Current().Settings, r.undamaged(to).IDs()[0])
 }
 
 // resign sets resigning, which lets no further transaction commit as the leader's, and waits for those that do. So the next leader has

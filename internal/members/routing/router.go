@@ -62,8 +62,8 @@ type Config struct {
 	State     State
 	Dial      admin.Dialer
 	Connect   localpg.ConnectFunc
-	Stirred   func() <-chan struct{} // gives a channel that is closed when Core.Status changes; nil: the Router never rests
-	Damaged   func() bool            // reports whether clients of this node have lately met a file that PostgreSQL cannot use; nil: never
+	Stirred   func() <-chan struct{}                       // gives a channel that is closed when Core.Status changes; nil: the Router never rests
+	Damaged   func() (nodes mtm.NodeSet, quarantined bool) // whose data is known to be wrong; nil: none
 	Log       *slog.Logger
 }
 
@@ -97,6 +97,9 @@ type term struct {
 
 // New makes a Router. It starts no goroutine.
 func New(cfg Config) *Router {
+	if cfg.Damaged == nil {
+		cfg.Damaged = func() (mtm.NodeSet, bool) { return 0, false }
+	}
 	r := &Router{cfg: cfg, incoming: newListener(), cancels: make(chan struct{}, maxCancels), terms: map[*term]struct{}{}}
 	r.settled.Store(&settings.Appointment{})
 	return r

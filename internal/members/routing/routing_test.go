@@ -122,7 +122,7 @@ func TestLeavingLeaderBeginsNoTerm(t *testing.T) {
 	_, err := r.beginTerm(1, 2)
 	require.ErrorContains(t, err, "node 1 is drained")
 
-	require.NoError(t, r.HandOver(t.Context(), 2))
+	require.NoError(t, r.HandOver(t.Context(), mtm.Nodes(2)))
 	require.EqualValues(t, 2, n.values.Leader())
 	route, err := r.beginTerm(2, 1)
 	require.NoError(t, err, "a client that it admitted before is still relayed")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 )
 
@@ -68,6 +69,16 @@ type memberStatus struct {
 	Behind     int64  `json:"bytes_behind"`
 	Joining    bool   `json:"joining"`
 	err        error  // instead of an answer
+
+	Damage overview.Damage `json:"damage"`
+}
+
+// mayDonate reports whether a node may be copied, among nodes that say so much. A damaged one may only if all online nodes are damaged, or if the
+// operator has chosen it and it is not quarantined.
+func (s memberStatus) mayDonate(says []memberStatus, chosen int) bool {
+	online := func(s memberStatus) bool { return s.Status == string(mtm.StatusOnline) }
+	sound := slices.ContainsFunc(says, func(other memberStatus) bool { return online(other) && other.Damage == "" })
+	return online(s) && (s.Damage == "" || s.Damage != overview.Quarantined && (!sound || s.NodeID == chosen))
 }
 
 // hasCopy: the copy was made by an earlier Add, which was cut off.
@@ -208,7 +219,7 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 		return errors.New("the connection to the new node does not support progress reports")
 	}
 	fresh.findClients(ctx)
-	donors, err := introduce(ctx, fresh, nodes)
+	donors, err := introduce(ctx, fresh, nodes, o.Donor)
 	if err == nil && hasCopy(ctx, fresh) {
 		return waitMember(ctx, fresh, nodes, o.Progress)
 	}
@@ -241,12 +252,12 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 		return errors.Join(fmt.Errorf("node %d (%s) was not added: %w", fresh.ID, fresh.Peer, err), withdraw(ctx, fresh, nodes))
 	}
 	// Another add-node of this node that failed meanwhile took it back. Who refuses has it as a member already; waitMember tells the rest.
-	_, _ = introduce(ctx, fresh, nodes)
+	_, _ = introduce(ctx, fresh, nodes, o.Donor)
 	return waitMember(ctx, fresh, nodes, o.Progress)
 }
 
-// introduce tells the nodes of the new one, and gives those that are online. Who is out of reach hears of it later, from the others.
-func introduce(ctx context.Context, fresh Node, nodes []Node) (donors []Node, err error) {
+// introduce tells the nodes of the new one, and gives those that may be copied. Who is out of reach hears of it later, from the others.
+func introduce(ctx context.Context, fresh Node, nodes []Node, chosen int) (donors []Node, err error) {
 	nodes, says := askStatus(ctx, nodes)
 	ctx, cancel := context.WithTimeout(ctx, introduceWait)
 	defer cancel()
@@ -265,7 +276,7 @@ func introduce(ctx context.Context, fresh Node, nodes []Node) (donors []Node, er
 		case failed != nil:
 			return nil, fmt.Errorf("node %d (%s): %w", st.NodeID, n.Peer, failed)
 		}
-		if st.Status == string(mtm.StatusOnline) {
+		if st.mayDonate(says, chosen) {
 			donors = append(donors, Node{ID: st.NodeID, Peer: n.Peer})
 		}
 	}

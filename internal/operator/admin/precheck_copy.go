@@ -45,13 +45,13 @@ func precheckDonors(ctx context.Context, fresh Node, nodes []Node, says []member
 		}
 	}
 	asking.Wait()
-	usable := Check{Name: "donor", Detail: "no node can be copied", Fix: "fix pg_dump on an online node"}
+	usable := Check{Name: "donor", Detail: "no node can be copied", Fix: "fix pg_dump on an online node that is not damaged"}
 	if donor != 0 {
-		usable.Detail, usable.Fix = fmt.Sprintf("node %d cannot be copied", donor), "set --donor to a specified node that is online and has a working pg_dump"
+		usable.Detail, usable.Fix = fmt.Sprintf("node %d cannot be copied", donor), "set --donor to a specified node that is online, is not quarantined, and has a working pg_dump"
 	}
 	for i, a := range answers {
 		noDump := slices.ContainsFunc(a.Checks, func(c Check) bool { return c.Name == CheckPgDump && !c.OK })
-		if online(i) && !noDump && (donor == 0 || donor == says[i].NodeID) {
+		if says[i].mayDonate(says, donor) && !noDump && (donor == 0 || donor == says[i].NodeID) {
 			usable = Check{Name: "donor", OK: true, Detail: fmt.Sprintf("node %d can be copied", says[i].NodeID)}
 		}
 		if len(a.Needs.Extensions)+len(a.Needs.Collations) > 0 {

@@ -29,7 +29,7 @@ func Reinit(ctx context.Context, node Node, plan ReinitPlan, o ReinitOptions) er
 		if o.Progress == nil {
 			o.Progress = func(AddProgress) {}
 		}
-		_, _ = introduce(ctx, node, plan.peers) // they refuse if it has joined meanwhile
+		_, _ = introduce(ctx, node, plan.peers, o.Donor) // they refuse if it has joined meanwhile
 		return waitMember(ctx, node, plan.peers, o.Progress)
 	}
 	generation, err := awaitReleased(ctx, node.ID, plan.peers, o)

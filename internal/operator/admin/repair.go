@@ -18,6 +18,10 @@ type RepairedRows struct {
 	Deleted  int64 `json:"deleted"`
 }
 
+func repairedRows(n *mtmpb.RepairedRows) RepairedRows {
+	return RepairedRows{Inserted: n.GetInserted(), Updated: n.GetUpdated(), Deleted: n.GetDeleted()}
+}
+
 // RepairRequest asks a node to make a table equal to that of node Source.
 type RepairRequest struct {
 	Source int
@@ -31,7 +35,7 @@ func (c *Conn) RepairTable(ctx context.Context, req RepairRequest, progress func
 	for err == nil {
 		var now *mtmpb.RepairedRows
 		if now, err = stream.Recv(); err == nil {
-			rows = RepairedRows{Inserted: now.GetInserted(), Updated: now.GetUpdated(), Deleted: now.GetDeleted()}
+			rows = repairedRows(now)
 			progress(rows)
 		}
 	}

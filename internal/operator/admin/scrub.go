@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"mtm/internal/operator/overview"
@@ -46,7 +47,8 @@ func CheckScrubChange(change *mtmpb.ScrubChange) error {
 // ScrubOf describes a state of the scrub.
 func ScrubOf(state *mtmpb.ScrubState) overview.Scrub {
 	orders, progress := state.GetOrders(), state.GetProgress()
-	s := overview.Scrub{State: overview.ScrubIdle, Percent: scrubPercent, EverySeconds: int64(scrubEvery.Seconds()), Skipped: progress.GetLastSkipped()}
+	s := overview.Scrub{State: overview.ScrubIdle, Percent: scrubPercent, EverySeconds: int64(scrubEvery.Seconds())}
+	s.Skipped = slices.Compact(slices.Sorted(slices.Values(slices.Concat(progress.GetLastSkipped(), progress.GetSkipped()))))
 	if orders != nil && orders.Percent != nil {
 		s.Percent = int(orders.GetPercent())
 	}

@@ -28,7 +28,7 @@ const (
 func driftHint(thing string) string {
 	switch thing {
 	case SharedRoles:
-		return "mtmctl verify lists them. Run mtmctl verify --repair-from N, where node N has the right ones."
+		return "mtmctl verify lists them. To take those of the majority, run mtmctl repair"
 	case SharedDatabases:
 		return "mtmctl verify names the one that a direct connection has renamed or dropped. Undo a rename there; after a drop, run mtmctl reinit."
 	case SharedAccess:

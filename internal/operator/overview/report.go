@@ -21,8 +21,18 @@ type Details struct {
 	KeptOut []Absence  `json:"kept_out,omitempty"` // by this node, or this node itself
 	Hang    *Hang      `json:"hang,omitempty"`
 
-	Scrub *Scrub `json:"scrub,omitempty"`
+	Scrub  *Scrub `json:"scrub,omitempty"`
+	Damage Damage `json:"damage,omitempty"`
 }
+
+// Damage says that a node's data is known to be wrong. It is empty for any other node.
+type Damage string
+
+// The degrees.
+const (
+	Damaged     Damage = "damaged"     // as at least half of the nodes are
+	Quarantined Damage = "quarantined" // it is neither leader nor donor, and fails the checks of load balancers
+)
 
 // Database is a replicated one, with the outcomes of the commits that began on a node since its mtmd started.
 type Database struct {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// CodeScrub says that the scrub could not compare something.
+// CodeScrub says that the scrub could not compare something, or has found a fault that all nodes share.
 const CodeScrub Code = "scrub_skipped"
 
 // ScrubState says whether the cluster is comparing its nodes.
@@ -28,7 +28,7 @@ type Scrub struct {
 	Since        time.Time  `json:"since,omitzero"`     // when the cluster began to schedule passes
 	Percent      int        `json:"percent"`            // of the time that a pass may work
 	EverySeconds int64      `json:"every_seconds"`      // from the start of a pass to that of the next
-	Skipped      []string   `json:"skipped,omitempty"`  // by the last full pass
+	Skipped      []string   `json:"skipped,omitempty"`  // by the last full pass, or since
 }
 
 // Age is the time since the last full pass, or for which there has been none.
@@ -53,8 +53,8 @@ func (s *Scrub) warnings() []Warning {
 		return nil
 	}
 	return []Warning{{
-		Severity: Notice, Code: CodeScrub, Message: "the last pass of the scrub could not compare " + strings.Join(s.Skipped, ", "),
-		Hint: "Run mtmctl verify, which compares that or names the cause. mtmctl scrub start tries again.",
+		Severity: Warn, Code: CodeScrub, Message: "the scrub could not vouch for " + strings.Join(s.Skipped, ", "),
+		Hint: "Run mtmctl repair, which checks that and mends it, or names the cause. mtmctl scrub start tries again.",
 	}}
 }
 

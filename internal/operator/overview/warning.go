@@ -52,6 +52,7 @@ const (
 // Causes that a serving node may report.
 const (
 	CodeIncidents     Code = "incidents"
+	CodeQuarantined   Code = "quarantined"
 	CodeRetrying      Code = "retrying"  // mtmd keeps failing at something that it must do
 	CodeJobEnded      Code = "job_ended" // by a panic
 	CodeDiskSpace     Code = "disk_space"

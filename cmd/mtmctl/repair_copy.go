@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"mtm"
+	"mtm/internal/base/retry"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
+	"mtm/internal/operator/verify"
+)
+
+// stuckWait is how long repair waits for a node to come online, or to say that it cannot.
+const stuckWait = time.Minute
+
+// setStuckAside leaves the nodes out of the comparison that cannot apply what the others have committed. They need a fresh copy.
+func (r *repairer) setStuckAside(ctx context.Context) error {
+	var stuck mtm.NodeSet
+	for _, id := range r.ids {
+		is, err := r.isStuck(ctx, id)
+		if err != nil {
+			return fmt.Errorf("node %d: %w. To repair the others, add --skip %[1]d", id, err)
+		}
+		if is {
+			stuck = stuck.With(mtm.NodeID(id))
+		}
+	}
+	r.needsCopy(stuck)
+	var ids []int
+	var sources []verify.Source
+	for i, id := range r.ids {
+		if !stuck.Has(mtm.NodeID(id)) {
+			ids, sources = append(ids, id), append(sources, r.sources[i])
+		}
+	}
+	if r.ids, r.sources = ids, sources; len(ids) < 2 {
+		return fmt.Errorf("%w: fewer than two nodes are online. Give the others a fresh copy with mtmctl reinit", admin.ErrPrecheck)
+	}
+	return nil
+}
+
+// isStuck waits until a node is online, or keeps failing to catch up.
+func (r *repairer) isStuck(ctx context.Context, id int) (stuck bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stuckWait)
+	defer cancel()
+	var status struct {
+		overview.Details
+		Status mtm.Status `json:"status"`
+	}
+	has := func(is func(overview.Warning) bool) bool { return slices.ContainsFunc(status.Problems, is) }
+	known := retry.Await(ctx, 200*time.Millisecond, func() bool {
+		var raw json.RawMessage
+		if raw, err = r.conn(id, mtm.HomeDatabase).Status(ctx); err == nil {
+			status.Details = overview.Details{}
+			err = json.Unmarshal(raw, &status)
+		}
+		stuck = status.Status != mtm.StatusOnline && status.Status != mtm.StatusIsolated && has(func(w overview.Warning) bool {
+			return w.Code == overview.CodeTooFarBehind || w.Code == overview.CodeRetrying && !has(overview.Warning.StopsNode)
+		})
+		return err != nil || stuck || status.Status == mtm.StatusOnline
+	})
+	if !known || ctx.Err() != nil {
+		return false, fmt.Errorf("%w: it has not come online in %v (see mtmctl status)", admin.ErrNotReachable, stuckWait)
+	}
+	return stuck, err
+}
+
+// giveFreshCopies replaces the nodes that are still wrong, if nothing is in dispute: a node may have the only copy of a disputed row.
+func (r *repairer) giveFreshCopies(ctx context.Context) (copied bool, _ error) {
+	if r.chooseDonor(); r.result.donor == 0 || len(r.result.Reinit) == 0 || r.dryRun {
+		return false, nil
+	}
+	if _, err := r.conn(r.result.donor, mtm.HomeDatabase).ClearIncidents(ctx, r.seen[r.result.donor]); err != nil { // it may be quarantined for what is repaired
+		return false, fmt.Errorf("node %d: %w", r.result.donor, err)
+	}
+	for len(r.result.Reinit) > 0 {
+		id := r.result.Reinit[0]
+		if err := r.reinit(ctx, id); err != nil {
+			return false, fmt.Errorf("give node %d a fresh copy: %w", id, err)
+		}
+		r.result.Reinit, r.result.Copied = r.result.Reinit[1:], append(r.result.Copied, id)
+	}
+	return true, nil
+}
+
+// chooseDonor finds a node in which nothing is wrong, and notes the nodes that differ from it.
+func (r *repairer) chooseDonor() {
+	if len(r.result.Refused) > 0 || slices.ContainsFunc(r.result.Repairs, func(step tableRepair) bool { return step.busy }) {
+		return
+	}
+	differences, faulty := r.definitions(false), mtm.NodeSet(0)
+	for _, t := range r.suspectTables() {
+		if !r.dryRun { // else the tables would have been repaired
+			differences, faulty = append(differences, t.rows.Rows...), faulty.Union(t.damaged)
+		}
+	}
+	for _, id := range r.result.Reinit {
+		faulty = faulty.With(mtm.NodeID(id))
+	}
+	outvoted, split := r.outvoted(differences)
+	if outvoted.Union(faulty) == 0 && !split {
+		return
+	}
+	if r.trust != 0 && r.isTrustedAgainst(outvoted, faulty) {
+		outvoted = 0
+	}
+	if r.result.donor = r.arbiter("the definitions and tables that still differ", outvoted.Union(faulty), split); r.result.donor != 0 {
+		r.needsCopy(faulty.Union(r.unlike(r.result.donor, differences)))
+	}
+}
+
+// isTrustedAgainst reports whether only faulty nodes outvote the trusted one.
+func (r *repairer) isTrustedAgainst(outvoted, faulty mtm.NodeSet) bool {
+	return faulty.Contains(r.compared().Minus(outvoted))
+}
+
+func (r *repairer) reinit(ctx context.Context, id int) error {
+	var others []admin.Node
+	for _, other := range slices.Sorted(maps.Keys(r.nodes)) {
+		if r.conn(other, mtm.HomeDatabase); other != id {
+			others = append(others, r.nodes[other])
+		}
+	}
+	o := admin.ReinitOptions{
+		AddOptions: admin.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
+		Report:     func(line string) { r.options.Progress("%s", line) }, DiscardLocalData: r.discardData,
+	}
+	plan, err := admin.PlanReinit(ctx, r.nodes[id], others, o)
+	if errors.Is(err, admin.ErrPrecheck) {
+		return fmt.Errorf("%w:\n%s", err, admin.Failed(plan.Nodes))
+	} else if err != nil {
+		return err
+	}
+	reinitResult{Node: id, ReinitPlan: plan}.describe(r.cmd.ErrOrStderr())
+	if err := r.ask(nil, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
+		return err
+	}
+	if err := admin.Reinit(ctx, r.nodes[id], plan, o); err != nil {
+		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d", err, id, r.result.donor)
+	}
+	_ = r.conn(id, mtm.HomeDatabase).RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort
+	return nil
+}

@@ -1,0 +1,257 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mtm"
+	"mtm/internal/base/contain"
+	"mtm/internal/base/rowdigest"
+	"mtm/logrep/rowsync"
+	"mtm/proto/mtmpb"
+)
+
+// ballot is the rowsync.Source of the table that the majority has. It reads the table on all voters, in snapshots that contain the same commits.
+// Where the vote on a key is not decided it has this node's version, so that nothing changes.
+type ballot struct {
+	rule   rule
+	voters []*voter // this node first
+	tally  *mtmpb.RowTally
+
+	keep   func(rows [][]byte) error // saves this node's outvoted rows before they change; may be nil
+	losing []string                  // the places of those that it has not got yet
+}
+
+// voter is one node's table, and the position of a scan in it.
+type voter struct {
+	rowsync.Source
+	id    mtm.NodeID
+	rest  []rowsync.Fingerprint
+	ended bool
+}
+
+// ownTable is this node's part in a ballot. The repair has locked the table, so any snapshot has the right commits.
+type ownTable struct{ *rowsync.Snapshot }
+
+func (t ownTable) Align(ctx context.Context) (string, error) { return t.Take(ctx) }
+
+const (
+	disputed = "disputed" // the digest of a bucket in which the voters differ; no table has it
+	nextRows = 5000       // that Next returns, about
+	keptRows = 100        // that are read at once to be saved
+)
+
+func (b *ballot) Close() {
+	for _, v := range b.voters {
+		v.Close()
+	}
+}
+
+// Align leaves out the nodes whose table has other columns.
+func (b *ballot) Align(ctx context.Context) (string, error) {
+	descriptions := map[*voter]string{}
+	for _, v := range b.voters {
+		description, err := v.Align(ctx)
+		if err != nil {
+			return "", err
+		}
+		descriptions[v] = description
+	}
+	own := descriptions[b.voters[0]]
+	b.voters = slices.DeleteFunc(b.voters, func(v *voter) bool {
+		if descriptions[v] != own {
+			v.Close()
+		}
+		return descriptions[v] != own
+	})
+	return own, nil
+}
+
+func (b *ballot) Digests(ctx context.Context) (map[int32]string, error) {
+	each := make([]map[int32]string, len(b.voters))
+	g, ctx := contain.WithContext(ctx)
+	for i, v := range b.voters {
+		g.Go(func() (err error) { each[i], err = v.Digests(ctx); return err })
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	for _, bucket := range rowdigest.Differing(each...) {
+		each[0][bucket] = disputed
+	}
+	return each[0], nil
+}
+
+// countOnly fills the tally, as a repair does.
+func (b *ballot) countOnly(ctx context.Context) error {
+	digests, err := b.Digests(ctx)
+	maps.DeleteFunc(digests, func(_ int32, digest string) bool { return digest != disputed })
+	if err != nil || len(digests) == 0 {
+		return err
+	}
+	for err = b.Scan(ctx, slices.Collect(maps.Keys(digests))); err == nil; {
+		var prints []rowsync.Fingerprint
+		if prints, err = b.Next(ctx); len(prints) == 0 {
+			break
+		}
+	}
+	return err
+}
+
+func (b *ballot) Scan(ctx context.Context, buckets []int32) error {
+	b.tally = &mtmpb.RowTally{Outvoted: map[uint32]*mtmpb.RepairedRows{}}
+	for _, v := range b.voters {
+		v.rest, v.ended = nil, false
+		if err := v.Scan(ctx, buckets); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *ballot) Next(ctx context.Context) (prints []rowsync.Fingerprint, err error) {
+	for len(prints) < nextRows {
+		var least *rowsync.Fingerprint
+		for _, v := range b.voters {
+			if p, err := v.peek(ctx); err != nil {
+				return nil, err
+			} else if p != nil && (least == nil || p.Key < least.Key) {
+				least = p
+			}
+		}
+		if least == nil {
+			break
+		}
+		winning, err := b.vote(ctx, *least)
+		if err != nil {
+			return nil, err
+		}
+		if prints = append(prints, winning...); len(b.losing) >= keptRows {
+			if err := b.saveLosing(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return prints, b.saveLosing(ctx)
+}
+
+func (b *ballot) saveLosing(ctx context.Context) error {
+	if len(b.losing) == 0 {
+		return nil
+	}
+	rows, err := b.voters[0].Rows(ctx, b.losing)
+	if b.losing = nil; err != nil {
+		return err
+	}
+	return b.keep(rows)
+}
+
+// vote takes the rows that have the key of p from all voters, and returns those that stand.
+func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.Fingerprint, err error) {
+	nodes, rows, versions := make([]mtm.NodeID, len(b.voters)), make([][]rowsync.Fingerprint, len(b.voters)), make([]version, len(b.voters))
+	for i, v := range b.voters {
+		if rows[i], err = v.take(ctx, p.Key); err != nil {
+			return nil, err
+		}
+		nodes[i] = v.id
+		for _, row := range rows[i] {
+			versions[i] = append(versions[i], row.Row)
+		}
+	}
+	winner, verdict := b.rule.decide(nodes, versions, p.Key == p.Row)
+	at := max(slices.Index(nodes, winner), 0)
+	switch verdict {
+	case undecided:
+		b.tally.Undecided++
+	case distrusted:
+		b.tally.Distrusted++
+	case decided:
+		for i, id := range nodes {
+			b.count(id, versions[i], versions[at])
+		}
+	}
+	for _, row := range rows[0] {
+		if b.keep != nil && !slices.Contains(versions[at], row.Row) {
+			b.losing = append(b.losing, row.CTID)
+		}
+	}
+	for i := range rows[at] {
+		rows[at][i].CTID = strconv.Itoa(at) + " " + rows[at][i].CTID
+	}
+	return rows[at], nil
+}
+
+// count adds to the tally what makes a node's version the right one.
+func (b *ballot) count(id mtm.NodeID, has, right version) {
+	if slices.Equal(has, right) {
+		return
+	}
+	rows := b.tally.GetOutvoted()[uint32(id)]
+	if rows == nil {
+		rows = &mtmpb.RepairedRows{}
+		b.tally.Outvoted[uint32(id)] = rows
+	}
+	switch {
+	case len(has) < len(right):
+		rows.Inserted++
+	case len(has) > len(right):
+		rows.Deleted++
+	default:
+		rows.Updated++
+	}
+}
+
+// Rows reads each row on the voter from which Next took it.
+func (b *ballot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
+	rows := make([][]byte, len(ctids))
+	for at, v := range b.voters {
+		var places []string
+		var slots []int
+		for i, ctid := range ctids {
+			if place, found := strings.CutPrefix(ctid, strconv.Itoa(at)+" "); found {
+				places, slots = append(places, place), append(slots, i)
+			}
+		}
+		if len(places) == 0 {
+			continue
+		}
+		read, err := v.Rows(ctx, places)
+		if err != nil {
+			return nil, err
+		}
+		if len(read) != len(places) {
+			return nil, fmt.Errorf("node %d has sent %d rows instead of %d", v.id, len(read), len(places))
+		}
+		for i, slot := range slots {
+			rows[slot] = read[i]
+		}
+	}
+	return rows, nil
+}
+
+// peek gives the next row of the scan; nil at its end.
+func (v *voter) peek(ctx context.Context) (_ *rowsync.Fingerprint, err error) {
+	if len(v.rest) == 0 && !v.ended {
+		v.rest, err = v.Next(ctx)
+		v.ended = len(v.rest) == 0
+	}
+	if v.ended {
+		return nil, err
+	}
+	return &v.rest[0], nil
+}
+
+// take consumes the different rows of a key. It stops before a copy of a row, which gets a vote of its own: a table without a key may have millions.
+func (v *voter) take(ctx context.Context, key int64) (rows []rowsync.Fingerprint, err error) {
+	for {
+		p, err := v.peek(ctx)
+		if p == nil || p.Key != key || len(rows) > 0 && rows[len(rows)-1].Row == p.Row {
+			return rows, err
+		}
+		rows, v.rest = append(rows, *p), v.rest[1:]
+	}
+}

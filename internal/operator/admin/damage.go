@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"mtm"
+	"mtm/proto/mtmpb"
+)
+
+const damageCalls = "repair by the majority"
+
+// ErrBusy is the error of RebuildTable for a table that stays in use.
+var ErrBusy = errors.New("the table could not be locked: end the long or prepared transaction that uses it (see mtm.locks), and repeat the command")
+
+func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn) }
+
+// Vote asks a node to give each row of a table the version that a majority of the nodes has.
+type Vote struct {
+	Table   string // quoted, with its schema
+	DryRun  bool
+	Damaged mtm.NodeSet // nodes whose pages show damage in the table
+	Doubted mtm.NodeSet // those, and the nodes that lack rows which a majority has
+	Trusted mtm.NodeID  // decides the rows that no majority decides; 0: nobody
+}
+
+// Tally is the result of a Vote.
+type Tally struct {
+	Done       RepairedRows         // on the node that was asked
+	Outvoted   map[int]RepairedRows // by node: what a repair would change
+	Undecided  int64                // rows on which no majority agrees
+	Distrusted int64                // rows on which a majority agrees that may have suffered the same damage
+
+	Materialized bool // it is a materialized view, whose rows cannot be written, and nobody has voted
+}
+
+// RepairByVote calls progress with the counts so far. It returns the last tally that the node has reported, also with an error.
+func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRows)) (tally Tally, err error) {
+	stream, err := c.damage().RepairByVote(ctx, &mtmpb.RepairByVoteRequest{
+		Table: v.Table, DryRun: v.DryRun, Damaged: uint64(v.Damaged), Doubted: uint64(v.Doubted), Trusted: uint32(v.Trusted),
+	})
+	for err == nil {
+		var now *mtmpb.RowTally
+		if now, err = stream.Recv(); err == nil {
+			tally = Tally{Done: repairedRows(now.GetDone()), Outvoted: map[int]RepairedRows{}, Undecided: now.GetUndecided(), Distrusted: now.GetDistrusted()}
+			tally.Materialized = now.GetMaterialized()
+			for id, rows := range now.GetOutvoted() {
+				tally.Outvoted[int(id)] = repairedRows(rows)
+			}
+			progress(tally.Done)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return tally, nil
+	}
+	return tally, c.explainTyped(damageCalls, err)
+}
+
+// RebuildTable has a node build the indexes and maps of a table anew, and discard the rows that it cannot read.
+func RebuildTable(ctx context.Context, c *Conn, table string) error {
+	rebuilt, err := c.damage().RebuildTable(ctx, &mtmpb.DamagedTable{Table: table})
+	if rebuilt.GetBusy() {
+		return ErrBusy
+	}
+	return c.explainTyped(damageCalls, err)
+}
+
+// CountBlankPages counts the pages of a table that a node's disk has zeroed.
+func CountBlankPages(ctx context.Context, c *Conn, table string) (int64, error) {
+	blank, err := c.damage().CountBlankPages(ctx, &mtmpb.DamagedTable{Table: table})
+	return blank.GetCount(), c.explainTyped(damageCalls, err)
+}
+
+// ExchangeDamage tells a node whether the calling one is damaged, and returns whether that node is.
+func ExchangeDamage(ctx context.Context, c *Conn, damaged bool) (bool, error) {
+	theirs, err := c.damage().ExchangeDamage(ctx, &mtmpb.DamageState{Damaged: damaged})
+	return theirs.GetDamaged(), c.explainTyped(damageCalls, err)
+}
+
+// SuspectTable is a table in which a node has found a fault of its own. Nodes store it as JSON.
+type SuspectTable struct {
+	Table      string         `json:"table"`
+	Database   string         `json:"database,omitempty"` // empty for the home
+	DatabaseID mtm.DatabaseID `json:"database_id,omitempty"`
+}
+
+// SuspectTableOf decodes one.
+func SuspectTableOf(t *mtmpb.SuspectTable) SuspectTable {
+	return SuspectTable{Table: t.GetTable(), Database: t.GetDatabaseName(), DatabaseID: mtm.DatabaseID(t.GetDatabase())}
+}
+
+// SuspectTables lists those of a node's incidents that are not cleared.
+func SuspectTables(ctx context.Context, c *Conn) (tables []SuspectTable, _ error) {
+	r, err := c.Repair().GetIncidents(ctx, &mtmpb.GetIncidentsRequest{})
+	for _, t := range r.GetTables() {
+		tables = append(tables, SuspectTableOf(t))
+	}
+	return tables, c.explainTyped("repair", err)
+}
