@@ -1,6 +1,6 @@
 # make help lists the targets.
 GO      ?= go
-SEEDS   ?= $(if $(filter sim,$(MAKECMDGOALS)),20000,$(if $(LONG),2000,400))
+SEEDS   ?= $(if $(filter sim,$(MAKECMDGOALS)),20000,$(if $(filter damage,$(MAKECMDGOALS)),200,$(if $(LONG),2000,400)))
 VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo devel)
 LDFLAGS  = -X main.version=$(VERSION)
 
@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -85,6 +85,9 @@ overload: deps ## MINUTES of overload on all nodes, with loads of a million rows
 
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that
 	@MTM_DIFFERENTIAL=$(MINUTES)m MTM_DIFFERENTIAL_SEED=$(SEED) $(GO) test ./testcluster/differential -count=1 -v -timeout 0
+
+damage: deps ## damage random pages, and follow mtmctl's advice: SEEDS=200 seeds; SEED= is the first
+	@MTM_DAMAGE_SEEDS=$(SEEDS) MTM_DAMAGE_SEED=$(SEED) $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run TestDamagedPagesAreRepaired
 
 away: deps ## a node comes back under full load after AWAY=60s, or after MIB= of changes that it missed
 	@MTM_AWAY=$(AWAY) MTM_AWAY_MIB=$(MIB) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run 'TestAway$$'

@@ -29,7 +29,7 @@ var tolerated = regexp.MustCompile(strings.Join([]string{
 	`^MTM_PEERS=\s*\{`,
 	// Those of the compose file, the scripts and the tests.
 	`^MTM_(IMAGE|VOLUME|BENCH|BUILT|CONFLICTS|EQUAL_CPU|EXPLAIN_WORKERS|FAILOVERS|FAIL_AT|FAULT_DISK|INITDB_CACHE|KEEP|LARGE_MB|MEMORY_DIR|NICE|NODE_PATH)=`,
-	`^MTM_(OVERLOAD|PG_BINS|PG_CACHE|PG_LOG|ROWS|SEEDS?|SESSIONS|TOOLS|(AWAY|DIFFERENTIAL|SOAK)\w*)=`,
+	`^MTM_(OVERLOAD|PG_BINS|PG_CACHE|PG_LOG|ROWS|SEEDS?|SESSIONS|TOOLS|(AWAY|DAMAGE|DIFFERENTIAL|SOAK)\w*)=`,
 }, "|"))
 
 // IsUnknown reports whether NAME=value looks like a variable of mtm's, in either case, and no program reads it.
