@@ -74,7 +74,7 @@ func inviteToDonors(ctx context.Context, fresh Node, nodes []Node, o AddOptions)
 	var donors []Node
 	var member bool
 	for i, n := range nodes {
-		if says[i].Status == string(mtm.StatusOnline) {
+		if says[i].mayDonate(says, o.Donor) {
 			n.ID, member = says[i].NodeID, slices.Contains(says[i].Configured, fresh.ID)
 			donors = append(donors, n)
 		}
