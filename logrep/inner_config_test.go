@@ -17,6 +17,8 @@ func TestEveryConfigFieldReachesTheParts(t *testing.T) {
 			cfg.Spills = struct{ Spills }{}
 		case field.Name == "Databases":
 			cfg.Databases = struct{ Databases }{}
+		case field.Name == "Stamps":
+			cfg.Stamps = struct{ Stamps }{}
 		case field.Name == "Catalog":
 			cfg.Catalog = NewCatalog()
 		case v.Kind() == reflect.Pointer:
