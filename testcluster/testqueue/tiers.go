@@ -47,7 +47,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"internal/health/pgmonitor/ logrep/apply/finish.go", "TestOlderCopy"},
-	{"cmd/mtmctl/repair internal/base/indexprobe/ internal/health/repair/ internal/health/scrub/ internal/operator/verify/ logrep/rowsync/", "TestDamage"},
+	{"cmd/mtmctl/repair.go internal/base/indexprobe/ internal/health/repair/ internal/health/scrub/ internal/operator/verify/ logrep/rowsync/", "TestDamage"},
 	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/upgrade.md", "InstallationManual FifteenCommands"},
 	{"packaging/ scripts/install.sh scripts/dist.sh", "TestMakeInstall TestTarball TestRPM"},
 	{"cmd/mtmctl/internal/container/ packaging/container/ docs/containers.md", "TestContainers"},
