@@ -32,8 +32,6 @@ func runAsShop(t *testing.T, n *testcluster.Node, sql string) {
 }
 
 func runDamageSteps(t *testing.T, o testcluster.Options, steps ...func(*testing.T, *testcluster.Cluster)) {
-	testcluster.Long(t)
-	t.Parallel()
 	o.NoProxy, o.Settings = true, []string{"autovacuum=off"}
 	c := testcluster.Start(t, o)
 	c.ExcuseIncidents("")
@@ -51,14 +49,20 @@ func runDamageSteps(t *testing.T, o testcluster.Options, steps ...func(*testing.
 }
 
 func TestDamageIsRepairedByTheMajority(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
 	runDamageSteps(t, testcluster.Options{}, eachNodeIsWrong, twoNodesLoseTheSamePage, toastIsLost, aStuckNodeIsCopied)
 }
 
 func TestDamageInIndexes(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
 	runDamageSteps(t, testcluster.Options{}, theVisibilityMapLies, staleOnAllNodes, otherIndexesLosePages)
 }
 
 func TestDamageDoesNotSpread(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
 	runDamageSteps(t, testcluster.Options{Route: schema.RouteLeader}, theLeaderIsQuarantined)
 }
 
