@@ -264,10 +264,15 @@ func (w *tripwire) repair(t *testing.T) {
 			execAll(t, direct, "UPDATE "+table+" SET v = v + 1 WHERE id = 1", "DELETE FROM "+table+" WHERE id = 5")
 		}
 	}
-	out := operate(t, w.c, "verify", "--quiet", "--settle", "100ms", "--repair-from", "1", "--yes")
-	for _, table := range strings.Fields("own.forced own.revoked own.keyless closed.odd boss.typed") {
-		require.Contains(t, out, table)
+	out := repairing(t, w.c, 5, "verify", "--repair-from", "1")
+	for _, table := range strings.Fields("own.forced own.revoked own.keyless closed.odd") {
+		require.Regexp(t, table+`: \d inserted.*, rebuilt`, out)
 	}
+	require.Contains(t, out, "boss.typed: 1 inserted")
+	require.Contains(t, out, "boss.classed: not repaired: it could not be rebuilt: its owner is a superuser")
+
+	execSQL(t, direct, "DELETE FROM own.forced WHERE id = 1")
+	require.Contains(t, repairing(t, w.c, 0, "repair"), "own.forced: 1 inserted")
 }
 
 func (w *tripwire) advise(t *testing.T) {
