@@ -148,6 +148,14 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 		r.options.Progress("voting on the rows of %s", t)
 		vote, tally, err = r.holdVote(ctx, t)
 	}
+	if t.damaged.Contains(r.compared()) {
+		if len(r.ids) < r.voters {
+			r.refuse("table "+t.String(), "all nodes that were compared show damage there, so another may have the only copy of some rows",
+				"Bring that node online, or save the table with pg_dump on a direct connection to it, and give it a fresh copy with mtmctl reinit.")
+			return nil, nil
+		}
+		reportProgress(r.cmd, fmt.Sprintf("warning: all nodes show damage in table %s: a row that none of them has is lost, unless a backup has it", t))
+	}
 	switch open := tally.Undecided + tally.Distrusted; {
 	case equal:
 	case err != nil:

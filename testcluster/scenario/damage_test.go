@@ -91,9 +91,13 @@ func eachNodeIsWrong(t *testing.T, c *testcluster.Cluster) {
 func twoNodesLoseTheSamePage(t *testing.T, c *testcluster.Cluster) {
 	damagePage(t, c, 1, zeroed, "t", "t", 3)
 	damagePage(t, c, 3, zeroed, "t", "t", 3)
+	require.Contains(t, repairing(t, c, 5, "repair"), "agrees on 2") // only the blank pages tell
+	damagePage(t, c, 1, garbled, "t", "t", 5)
+	damagePage(t, c, 3, garbled, "t", "t", 5)
 	for range 2 { // the first attempt must leave the evidence
 		require.Contains(t, repairing(t, c, 5, "repair"), "Only node 2 shows no damage there. Run mtmctl repair --trust 2\n")
 	}
+	require.Contains(t, repairing(t, c, 5, "repair", "--skip", "2"), "another may have the only copy")
 	repairing(t, c, 0, "repair", "--trust", "2")
 	runAsShop(t, c.Node(3), "INSERT INTO t SELECT g, 99 FROM generate_series(201, 900) g; SET enable_seqscan = off; DELETE FROM t WHERE owner = 15")
 	requireOnAll(t, c, "890", "SELECT count(*)::text FROM t")
