@@ -14,7 +14,7 @@ var subscriptionsSQL string
 // What an operator is told of FillingSubscriptions.
 const (
 	SubscriptionsProblem = "subscriptions fill replicated tables on this node only"
-	SubscriptionsFix     = "Run DROP SUBSCRIPTION there, and copy its rows to the other nodes with mtmctl verify --force --repair-from."
+	SubscriptionsFix     = "Run DROP SUBSCRIPTION there, and copy its rows to the other nodes with mtmctl verify --repair-from."
 )
 
 // FindSubscriptions is FillingSubscriptions for all replicated databases of a node.
