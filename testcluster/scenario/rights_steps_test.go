@@ -246,8 +246,8 @@ func (w *tripwire) scrub(t *testing.T) {
 	execSQL(t, w.bypassing(t), "UPDATE own.forced SET v = v + 1 WHERE id = 2")
 	operate(t, w.c, "scrub", "pace", "--percent", "100")
 	operate(t, w.c, "scrub", "start")
-	for _, share := range []float64{0.3, 0.6, 1} { // on a busy machine, a whole pass outlasts one wait
-		awaitScrub(t, w.c, "progress", func(s overview.Scrub) bool { return s.Done > share || !s.LastPass.IsZero() })
+	for last := scrubOf(t, w.c); last.LastPass.IsZero(); last = scrubOf(t, w.c) { // on a busy machine, a whole pass outlasts one wait
+		awaitScrub(t, w.c, "progress", func(s overview.Scrub) bool { return s.Done > last.Done || !s.LastPass.IsZero() })
 	}
 	require.Empty(t, scrubOf(t, w.c).Skipped)
 	incidents := scrubIncidents(t, w.c)

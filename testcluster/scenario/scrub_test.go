@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/retry"
 	"mtm/internal/operator/overview"
 	"mtm/testcluster"
 )
@@ -31,6 +32,7 @@ func scrubPass(t *testing.T, c *testcluster.Cluster) {
 func awaitScrub(t *testing.T, c *testcluster.Cluster, what string, ok func(overview.Scrub) bool) {
 	t.Helper()
 	await(t, c, what, func() error {
+		_ = retry.Pause(t.Context(), 200*time.Millisecond) // each look starts a program, which takes the scrub's processor
 		if s := scrubOf(t, c); !ok(s) {
 			return fmt.Errorf("the scrub is %+v", s)
 		}
