@@ -271,8 +271,8 @@ func (w *tripwire) repair(t *testing.T) {
 	require.Contains(t, out, "boss.typed: 1 inserted")
 	require.Contains(t, out, "boss.classed: not repaired: it could not be rebuilt: its owner is a superuser")
 
-	execSQL(t, direct, "DELETE FROM own.forced WHERE id = 1")
-	require.Contains(t, repairing(t, w.c, 0, "repair"), "own.forced: 1 inserted")
+	execSQL(t, direct, "UPDATE own.forced SET v = v + 1 WHERE id = 2")
+	require.Contains(t, repairing(t, w.c, 0, "repair"), "own.forced: 0 inserted, 1 updated")
 }
 
 func (w *tripwire) advise(t *testing.T) {
