@@ -50,12 +50,13 @@ type rebuild struct {
 	local bool   // no other node has its rows, so none may be discarded
 }
 
-// rebuildSQL trusts the indexes of a superuser's table that an ordinary role controls only if all their parts are built in.
+// rebuildSQL trusts the indexes of a superuser's table that an ordinary role controls only if all their parts are built in. A superuser's
+// functions get no search_path into which such a role can write.
 const rebuildSQL = `SELECT format('%s.%I', relnamespace::regnamespace, relname),
 		coalesce(nullif(reltoastrelid, 0)::regclass::text, ''), c.oid >= 16384 AND pg_total_relation_size(c.oid) > $2,
-		rolsuper AND mtm.controlling_role(c.oid, path) <> 0 AND NOT (SELECT coalesce(bool_and(num_nonnulls(indexprs, indpred) = 0 AND 16384 > ALL (indclass)
+		rolsuper AND mtm.controlling_role(c.oid) <> 0 AND NOT (SELECT coalesce(bool_and(num_nonnulls(indexprs, indpred) = 0 AND 16384 > ALL (indclass)
 			AND 16384 > ALL (SELECT atttypid FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (indkey))), true) FROM pg_index WHERE indrelid = c.oid),
-		path, c.oid IN (SELECT relid FROM mtm.local_tables)
+		CASE WHEN rolsuper AND mtm.controlling_role(c.oid, path) <> 0 THEN 'pg_catalog, pg_temp' ELSE path END, c.oid IN (SELECT relid FROM mtm.local_tables)
 	FROM pg_class c JOIN pg_authid o ON o.oid = relowner, concat_ws(',', nullif(mtm.usual_path(relowner, mtm.server_path()), ''), relnamespace::regnamespace) path
 	WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'm')`
 
