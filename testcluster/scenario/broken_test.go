@@ -157,7 +157,7 @@ func commitPreparedOutvotes(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) 
 func hangingNodeSaysSo(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
 	defer hookIndex(t, db, c.Node(3), "hanging", "nap(3600, id)")()
 	execSQL(t, db, "INSERT INTO hanging VALUES (1)")
-	require.False(t, isMember(t, db, 3))
+	awaitRows(t, c, db, "SELECT gen_members::text FROM mtm.status()", "{1,2}") // which is published beside the commit
 	awaitCheck(t, c, `node 3: recovery is held up by one transaction, for .*: process \d+ still applies mtm-1-`)
 }
 
