@@ -68,14 +68,24 @@ func (n *Node) replayOne(r mtm.Record) {
 		n.forgotten[r.Origin] = max(n.forgotten[r.Origin], r.Upto)
 		n.seenOf(r.Origin).allDecided(r.Upto)
 		n.have[r.Origin] = n.have[r.Origin].Above(n.forgotten[r.Origin])
-		for gid := range n.txns {
-			if t := n.txns[gid]; gid.Seq <= n.forgotten[gid.Origin] && (!n.cfg.Elections || !t.journaled || t.outcome != undecided) {
+		for gid, t := range n.txns {
+			if gid.Seq <= n.forgotten[gid.Origin] && !n.mayBeUnfinished(t) {
 				delete(n.txns, gid)
 			}
 		}
 	default:
 		n.replayRecovery(r)
 	}
+}
+
+// mayBeUnfinished reports whether PostgreSQL may still hold a transaction that its origin has forgotten. An origin does not wait for a node that
+// has been excluded, so this node may have come back with it. The record of a commit does not show that COMMIT PREPARED has followed.
+func (n *Node) mayBeUnfinished(t *txn) bool {
+	if !n.cfg.Elections || !t.journaled {
+		return false
+	}
+	cameBackWith := t.gid.Gen < n.saved.Gen.Num && (t.gid.Origin != n.cfg.ID || t.recovered)
+	return t.outcome == undecided || t.outcome == committed && cameBackWith
 }
 
 // replayPrepared: with elections others may have forgotten what this node still has to end.

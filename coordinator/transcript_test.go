@@ -25,7 +25,7 @@ import (
 //	up node= peer= [incarnation=] down node= peer=
 //	deliver [from=] [to=] [type=] [all]    messages that wait in the network, oldest first; all: until none is left
 //	drop [from=] [to=] [type=]    they are lost
-//	say from= to= type= gid= [ballot=n,node] [commit] [for=] [upto=]    a message that nobody sent
+//	say from= to= type= gid= [ballot=n,node] [commit] [for=] [upto= gen=]    a message that nobody sent
 //	restart node= [prepared=gid,…] [committed=gid,…] [lose=n]    with the journal less its last n records; no link is up
 //	checkpoint node=              the journal is replaced by a checkpoint
 //	slotlost node=                recaptured node= [prepared=gid,…] [failed]
@@ -414,7 +414,7 @@ func argBody(t *testing.T, d *datadriven.TestData) mtm.Body {
 	case "Wound":
 		return mtm.Wound{GID: gid, For: argGID(t, d, "for")}
 	case "Forget":
-		return mtm.Forget{Upto: uint64(argInt(d, "upto", 0))}
+		return mtm.Forget{Upto: uint64(argInt(d, "upto", 0)), Gen: uint64(argInt(d, "gen", 0))}
 	case "Prepare":
 		return mtm.Prepare{GID: gid, Age: uint64(argInt(d, "age", 0)), Payload: argPayload(d, gid)}
 	default:
