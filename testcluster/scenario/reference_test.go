@@ -116,7 +116,7 @@ func oneThenTwoDown(t *testing.T, c *testcluster.Cluster, _ *load) {
 }
 
 // applyErrors: node 2 fails to apply a row twice (once it may try again by itself, if it began before what the row's transaction saw).
-// The origin proposes the transaction again, unless the error is a conflict, or node 3 has it too.
+// The error of a user's function is no fault of the node, so a transient one counts as a conflict: the gateway repeats a single statement, and a block fails.
 func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	db := c.Node(1).Connect()
 	retried(t, db, `CREATE TABLE failing (code text, tries text);
@@ -137,17 +137,13 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	for _, code := range transient {
 		require.NoError(t, insert(code, false), code)
 		err := insert(code, true)
-		if code != "55P03" {
-			require.NoError(t, err, "%s is a fault of the node, so the origin proposes the block again", code)
-			continue
-		}
 		require.Equal(t, "40001", sqlState(err), "%s: %v", code, err)
 		require.Regexp(t, "node 2.*planted.*"+code, detailOf(err))
 	}
 	err := insert("23514", false)
 	require.Equal(t, "23514", sqlState(err), "%v", err)
 	require.Regexp(t, `^planted \(node [23], table "public"."failing"\)$`, detailOf(err))
-	require.Equal(t, []string{"40P01", "53100", "53100", "53200", "53200", "55P03", "57P01", "57P01"}, one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
+	require.Equal(t, []string{"40P01", "53100", "53200", "55P03", "57P01"}, one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
 }
 
 // killBackend: PostgreSQL ends all its processes and recovers, under a daemon that lives.
