@@ -1,4 +1,4 @@
-// Package durable writes small files so that a crash leaves the old content or the new one.
+// Package durable writes small files so that a crash leaves the old content or the new one, and measures the room for them.
 package durable
 
 import (

@@ -84,10 +84,9 @@ func (q *Quarantine) hear(id mtm.NodeID, damaged bool) {
 
 // Run tells the other nodes while this one is damaged, and once more afterwards. It returns ctx's error.
 func (q *Quarantine) Run(ctx context.Context) error {
-	var was bool
 	return retry.Every(ctx, tellEvery, func() {
 		s, is := q.cfg.Status(), q.cfg.Damaged()
-		if s == nil || !is && !was {
+		if s == nil || !is && !q.told { // only this goroutine writes it
 			return
 		}
 		admin.Each(s.Connected.Without(q.cfg.NodeID), func(id mtm.NodeID) error {
@@ -101,7 +100,7 @@ func (q *Quarantine) Run(ctx context.Context) error {
 		})
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.told, was = is, is
+		q.told = is
 	})
 }
 

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
@@ -157,9 +157,7 @@ func (rep *Reporter) measureDisks() {
 	}
 	var disks []disk
 	for _, d := range wanted {
-		var fs syscall.Statfs_t
-		if syscall.Statfs(d.path, &fs) == nil && fs.Blocks > 0 {
-			d.free, d.size = int64(fs.Bavail)*fs.Bsize, int64(fs.Blocks)*fs.Bsize
+		if d.free, d.size, _ = durable.Space(d.path); d.size > 0 {
 			disks = append(disks, d)
 		}
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"syscall"
 	"time"
 
+	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
 )
 
@@ -31,19 +31,11 @@ type room map[string]int64
 func measure(dirs []string) room {
 	r := room{}
 	for _, dir := range dirs {
-		if free, ok := freeIn(dir); ok {
+		if free, size, _ := durable.Space(dir); size > 0 {
 			r[dir] = free
 		}
 	}
 	return r
-}
-
-func freeIn(dir string) (bytes int64, ok bool) {
-	var fs syscall.Statfs_t
-	if syscall.Statfs(dir, &fs) != nil || fs.Blocks == 0 {
-		return 0, false
-	}
-	return int64(fs.Bavail) * fs.Bsize, true
 }
 
 // budget is the size of the rows that one database may load.
@@ -67,7 +59,7 @@ func (r room) guard(ctx context.Context, f func(context.Context) error) error {
 	watching.Go(func() {
 		for retry.Pause(ctx, roomEvery) == nil {
 			for dir, before := range r {
-				if free, ok := freeIn(dir); ok && free < before/reserveShare {
+				if free, _, err := durable.Space(dir); err == nil && free < before/reserveShare {
 					stop(errNoRoom)
 				}
 			}

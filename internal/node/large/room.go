@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"mtm/dmq"
+	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
@@ -34,9 +34,8 @@ type Guard struct {
 // NewGuard guards spills, which lie on the disk of dir. It starts no goroutine.
 func NewGuard(spills dmq.Spills, dir string, log *slog.Logger) *Guard {
 	return &Guard{Spills: spills, log: log, failed: make(chan struct{}, 1), free: func() (int64, error) {
-		var fs syscall.Statfs_t
-		err := syscall.Statfs(dir, &fs)
-		return int64(fs.Bavail) * fs.Bsize, err
+		free, _, err := durable.Space(dir)
+		return free, err
 	}}
 }
 
