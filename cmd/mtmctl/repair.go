@@ -133,11 +133,6 @@ func (r *repairer) planByVote(ctx context.Context) (plan []tableRepair, _ error)
 	return plan, nil
 }
 
-// wasBusy reports whether earlier was an attempt at the same step that could not lock the table.
-func (step tableRepair) wasBusy(earlier tableRepair) bool {
-	return step.isLike(earlier) && earlier.busy
-}
-
 // planTable gives a step for each node that is wrong in a table. If a row stays in dispute, it records a refusal.
 func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []tableRepair, err error) {
 	var vote admin.Vote
@@ -162,6 +157,10 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 		r.refuse("table "+t.String(), "the nodes could not vote on its rows: "+err.Error(),
 			"Remove the cause, and repeat the command. Or give the damaged node a fresh copy with mtmctl reinit.")
 		return nil, err
+	case tally.Materialized && t.damaged != 0 && 2*r.compared().Minus(t.damaged).Len() <= r.voters:
+		r.refuse("materialized view "+t.String(), "no majority of the nodes is undamaged there",
+			"Run REFRESH MATERIALIZED VIEW through a gateway, and repeat the command.")
+		return nil, nil
 	case tally.Materialized: // it is rebuilt where its rows are right; the other nodes need a fresh copy
 		outvoted, _ := r.outvoted(t.rows.Rows)
 		t.faulty = t.faulty.Minus(outvoted)
@@ -179,7 +178,7 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 	}
 	for _, id := range r.ids {
 		if rows, outvoted := tally.Outvoted[id]; outvoted || t.faulty.Has(mtm.NodeID(id)) {
-			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend})
+			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend, damaged: t.damaged.Has(mtm.NodeID(id))})
 		}
 	}
 	return plan, nil
@@ -193,12 +192,19 @@ func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vo
 	}
 	vote = admin.Vote{Table: t.Table, DryRun: true, Damaged: t.damaged, Doubted: t.damaged}
 	count()
-	first, disputed := vote, tally.Undecided+tally.Distrusted > 0
+	first, straying := vote, mtm.NodeSet(0)
 	for id, rows := range tally.Outvoted {
-		if disputed = disputed || rows.Deleted > 0; rows.Inserted > 0 {
+		if rows.Inserted > 0 {
 			vote.Doubted = vote.Doubted.With(mtm.NodeID(id))
 		}
+		if rows.Deleted > 0 {
+			straying = straying.With(mtm.NodeID(id))
+		}
 	}
+	if 2*straying.Len() > r.voters { // fewer change no vote
+		vote.Straying = straying
+	}
+	disputed := tally.Undecided+tally.Distrusted > 0 || straying != 0 || tally.Materialized
 	for _, id := range r.ids {
 		if err == nil && disputed && !t.damaged.Has(mtm.NodeID(id)) {
 			var blank int64

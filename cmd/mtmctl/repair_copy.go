@@ -91,7 +91,7 @@ func (r *repairer) giveFreshCopies(ctx context.Context) (copied bool, _ error) {
 
 // chooseDonor finds a node in which nothing is wrong, and notes the nodes that differ from it.
 func (r *repairer) chooseDonor() {
-	if len(r.result.Refused) > 0 || slices.ContainsFunc(r.result.Repairs, func(step tableRepair) bool { return step.busy }) {
+	if r.result.isHeldUp() {
 		return
 	}
 	differences, faulty := r.definitions(false), mtm.NodeSet(0)

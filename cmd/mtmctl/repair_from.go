@@ -125,7 +125,7 @@ func (r *repairer) planFromSource(ctx context.Context, t *suspectTable) (plan []
 			continue
 		}
 		r.options.Progress("counting the differences of %s on node %d", t, id)
-		step := tableRepair{tableName: t.tableName, Node: id, mend: from(false)}
+		step := tableRepair{tableName: t.tableName, Node: id, mend: from(false), damaged: t.damaged.Has(node)}
 		var err error
 		if step.RepairedRows, err = from(true)(ctx, r.conn(id, t.DatabaseID), r.counter()); isFatal(ctx, err) {
 			return nil, fmt.Errorf("node %d, table %s: %w", id, t, err)

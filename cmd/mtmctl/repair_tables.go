@@ -57,10 +57,13 @@ func (r *repairer) suspectTables() (all []*suspectTable) {
 	}
 	for _, id := range r.ids {
 		for _, s := range r.suspect[id] {
-			name, exists := tableName(s), s.DatabaseID == mtm.HomeDatabase || slices.Contains(r.result.Others, s.DatabaseID)
-			if exists && !slices.ContainsFunc(r.result.Repairs, tableRepair{tableName: name, Node: id}.isLike) {
-				t := find(name)
-				t.faulty = t.faulty.With(mtm.NodeID(id))
+			name, exists := tableName{s.Table, s.Database, s.DatabaseID}, s.DatabaseID == mtm.HomeDatabase || slices.Contains(r.result.Others, s.DatabaseID)
+			if !exists || slices.ContainsFunc(r.result.Repairs, tableRepair{tableName: name, Node: id}.wasDone) {
+				continue
+			}
+			t := find(name)
+			if t.faulty = t.faulty.With(mtm.NodeID(id)); s.Damaged {
+				t.damaged = t.damaged.With(mtm.NodeID(id))
 			}
 		}
 	}
@@ -75,13 +78,24 @@ type tableRepair struct {
 	Rebuilt bool   `json:"rebuilt"` // its indexes and maps
 	Error   string `json:"error,omitempty"`
 
-	mend mendFunc // nil: the node's rows cannot be written
-	busy bool     // the table could not be locked
+	mend    mendFunc // nil: the node's rows cannot be written
+	damaged bool     // the node's pages show damage in the table, or did
+	busy    bool     // the table could not be locked
 }
 
 // isLike reports whether other is about the same table and node.
 func (step tableRepair) isLike(other tableRepair) bool {
 	return other.tableName == step.tableName && other.Node == step.Node
+}
+
+// wasDone reports whether earlier was an attempt at the same step that succeeded.
+func (step tableRepair) wasDone(earlier tableRepair) bool {
+	return step.isLike(earlier) && earlier.Error == ""
+}
+
+// wasBusy reports whether earlier was an attempt at the same step that could not lock the table.
+func (step tableRepair) wasBusy(earlier tableRepair) bool {
+	return step.isLike(earlier) && earlier.busy
 }
 
 // mendFunc repairs a table's rows on the node of conn.
@@ -122,17 +136,22 @@ func isFatal(ctx context.Context, err error) bool {
 func (r *repairer) repairTable(ctx context.Context, step *tableRepair) (err error) {
 	conn := r.conn(step.Node, step.DatabaseID)
 	step.RepairedRows = admin.RepairedRows{}
-	rebuilding := admin.RebuildTable(ctx, conn, step.Table)
-	if step.busy = errors.Is(rebuilding, admin.ErrBusy); step.busy || isFatal(ctx, rebuilding) {
+	rebuild := func() error {
+		err := admin.RebuildTable(ctx, conn, admin.SuspectTable{Table: step.Table, Database: step.Database, DatabaseID: step.DatabaseID, Damaged: step.damaged})
+		step.busy = errors.Is(err, admin.ErrBusy)
+		return err
+	}
+	rebuilding := rebuild()
+	if step.busy || isFatal(ctx, rebuilding) {
 		return rebuilding
 	}
 	if step.mend != nil {
 		step.RepairedRows, err = step.mend(ctx, conn, r.counter())
 	}
 	if rebuilding != nil && err == nil {
-		rebuilding = admin.RebuildTable(ctx, conn, step.Table)
+		rebuilding = rebuild()
 	}
-	if step.Rebuilt = rebuilding == nil; !step.Rebuilt {
+	if step.Rebuilt = rebuilding == nil; !step.Rebuilt && !step.busy {
 		r.needsCopy(mtm.Nodes(mtm.NodeID(step.Node)))
 		rebuilding = fmt.Errorf("it could not be rebuilt: %w", rebuilding)
 	}

@@ -34,8 +34,13 @@ type refusal struct {
 	Hint    string `json:"hint"`
 }
 
-// isSound reports whether the nodes are equal, and none is left with a table that could not be rebuilt.
-func (r repairResult) isSound() bool { return r.Equal && len(r.Reinit) == 0 }
+// isSound reports whether the nodes are equal, and none is left with a table that it should have rebuilt.
+func (r repairResult) isSound() bool { return r.Equal && len(r.Reinit) == 0 && !r.isHeldUp() }
+
+// isHeldUp reports whether something was left as it is, until an operator has acted.
+func (r repairResult) isHeldUp() bool {
+	return len(r.Refused) > 0 || slices.ContainsFunc(r.Repairs, func(step tableRepair) bool { return step.busy })
+}
 
 func (r repairResult) text(w io.Writer) {
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) }

@@ -14,25 +14,28 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// A gap is a range of a table's pages that cannot be read, or that has a row whose TOAST data cannot be read.
+// A gap is a range of a table's pages that cannot be read, or of rows whose TOAST data cannot be read.
 
-// maxFailedReads bounds the search for gaps. Each range that it has not resolved by then is a gap as a whole.
+// maxFailedReads bounds the search for the pages of the gaps, and that for their rows. Each range that is not resolved by then is a gap as a whole.
 const maxFailedReads = 400
 
-// pages is the range from first up to end.
-type pages struct{ first, end int64 }
+// places is the range of ctids from first up to end. A ctid counts as its page's number times pagePlaces, plus its number in the page.
+type places struct{ first, end int64 }
 
-var allPages = pages{0, math.MaxUint32}
+const pagePlaces = 1 << 11 // more than the rows of the largest page
 
-func (p pages) query() string {
-	return fmt.Sprintf("SELECT * FROM t WHERE t.ctid OPERATOR(pg_catalog.>=) '(%d,0)' AND t.ctid OPERATOR(pg_catalog.<) '(%d,0)'", p.first, p.end)
+var allPlaces = places{0, math.MaxUint32 * pagePlaces}
+
+func (p places) query() string {
+	return fmt.Sprintf("SELECT * FROM t WHERE t.ctid OPERATOR(pg_catalog.>=) '(%d,%d)' AND t.ctid OPERATOR(pg_catalog.<) '(%d,%d)'",
+		p.first/pagePlaces, p.first%pagePlaces, p.end/pagePlaces, p.end%pagePlaces)
 }
 
-// Salvaging returns a Node whose snapshots pass over the pages that they cannot read. A missing row is then no evidence, so such a snapshot
+// Salvaging returns a Node whose snapshots pass over the pages and rows that they cannot read. A missing row is then no evidence, so such a snapshot
 // must never be the only source of a repair.
 func (n *Node) Salvaging() *Node { return &Node{cfg: n.cfg, salvage: true} }
 
-func (s *Snapshot) isBlind() bool { return slices.Equal(s.gaps, []pages{allPages}) }
+func (s *Snapshot) isBlind() bool { return slices.Equal(s.gaps, []places{allPlaces}) }
 
 // readable is a FROM item, called t, of the rows outside the gaps.
 func (s *Snapshot) readable() string {
@@ -40,10 +43,10 @@ func (s *Snapshot) readable() string {
 		return "t"
 	}
 	var parts []string
-	next := allPages
+	next := allPlaces
 	for _, gap := range s.gaps {
 		if next.first < gap.first {
-			parts = append(parts, pages{next.first, gap.first}.query())
+			parts = append(parts, places{next.first, gap.first}.query())
 		}
 		next.first = gap.end
 	}
@@ -88,35 +91,48 @@ func (s *Snapshot) salvageDigests(ctx context.Context) (map[int32]string, error)
 	}
 	digests, err := s.try(ctx, s.readable())
 	if digests == nil && err == nil { // as when its file is missing
-		s.gaps, digests = []pages{allPages}, map[int32]string{}
+		s.gaps, digests = []places{allPlaces}, map[int32]string{}
 	}
 	return digests, err
 }
 
-// findGaps halves each range that it cannot read.
-func (s *Snapshot) findGaps(ctx context.Context, end int64) error {
-	s.gaps = nil
-	for due, failed := []pages{{0, end}}, 0; len(due) > 0; {
-		p := due[len(due)-1]
-		due = due[:len(due)-1]
-		digests, err := s.try(ctx, "("+p.query()+") t")
-		if err != nil {
-			return err
+// findGaps finds the pages that cannot be read. Where a page itself is sound, it then finds the rows that are not.
+func (s *Snapshot) findGaps(ctx context.Context, pages int64) error {
+	left := maxFailedReads
+	coarse, err := s.unreadable(ctx, places{0, pages * pagePlaces}, pagePlaces, &left)
+	s.gaps, left = nil, maxFailedReads
+	for _, gap := range coarse {
+		var header []places
+		found := []places{gap}
+		if err == nil && gap.end-gap.first == pagePlaces && left > 0 {
+			header, err = s.unreadable(ctx, places{gap.first, gap.first + 1}, 1, new(int)) // no row has the number 0
+			if err == nil && header == nil {
+				found, err = s.unreadable(ctx, gap, 1, &left)
+			}
 		}
-		if digests != nil {
-			continue
-		}
-		if failed++; p.end-p.first <= 1 || failed > maxFailedReads {
-			s.gaps = append(s.gaps, p)
-		} else {
-			middle := (p.first + p.end) / 2
-			due = append(due, pages{middle, p.end}, pages{p.first, middle})
-		}
+		s.gaps = append(s.gaps, found...)
 	}
-	return nil
+	return err
 }
 
-// DiscardUnreadable deletes, on this node only, the rows of a table's pages on which a row cannot be read. Afterwards VACUUM FULL, with
+// unreadable halves each part of a range that it cannot read, down to the length unit. Each failed read counts against left.
+func (s *Snapshot) unreadable(ctx context.Context, p places, unit int64, left *int) ([]places, error) {
+	if digests, err := s.try(ctx, "("+p.query()+") t"); digests != nil || err != nil {
+		return nil, err
+	}
+	if *left--; p.end-p.first <= unit || *left < 0 {
+		return []places{p}, nil
+	}
+	middle := (p.first + p.end) / 2 / unit * unit
+	low, err := s.unreadable(ctx, places{p.first, middle}, unit, left)
+	if err != nil {
+		return nil, err
+	}
+	high, err := s.unreadable(ctx, places{middle, p.end}, unit, left)
+	return append(low, high...), err
+}
+
+// DiscardUnreadable deletes, on this node only, the rows in the gaps of a table. Afterwards VACUUM FULL, with
 // zero_damaged_pages, can rewrite the table.
 func (n *Node) DiscardUnreadable(ctx context.Context, table string) error {
 	s, err := n.Salvaging().Open(ctx, table)
@@ -143,10 +159,10 @@ func (w *writer) deleteGaps(ctx context.Context, s *Snapshot) error {
 	if err := postgres.Run(ctx, w.session.Conn, "SET LOCAL zero_damaged_pages = on"); err != nil {
 		return err
 	}
-	const pagesAtOnce = 64
+	const atOnce = 64 * pagePlaces
 	for _, gap := range s.gaps {
-		for first := gap.first; first < gap.end; first += pagesAtOnce {
-			rows, err := fetch(ctx, w.session.Conn, readAs(s.name, []string{"t.ctid"}, "FROM ("+pages{first, min(first+pagesAtOnce, gap.end)}.query()+") t"))
+		for first := gap.first; first < gap.end; first += atOnce {
+			rows, err := fetch(ctx, w.session.Conn, readAs(s.name, []string{"t.ctid"}, "FROM ("+places{first, min(first+atOnce, gap.end)}.query()+") t"))
 			if err != nil {
 				return err
 			}

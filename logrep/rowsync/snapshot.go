@@ -54,7 +54,7 @@ type Snapshot struct {
 	keyed  bool
 
 	salvage bool
-	gaps    []pages // gaps are the pages that a salvaging snapshot cannot read, ascending.
+	gaps    []places // gaps are the pages and rows that a salvaging snapshot cannot read, ascending.
 }
 
 var _ Reader = (*Snapshot)(nil)

@@ -24,8 +24,10 @@ const (
 )
 
 type DamagedTable struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"` // quoted, with its schema
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Table string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"` // quoted, with its schema
+	// With RebuildTable: what the node records as an incident first, because a rebuild removes the traces of damage. May be absent.
+	Damage        *SuspectTable `protobuf:"bytes,2,opt,name=damage,proto3" json:"damage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -67,13 +69,21 @@ func (x *DamagedTable) GetTable() string {
 	return ""
 }
 
+func (x *DamagedTable) GetDamage() *SuspectTable {
+	if x != nil {
+		return x.Damage
+	}
+	return nil
+}
+
 type RepairByVoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	Doubted       uint64                 `protobuf:"varint,3,opt,name=doubted,proto3" json:"doubted,omitempty"` // a set of nodes
-	Trusted       uint32                 `protobuf:"varint,4,opt,name=trusted,proto3" json:"trusted,omitempty"` // decides the rows that no majority decides; 0: nobody
-	Damaged       uint64                 `protobuf:"varint,5,opt,name=damaged,proto3" json:"damaged,omitempty"` // the doubted nodes whose pages show damage
+	Doubted       uint64                 `protobuf:"varint,3,opt,name=doubted,proto3" json:"doubted,omitempty"`   // a set of nodes
+	Trusted       uint32                 `protobuf:"varint,4,opt,name=trusted,proto3" json:"trusted,omitempty"`   // decides the rows that no majority decides; 0: nobody
+	Damaged       uint64                 `protobuf:"varint,5,opt,name=damaged,proto3" json:"damaged,omitempty"`   // the doubted nodes whose pages show damage
+	Straying      uint64                 `protobuf:"varint,6,opt,name=straying,proto3" json:"straying,omitempty"` // the nodes that have a row which a majority lacks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -139,6 +149,13 @@ func (x *RepairByVoteRequest) GetTrusted() uint32 {
 func (x *RepairByVoteRequest) GetDamaged() uint64 {
 	if x != nil {
 		return x.Damaged
+	}
+	return 0
+}
+
+func (x *RepairByVoteRequest) GetStraying() uint64 {
+	if x != nil {
+		return x.Straying
 	}
 	return 0
 }
@@ -355,15 +372,17 @@ var File_damage_proto protoreflect.FileDescriptor
 
 const file_damage_proto_rawDesc = "" +
 	"\n" +
-	"\fdamage.proto\x12\x06mtm.v1\x1a\frepair.proto\"$\n" +
+	"\fdamage.proto\x12\x06mtm.v1\x1a\frepair.proto\"R\n" +
 	"\fDamagedTable\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\"\x92\x01\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12,\n" +
+	"\x06damage\x18\x02 \x01(\v2\x14.mtm.v1.SuspectTableR\x06damage\"\xae\x01\n" +
 	"\x13RepairByVoteRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
 	"\adoubted\x18\x03 \x01(\x04R\adoubted\x12\x18\n" +
 	"\atrusted\x18\x04 \x01(\rR\atrusted\x12\x18\n" +
-	"\adamaged\x18\x05 \x01(\x04R\adamaged\"\xa5\x02\n" +
+	"\adamaged\x18\x05 \x01(\x04R\adamaged\x12\x1a\n" +
+	"\bstraying\x18\x06 \x01(\x04R\bstraying\"\xa5\x02\n" +
 	"\bRowTally\x12(\n" +
 	"\x04done\x18\x01 \x01(\v2\x14.mtm.v1.RepairedRowsR\x04done\x12:\n" +
 	"\boutvoted\x18\x02 \x03(\v2\x1e.mtm.v1.RowTally.OutvotedEntryR\boutvoted\x12\x1c\n" +
@@ -409,25 +428,27 @@ var file_damage_proto_goTypes = []any{
 	(*BlankPages)(nil),          // 4: mtm.v1.BlankPages
 	(*DamageState)(nil),         // 5: mtm.v1.DamageState
 	nil,                         // 6: mtm.v1.RowTally.OutvotedEntry
-	(*RepairedRows)(nil),        // 7: mtm.v1.RepairedRows
+	(*SuspectTable)(nil),        // 7: mtm.v1.SuspectTable
+	(*RepairedRows)(nil),        // 8: mtm.v1.RepairedRows
 }
 var file_damage_proto_depIdxs = []int32{
-	7, // 0: mtm.v1.RowTally.done:type_name -> mtm.v1.RepairedRows
-	6, // 1: mtm.v1.RowTally.outvoted:type_name -> mtm.v1.RowTally.OutvotedEntry
-	7, // 2: mtm.v1.RowTally.OutvotedEntry.value:type_name -> mtm.v1.RepairedRows
-	1, // 3: mtm.v1.Damage.RepairByVote:input_type -> mtm.v1.RepairByVoteRequest
-	0, // 4: mtm.v1.Damage.RebuildTable:input_type -> mtm.v1.DamagedTable
-	0, // 5: mtm.v1.Damage.CountBlankPages:input_type -> mtm.v1.DamagedTable
-	5, // 6: mtm.v1.Damage.ExchangeDamage:input_type -> mtm.v1.DamageState
-	2, // 7: mtm.v1.Damage.RepairByVote:output_type -> mtm.v1.RowTally
-	3, // 8: mtm.v1.Damage.RebuildTable:output_type -> mtm.v1.RebuiltTable
-	4, // 9: mtm.v1.Damage.CountBlankPages:output_type -> mtm.v1.BlankPages
-	5, // 10: mtm.v1.Damage.ExchangeDamage:output_type -> mtm.v1.DamageState
-	7, // [7:11] is the sub-list for method output_type
-	3, // [3:7] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	7, // 0: mtm.v1.DamagedTable.damage:type_name -> mtm.v1.SuspectTable
+	8, // 1: mtm.v1.RowTally.done:type_name -> mtm.v1.RepairedRows
+	6, // 2: mtm.v1.RowTally.outvoted:type_name -> mtm.v1.RowTally.OutvotedEntry
+	8, // 3: mtm.v1.RowTally.OutvotedEntry.value:type_name -> mtm.v1.RepairedRows
+	1, // 4: mtm.v1.Damage.RepairByVote:input_type -> mtm.v1.RepairByVoteRequest
+	0, // 5: mtm.v1.Damage.RebuildTable:input_type -> mtm.v1.DamagedTable
+	0, // 6: mtm.v1.Damage.CountBlankPages:input_type -> mtm.v1.DamagedTable
+	5, // 7: mtm.v1.Damage.ExchangeDamage:input_type -> mtm.v1.DamageState
+	2, // 8: mtm.v1.Damage.RepairByVote:output_type -> mtm.v1.RowTally
+	3, // 9: mtm.v1.Damage.RebuildTable:output_type -> mtm.v1.RebuiltTable
+	4, // 10: mtm.v1.Damage.CountBlankPages:output_type -> mtm.v1.BlankPages
+	5, // 11: mtm.v1.Damage.ExchangeDamage:output_type -> mtm.v1.DamageState
+	8, // [8:12] is the sub-list for method output_type
+	4, // [4:8] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_damage_proto_init() }

@@ -573,6 +573,7 @@ type SuspectTable struct {
 	Database      uint64                 `protobuf:"varint,1,opt,name=database,proto3" json:"database,omitempty"`
 	DatabaseName  string                 `protobuf:"bytes,2,opt,name=database_name,json=databaseName,proto3" json:"database_name,omitempty"` // empty for the home
 	Table         string                 `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	Damaged       bool                   `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"` // its pages were the cause, so the node may have lost rows of it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -626,6 +627,13 @@ func (x *SuspectTable) GetTable() string {
 		return x.Table
 	}
 	return ""
+}
+
+func (x *SuspectTable) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 type ReadTableRequest_Digests struct {
@@ -965,11 +973,12 @@ const file_repair_proto_rawDesc = "" +
 	"\x0eIncidentRecord\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x18\n" +
 	"\acleared\x18\x02 \x01(\x04R\acleared\x12,\n" +
-	"\x06tables\x18\x03 \x03(\v2\x14.mtm.v1.SuspectTableR\x06tables\"e\n" +
+	"\x06tables\x18\x03 \x03(\v2\x14.mtm.v1.SuspectTableR\x06tables\"\x7f\n" +
 	"\fSuspectTable\x12\x1a\n" +
 	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12#\n" +
 	"\rdatabase_name\x18\x02 \x01(\tR\fdatabaseName\x12\x14\n" +
-	"\x05table\x18\x03 \x01(\tR\x05table2\x9f\x02\n" +
+	"\x05table\x18\x03 \x01(\tR\x05table\x12\x18\n" +
+	"\adamaged\x18\x04 \x01(\bR\adamaged2\x9f\x02\n" +
 	"\x06Repair\x12A\n" +
 	"\vRepairTable\x12\x1a.mtm.v1.RepairTableRequest\x1a\x14.mtm.v1.RepairedRows0\x01\x12D\n" +
 	"\tReadTable\x12\x18.mtm.v1.ReadTableRequest\x1a\x19.mtm.v1.ReadTableResponse(\x010\x01\x12C\n" +

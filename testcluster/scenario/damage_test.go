@@ -54,6 +54,12 @@ func TestDamageIsRepairedByTheMajority(t *testing.T) {
 	runDamageSteps(t, testcluster.Options{}, eachNodeIsWrong, twoNodesLoseTheSamePage, toastIsLost, aStuckNodeIsCopied)
 }
 
+func TestADamagedMajorityDestroysNothing(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	runDamageSteps(t, testcluster.Options{}, eachNodeHasItsOwnKey, twoNodesLoseAViewsPage, theRowsCannotBePutBack)
+}
+
 func TestDamageInIndexes(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
@@ -103,12 +109,46 @@ func twoNodesLoseTheSamePage(t *testing.T, c *testcluster.Cluster) {
 	requireOnAll(t, c, "890", "SELECT count(*)::text FROM t")
 }
 
+func eachNodeHasItsOwnKey(t *testing.T, c *testcluster.Cluster) {
+	for _, n := range c.Nodes() {
+		execSQL(t, writableDirectly(t, n), fmt.Sprintf("UPDATE t SET id = %d WHERE id = 9", -n.ID))
+	}
+	require.Contains(t, repairing(t, c, 5, "repair"), "agrees on 3 rows")
+	repairing(t, c, 0, "repair", "--trust", "2")
+	requireOnAll(t, c, "200 -2", "SELECT concat(count(*), ' ', min(id)) FROM t")
+}
+
+func twoNodesLoseAViewsPage(t *testing.T, c *testcluster.Cluster) {
+	runAsShop(t, c.Node(1), "CREATE MATERIALIZED VIEW v AS SELECT id, note FROM t")
+	damagePage(t, c, 1, zeroed, "v", "v", 3)
+	damagePage(t, c, 3, zeroed, "v", "v", 3)
+	require.Contains(t, repairing(t, c, 5, "repair"), "Run REFRESH MATERIALIZED VIEW")
+	require.Equal(t, "200", c.Node(2).Psql("SELECT count(*) FROM v"))
+	runAsShop(t, c.Node(2), "REFRESH MATERIALIZED VIEW v")
+	repairing(t, c, 0, "repair")
+	requireOnAll(t, c, "200", "SELECT count(*)::text FROM v")
+	runAsShop(t, c.Node(2), "DROP MATERIALIZED VIEW v")
+}
+
+// theRowsCannotBePutBack: once rebuilt, nodes 1 and 3 show no damage, and still lack the rows.
+func theRowsCannotBePutBack(t *testing.T, c *testcluster.Cluster) {
+	runAsShop(t, c.Node(1), `CREATE UNLOGGED TABLE refused (id int); CREATE FUNCTION guard(int) RETURNS int IMMUTABLE LANGUAGE sql
+		AS 'SELECT $1 / (1 - count(*)::int) FROM public.refused WHERE id = $1'; CREATE INDEX ON t (guard(id))`)
+	lost := c.Node(1).Psql("SELECT id FROM t WHERE ctid = '(5,1)'")
+	for _, id := range []int{1, 3} {
+		damagePage(t, c, id, garbled, "t", "t", 5)
+		runAsShop(t, c.Node(id), "INSERT INTO refused VALUES ("+lost+")")
+	}
+	require.Contains(t, repairing(t, c, 0, "repair", "--trust", "2", "--discard-local-data"), "node 1 has a fresh copy\nnode 3 has a fresh copy")
+	requireOnAll(t, c, "200", "SELECT count(*)::text FROM t")
+}
+
 func toastIsLost(t *testing.T, c *testcluster.Cluster) {
 	runAsShop(t, c.Node(1), "ALTER TABLE t ALTER note SET STORAGE EXTERNAL; UPDATE t SET note = repeat(md5(id::text), 200) WHERE id % 10 = 0")
 	damagePage(t, c, 2, zeroed, "t", "t toast", 4)
 	damagePage(t, c, 3, garbled, "t", "t_pkey", 0)
 	out := repairing(t, c, 0, "repair")
-	require.Regexp(t, `node 2, table public.t: [1-9]\d* inserted, 0 updated, 0 deleted, rebuilt\nnode 3, table public.t: 0 inserted`, out)
+	require.Regexp(t, `node 2, table public.t: [12] inserted, 0 updated, 0 deleted, rebuilt\nnode 3, table public.t: 0 inserted`, out, "the rows beside them stay")
 	require.NotContains(t, out, "fresh copy")
 }
 

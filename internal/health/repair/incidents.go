@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
+	"mtm/internal/operator/verify"
 	"mtm/proto/mtmpb"
 )
 
@@ -38,13 +40,14 @@ type record struct {
 	Last    string    `json:"last"`
 	At      time.Time `json:"at"`
 	Repair  string    `json:"repair,omitempty"`  // of the last incident, if that is a difference that the scrub has found
+	Finder  string    `json:"finder,omitempty"`  // of that difference, if it was not the scrub
 	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
 
 	Scrubbed uint64 `json:"scrubbed,omitempty"` // so many of the last incidents are the scrub's
 	Damaging uint64 `json:"damaging,omitempty"` // the number of the last incident that has shown the node's data to be wrong
 
-	// Tables are those in which the scrub has found a fault on this node, since all incidents were last cleared. Reading an index can hide its
-	// fault from the next comparison.
+	// Tables are those in which a fault was found on this node, since all incidents were last cleared. Reading an index can hide its fault from
+	// the next comparison, and a rebuild does.
 	Tables []admin.SuspectTable `json:"tables,omitempty"`
 }
 
@@ -76,12 +79,27 @@ func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
 }
 
 // Record adds an incident: a write that has bypassed the gateway.
-func (in *Incidents) Record(text string) { in.add(&mtmpb.Drift{What: text}) }
+func (in *Incidents) Record(text string) { _ = in.add(&mtmpb.Drift{What: text}, "") }
 
 // RecordDrift adds an incident: a difference that the scrub has confirmed.
 func (in *Incidents) RecordDrift(d *mtmpb.Drift) {
 	in.log.Error("incident: the scrub has found a difference", events.Key, overview.EventIncident, "what", d.GetWhat(), "repair", d.GetRepair())
-	in.add(d)
+	_ = in.add(d, "")
+}
+
+// recordDamage makes sure that a durable incident names a damaged table.
+func (in *Incidents) recordDamage(t admin.SuspectTable) error {
+	if slices.Contains(in.now.Load().Tables, t) {
+		in.writing.Lock()
+		defer in.writing.Unlock()
+		return in.save(*in.now.Load())
+	}
+	what := "table " + t.Table + " is damaged"
+	if t.Database != "" {
+		what += fmt.Sprintf(" in database %q", t.Database)
+	}
+	in.log.Error("incident: a repair has found damage", events.Key, overview.EventIncident, "what", what)
+	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: true, Table: admin.EncodeSuspectTable(t)}, "mtmctl repair")
 }
 
 // Damaged reports whether an incident that was not cleared has shown the node's data to be wrong.
@@ -96,12 +114,13 @@ func (in *Incidents) Bypassed() bool {
 	return r.Total > r.Cleared+r.Scrubbed
 }
 
-func (in *Incidents) add(d *mtmpb.Drift) {
+// add logs the error that it returns. The incident counts all the same, until mtmd stops.
+func (in *Incidents) add(d *mtmpb.Drift, finder string) error {
 	in.writing.Lock()
 	defer in.writing.Unlock()
 	r := *in.now.Load()
 	r.Total, r.Last, r.Repair, r.At, r.Scrubbed = r.Total+1, d.GetWhat(), d.GetRepair(), time.Now(), r.Scrubbed+1
-	if r.Repair == "" {
+	if r.Finder = finder; r.Repair == "" {
 		r.Scrubbed = 0
 	}
 	if d.GetDamaged() {
@@ -111,9 +130,11 @@ func (in *Incidents) add(d *mtmpb.Drift) {
 		r.Tables = append(slices.Clip(r.Tables), t)
 	}
 	in.now.Store(&r)
-	if err := in.save(r); err != nil {
+	err := in.save(r)
+	if err != nil {
 		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
 	}
+	return err
 }
 
 // Once implements logrep.Config.ReportOnce. The position of a muted incident is stored with the next change, such as its clearing.
@@ -140,7 +161,7 @@ func (in *Incidents) Problems() []overview.Warning {
 		return nil
 	}
 	if r.Repair != "" {
-		message := fmt.Sprintf("the scrub has found, at %s: %s", r.At.UTC().Format(time.RFC3339), r.Last)
+		message := fmt.Sprintf("%s has found, at %s: %s", cmp.Or(r.Finder, "the scrub"), r.At.UTC().Format(time.RFC3339), r.Last)
 		if earlier := r.Total - r.Cleared - 1; earlier > 0 {
 			message += fmt.Sprintf("; mtmctl events lists %d more", earlier)
 		}

@@ -61,6 +61,11 @@ const rebuildSQL = `SELECT format('%s.%I', relnamespace::regnamespace, relname),
 	WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'm')`
 
 func (d damageService) RebuildTable(ctx context.Context, req *mtmpb.DamagedTable) (*mtmpb.RebuiltTable, error) {
+	if table := req.GetDamage(); table != nil {
+		if err := d.svc.cfg.Incidents.recordDamage(admin.SuspectTableOf(table)); err != nil {
+			return nil, admin.Refusal(fmt.Errorf("record the damage: %w", err))
+		}
+	}
 	if err := d.svc.rebuild(ctx, req.GetTable()); errors.Is(err, admin.ErrBusy) {
 		return &mtmpb.RebuiltTable{Busy: true}, nil
 	} else if err != nil {

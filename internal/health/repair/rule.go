@@ -22,10 +22,12 @@ const (
 //
 // Two disks do not garble a row in the same way, but they may lose the same row, or the same change of it. So a majority of doubted nodes
 // removes no row, and overrules no node that is free of doubt. And that a damaged node lacks a row is no vote against such a node.
+// Nor does a majority remove a row if each of its nodes has a stray one: those may be versions of one row, whose key has changed or does not exist.
 type rule struct {
 	configured mtm.NodeSet
 	damaged    mtm.NodeSet // whose pages show damage
 	doubted    mtm.NodeSet // those too
+	straying   mtm.NodeSet // have a row that a majority lacks
 	trusted    mtm.NodeID  // 0: nobody
 }
 
@@ -58,6 +60,8 @@ func (r rule) stands(majority, dissent mtm.NodeSet, absent, keyless bool) bool {
 	switch {
 	case dissent == 0:
 		return true
+	case absent && r.straying.Contains(majority):
+		return false
 	case sound == 0:
 		return !absent && !opposed
 	case absent && keyless && opposed: // without a key's index, a node can lose the end of a table and show nothing

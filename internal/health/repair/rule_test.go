@@ -13,6 +13,7 @@ func TestVotes(t *testing.T) {
 	for _, c := range []struct {
 		name, votes      string // a letter for each node's version; "-": it has none; "?": it does not vote
 		damaged, lacking mtm.NodeSet
+		straying         mtm.NodeSet
 		keyless          bool
 		trusted          mtm.NodeID
 		want             string
@@ -33,12 +34,14 @@ func TestVotes(t *testing.T) {
 		{name: "a damaged node's stray row", votes: "- - a", damaged: mtm.Nodes(1, 3), want: "-"},
 		{name: "a stray row beside a node that lacks others", votes: "- a -", lacking: mtm.Nodes(1), want: "-"},
 		{name: "the same without a key", votes: "- a -", lacking: mtm.Nodes(1), keyless: true, verdict: distrusted},
+		{name: "each node has a row of its own", votes: "- - a", straying: mtm.Nodes(1, 2, 3), verdict: distrusted},
+		{name: "one of the majority has none", votes: "- - a", straying: mtm.Nodes(1, 3), want: "-"},
 		{name: "trust decides", votes: "- a -", damaged: mtm.Nodes(1, 3), trusted: 2, want: "a"},
 		{name: "but not against a majority", votes: "a b a", trusted: 2, want: "a"},
 		{name: "and not for a doubted node", votes: "a b c", damaged: mtm.Nodes(2), trusted: 2, verdict: undecided},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, votes := rule{damaged: c.damaged, doubted: c.damaged.Union(c.lacking), trusted: c.trusted}, strings.Fields(c.votes)
+			r, votes := rule{damaged: c.damaged, doubted: c.damaged.Union(c.lacking), straying: c.straying, trusted: c.trusted}, strings.Fields(c.votes)
 			var nodes []mtm.NodeID
 			var versions []version
 			for i, vote := range votes {

@@ -137,7 +137,7 @@ func (svc *Service) GetIncidents(ctx context.Context, _ *mtmpb.GetIncidentsReque
 	r, err := svc.cfg.Incidents.settled(ctx)
 	out := &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}
 	for _, t := range r.Tables {
-		out.Tables = append(out.Tables, &mtmpb.SuspectTable{Database: uint64(t.DatabaseID), DatabaseName: t.Database, Table: t.Table})
+		out.Tables = append(out.Tables, admin.EncodeSuspectTable(t))
 	}
 	return out, err
 }

@@ -70,7 +70,10 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 		defer func() { _ = conns[id].Close() }()
 	}
 	node, last := logrep.NewRowSync(svc.cfg.Logrep()), &ballot{}
-	r := rule{status.Generation.Configured, mtm.NodeSet(req.GetDamaged()), mtm.NodeSet(req.GetDoubted()), mtm.NodeID(req.GetTrusted())}
+	r := rule{
+		configured: status.Generation.Configured, damaged: mtm.NodeSet(req.GetDamaged()), doubted: mtm.NodeSet(req.GetDoubted()),
+		straying: mtm.NodeSet(req.GetStraying()), trusted: mtm.NodeID(req.GetTrusted()),
+	}
 	job := rowsync.Job{Table: req.GetTable(), Progress: progress}
 	replaced := &replacedRows{dataDir: svc.cfg.DataDir}
 	defer replaced.close(svc.cfg.Log, job.Table)

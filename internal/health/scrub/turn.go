@@ -223,7 +223,7 @@ func (t *turn) report(ctx context.Context, d drift) error {
 	defer cancel()
 	incident := &mtmpb.Drift{What: d.what, Repair: verify.RunRepair, Damaged: d.damaged}
 	if d.table != "" {
-		incident.Table = &mtmpb.SuspectTable{Database: uint64(t.database.ID), DatabaseName: t.database.Name, Table: d.table}
+		incident.Table = &mtmpb.SuspectTable{Database: uint64(t.database.ID), DatabaseName: t.database.Name, Table: d.table, Damaged: d.damaged}
 	}
 	for _, id := range d.on.IDs() {
 		if peer := t.peers[id]; peer == nil {

@@ -18,11 +18,12 @@ func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn
 
 // Vote asks a node to give each row of a table the version that a majority of the nodes has.
 type Vote struct {
-	Table   string // quoted, with its schema
-	DryRun  bool
-	Damaged mtm.NodeSet // nodes whose pages show damage in the table
-	Doubted mtm.NodeSet // those, and the nodes that lack rows which a majority has
-	Trusted mtm.NodeID  // decides the rows that no majority decides; 0: nobody
+	Table    string // quoted, with its schema
+	DryRun   bool
+	Damaged  mtm.NodeSet // nodes whose pages show damage in the table
+	Doubted  mtm.NodeSet // those, and the nodes that lack rows which a majority has
+	Straying mtm.NodeSet // nodes that have a row which a majority lacks
+	Trusted  mtm.NodeID  // decides the rows that no majority decides; 0: nobody
 }
 
 // Tally is the result of a Vote.
@@ -38,7 +39,7 @@ type Tally struct {
 // RepairByVote calls progress with the counts so far. It returns the last tally that the node has reported, also with an error.
 func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRows)) (tally Tally, err error) {
 	stream, err := c.damage().RepairByVote(ctx, &mtmpb.RepairByVoteRequest{
-		Table: v.Table, DryRun: v.DryRun, Damaged: uint64(v.Damaged), Doubted: uint64(v.Doubted), Trusted: uint32(v.Trusted),
+		Table: v.Table, DryRun: v.DryRun, Damaged: uint64(v.Damaged), Doubted: uint64(v.Doubted), Straying: uint64(v.Straying), Trusted: uint32(v.Trusted),
 	})
 	for err == nil {
 		var now *mtmpb.RowTally
@@ -57,9 +58,14 @@ func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRo
 	return tally, c.explainTyped(damageCalls, err)
 }
 
-// RebuildTable has a node build the indexes and maps of a table anew, and discard the rows that it cannot read.
-func RebuildTable(ctx context.Context, c *Conn, table string) error {
-	rebuilt, err := c.damage().RebuildTable(ctx, &mtmpb.DamagedTable{Table: table})
+// RebuildTable has a node build the indexes and maps of a table anew, and discard the rows that it cannot read. The node first records an
+// incident if the table is Damaged.
+func RebuildTable(ctx context.Context, c *Conn, t SuspectTable) error {
+	request := &mtmpb.DamagedTable{Table: t.Table}
+	if t.Damaged {
+		request.Damage = EncodeSuspectTable(t)
+	}
+	rebuilt, err := c.damage().RebuildTable(ctx, request)
 	if rebuilt.GetBusy() {
 		return ErrBusy
 	}
@@ -83,11 +89,17 @@ type SuspectTable struct {
 	Table      string         `json:"table"`
 	Database   string         `json:"database,omitempty"` // empty for the home
 	DatabaseID mtm.DatabaseID `json:"database_id,omitempty"`
+	Damaged    bool           `json:"damaged,omitempty"` // its pages were the cause, so the node may have lost rows of it
 }
 
 // SuspectTableOf decodes one.
 func SuspectTableOf(t *mtmpb.SuspectTable) SuspectTable {
-	return SuspectTable{Table: t.GetTable(), Database: t.GetDatabaseName(), DatabaseID: mtm.DatabaseID(t.GetDatabase())}
+	return SuspectTable{Table: t.GetTable(), Database: t.GetDatabaseName(), DatabaseID: mtm.DatabaseID(t.GetDatabase()), Damaged: t.GetDamaged()}
+}
+
+// EncodeSuspectTable is the inverse of SuspectTableOf.
+func EncodeSuspectTable(t SuspectTable) *mtmpb.SuspectTable {
+	return &mtmpb.SuspectTable{Database: uint64(t.DatabaseID), DatabaseName: t.Database, Table: t.Table, Damaged: t.Damaged}
 }
 
 // SuspectTables lists those of a node's incidents that are not cleared.
