@@ -81,10 +81,12 @@ type claims struct {
 	recovered uint64   // the position that mtm.recovered had reached
 	pending   []uint64 // higher positions that were journaled, ascending
 	settled   int      // how many of pending the checkpoint that is being read does not repeat
+	forgotten map[mtm.NodeID]uint64
 }
 
 func newClaims(self mtm.NodeID) *claims {
-	return &claims{self: self, core: coordinator.New(coordinator.Config{ID: self, Elections: true}), txns: map[mtm.GID]*claim{}}
+	core := coordinator.New(coordinator.Config{ID: self, Elections: true})
+	return &claims{self: self, core: core, txns: map[mtm.GID]*claim{}, forgotten: map[mtm.NodeID]uint64{}}
 }
 
 // add takes in the journal's records, oldest first. A checkpoint repeats records, so the first of each kind counts.
@@ -117,6 +119,11 @@ func (cs *claims) add(index uint64, r mtm.Record) error {
 		cs.recovered, cs.pending, cs.settled = max(cs.recovered, r.Above), nil, 0
 	case mtm.RecMark:
 		cs.applied(len(cs.pending))
+	case mtm.RecForget: // a donor's mark makes the node forget what it has recovered, some time before its own mark
+		if r.Origin != cs.self && r.Upto > cs.forgotten[r.Origin] {
+			cs.forgotten[r.Origin] = r.Upto
+			cs.applied(len(cs.pending))
+		}
 	case mtm.RecCheckpoint:
 		cs.settled = len(cs.pending)
 	case mtm.RecCheckpointEnd:
@@ -184,7 +191,17 @@ func (cs *claims) lacking(has content, waived uint64) (what string, err error) {
 // hasPrepared reports whether PostgreSQL has ended the transaction, or holds it in a way that lets a start end it as the cluster did.
 func (cs *claims) hasPrepared(has content, name mtm.GID, c *claim, stamped bool) bool {
 	if !slices.Contains(has.prepared, name) {
-		return stamped || slices.ContainsFunc(has.ended(), func(e mtm.Ended) bool { return e.GID == name && !e.User })
+		// A start reports a commit that was rolled back by hand only as long as it remembers the transaction.
+		forgottenCommit := c.committed > has.stamp && cs.core.Standing(name) == coordinator.StandingClosed
+		if stamped && !forgottenCommit {
+			return true
+		}
+		for _, e := range slices.Backward(has.ended()) {
+			if e.GID == name && !e.User {
+				return e.Commit || !forgottenCommit
+			}
+		}
+		return stamped
 	}
 	switch cs.core.Standing(name) {
 	case coordinator.StandingUndecided, coordinator.StandingPresumed, coordinator.StandingCommitted:
