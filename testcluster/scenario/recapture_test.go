@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -34,7 +35,7 @@ func TestCaptureIsRenewed(t *testing.T) {
 	}{
 		{"undone before it is noticed", lossIsUndone}, {"again during the renewal", lossDuringRenewal},
 		{"beside a user's prepared transaction", lossBesidePrepared}, {"while mtmd is down", lossWhileDown},
-		{"beside a transaction that nobody waits for", lossBesideStray},
+		{"beside a transaction that nobody waits for", lossBesideStray}, {"beside a read that takes a transaction ID", lossBesideLateWriter},
 	} {
 		for i, name := range []string{"home", "shop"} {
 			t.Run(loss.name+"/"+name, func(t *testing.T) {
@@ -140,4 +141,21 @@ func lossBesideStray(t *testing.T, c, _ *testcluster.Cluster) {
 	execSQL(t, writableDirectly(t, n), publishInserts)
 	awaitSlotCreation(t, c, n.ConnectPg())
 	execSQL(t, pg, fmt.Sprintf("PREPARE TRANSACTION '%s'", stray))
+}
+
+// lossBesideLateWriter has a client begin to write after the node has aborted all transactions once, and then stay idle.
+func lossBesideLateWriter(t *testing.T, c, _ *testcluster.Cluster) {
+	n := c.Node(1)
+	blocker, db := writableDirectly(t, n), n.Connect()
+	execAll(t, blocker, "BEGIN", "SELECT pg_current_xact_id()")
+	execSQL(t, writableDirectly(t, n), publishInserts)
+	require.Equal(t, mtm.CodeCannotConnect, stateOf(t, db, "SELECT pg_sleep(60)"))
+	execAll(t, db, "BEGIN", "SELECT pg_current_xact_id()")
+	pg := n.ConnectPg()
+	const creator = "SELECT max(query_start) FROM pg_stat_activity WHERE query LIKE '%FROM pg_create_logical_replication_slot%' AND pid <> pg_backend_pid()"
+	written := one[time.Time](t, pg, "SELECT now()")
+	await(t, c, "an attempt that waits for the client", func() error {
+		return pg.QueryRow(t.Context(), "SELECT WHERE ("+creator+") > $1", written).Scan()
+	})
+	execSQL(t, blocker, "COMMIT")
 }

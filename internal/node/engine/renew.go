@@ -2,9 +2,12 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
 	"mtm/coordinator"
@@ -15,11 +18,16 @@ import (
 var taskSlot = retry.Task{
 	Failure: "this node has no slot, and takes no writes", Level: slog.LevelError, Slow: true,
 	Hint: "A new slot needs room in max_replication_slots, and the end of all open and prepared transactions. End those in pg_prepared_xacts with " +
-		"COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member. With one writer, connect with application_name=mtm_admin.",
+		"COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member. With one writer, connect with application_name=mtm_admin. " +
+		"If the gateways do not know one, restart this node's mtmd.",
 }
 
 // slotPatience is how long clients' open transactions may block the recreation of a lost replication slot before they are aborted.
 const slotPatience = time.Second
+
+// slotReminder is the least time between two further aborts, while the creation of the slot keeps waiting. A statement that looks like a read
+// may begin to write after the first.
+const slotReminder = 10 * time.Second
 
 var errSlotRecreating = mtm.NotOnline(mtm.StatusRecovery, "Its replication slot is being recreated, which requires all open transactions to end.")
 
@@ -59,6 +67,7 @@ func (r *renewer) follow(noSlot bool) {
 
 // run works until ctx ends.
 func (r *renewer) run(ctx context.Context) error {
+	var waitingSince time.Time // zero: the last attempt has not timed out
 	for {
 		select {
 		case <-ctx.Done():
@@ -75,6 +84,15 @@ func (r *renewer) run(ctx context.Context) error {
 			taskSlot.Failed(r.log, err)
 		default:
 			r.log.Warn("could not recreate the slot; commits may be delayed", logkey.Error, err)
+		}
+		switch pg, _ := errors.AsType[*pgconn.PgError](err); {
+		case pg == nil || pg.Code != mtm.CodeQueryCanceled || !r.noSlot.Load():
+			waitingSince = time.Time{}
+		case waitingSince.IsZero():
+			waitingSince = time.Now()
+		case time.Since(waitingSince) > slotReminder:
+			waitingSince = time.Now()
+			r.endAll(errSlotRecreating)
 		}
 		r.post(coordinator.Recaptured{Prepared: prepared, Failed: err != nil})
 	}
