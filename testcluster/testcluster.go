@@ -144,7 +144,7 @@ func (c *Cluster) ExcuseIncidents(about string) { *c.excused = append(*c.excused
 // isIncident reports whether a log line is an incident, in the current wording or in that of mtmd 0.1.0.
 func isIncident(line string) bool {
 	return strings.Contains(line, "incident: unreplicated write bypassed the gateway") || strings.Contains(line, "incident: the scrub") ||
-		strings.Contains(line, "incident: a write went past the cluster")
+		strings.Contains(line, "incident: a write went past the cluster") || strings.Contains(line, "incident: a table must be repaired")
 }
 
 // incidents are those that the nodes logged, of all lives of theirs, but for excused ones: each is what mtm_incidents_total counts.

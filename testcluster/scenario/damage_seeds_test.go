@@ -323,6 +323,7 @@ func runDamageSeeds(t *testing.T, seed, end int, next *int) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Newborn: "each seed has several comparisons of all tables", Settings: []string{"autovacuum=off"}})
 	model := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true}).Node(1)
 	c.ExcuseIncidents("the scrub has found")
+	c.ExcuseIncidents("a table must be repaired")
 	setChecksums(t, c, seed%2 == 1)
 	const owner = "CREATE ROLE shop LOGIN; GRANT CREATE ON SCHEMA public TO shop"
 	execSQL(t, c.Node(1).Connect(), owner)

@@ -63,7 +63,7 @@ func TestADamagedMajorityDestroysNothing(t *testing.T) {
 func TestDamageInIndexes(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	runDamageSteps(t, testcluster.Options{}, theVisibilityMapLies, staleOnAllNodes, otherIndexesLosePages)
+	runDamageSteps(t, testcluster.Options{}, theVisibilityMapLies, staleOnAllNodes, otherIndexesLosePages, anIndexFailsOnlyWrites)
 }
 
 func TestDamageDoesNotSpread(t *testing.T) {
@@ -182,6 +182,21 @@ func otherIndexesLosePages(t *testing.T, c *testcluster.Cluster) {
 	repairing(t, c, 0, "repair")
 	damagePage(t, c, 3, truncated, "t", "t toast index", 0)
 	require.Contains(t, repairing(t, c, 0, "repair"), "node 3, table public.t: 0 inserted, 0 updated, 0 deleted, rebuilt")
+}
+
+// anIndexFailsOnlyWrites: a B-tree's root has lost its last links. A read finds those pages through their neighbours, but they cannot be split.
+func anIndexFailsOnlyWrites(t *testing.T, c *testcluster.Cluster) {
+	const fill, root = "INSERT INTO t SELECT generate_series(%d * 1000 + 1, %[1]d * 1000 + 1000)", 3
+	runAsShop(t, c.Node(1), fmt.Sprintf(fill, 1))
+	path := filesOf(t, c.Node(2), "t")["t_pkey"]
+	old, err := os.ReadFile(path)
+	require.NoError(t, err)
+	runAsShop(t, c.Node(1), fmt.Sprintf(fill, 2))
+	whileStopped(t, c, 2, func() { rolledBack.apply(t, nil, path, root, old) })
+	require.Equal(t, "XX002", sqlState((&damageWorld{t: t}).exec(c.Node(2).URL(), fmt.Sprintf(fill, 3))))
+	awaitCheck(t, c, "^MTM CRITICAL.*node 2: a client's statement has found.*table public.t has a corrupt index")
+	require.Contains(t, repairing(t, c, 0, "repair"), "node 2, table public.t: 0 inserted, 0 updated, 0 deleted, rebuilt")
+	runAsShop(t, c.Node(2), fmt.Sprintf(fill, 3))
 }
 
 func theVisibilityMapLies(t *testing.T, c *testcluster.Cluster) {

@@ -22,8 +22,13 @@ const (
 	Certain
 )
 
-// storageFiles begin the names of the source files of PostgreSQL that read tables and indexes. No function can choose its error's file.
-var storageFiles = []string{"md.c", "bufmgr.c", "slru.c", "heap", "toast", "detoast.c", "nbt", "verify_nbtree.c", "hash", "gin", "gist", "spg", "brin"}
+// These begin the names of the source files of PostgreSQL that read tables and indexes. No function can choose its error's file.
+var (
+	// methodFiles interpret pages, so an internal error there says that a page makes no sense.
+	methodFiles = []string{"heap", "toast", "detoast.c", "nbt", "verify_nbtree.c", "hash", "gin", "gist", "spg", "brin"}
+	// diskFiles also raise internal errors for the lack of a resource.
+	diskFiles = []string{"md.c", "bufmgr.c", "slru.c"}
+)
 
 // Of gives the evidence in err, and PostgreSQL's message.
 func Of(err error) (Evidence, string) {
@@ -32,12 +37,22 @@ func Of(err error) (Evidence, string) {
 		return None, ""
 	}
 	switch {
-	case hasPrefix(pg.Code, []string{"XX001", "XX002", "58P01", "58030"}) && hasPrefix(pg.File, storageFiles):
+	case hasPrefix(pg.Code, []string{"XX001", "XX002", "58P01", "58030"}) && hasPrefix(pg.File, slices.Concat(methodFiles, diskFiles)),
+		pg.Code == "XX000" && hasPrefix(pg.File, methodFiles):
 		return Certain, pg.Message
 	case hasPrefix(pg.Code, []string{"XX", "58", "22", "54"}):
 		return Possible, pg.Message
 	}
 	return None, ""
+}
+
+// CorruptIndex gives the message of err, and whether that is PostgreSQL's own report of a corrupt index.
+func CorruptIndex(err error) (message string, is bool) {
+	pg, is := errors.AsType[*pgconn.PgError](err)
+	if !is || pg.Code != "XX002" || !hasPrefix(pg.File, methodFiles) {
+		return "", false
+	}
+	return pg.Message, true
 }
 
 func hasPrefix(text string, prefixes []string) bool {

@@ -87,19 +87,20 @@ func (in *Incidents) RecordDrift(d *mtmpb.Drift) {
 	_ = in.add(d, "")
 }
 
-// recordDamage makes sure that a durable incident names a damaged table.
-func (in *Incidents) recordDamage(t admin.SuspectTable) error {
+// recordFault makes sure that a durable incident names a table. fault continues a sentence that begins with the table.
+func (in *Incidents) recordFault(t admin.SuspectTable, finder, fault string) error {
 	if slices.Contains(in.now.Load().Tables, t) {
 		in.writing.Lock()
 		defer in.writing.Unlock()
-		return in.save(*in.now.Load())
+		return in.save(*in.now.Load()) // an earlier attempt may have failed
 	}
-	what := "table " + t.Table + " is damaged"
+	what := "table " + t.Table
 	if t.Database != "" {
 		what += fmt.Sprintf(" in database %q", t.Database)
 	}
-	in.log.Error("incident: a repair has found damage", events.Key, overview.EventIncident, "what", what)
-	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: true, Table: admin.EncodeSuspectTable(t)}, "mtmctl repair")
+	what += " " + fault
+	in.log.Error("incident: a table must be repaired", events.Key, overview.EventIncident, "what", what, "repair", verify.RunRepair)
+	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: t.Damaged, Table: admin.EncodeSuspectTable(t)}, finder)
 }
 
 // Damaged reports whether an incident that was not cleared has shown the node's data to be wrong.

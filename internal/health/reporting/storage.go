@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/damage"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/selfcheck"
@@ -30,6 +31,7 @@ type StorageErrors struct {
 type suspect struct {
 	selfcheck.Suspicion
 	connect localpg.ConnectFunc
+	record  func(context.Context) // is called in place of a check; may be nil
 }
 
 // NewStorageErrors makes one, which checks nothing before Run.
@@ -37,13 +39,18 @@ func NewStorageErrors() *StorageErrors {
 	return &StorageErrors{suspects: make(chan suspect, storageQueue)}
 }
 
-// Suspect takes the error of a client of the database that connect opens. It does not block.
-func (s *StorageErrors) Suspect(connect localpg.ConnectFunc, err error) {
-	if suspicion := selfcheck.Suspect(err); suspicion.IsFile() {
-		select {
-		case s.suspects <- suspect{suspicion, connect}:
-		default:
-		}
+// Suspect takes the error of a client of the database that connect opens. It does not block. If PostgreSQL has found an index corrupt, Run
+// passes the message to corrupt.
+func (s *StorageErrors) Suspect(connect localpg.ConnectFunc, corrupt func(context.Context, string), err error) {
+	one := suspect{Suspicion: selfcheck.Suspect(err), connect: connect}
+	if message, is := damage.CorruptIndex(err); is {
+		one.record = func(ctx context.Context) { corrupt(ctx, message) }
+	} else if !one.IsFile() {
+		return
+	}
+	select {
+	case s.suspects <- one:
+	default:
 	}
 }
 
@@ -59,7 +66,9 @@ func (s *StorageErrors) Run(ctx context.Context) error {
 		case one = <-s.suspects:
 		case <-again:
 		}
-		if one.isDamaged(ctx) {
+		if one.record != nil {
+			one.record(ctx)
+		} else if one.isDamaged(ctx) {
 			s.confirmed.Store(new(time.Now()))
 			last, again = one, time.After(storageAgain)
 		}

@@ -200,7 +200,7 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 		// gateway's logical messages.
 		msg = wire.SetField(msg, 'W', "")
 	}
-	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" {
+	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" || code == "XX002" {
 		s.env.Count(StorageErrors)
 		s.env.StorageError(msg[5:])
 	}
