@@ -61,7 +61,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Connect: connect, Log: log})
 	s.repair = repair.New(repair.Config{
 		NodeID: cfg.NodeID, DataDir: cfg.DataDir, Core: core, Dial: dial, Logrep: inDatabase, Connect: connect, Incidents: d.incidents, Quarantine: d.quarantine,
-		Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
+		Counted: d.metrics.Incident.Inc, Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
 	})
 	s.statistics = &analyze.Service{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
 	s.admin = admin.New(admin.Config{

@@ -54,7 +54,7 @@ func TestDamageIsRepairedByTheMajority(t *testing.T) {
 	runDamageSteps(t, testcluster.Options{}, eachNodeIsWrong, twoNodesLoseTheSamePage, toastIsLost, aStuckNodeIsCopied)
 }
 
-func TestADamagedMajorityDestroysNothing(t *testing.T) {
+func TestDamagedMajorityDestroysNothing(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	runDamageSteps(t, testcluster.Options{}, eachNodeHasItsOwnKey, twoNodesLoseAViewsPage, theRowsCannotBePutBack)

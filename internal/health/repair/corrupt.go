@@ -53,7 +53,7 @@ func (svc *Service) recordCorrupt(ctx context.Context, message string) error {
 		if suspect.DatabaseID != mtm.HomeDatabase {
 			suspect.Database = t.Database
 		}
-		if err := svc.cfg.Incidents.recordFault(suspect, "a client's statement", "has a corrupt index"); err != nil {
+		if err := svc.recordFault(suspect, "a client's statement", "has a corrupt index"); err != nil {
 			return err
 		}
 	}

@@ -88,7 +88,8 @@ func (in *Incidents) RecordDrift(d *mtmpb.Drift) {
 }
 
 // recordFault makes sure that a durable incident names a table. fault continues a sentence that begins with the table.
-func (in *Incidents) recordFault(t admin.SuspectTable, finder, fault string) error {
+func (svc *Service) recordFault(t admin.SuspectTable, finder, fault string) error {
+	in := svc.cfg.Incidents
 	if slices.Contains(in.now.Load().Tables, t) {
 		in.writing.Lock()
 		defer in.writing.Unlock()
@@ -99,6 +100,7 @@ func (in *Incidents) recordFault(t admin.SuspectTable, finder, fault string) err
 		what += fmt.Sprintf(" in database %q", t.Database)
 	}
 	what += " " + fault
+	svc.cfg.Counted()
 	in.log.Error("incident: a table must be repaired", events.Key, overview.EventIncident, "what", what, "repair", verify.RunRepair)
 	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: t.Damaged, Table: admin.EncodeSuspectTable(t)}, finder)
 }

@@ -62,7 +62,7 @@ const rebuildSQL = `SELECT format('%s.%I', relnamespace::regnamespace, relname),
 
 func (d damageService) RebuildTable(ctx context.Context, req *mtmpb.DamagedTable) (*mtmpb.RebuiltTable, error) {
 	if table := req.GetDamage(); table != nil {
-		if err := d.svc.cfg.Incidents.recordFault(admin.SuspectTableOf(table), "mtmctl repair", "is damaged"); err != nil {
+		if err := d.svc.recordFault(admin.SuspectTableOf(table), "mtmctl repair", "is damaged"); err != nil {
 			return nil, admin.Refusal(fmt.Errorf("record the damage: %w", err))
 		}
 	}

@@ -38,6 +38,7 @@ type Config struct {
 	Logrep      func() logrep.Config
 	Connect     localpg.ConnectFunc
 	Incidents   *Incidents
+	Counted     func() // is called for each incident that the Service records
 	Cleared     func() // is called when an operator has found the nodes equal
 	Quarantine  *Quarantine
 	TidyIndexes func() // drops what a failed REINDEX CONCURRENTLY has left
