@@ -41,6 +41,7 @@ var recursions = map[string]string{
 	"logrep/internal/executor: Session.endCall":    "one level: it first takes the collected statements",
 	"logrep/internal/executor: piece.dangling":     "the nesting of a value's type, which PostgreSQL has printed recursively",
 
+	"logrep/rowsync: Snapshot.unreadable":           "63 levels: each halves a range of 64-bit numbers",
 	"logrep/internal/ddl: WithoutRows":              "one level: the rest does not begin with EXPLAIN",
 	"sql/gateway/internal/login: Socket":            "the wrappers of one connection",
 	"sql/gateway/internal/plan: State.noteSettings": "one level: no saved name is AllSettings",
