@@ -165,12 +165,17 @@ func (g *galera) expectStatus(ctx context.Context, n *galeraNode, name, want str
 
 // verify fails unless the three nodes are one cluster with the same rows. It waits for what they have yet to apply.
 func (g *galera) verify(ctx context.Context) error {
+	return g.compare(ctx, "SELECT count(*), sum(crc32(concat_ws(',', id, k, c, pad))) FROM sb.sbtest1")
+}
+
+// compare waits until all nodes have caught up, and requires the same result of query from each.
+func (g *galera) compare(ctx context.Context, query string) error {
 	sums := map[string]bool{}
 	for _, n := range g.nodes {
 		if err := g.expectStatus(ctx, n, "wsrep_cluster_size", "3"); err != nil {
 			return err
 		}
-		sum, err := g.query(ctx, n, "SET wsrep_sync_wait = 1; SELECT count(*), sum(crc32(concat_ws(',', id, k, c, pad))) FROM sb.sbtest1")
+		sum, err := g.query(ctx, n, "SET wsrep_sync_wait = 1; "+query)
 		if err != nil {
 			return err
 		}

@@ -176,19 +176,24 @@ func (l *lab) sysbenchCells(ctx context.Context, s sysbenchSystem, cells []sysbe
 	return samples, s.settle(ctx)
 }
 
-// sysbenchTurn runs one sysbench for each node that has clients. The servers' processor time counts from when the first has connected.
-func (l *lab) sysbenchTurn(ctx context.Context, s sysbenchSystem, test string, clients, seconds int) (sum sample, err error) {
-	nodes := s.nodes[:1]
+// sysbenchTurn runs one of sysbench's own tests.
+func (l *lab) sysbenchTurn(ctx context.Context, s sysbenchSystem, test string, clients, seconds int) (sample, error) {
+	nodes := 1
 	if l.spread {
-		nodes = s.nodes
+		nodes = len(s.nodes)
 	}
-	shares := shareOut(clients, len(nodes))
+	return s.run(ctx, nodes, clients, seconds, append(l.sysbenchTable(), test)...)
+}
+
+// run runs one sysbench for each of the first nodes. The servers' processor time counts from when the first has connected.
+func (s sysbenchSystem) run(ctx context.Context, nodes, clients, seconds int, test ...string) (sum sample, err error) {
+	shares := shareOut(clients, nodes)
 	parts := make([]sample, len(shares))
 	atStart := sync.OnceValues(s.startMeter)
 	g, running := errgroup.WithContext(ctx)
 	for i, share := range shares {
 		g.Go(func() (err error) {
-			args := slices.Concat(nodes[i], l.sysbenchTable(), []string{"--threads=" + strconv.Itoa(share), "--time=" + strconv.Itoa(seconds), test, "run"})
+			args := slices.Concat(s.nodes[i], []string{"--threads=" + strconv.Itoa(share), "--time=" + strconv.Itoa(seconds)}, test, []string{"run"})
 			parts[i], err = runSysbench(running, args, time.Duration(seconds)*time.Second, func() { _, _ = atStart() })
 			return err
 		})

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"mtm/testcluster/devcluster"
+)
+
+//go:embed shop.lua
+var shopScript []byte
+
+// shopCell is one transaction of the shop, with its clients on so many nodes.
+type shopCell struct {
+	kind, title string
+	nodes       int
+}
+
+// shopCells has the order first, and the plain insert last.
+var shopCells = []shopCell{
+	{"order", "an order with two items", 1},
+	{"order", "the same, clients on all nodes", 3},
+	{"reserve", "`SELECT … FOR UPDATE`, then `UPDATE`", 1},
+	{"child", "insert with a generated and a foreign key", 1},
+	{"serial", "insert with a generated key", 1},
+	{"plain", "insert with a given key", 1},
+}
+
+var (
+	// ordinaryTarget is for a transaction's ratio to Galera, divided by that of the plain insert.
+	ordinaryTarget = target{direction: atLeast, required: 0.8}
+	// The targets of the plain insert and of the order on all nodes are ratios to the newest release.
+	plainTarget  = target{direction: atLeast, required: 1}
+	spreadTarget = target{direction: atLeast, required: 2}
+)
+
+// shopSystem is a contender with the samples of its turns, by round and cell.
+type shopSystem struct {
+	sysbenchSystem
+	ours  *system // nil unless it runs mtmd
+	turns [][]sample
+}
+
+func (s *shopSystem) rates(cell int) series { return seriesOf(column(s.turns, cell), rateOf) }
+
+// shop measures the transactions of an ordinary application, which an ordinary role runs on its own tables.
+func (l *lab) shop(ctx context.Context) ([]goal, error) {
+	return l.besideEarlier(ctx, newestRelease, func(clusters []*system) (_ []goal, err error) {
+		all := slices.Clone(clusters)
+		defer func() {
+			for _, s := range all[len(clusters):] {
+				err = errors.Join(err, s.stop(ctx))
+			}
+		}()
+		if l.alone {
+			return l.compareShops(ctx, all, nil)
+		}
+		for i, title := range []string{"one server", "two standbys, `remote_apply`"} {
+			s, err := l.start(ctx, title, devcluster.Options{Nodes: 1, PostgresOnly: true, Settings: []string{"wal_level=replica"}})
+			if err != nil {
+				return nil, err
+			}
+			if all = append(all, s); i == 1 {
+				if err := s.addStandbys(ctx); err != nil {
+					return nil, err
+				}
+			}
+		}
+		g, err := startGalera(ctx, filepath.Join(l.dir, "shop"))
+		if err != nil {
+			return nil, err
+		}
+		defer g.stop()
+		return l.compareShops(ctx, all, g)
+	})
+}
+
+// addStandbys gives a single server two synchronous standbys, whose processor time counts with its own.
+func (s *system) addStandbys(ctx context.Context) error {
+	err := addStandbys(ctx, s.cluster, s.urls[0])
+	for _, n := range s.cluster.Info(ctx).Nodes[1:] {
+		s.servers = append(s.servers, n.PostgresPid)
+	}
+	return err
+}
+
+// compareShops gives turns to the systems, of which the first two run mtmd, and to g. g is nil if mtm is measured alone.
+func (l *lab) compareShops(ctx context.Context, systems []*system, g *galera) ([]goal, error) {
+	script := filepath.Join(l.dir, "shop.lua")
+	if err := os.WriteFile(script, shopScript, 0o644); err != nil {
+		return nil, err
+	}
+	var shops []*shopSystem
+	for _, s := range systems {
+		_, err := s.ordinaryRole(ctx)
+		if err != nil {
+			return nil, err
+		}
+		one := &shopSystem{}
+		if one.sysbenchSystem, err = sysbenchOn(s, "app"); err != nil {
+			return nil, err
+		}
+		if shops = append(shops, one); len(s.daemons) > 0 {
+			one.ours = s
+		}
+	}
+	if g != nil {
+		one := sysbenchOnGalera(g)
+		one.settle = func(ctx context.Context) error { return g.compare(ctx, "SELECT count(*), sum(stock) FROM sb.products") }
+		shops = append(shops, &shopSystem{sysbenchSystem: one})
+	}
+	for _, s := range shops {
+		l.progress("filling " + s.title)
+		if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], []string{script, "prepare"})...); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.title, err)
+		}
+	}
+	for range l.rounds {
+		for _, s := range shops {
+			if err := whileOthersFrozen(ctx, shops, s, func() error { return l.shopTurn(ctx, s, script) }); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return l.reportShops(shops), nil
+}
+
+// whileOthersFrozen runs f while no mtmd but those of running gets any processor time. An idle mtmd exchanges heartbeats and leases.
+func whileOthersFrozen(ctx context.Context, all []*shopSystem, running *shopSystem, f func() error) error {
+	for _, s := range all {
+		if inner := f; s != running && s.ours != nil {
+			f = func() error { return s.ours.whileFrozen(ctx, inner) }
+		}
+	}
+	return f()
+}
+
+// shopTurn measures every cell once, after a run that does not count, in which workers start and caches fill.
+func (l *lab) shopTurn(ctx context.Context, s *shopSystem, script string) error {
+	clients := l.clientCounts(16)[0]
+	var samples []sample
+	for i, cell := range slices.Concat(shopCells[:1], shopCells) {
+		seconds := l.turnSeconds(4)
+		if i == 0 {
+			seconds = 2
+		}
+		one, err := s.run(ctx, min(cell.nodes, len(s.nodes)), clients, seconds, "--kind="+cell.kind, script)
+		if err != nil {
+			return err
+		}
+		l.progress(fmt.Sprintf("%s, %s: %.0f tps", cell.title, s.title, one.rate))
+		if samples = append(samples, one); cell.nodes > 1 {
+			if err := s.settle(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	s.turns = append(s.turns, samples[1:])
+	return s.settle(ctx)
+}
+
+func (l *lab) reportShops(shops []*shopSystem) (goals []goal) {
+	table := section("A shop", fmt.Sprintf("sysbench, as a role that owns its tables. %s on one node, turns of %d s. "+
+		"Processor time is per commit, over all nodes.", clientsText(l.clientCounts(16)[0]), l.turnSeconds(4)), "transaction | system | tps | retries | "+cpuColumns, 2)
+	for c, cell := range shopCells {
+		for _, s := range shops {
+			if turns := column(s.turns, c); cell.nodes <= len(s.nodes) {
+				retries := median(seriesOf(turns, func(s sample) float64 { return float64(s.retries) }))
+				table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", cell.title, s.title, s.rates(c), retries, cpuCells(turns))
+			}
+		}
+	}
+	if l.print(table); l.alone {
+		return nil
+	}
+	ours, earlier, galera, plain := shops[0], shops[1], shops[len(shops)-1], len(shopCells)-1
+	share := func(c int) series { return series{median(ours.rates(c)) / median(galera.rates(c))} }
+	for c, cell := range shopCells[:plain] {
+		if cell.nodes > 1 {
+			goals = append(goals, ratioGoal("an order, clients on all nodes", spreadTarget, "tps", ours.rates(c), earlier.title, earlier.rates(c)))
+		} else {
+			goals = append(goals, ratioGoal(cell.title, ordinaryTarget, "of Galera", share(c), "with a given key", share(plain)))
+		}
+	}
+	return append(goals, ratioGoal(shopCells[plain].title, plainTarget, "tps", ours.rates(plain), earlier.title, earlier.rates(plain)))
+}
