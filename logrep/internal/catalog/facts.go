@@ -88,6 +88,8 @@ type ForeignKey struct {
 	Lock      string `json:"-"` // Lock is a statement that locks the row to which one replicated row refers, if it exists, against deletion.
 	// LockMany is a statement that locks the rows to which a batch of replicated rows refers, against deletion. It ignores missing ones.
 	LockMany string `json:"-"`
+	// Each and LockEach run One and Lock for each element of arrays of values.
+	Each, LockEach string `json:"-"`
 }
 
 type FKColumn struct {

@@ -108,9 +108,12 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 		goneMany += has + "v.c" + n + "::" + c.Type + "::pg_catalog.text"
 	}
 	parent := "SELECT 1 FROM " + fk.Parent + " p WHERE "
-	lockOne := func(unless string) string {
-		return "WITH l AS MATERIALIZED (" + parent + one + " FOR KEY SHARE) SELECT CASE WHEN pg_catalog.count(*)" + equalOp + "0 AND EXISTS (" + unless + ") " +
+	lockOne := func(match, unless string) string {
+		return "WITH l AS MATERIALIZED (" + parent + match + " FOR KEY SHARE) SELECT CASE WHEN pg_catalog.count(*)" + equalOp + "0 AND EXISTS (" + unless + ") " +
 			"THEN " + failWith(noParent) + " ELSE 1 END FROM l"
+	}
+	lockEach := func(unless string) string { // OFFSET 0 keeps the planner from hashing a whole table
+		return "SELECT pg_catalog.count((" + lockOne(many, unless+" OFFSET 0") + ")) FROM ROWS FROM (" + unnest + ") AS v (" + names + ")"
 	}
 	lockAll := func(unless string) string {
 		return "WITH v AS MATERIALIZED (SELECT * FROM ROWS FROM (" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
@@ -118,11 +121,11 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 			"SELECT pg_catalog.string_agg(n::pg_catalog.text, ' ') AS answer FROM v WHERE NOT n" + equalOp + "ANY (SELECT n FROM l) AND EXISTS (" + unless + ")"
 	}
 	children := "SELECT 1 FROM " + child + " c WHERE "
-	fk.One, fk.Many = lockOne(children+gone), lockAll(children+goneMany)
+	fk.One, fk.Each, fk.Many = lockOne(one, children+gone), lockEach(children+goneMany), lockAll(children+goneMany)
 	if child == "" {
-		fk.One, fk.Many = lockOne("SELECT"), lockAll("SELECT")
+		fk.One, fk.Each, fk.Many = lockOne(one, "SELECT"), lockEach("SELECT"), lockAll("SELECT")
 	}
-	fk.Lock, fk.LockMany = lockOne(parent+one), lockAll(parent+many)
+	fk.Lock, fk.LockEach, fk.LockMany = lockOne(one, parent+one), lockEach(parent+many), lockAll(parent+many)
 }
 
 // reference is a value of a foreign key whose parent is to be found.
@@ -140,7 +143,7 @@ type fkChecks struct {
 }
 
 const (
-	fkSingles = 64   // so many are checked one by one, in the write that prepares
+	fkSingles = 256  // so many are checked in the write that prepares
 	FkMost    = 4096 // so many are held back; then they are checked, and those kept that have no parent yet
 )
 
@@ -367,41 +370,52 @@ func (t *applyTxn) checkReferences() error {
 		}
 		return err
 	}
-	for _, r := range todo {
-		fk, a, err := t.parentCheck(r.rel, r.fk)
-		if err != nil {
-			return err
-		}
-		sql := fk.Lock
-		if t.job.Payload.Has(mtm.PayloadEarly) {
-			sql = fk.One
-		}
-		if err := t.sendAs(a, t.statement(sql), r.values, sentStmt{rel: r.rel, fk: r.fk}); err != nil {
+	for len(todo) > 0 {
+		var batch []reference
+		batch, todo = sameKey(todo)
+		if err := t.sendChecks(batch); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// sameKey splits off up to FkMost references that have the foreign key of the first.
+func sameKey(refs []reference) (batch, rest []reference) {
+	for _, r := range refs {
+		if r.fk == refs[0].fk && len(batch) < FkMost {
+			batch = append(batch, r)
+		} else {
+			rest = append(rest, r)
+		}
+	}
+	return batch, rest
+}
+
+// sendChecks queues the statements that lock the parents of refs, which have one foreign key. They fail by themselves.
+func (t *applyTxn) sendChecks(refs []reference) error {
+	fk, a, err := t.parentCheck(refs[0].rel, refs[0].fk)
+	if err != nil {
+		return err
+	}
+	one, each, note := fk.Lock, fk.LockEach, sentStmt{rel: refs[0].rel, fk: refs[0].fk}
+	if t.job.Payload.Has(mtm.PayloadEarly) {
+		one, each = fk.One, fk.Each
+	}
+	if len(refs) > 1 {
+		return t.sendAs(a, t.statement(each), postgres.Texts(arrayLiterals(refs)), note)
+	}
+	return t.sendAs(a, t.statement(one), refs[0].values, note)
+}
+
 // missingParents locks the parents of refs and returns those that have none.
 func (t *applyTxn) missingParents(refs []reference) (missing []reference, err error) {
 	t.planAsUsual()
 	for len(refs) > 0 {
-		fk := refs[0].fk
-		var batch, rest []reference
-		for _, r := range refs {
-			if r.fk == fk && len(batch) < FkMost {
-				batch = append(batch, r)
-			} else {
-				rest = append(rest, r)
-			}
-		}
-		refs = rest
-		params := make([]string, len(fk.Columns))
-		for i := range params {
-			params[i] = arrayLiteral(batch, i)
-		}
-		found, err := t.lockParents(batch[0].rel, fk, params)
+		var batch []reference
+		batch, refs = sameKey(refs)
+		fk := batch[0].fk
+		found, err := t.lockParents(batch[0].rel, fk, arrayLiterals(batch))
 		if err != nil {
 			return nil, err
 		}
@@ -434,6 +448,15 @@ func (t *applyTxn) lockParents(child *applyRel, of *catalog.ForeignKey, arrays [
 		st.rel, st.fk = child, of
 	}
 	return missing, err
+}
+
+// arrayLiterals has an array for each column of the foreign key that refs share.
+func arrayLiterals(refs []reference) []string {
+	arrays := make([]string, len(refs[0].values))
+	for i := range arrays {
+		arrays[i] = arrayLiteral(refs, i)
+	}
+	return arrays
 }
 
 // arrayLiteral is the text form of an array of the i-th values.

@@ -35,7 +35,8 @@ type applyTxn struct {
 	state    *catalog.State // what is known of tables
 	deferred bool           // SET CONSTRAINTS was sent
 	gather   *Gather        // what is held back
-	fk       *fkChecks      // nil: foreign keys are not checked
+	end      groupEnd
+	fk       *fkChecks // nil: foreign keys are not checked
 
 	writer   *writer     // of the next rows; nil: not known
 	waiting  waitingRow  // see takeRow
@@ -112,6 +113,9 @@ func (t *applyTxn) prepare() error {
 	if err := t.endHeld(); err != nil {
 		return err
 	}
+	if err := t.endGroup(); err != nil {
+		return err
+	}
 	if err := t.checkReferences(); err != nil {
 		return err
 	}
@@ -166,11 +170,16 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		t.rels[id], t.known[id] = rel, f.Body
 		return nil
 	}
-	if err := t.endHeld(); err != nil {
-		return err
-	}
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	if err != nil {
+		return err
+	}
+	if logical, is := m.(*pgoutput.Logical); is {
+		if postponed, err := t.postpone(logical); postponed || err != nil {
+			return err
+		}
+	}
+	if err := t.endHeld(); err != nil {
 		return err
 	}
 	switch m := m.(type) {

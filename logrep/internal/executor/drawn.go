@@ -22,24 +22,23 @@ type position struct {
 	Meant *int64 `json:"meant"`
 }
 
-// followDrawn advances this node's sequences to the positions that they had on the origin. content is JSON with a position for each quoted name.
-//
-// If the transaction is applied before its predecessors on its own node have committed here (mtm.PayloadEarly), one of them may still create the
-// sequence. A missing sequence then fails the attempt, which is repeated after they have committed.
-func (t *applyTxn) followDrawn(content []byte) error {
-	var positions map[string]position
+// parsePositions parses JSON with a position for each quoted name.
+func parsePositions(content []byte) (positions map[string]position, err error) {
 	if err := json.Unmarshal(content, &positions); err != nil {
-		return fmt.Errorf("%w: %s: %w", payload.ErrPayload, mtm.DrawnPrefix, err)
+		return nil, fmt.Errorf("%w: %s: %w", payload.ErrPayload, mtm.DrawnPrefix, err)
 	}
-	query := "SELECT mtm.follow_drawn(pg_catalog.to_regclass($1::pg_catalog.text), $2::pg_catalog.int8, $3::pg_catalog.bool"
-	if t.job.Payload.Has(mtm.PayloadEarly) {
-		query = "SELECT mtm.follow_drawn($1::pg_catalog.text::pg_catalog.regclass, $2::pg_catalog.int8, $3::pg_catalog.bool"
+	return positions, nil
+}
+
+// followDrawn advances this node's sequences to the positions that they had on the origin.
+func (t *applyTxn) followDrawn(content []byte) error {
+	positions, err := parsePositions(content)
+	if err != nil {
+		return err
 	}
+	query := "SELECT mtm.follow_drawn(" + t.sequenceSQL() + ", $2::pg_catalog.int8, $3::pg_catalog.bool"
 	for _, name := range slices.Sorted(maps.Keys(positions)) {
-		params := [][]byte{[]byte(name), strconv.AppendInt(nil, positions[name].Last, 10), nil}
-		if t.job.Refusable {
-			params[2] = strconv.AppendBool(nil, positions[name].Shared)
-		}
+		params := [][]byte{[]byte(name), strconv.AppendInt(nil, positions[name].Last, 10), t.sharedParam(positions[name].Shared)}
 		// Pass the fourth argument, how many of the sequence's values may duplicate those of older rows, only if it was sent, because
 		// mtm.follow_drawn lacks it until schema mtm is upgraded.
 		end := ")"
@@ -51,4 +50,34 @@ func (t *applyTxn) followDrawn(content []byte) error {
 		}
 	}
 	return nil
+}
+
+// followFurthest advances a sequence to the furthest of several positions, none of which is shared. One that cycles follows each in turn.
+func (t *applyTxn) followFurthest(name string, positions []int64) error {
+	query := "SELECT mtm.follow_drawn(s, pg_catalog.unnest((SELECT CASE WHEN seqcycle THEN $2::pg_catalog.int8[] " +
+		"WHEN seqincrement OPERATOR(pg_catalog.>) 0 THEN ARRAY[$4::pg_catalog.int8] ELSE ARRAY[$5::pg_catalog.int8] END " +
+		"FROM pg_catalog.pg_sequence WHERE seqrelid" + equalOp + "s::pg_catalog.oid)), $3::pg_catalog.bool) FROM (SELECT " + t.sequenceSQL() + " OFFSET 0) q (s)"
+	var all []byte
+	for _, p := range positions {
+		all = appendElement(all, strconv.AppendInt(nil, p, 10))
+	}
+	highest, lowest := strconv.AppendInt(nil, slices.Max(positions), 10), strconv.AppendInt(nil, slices.Min(positions), 10)
+	return t.send(t.statement(query), [][]byte{[]byte(name), append(all, '}'), t.sharedParam(false), highest, lowest}, sentStmt{})
+}
+
+// sequenceSQL is the sequence whose name is $1. A missing one is skipped, but fails a payload that is applied early (mtm.PayloadEarly): a
+// transaction that precedes it may still create the sequence, and the attempt is repeated after that.
+func (t *applyTxn) sequenceSQL() string {
+	if t.job.Payload.Has(mtm.PayloadEarly) {
+		return "$1::pg_catalog.text::pg_catalog.regclass"
+	}
+	return "pg_catalog.to_regclass($1::pg_catalog.text)"
+}
+
+// sharedParam is the argument shared of mtm.follow_drawn, which is NULL if the transaction must not be refused.
+func (t *applyTxn) sharedParam(shared bool) []byte {
+	if !t.job.Refusable {
+		return nil
+	}
+	return strconv.AppendBool(nil, shared)
 }

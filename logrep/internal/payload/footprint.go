@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"mtm"
 )
@@ -28,7 +29,24 @@ func (f Frame) onlyLocksRows() bool {
 		return false
 	}
 	locks, err := ParseFootprint(f.Body[content:])
-	return err == nil && len(locks.Advisory) == 0 && len(locks.Tables) == 0 && locks.Access == nil
+	return err == nil && OnlyRows(locks)
+}
+
+// OnlyRows reports whether f has nothing but row locks.
+func OnlyRows(f mtm.Footprint) bool {
+	return len(f.Advisory) == 0 && len(f.Tables) == 0 && f.Access == nil
+}
+
+// AddRowLocks adds the keys of more to the element of all that has the same table, mode and columns, or else appends more.
+func AddRowLocks(all []mtm.RowLocks, more mtm.RowLocks) []mtm.RowLocks {
+	at := slices.IndexFunc(all, func(l mtm.RowLocks) bool {
+		return l.TableName == more.TableName && l.Mode == more.Mode && slices.Equal(l.Columns, more.Columns)
+	})
+	if at < 0 {
+		return append(all, more)
+	}
+	all[at].Keys = append(all[at].Keys, more.Keys...)
+	return all
 }
 
 // ParseFootprint parses the JSON record of what a transaction locked or read without changing it. It rejects advisory and table locks with an invalid
