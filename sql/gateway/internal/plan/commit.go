@@ -177,7 +177,9 @@ var (
 			" THEN pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('deadlock_timeout'), true) ELSE '' END"),
 	}
 
-	writes        = Declare("locks", "SELECT "+wroteSQL)
+	writes = Declare("locks", "SELECT "+wroteSQL)
+	// wroteAny is writes for a transaction that probably has only read. It calls any write "else", for which the commit then asks LastWrites.
+	wroteAny      = Declare("wrote_any", "SELECT CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR "+holdsCursor+" THEN 'else' ELSE 'nothing' END")
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
 	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. A change of a sequence that the other nodes
 	// must follow, such as a setval(), counts as a write to a table.
@@ -207,7 +209,13 @@ var (
 )
 
 // Writes returns the query that asks PostgreSQL what the open transaction has written. The query's result is a Wrote.
-func (s *State) Writes() Step { return writes.With(s.Reach().written()...) }
+func (s *State) Writes() Step {
+	r := s.Reach()
+	if r.Listed && !r.Defines && len(r.Relations(graph.Write)) == 0 {
+		return wroteAny
+	}
+	return writes.With(r.written()...)
+}
 
 // LastWrites returns statements that run the deferred triggers, and then report what the transaction has written (a Wrote). If it may have written
 // system catalogs, the result also has a blank and the transaction's ID, so that the caller can have those writes checked for changes that would not
