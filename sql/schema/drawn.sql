@@ -32,9 +32,7 @@ END $$;
 -- Whether other nodes follow a sequence's draws. They do not if its table is not replicated; but a dense one may stop stepping, or fill another.
 CREATE OR REPLACE FUNCTION mtm.is_followed(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    IF (SELECT relpersistence = 'p' AND mtm.is_empty('mtm.local_tables') FROM pg_class WHERE oid = s.seqid) THEN -- the usual case, sooner
-        RETURN true;
-    ELSIF (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
+    IF (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
         WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
             AND (d.refobjid IN (SELECT relid FROM mtm.local_tables)
                 OR s.mode <> 'dense' AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, s.seqid) AND relpersistence = 'p'))) THEN
@@ -43,45 +41,39 @@ BEGIN
     RETURN s.mode = 'dense' AND EXISTS (SELECT FROM mtm.filled_columns(s.seqid) WHERE rel NOT IN (SELECT relid FROM mtm.local_tables));
 END $$;
 
--- Relations among which are all sequences that this transaction has used or looked at, if there may be something to tell. It holds a lock on each.
--- The view pg_sequences, which looks at all, may be among them.
+DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
+
+-- mtm.drawn for a transaction whose code can draw only from these sequences, and sets none. A draw from one of counted shows in the statistics; one
+-- from silent may not. The lists err towards too many, so they will do where it is harmless to carry a position in vain: if the transaction has
+-- only drawn, and in its node's classes. Otherwise it returns NULL, and the gateway calls mtm.drawn. Empty: there is nothing to tell.
 --
--- The gateway lists in mtm.drawn_from those that the transaction's code reaches, and may have drawn from. The list errs towards too many, so it
--- will do where it is harmless to carry a position in vain: if the transaction has only drawn, and in its node's classes. Then positions is the
--- result of mtm.drawn. Otherwise, and without a list, pg_locks tells exactly.
-CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text, OUT used oid[], OUT positions jsonb) LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
+-- Most commits run this, and PostgreSQL sets up each expression anew in every transaction. So it has few.
+CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], standing text) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE
-    listed CONSTANT oid[] := nullif(current_setting('mtm.drawn_from', true), '');
-    r record;
-    own_last bigint;
-    flushed boolean; -- PERFORM would start an executor
+    seq oid;
+    entry text; -- as the result, for one sequence
+    entries text;
 BEGIN
-    IF listed IS NOT NULL AND current_setting('mtm.old_snapshot', true) IS DISTINCT FROM 'true' THEN
-        BEGIN
-            FOR r IN SELECT s, (SELECT seqcycle FROM pg_sequence WHERE seqrelid = seqid) AS cycles FROM mtm.sequences s WHERE seqid = ANY (listed) AND mode <> 'block' LOOP
-                IF pg_stat_get_xact_blocks_fetched((r.s).seqid) <> 0 THEN
-                    own_last := currval((r.s).seqid);
-                ELSE -- a value from the session's cache reads no page
-                    own_last := mtm.own_last((r.s).seqid);
-                    CONTINUE WHEN own_last IS NULL;
-                END IF;
-                IF NOT ((r.s).stepped OR (r.s).mode = 'dense' AND standing IN ('leader', 'asking'))
-                    OR ((pg_sequence_last_value((r.s).seqid)::numeric - (r.s).set_start) % (r.s).set_increment = 0) IS NOT TRUE
-                    OR (own_last::numeric - (r.s).set_start) % (r.s).set_increment <> 0 OR mtm.returned_at((r.s).seqid) IS NOT NULL THEN
-                    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
-                ELSIF (r.s).mode IN ('dense', 'ascending') AND NOT (r.cycles AND (r.s).stepped) AND mtm.is_followed(r.s) THEN
-                    positions := coalesce(positions, '{}')
-                        || jsonb_build_object((r.s).seqid::regclass, jsonb_build_object('last', pg_sequence_last_value((r.s).seqid), 'shared', false));
-                END IF;
-            END LOOP;
-            flushed := CASE WHEN positions IS NOT NULL THEN pg_stat_force_next_flush() IS NULL END; -- the session's next transaction starts with no counts
-            RETURN;
-        EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
-            positions := NULL;
-        END;
-    END IF;
-    flushed := pg_stat_force_next_flush() IS NULL;
-    used := ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
+    FOREACH seq IN ARRAY counted || silent LOOP
+        CONTINUE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND seq <> ALL (silent);
+        SELECT CASE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND mtm.own_last(seq) IS NULL THEN '' -- a value from the session's cache reads no page
+            WHEN (stepped OR mode = 'dense' AND standing IN ('leader', 'asking')) AND (currval(seq) - set_start) % set_increment = 0
+                AND (pg_sequence_last_value(seq) - set_start) % set_increment = 0
+                AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)
+            THEN CASE WHEN mode IN ('dense', 'ascending') AND NOT (stepped AND (pg_sequence_parameters(seq)).cycle_option)
+                    AND (mtm.is_empty('mtm.local_tables') AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = seq) OR mtm.is_followed(s))
+                THEN concat(', ', to_json(seq::regclass), ': {"last": ', pg_sequence_last_value(seq), ', "shared": false}') ELSE '' END END
+        INTO entry FROM mtm.sequences s WHERE seqid = seq AND mode <> 'block';
+        IF FOUND AND entry IS NULL OR current_setting('mtm.old_snapshot', true) = 'true' THEN
+            RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
+        END IF;
+        entries := concat(entries, entry);
+    END LOOP;
+    -- After the flush, the session's next transaction starts with no counts.
+    RETURN CASE WHEN entries <> '' AND pg_stat_force_next_flush() IS NOT NULL THEN '{' || substr(entries, 3) || '}' ELSE '' END;
+EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
+    RETURN NULL;
 END $$;
 
 -- The session's last value of a sequence. NULL: it has drawn none, or none since DISCARD SEQUENCES, or has left the sequence uncalled.
@@ -240,7 +232,9 @@ CREATE OR REPLACE FUNCTION mtm.drawn(standing text, may_lock boolean) RETURNS te
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     SET quote_all_identifiers = off AS $$
 DECLARE
-    seen CONSTANT record := mtm.used_sequences(standing);
+    -- The transaction has a lock on each sequence that it has used or looked at. The view pg_sequences, which looks at all, may be among these.
+    used CONSTANT oid[] := ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
+    flushed CONSTANT boolean := pg_stat_force_next_flush() IS NULL; -- PERFORM would start an executor
     sets CONSTANT text := coalesce(current_setting('mtm.sets', true), '');
     cat pg_sequence;
     s mtm.sequences;
@@ -262,10 +256,7 @@ BEGIN
                 HINT = 'The transaction might succeed if retried.';
         END LOOP;
     END IF;
-    IF seen.used IS NULL THEN
-        RETURN seen.positions;
-    END IF;
-    FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (seen.used) LOOP
+    FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
         s := mtm.known_sequence(cat, false);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
         reads := pg_stat_get_xact_blocks_fetched(s.seqid);
@@ -276,12 +267,12 @@ BEGIN
             PERFORM mtm.tell_set(s, may_lock AND standing = 'leader');
         END IF;
         own_last := mtm.own_last(s.seqid);
-        sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (seen.used);
+        sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
         IF sure AND s.stepped AND s.mode <> 'block' AND current_setting('transaction_read_only') = 'off' AND standing <> 'asking'
             AND (shared OR mtm.shares_values(s, own_last)) THEN
             shared := mtm.settle_class(s, own_last, shared, cat.seqcycle);
-        ELSIF standing = 'asking' AND s.stepped AND 'pg_sequences'::regclass <> ALL (seen.used) AND current_setting('transaction_read_only') = 'off'
+        ELSIF standing = 'asking' AND s.stepped AND 'pg_sequences'::regclass <> ALL (used) AND current_setting('transaction_read_only') = 'off'
             AND mtm.has_foreign_value(s, own_last) THEN
             RETURN '{}';
         END IF;

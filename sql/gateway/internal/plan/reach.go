@@ -304,7 +304,10 @@ func (s *State) Unsettled() bool {
 // Listed is the SQL condition under which a commit may find the relations that it used by the statistics counters of a list of candidates, instead of
 // by pg_locks: track_counts is on, and the session's temporary schema is $1, the one that the list covers (Reach.Condition). Queries that use Listed
 // put each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
-const Listed = "(SELECT pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid)"
+const Listed = "(SELECT " + listed + ")"
+
+// listed is Listed for a query that is too simple to have a better plan for some values.
+const listed = "pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid"
 
 // Condition returns the query parameter ($1 of Listed) that chooses how a commit finds the relations that it used. The OID of the session's temporary
 // schema selects the statistics counters of those in r. If r is incomplete, or the caller's own precondition holds is false, the value selects

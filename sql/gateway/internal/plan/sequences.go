@@ -7,17 +7,13 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn returns an SQL FROM item whose column d says how far the transaction has advanced sequences, so that the other nodes can follow (mtm.drawn).
-// The item has no row if the session's statistics show that it has read none of the sequences that its statements may use. $1 says whether the
-// gateway could predict those sequences (Reach.Condition), and the three parameters from $n on describe them (State.Draws).
-//
-// The sequences to examine are passed in the setting mtm.drawn_from, which is empty if they could not be predicted. A schema that is not upgraded yet
-// ignores the setting. The item avoids joins, because PostgreSQL would JIT-compile the query if the session had disabled the join method.
+// Drawn returns an SQL FROM item whose column d says how far the transaction has advanced sequences, so that the other nodes can follow. It has no
+// row if there is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the three parameters from $n on
+// describe them (State.Draws). If it could, mtm.drawn_among normally answers; mtm.drawn reads pg_locks.
 func Drawn(n int, standing, mayLock string) string {
-	used := fmt.Sprintf(`SELECT CASE WHEN %s AND (SELECT $%d::pg_catalog.bool) THEN (ARRAY(SELECT r FROM %s `+
-		`WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0) || (SELECT $%d::pg_catalog.oid[]))::pg_catalog.text ELSE '' END`, Listed, n, Among(n+1), n+2)
-	return Qualify(fmt.Sprintf(`(SELECT mtm.drawn(CASE WHEN pg_catalog.set_config('mtm.drawn_from', used, true) IS NOT NULL THEN %s END, %s) `+
-		`FROM (%s OFFSET 0) s (used) WHERE used <> '{}' OFFSET 0) m (d)`, standing, mayLock, used))
+	return Qualify(fmt.Sprintf(`(SELECT d FROM (SELECT COALESCE(CASE WHEN %s AND $%d::pg_catalog.bool `+
+		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], %s) END, mtm.drawn(%[5]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
+		listed, n, n+1, n+2, standing, mayLock))
 }
 
 // Draws returns three parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
