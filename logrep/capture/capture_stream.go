@@ -36,6 +36,8 @@ type captureStream struct {
 	auditor audit.Auditor
 	saidKey []byte // see unseal
 
+	position mtm.LSN // of the WAL record from which the last message was decoded
+
 	skipsApplied bool // PostgreSQL leaves out what has a replication origin
 
 	logMu    sync.Mutex // flush uses log too
@@ -57,7 +59,6 @@ func (s *captureStream) drop() {
 
 // read takes messages until the stream breaks.
 func (s *captureStream) read(ctx context.Context) error {
-	s.keys = rowkeys.NewFinder(s.cfg)
 	defer s.keys.Close()
 	for {
 		if err := s.rested(ctx); err != nil {
@@ -99,10 +100,11 @@ func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
 		}
 		s.moved.Add(1)
+		s.position = mtm.LSN(data.WALStart)
 		if err := s.message(ctx, data.WALData); err != nil {
 			return err
 		}
-		return s.followLog(ctx, mtm.LSN(data.WALStart), false)
+		return s.followLog(ctx, s.position, false)
 	case b[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
 		keepalive, err := pglogrepl.ParsePrimaryKeepaliveMessage(b[1:])
 		if err != nil {
@@ -472,6 +474,9 @@ func (s *captureStream) row(ctx context.Context, subxid uint32, kind byte, body 
 	}
 	if err := t.names.add(&s.parser, rel.naming, kind, body); err != nil {
 		return err
+	}
+	if kind == 'U' && t.out != nil && len(t.updates) < maxUpdates {
+		t.updates = append(t.updates, s.position)
 	}
 	return t.change(subxid, kind, body, rel)
 }

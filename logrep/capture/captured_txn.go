@@ -55,7 +55,9 @@ type capturedTxn struct {
 	ahead      yielding
 	large      largeobj.Tally
 	names      writtenNames
-	ddlMessage []byte // the content of ddl
+	ddlMessage []byte    // the content of ddl
+	updates    []mtm.LSN // see rowkeys.Payload
+	onlyChecks bool      // see rowkeys.Payload
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/note"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -33,6 +34,7 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 			t.flags |= flags
 			t.messages.add()
 		}
+		t.onlyChecks = bytes.HasSuffix(m.Content, []byte(note.OnlyChecks))
 		t.messages.note(mtm.LSN(m.LSN))
 	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix, mtm.DrawnPrefix, payload.PrefixObjects, payload.PrefixPages:
 		token, content, _ := bytes.Cut(m.Content, []byte(" "))

@@ -6,6 +6,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/internal/wal"
 )
 
@@ -23,6 +24,8 @@ func (s *captureStream) openLog(ctx context.Context) (err error) {
 	}
 	s.others.opened(s.began, s.log.Passed())
 	s.log.WatchOrigins(fmt.Sprintf("%s%d-", mtm.GIDPrefix, s.cfg.Node))
+	s.keys = rowkeys.NewFinder(s.cfg)
+	s.log.WatchCatalogs(s.keys.Forget)
 	if s.home == nil {
 		s.log.Watch(s.others)
 		s.log.WatchCatalogs(s.cfg.Catalog.Changes.Begin())

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -139,10 +140,10 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	first, second := c.Node(1).Connect(), c.Node(2).Connect()
-	execSQL(t, first, rowLockTables)
+	execAll(t, first, rowLockTables, impliedLockTables)
 	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')") // a new type cannot be decoded in its own transaction
 	t.Run("results are unchanged", func(t *testing.T) { sameResults(t, c.For(t).Node(1).Connect().PgConn()) })
-	for i, tc := range rowLockCases {
+	for i, tc := range slices.Concat(rowLockCases, impliedLockCases) {
 		mode := []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec}[i%2]
 		t.Run(tc.name, func(t *testing.T) {
 			locks := func() {

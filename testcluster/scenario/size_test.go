@@ -20,6 +20,7 @@ const (
 		INSERT INTO counter VALUES (1, 0); CREATE SEQUENCE cached CACHE 10;
 		CREATE FUNCTION place() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO orders DEFAULT VALUES; END';
 		CREATE FUNCTION quiet() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT n FROM counter WHERE id = 1); END';
+		CREATE TABLE items (id bigserial PRIMARY KEY, parent bigint REFERENCES orders, product int REFERENCES counter);
 		CREATE TABLE events (id bigserial, tenant int) PARTITION BY LIST (tenant); CREATE TABLE events0 PARTITION OF events FOR VALUES IN (0)`
 	// growSchema adds the objects with number %[1]d.
 	growSchema = `CREATE TABLE t%[1]d (id serial PRIMARY KEY, parent int REFERENCES t%[1]d, made timestamptz DEFAULT now());

@@ -29,6 +29,8 @@ type table struct {
 	Altered bool
 	// Keys lists the columns of each unique index, the preferred index first. A row is identified by the first key in which it has no NULL.
 	Keys [][]string
+	// Role is the role that can scan the table at once (mtm.scanning_role), or nil if the table needs the precautions of mtm.read_as.
+	Role *uint32
 }
 
 // row holds the key values of one locked row as text, for the columns of all unique indexes of its table, in the order of table.Keys. nil is NULL.
@@ -44,7 +46,7 @@ const (
 	// VALID check.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
-			'tablespace', a.tablespace::int8, 'node', a.node::int8,
+			'tablespace', a.tablespace::int8, 'node', a.node::int8, 'role', :role,
 			'altered', c.oid = ANY ($3::oid[]) OR $6 AND ((pg_relation_filenode('pg_namespace'), n.ctid) IN (SELECT * FROM unnest($4::oid[], $5::tid[]))
 				OR EXISTS (SELECT FROM pg_index x JOIN pg_attribute ON attrelid = x.indrelid AND attnum = ANY (x.indkey) JOIN pg_type t ON t.oid = atttypid
 					WHERE x.indrelid = c.oid AND x.indisunique AND (t.oid >= 10000 OR t.typname ~ '^_?(reg|aclitem)')))
@@ -58,13 +60,20 @@ const (
 		FROM (TABLE f UNION ALL SELECT e, 0, 0 FROM unnest($3::oid[]) e WHERE EXISTS (SELECT FROM f WHERE rel IS NULL)) a,
 			LATERAL (SELECT * FROM pg_class WHERE oid = a.rel OFFSET 0) c, LATERAL (SELECT ctid, nspname FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
 		WHERE c.relkind = 'r' AND pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'`
-	notLocalSQL   = " AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid)"
-	hasLocalSQL   = "SELECT WHERE to_regclass('mtm.local_tables') IS NOT NULL"
-	readSQL       = "SELECT * FROM mtm.read_as($1::oid, $2)"
+	notLocalSQL = " AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid)"
+	// schemaSQL says what schema mtm has. It may be missing, or not upgraded yet.
+	schemaSQL = "SELECT to_regclass('mtm.local_tables') IS NOT NULL, (to_regproc('mtm.scanning_role'), to_regproc('mtm.pin_name')) IS NOT NULL"
+	// readSQL and scanSQL run the query $2 on table $1, which the query calls t. It has one row, with the column answer. scanSQL has role $3 run it.
+	// mtm.run_all resets all settings, so scanSQL sets lock_timeout as begin does.
+	readSQL = "SELECT * FROM mtm.read_as($1::oid, $2)"
+	scanSQL = `SELECT to_json(mtm.run_all($3::oid, '{}', concat('WITH t AS NOT MATERIALIZED (SELECT ctid, * FROM ONLY ', $1::oid::regclass, ') ', $2::text))) ->> 'answer'
+		FROM mtm.pin_name(CASE WHEN set_config('lock_timeout', '1ms', true) IS NOT NULL THEN $1::oid END)`
 	keepRunnerSQL = "SELECT mtm.make_runner(r) FROM mtm.controlling_role($1::oid) r WHERE r <> 0 AND NOT mtm.has_runner(r)"
 
-	tablesStatement = "tables"
-	readStatement   = "read"
+	tablesStatement      = "tables"
+	readStatement        = "read"
+	definitionsStatement = "definitions"
+	scanStatement        = "scan"
 )
 
 var errTooManyWrites = &mtm.Error{
@@ -78,25 +87,29 @@ func (f *Finder) connect(ctx context.Context) error {
 	}
 	conn, err := f.cfg.Connect(ctx, pgpool.CaptureKeys, map[string]string{
 		"statement_timeout": postgres.Milliseconds(queryLimit), "synchronous_commit": "off",
-		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0",
+		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "constraint_exclusion": "off",
 	})
 	if err != nil {
 		return err
 	}
 	f.conn, f.runners = conn, map[uint32]bool{}
-	sql := tablesSQL
-	listed, err := postgres.Query(ctx, conn, hasLocalSQL)
+	has, err := postgres.Query(ctx, conn, schemaSQL)
 	if err != nil {
 		return err
 	}
-	if len(listed) > 0 {
-		sql += notLocalSQL
+	statements, role := map[string]string{readStatement: readSQL, definitionsStatement: definitionsSQL}, "NULL::int8"
+	if string(has[0][1]) == "t" {
+		statements[scanStatement], role = scanSQL, "mtm.scanning_role(c.oid)::int8"
 	}
-	if _, err := conn.Prepare(ctx, tablesStatement, sql, nil); err != nil {
-		return err
+	if statements[tablesStatement] = strings.Replace(tablesSQL, ":role", role, 1); string(has[0][0]) == "t" {
+		statements[tablesStatement] += notLocalSQL
 	}
-	_, err = conn.Prepare(ctx, readStatement, readSQL, nil)
-	return err
+	for name, text := range statements {
+		if _, err := conn.Prepare(ctx, name, text, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // begin takes a snapshot, and returns the names and unique keys of the tables in which txn has row locks. flushed is a WAL position after all updates
@@ -107,11 +120,13 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	if err := f.connect(ctx); err != nil {
 		return nil, 0, err
 	}
-	var spaces, nodes, catalogs []uint32
+	var files []wal.File
+	var catalogs []uint32
 	var places []wal.TID
 	for _, l := range locks {
-		spaces, nodes = append(spaces, l.File.Tablespace), append(nodes, l.File.Node)
+		files = append(files, l.File)
 	}
+	spaces, nodes := fileArrays(files)
 	entries, whole := txn.CatalogLog()
 	if !whole {
 		return nil, 0, errTooManyWrites
@@ -124,7 +139,7 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL REPEATABLE READ", nil, nil, nil, nil)
 	batch.ExecPrepared(tablesStatement, [][]byte{
-		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
+		spaces, nodes, array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
 	}, nil, nil)
 	// Do not wait for table locks while reading the keys. The committing transaction has locked these tables already, so a read can be blocked only
 	// by a stronger request that is queued behind that transaction, which in turn waits for the read.
@@ -161,7 +176,7 @@ func (f *Finder) inSnapshot() bool { return !f.conn.IsClosed() && f.conn.TxStatu
 // read returns the keys of the rows that the snapshot sees at the TIDs of locks, by TID. The query runs with the rights of the table's owner.
 func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[string]row, error) {
 	var query strings.Builder
-	query.WriteString("SELECT pg_catalog.to_json(ARRAY[pg_catalog.concat(t.ctid)")
+	query.WriteString("SELECT pg_catalog.json_agg(ARRAY[pg_catalog.concat(t.ctid)")
 	columns := slices.Concat(t.Keys...)
 	for _, name := range columns { // concat calls the type's output function; a cast or to_json could call a user's function
 		fmt.Fprintf(&query, ", CASE WHEN pg_catalog.num_nulls(t.%s) OPERATOR(pg_catalog.=) 0 THEN pg_catalog.concat(t.%[1]s) END", postgres.QuoteIdent(name))
@@ -170,23 +185,32 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	for i, lock := range locks {
 		places[i] = lock.TID
 	}
-	fmt.Fprintf(&query, "])::pg_catalog.text FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY ('%s'::pg_catalog.tid[])", array(places))
+	fmt.Fprintf(&query, "])::pg_catalog.text AS answer FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY ('%s'::pg_catalog.tid[])", array(places))
 
 	limited, cancel := context.WithTimeout(ctx, 2*queryLimit)
 	defer cancel()
 	pid := f.conn.PID()
-	result := f.conn.ExecPrepared(limited, readStatement, [][]byte{strconv.AppendUint(nil, uint64(t.OID), 10), []byte(query.String())}, nil, nil).Read()
+	statement, params := readStatement, [][]byte{strconv.AppendUint(nil, uint64(t.OID), 10), []byte(query.String())}
+	if t.Role != nil {
+		statement, params = scanStatement, append(params, strconv.AppendUint(nil, uint64(*t.Role), 10))
+	}
+	result := f.conn.ExecPrepared(limited, statement, params, nil, nil).Read()
 	if pgconn.Timeout(result.Err) {
 		return nil, errors.Join(result.Err, f.cfg.Terminate(ctx, pid))
 	}
 	if result.Err != nil {
 		return nil, result.Err
 	}
-	found := make(map[string]row, len(result.Rows))
-	for _, text := range result.Rows {
-		var values row
-		if err := json.Unmarshal(text[0], &values); err != nil || len(values) != 1+len(columns) || values[0] == nil {
-			return nil, fmt.Errorf("unexpected key %q", text[0])
+	var rows []row
+	if answer := result.Rows[0][0]; answer != nil {
+		if err := json.Unmarshal(answer, &rows); err != nil {
+			return nil, fmt.Errorf("keys of locked rows: %w", err)
+		}
+	}
+	found := make(map[string]row, len(rows))
+	for _, values := range rows {
+		if len(values) != 1+len(columns) || values[0] == nil {
+			return nil, fmt.Errorf("the key of a locked row has %d values instead of %d", len(values)-1, len(columns))
 		}
 		found[*values[0]] = values[1:]
 	}

@@ -1,7 +1,7 @@
 // Package rowkeys turns a transaction's row locks, which the write-ahead log identifies by file and TID, into footprints: tables by name and
 // rows by key, so that other nodes can lock them.
 //
-// It reads the keys in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they were
+// Most locks need no query (implied.go). It reads the keys of the others in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they were
 // before the transaction. Where it cannot determine a key, the footprint locks the whole table: a lock may grow, but is never lost.
 package rowkeys
 
@@ -14,6 +14,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -35,10 +36,11 @@ type Finder struct {
 	// runners has the OIDs of the tables in which keys of locked rows were read. Planning a read may call the table owner's functions, so it goes
 	// through a SECURITY DEFINER procedure of that role. The value is true after an attempt to create that procedure once for all later reads.
 	runners map[uint32]bool
+	known   definitions
 }
 
 // NewFinder returns a Finder that is not connected yet. Call Close to end its session.
-func NewFinder(cfg postgres.Config) *Finder { return &Finder{cfg: cfg} }
+func NewFinder(cfg postgres.Config) *Finder { return &Finder{cfg: cfg, known: newDefinitions()} }
 
 // Close ends the session, if there is one. The Finder may be used again.
 func (f *Finder) Close() {
@@ -49,9 +51,8 @@ func (f *Finder) Close() {
 }
 
 // Footprints calls emit with the locks that other nodes must take for the row locks of transaction xid. log must have read past the
-// transaction's last record. ddl is true if the transaction has DDL that the other nodes replay. An *mtm.Error means that the transaction is
-// refused.
-func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, ddl bool, emit func(mtm.Footprint) error) (err error) {
+// transaction's last record. An *mtm.Error means that the transaction is refused.
+func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, p Payload, emit func(mtm.Footprint) error) (err error) {
 	txn := log.Transaction(xid)
 	if txn == nil {
 		return nil
@@ -65,7 +66,14 @@ func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, dd
 			f.Close()
 		}
 	}()
-	tables, flushed, err := f.begin(ctx, txn, locks, ddl)
+	s, err := f.spare(ctx, txn, locks, p)
+	if err == nil && len(s.locks) > 0 {
+		err = emit(mtm.Footprint{Rows: s.locks})
+	}
+	if locks = s.rest(locks); err != nil || len(locks) == 0 {
+		return err
+	}
+	tables, flushed, err := f.begin(ctx, txn, locks, p.DDL)
 	if err != nil {
 		return err
 	}
@@ -75,7 +83,7 @@ func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, dd
 		if err := log.CatchUp(ctx, flushed); err != nil {
 			return err
 		}
-		locks = txn.RowLocks()
+		locks = s.rest(txn.RowLocks())
 	}
 	for _, t := range tables {
 		if err := f.lockTable(ctx, t, locks, emit); err != nil {
@@ -135,11 +143,7 @@ func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool
 		if key == nil {
 			return nil, false
 		}
-		at := slices.IndexFunc(rows, func(r mtm.RowLocks) bool { return r.Mode == lock.Strength.Mode() && slices.Equal(r.Columns, columns) })
-		if at < 0 {
-			at, rows = len(rows), append(rows, mtm.RowLocks{TableName: t.TableName, Mode: lock.Strength.Mode(), Columns: columns})
-		}
-		rows[at].Keys = append(rows[at].Keys, key)
+		rows = payload.AddRowLocks(rows, mtm.RowLocks{TableName: t.TableName, Mode: lock.Strength.Mode(), Columns: columns, Keys: [][]string{key}})
 	}
 	return rows, true
 }

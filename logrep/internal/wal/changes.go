@@ -12,8 +12,11 @@ const (
 	relationMessage = -2
 )
 
-// WatchCatalogs makes the reader call changed with the objects that each committed transaction may have changed, in any database.
-func (r *Reader) WatchCatalogs(changed func([]mtm.CatalogChange)) { r.tracker.changed = changed }
+// WatchCatalogs makes the reader call changed with the objects that each committed transaction may have changed, in any database. Each call
+// adds a watcher.
+func (r *Reader) WatchCatalogs(changed func([]mtm.CatalogChange)) {
+	r.tracker.changed = append(r.tracker.changed, changed)
+}
 
 // invalidated decodes the invalidation messages in the commit record of xid, and passes the objects that they name to k.changed.
 func (k *tracker) invalidated(xid uint32, messages []byte) {
@@ -31,7 +34,9 @@ func (k *tracker) invalidated(xid uint32, messages []byte) {
 			changes, seen[change] = append(changes, change), true
 		}
 	}
-	k.changed(changes)
+	for _, changed := range k.changed {
+		changed(changes)
+	}
 }
 
 // unhash recovers the key from the hash in a catalog cache invalidation, if the key is one OID, as it is for functions, types and operators.

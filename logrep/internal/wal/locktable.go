@@ -22,7 +22,7 @@ func (s Strength) Mode() mtm.RowLockMode {
 	return [...]mtm.RowLockMode{KeyShare: mtm.ForKeyShare, Share: mtm.ForShare, NoKeyUpdate: mtm.ForNoKeyUpdate, Update: mtm.ForUpdate}[s]
 }
 
-// These constants bound how many row locks and written row versions the WAL reader remembers for one open transaction. Each takes 16 to 32 bytes.
+// These constants bound how many row locks and written row versions the WAL reader remembers for one open transaction. Each takes 16 to 40 bytes.
 const (
 	// MaxRowLocks is how many row locks of a transaction are remembered one by one, for the other nodes to take. For further locks only the table's
 	// data file is recorded, and the other nodes lock the whole table.
@@ -61,6 +61,7 @@ type version struct {
 	file File
 	// tid is where the new row version is, and old is the version that it replaces. old is zero for an insert, since real offsets begin at 1.
 	tid, old TID
+	at       mtm.LSN // where the record of an update begins
 }
 
 // heldLocks is what the WAL has shown of one open transaction's row locks, and of the row versions that it has written.
@@ -72,6 +73,7 @@ type heldLocks struct {
 	// unlisted has the data files in which the transaction has locked rows beyond the first MaxRowLocks. The other nodes lock those tables as a
 	// whole.
 	unlisted map[File]struct{}
+	tallies  tallies
 	written  []version
 	// updatesTruncated is true if the transaction has written too many rows (maxUpdates) to remember them all. A lock on one of its own row versions
 	// can then not always be traced back to the original row.
@@ -121,6 +123,7 @@ func (l *lockTable) locked(t *Transaction, r *record, c *cursor) {
 		strength = l.multis.strength(xmax, r.xid, strength)
 	}
 	l.add(r.pages[0], mark{owner: t, xid: r.xid, offset: offset, strength: strength})
+	t.locks.tallies.count(r.pages[0].file, r.xid, 1)
 	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start, multi: bits&xmaxIsMulti != 0})
 }
 
@@ -149,6 +152,7 @@ func (l *lockTable) inserted(t *Transaction, r *record, c *cursor) {
 
 func (l *lockTable) deleted(t *Transaction, r *record, c *cursor) {
 	c.u32() // skip the deleted row's xmax in the WAL record
+	t.locks.tallies.rekey(r.pages[0].file)
 	l.changed(r.pages[0], mark{owner: t, xid: r.xid, offset: c.u16(), kind: markDeleted})
 }
 
@@ -157,10 +161,13 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	from, to := r.pages[len(r.pages)-1], r.pages[0]
 	c.u32() // the old xmax
 	oldOffset := c.u16()
-	c.take(6) // flags, and the new xmax
+	if c.u8()&xmaxKeysUpdated != 0 {
+		t.locks.tallies.rekey(from.file)
+	}
+	c.take(5) // flags, and the new xmax
 	newOffset := c.u16()
 	if len(t.locks.written) < maxUpdates {
-		t.locks.written = append(t.locks.written, version{r.xid, to.file, TID{to.block, newOffset}, TID{from.block, oldOffset}})
+		t.locks.written = append(t.locks.written, version{r.xid, to.file, TID{to.block, newOffset}, TID{from.block, oldOffset}, r.start})
 	} else {
 		t.locks.updatesTruncated = true
 	}
@@ -182,6 +189,7 @@ func (l *lockTable) dropLockOfUpdate(p page, update mark) {
 	for i, m := range slices.Backward(l.marks[p]) {
 		if m.xid == update.xid && m.offset == update.offset && m.kind == markLocked {
 			l.keep(p, update.owner, slices.Delete(l.marks[p], i, i+1))
+			update.owner.locks.tallies.count(p.file, update.xid, -1)
 			return
 		}
 	}

@@ -75,8 +75,8 @@ type tracker struct {
 	others Others
 	passed mtm.LSN // the end position of the last WAL record that was processed
 
-	// changed, if not nil, is called at each commit with the relations and other objects whose definitions the transaction may have changed.
-	changed func([]mtm.CatalogChange)
+	// Each of changed is called at each commit with the relations and other objects whose definitions the transaction may have changed.
+	changed []func([]mtm.CatalogChange)
 
 	publication publicationWatch
 }

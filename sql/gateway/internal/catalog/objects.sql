@@ -6,7 +6,7 @@
 --   l  the rule of the relation has a locking clause
 --   D  the relation has a trigger of the user's that can be deferred
 --   V  the table has a virtual generated column, and REPLICA IDENTITY FULL
--- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1 and 2 are graph.NamedDraw and graph.ForeignServer.
+-- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1, 2 and 5 are those of graph.Given.
 WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs for its owner
     SELECT tableoid, oid, CASE WHEN ev_type = '1' AND (SELECT relkind FROM pg_class WHERE oid = ev_class) <> 'm' THEN 'u' ELSE 'w' END, ev_class,
         replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite WHERE ev_class = ANY ($1) -- 3036 is pg_notify
@@ -37,6 +37,7 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
             (CASE WHEN defaults THEN 'd' ELSE kind END, CASE WHEN relation THEN 'u' END), (kind, CASE WHEN relation AND NOT defaults THEN 'q' END),
             (translate(kind, 'u', 'w'), CASE WHEN relation AND writes THEN 'd' END), (translate(kind, 'u', 'w'), CASE WHEN relation AND writes THEN 'c' END)) e (kind, used_kind)
         WHERE refobjid >= 16384 AND e.used_kind IS NOT NULL AND (NOT relation OR refobjid <> owner OR class = 'pg_rewrite'::regclass AND p.kind = 'w')
+    UNION SELECT owner, kind, owner, 'f', 5::oid FROM part WHERE strpos(tree, '{ROWMARKCLAUSE') > 0
     UNION SELECT owner, 'l', 0, 'u', owner FROM part WHERE class = 'pg_rewrite'::regclass AND strpos(tree, '{ROWMARKCLAUSE') > 0
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
     UNION SELECT oid, 'V', 0, 'u', oid FROM pg_class c WHERE oid = ANY ($1) AND relreplident = 'f'

@@ -148,15 +148,18 @@ var (
 	ForeignServer = Node{Kind: Call, OID: 2}
 	// anySetting represents a write to pg_settings, which may change any setting.
 	anySetting = Node{Kind: Call, OID: 3}
+	// lockingClause represents a locking clause in a parse tree, such as that of a view or a policy.
+	lockingClause = Node{Kind: Call, OID: 5}
 )
 
-// Given returns the pseudo-objects by which the gateway predicts three side effects that no function body shows: nextval() on a known sequence,
-// access to a foreign server, and an update of pg_settings, which may change any setting.
+// Given returns the pseudo-objects by which the gateway predicts side effects that no function body shows: nextval() on a known sequence,
+// access to a foreign server, a stored locking clause, and an update of pg_settings, which may change any setting.
 func Given() map[uint32]*Object {
 	const settingsView = 4
 	return map[uint32]*Object{
 		NamedDraw.OID:     {Code: &statement.Code{Effects: statement.Draws}, Refused: true},
 		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}},
+		lockingClause.OID: {Code: &statement.Code{Effects: statement.LocksRows}},
 		anySetting.OID:    {Code: &statement.Code{Effects: statement.Sets, Commands: statement.Unlisted, Settings: []string{statement.AnyName}}},
 		settingsView: {Edges: []Edge{
 			{Node{Kind: Use, Name: "pg_settings"}, Node{Kind: Use, OID: settingsView}}, {Node{Kind: Write, OID: settingsView}, anySetting},

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/note"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
@@ -133,10 +134,10 @@ func (r *Reach) written() []string {
 }
 
 // emitSQL writes a logical message, so that logical decoding sees the transaction even if it has only taken locks. The query's first column is the
-// transaction's isolation level.
+// transaction's isolation level. The message ends with $1.
 var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +
 	`COALESCE(pg_catalog.current_setting('mtm.wait_peer_commits', true), '') || ` +
-	`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' ELSE '' END)`)
+	`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' ELSE '' END || $1::pg_catalog.text)`)
 
 // The SQL statements that the gateway runs in a client's session in order to commit its transaction.
 var (
@@ -325,10 +326,14 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 	// Call mtm.check_commit() too if the transaction may have written catalog rows that are rightly local: for temporary objects, if it cannot be
 	// prepared, or for a database's settings, after ALTER, DO or CALL. The function marks these rows in the WAL, so that they are not refused as
 	// unreplicated changes. An older version of schema mtm needs the call at every commit.
+	last, words := emit, ""
 	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
-		return append(append(c.Before, emitChecked), c.After...)
+		last = emitChecked
 	}
-	return append(append(c.Before, emit), c.After...)
+	if c.Reach.onlyChecks() && pl.Node.Catalog.Settled() {
+		words = note.OnlyChecks
+	}
+	return append(append(c.Before, last.With(words)), c.After...)
 }
 
 // Suspects returns the user functions that the block has called. They are blamed if PostgreSQL unexpectedly refuses to prepare the block.

@@ -35,6 +35,8 @@ type ran struct {
 	fills    bool // a statement writes a table, whose defaults may use a sequence
 	executes bool // the block has run EXECUTE, so the tables of all prepared statements count as possibly used
 	unlisted bool
+	// keyShares is true if a statement has FOR KEY SHARE.
+	keyShares bool
 }
 
 // addSnapshot records a version of the cached catalog whose functions and triggers the transaction may run. Concurrent DDL can change them while it
@@ -81,6 +83,7 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 		return
 	}
 	remember(&r.code, st.Body)
+	r.keyShares = r.keyShares || st.Query != nil && st.Query.Clauses.Weakest == statement.ForKeyShare
 	r.executes = r.executes || st.Timing == statement.Prepared
 	for _, oid := range st.Types {
 		if !slices.Contains(r.types, oid) {
@@ -263,6 +266,11 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 // Counted reports whether the statistics counters reliably show which tables and sequences the block used: its code cannot have turned track_counts
 // off.
 func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
+
+// onlyChecks reports whether all code of the transaction is known, and none has FOR KEY SHARE. Code that is stored counts with any locking clause.
+func (r *Reach) onlyChecks() bool {
+	return r.Listed && !r.Defines && !r.ran.keyShares && !r.ran.executes && !r.May(statement.LocksRows)
+}
 
 // MayHave reports whether the commit must check for any of the given side effects, such as LOCK TABLE. If it is unknown what code the transaction
 // ran, that is so if any object in the database has trait, the flag for causing them.

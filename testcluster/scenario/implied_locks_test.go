@@ -1,0 +1,61 @@
+package scenario
+
+const impliedLockTables = `
+	CREATE TABLE parent (id int PRIMARY KEY, code text UNIQUE, n int);
+	INSERT INTO parent SELECT i, 'c' || i FROM generate_series(1, 9) i;
+	CREATE TABLE child (id serial PRIMARY KEY, a int REFERENCES parent, b bigint REFERENCES parent, code text REFERENCES parent (code));
+	CREATE TABLE late (id serial PRIMARY KEY, a int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+	CREATE TABLE computed (id serial PRIMARY KEY, n int, a int GENERATED ALWAYS AS (n + 1) STORED REFERENCES parent);
+	CREATE TABLE split (id int PRIMARY KEY) PARTITION BY LIST (id);
+	CREATE TABLE split1 PARTITION OF split FOR VALUES IN (1);
+	CREATE TABLE split2 PARTITION OF split DEFAULT;
+	INSERT INTO split VALUES (1), (2), (3);
+	CREATE TABLE part (id serial, a int REFERENCES split) PARTITION BY HASH (id);
+	CREATE TABLE part0 PARTITION OF part FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+	CREATE TABLE checked (id serial PRIMARY KEY, a int REFERENCES parent);
+	CREATE FUNCTION check_second() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM parent WHERE id = 2 FOR KEY SHARE; RETURN NEW; END';
+	CREATE TRIGGER check_second BEFORE INSERT ON checked FOR EACH ROW EXECUTE FUNCTION check_second();
+	ALTER TABLE checked ENABLE ALWAYS TRIGGER check_second;
+	CREATE VIEW second_parent AS SELECT id FROM parent WHERE id = 2 FOR KEY SHARE;
+	CREATE FUNCTION share_parsed() RETURNS int LANGUAGE sql BEGIN ATOMIC SELECT id FROM parent WHERE id = 2 FOR KEY SHARE; END;
+	CREATE FUNCTION share_computed() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT FROM parent WHERE id = 2 FOR ' || 'KEY SHARE'; END $$`
+
+func parentLock(id string) string { return "SELECT FROM parent WHERE id = " + id + " FOR UPDATE" }
+
+const (
+	firstChild  = "INSERT INTO child (a) VALUES (1)"
+	noChecks    = "SET LOCAL session_replication_role = replica; "
+	shareSecond = "SELECT FROM parent WHERE id = 2 FOR KEY SHARE"
+)
+
+// impliedLockCases are transactions in which capture may take a lock for a foreign key's, or a row's key from the payload.
+var impliedLockCases = []rowLockCase{
+	{"foreign key", firstChild, parentLock("1"), parentLock("2")},
+	{"foreign key spares an update", firstChild, parentLock("1"), "SELECT FROM parent WHERE id = 1 FOR NO KEY UPDATE"},
+	{"two foreign keys", "INSERT INTO child (a, b) VALUES (1, 2), (1, NULL)", parentLock("2"), parentLock("3")},
+	{"deferred foreign key", "INSERT INTO late (a) VALUES (1)", parentLock("1"), parentLock("2")},
+	{"partitioned parent and child", "INSERT INTO part (a) VALUES (1), (2)", "SELECT FROM split WHERE id = 2 FOR UPDATE", "SELECT FROM split WHERE id = 3 FOR UPDATE"},
+	{"foreign key on a generated column", "INSERT INTO computed (n) VALUES (1); " + firstChild, parentLock("2"), parentLock("3")},
+	{"changed foreign key", "UPDATE child SET a = 3 WHERE a = 1; INSERT INTO late (a) VALUES (1)", parentLock("3"), parentLock("4")},
+	{"a stronger lock on the parent", "SELECT FROM parent WHERE id = 1 FOR SHARE; " + firstChild,
+		"SELECT FROM parent WHERE id = 1 FOR NO KEY UPDATE", parentLock("2")},
+	{"parent updated after its child", "INSERT INTO child (a, b) VALUES (1, 3); UPDATE parent SET n = 1 WHERE id = 1", parentLock("3"), parentLock("2")},
+	{"child rolled back", "SAVEPOINT s; INSERT INTO child (a) VALUES (3); ROLLBACK TO s; " + firstChild, parentLock("1"), parentLock("3")},
+	{"check by a trigger", "INSERT INTO checked (a) VALUES (1)", parentLock("2"), parentLock("3")},
+
+	// The foreign key's own lock is missing, so the count alone would take another for it.
+	{"no checks, and a statement's lock", noChecks + firstChild + "; " + shareSecond, parentLock("2"), parentLock("3")},
+	{"no checks, and a trigger's lock", noChecks + "INSERT INTO checked (a) VALUES (1)", parentLock("2"), parentLock("3")},
+	{"no checks, and a view's lock", noChecks + firstChild + "; SELECT FROM second_parent", parentLock("2"), parentLock("3")},
+	{"no checks, and a parsed function's lock", noChecks + firstChild + "; SELECT share_parsed()", parentLock("2"), parentLock("3")},
+	{"no checks, and a computed lock", noChecks + firstChild + "; SELECT share_computed()", parentLock("2"), parentLock("3")},
+	{"no checks, and a foreign key that no peer checks", "INSERT INTO computed (n) VALUES (1); " + noChecks + firstChild, parentLock("2"), parentLock("3")},
+
+	{"locked, then its key changed", "SELECT FROM parent WHERE id IN (8, 9) FOR UPDATE; UPDATE parent SET code = code || 'x' WHERE id = 9",
+		"SELECT FROM parent WHERE id = 8 FOR KEY SHARE", parentLock("7")},
+	{"locked, then updated twice, beside another update",
+		"UPDATE parent SET n = 0 WHERE id = 6; " + parentLock("7") + "; UPDATE parent SET n = 1 WHERE id = 7; UPDATE parent SET n = 2 WHERE id = 7",
+		"SELECT FROM parent WHERE id = 7 FOR KEY SHARE", "SELECT FROM parent WHERE id = 6 FOR KEY SHARE"},
+	{"locked, and its update rolled back", parentLock("7") + "; SAVEPOINT s; UPDATE parent SET n = 1 WHERE id = 7; ROLLBACK TO s; UPDATE parent SET n = 1 WHERE id = 6",
+		"SELECT FROM parent WHERE id = 7 FOR KEY SHARE", "SELECT FROM parent WHERE id = 6 FOR KEY SHARE"},
+}
