@@ -18,6 +18,7 @@ import (
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/rowclaim"
+	"mtm/logrep/internal/rowkeys"
 )
 
 // Capture delivers what was prepared here. Make it with NewCapture, run it with Run; Ack and Expect may be called at
@@ -264,7 +265,15 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 			return errRestart
 		})
 	}
-	g.Go(func() error { return s.read(ctx) })
+	s.unread, s.keys = make(chan unreadTxn, maxUnread), rowkeys.NewFinder(s.cfg)
+	g.Go(func() error {
+		defer close(s.unread)
+		return s.read(ctx)
+	})
+	g.Go(func() error {
+		s.readKeys(ctx)
+		return nil
+	})
 	g.Go(func() error { return c.status(ctx, conn) })
 	g.Go(func() error { return s.flush(ctx) })
 	g.Go(func() error {

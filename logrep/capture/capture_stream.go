@@ -20,11 +20,10 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// captureStream is the state of one replication stream. Only its reader touches it, but for log.
+// captureStream is the state of one replication stream. Only its reader touches it, but for log and keys.
 type captureStream struct {
 	*Capture
 	conn    *pgconn.PgConn
-	keys    *rowkeys.Finder
 	parser  pgoutput.Parser
 	rels    map[uint32]*relation
 	txn     *capturedTxn            // between begin and end, not streamed
@@ -40,10 +39,15 @@ type captureStream struct {
 
 	skipsApplied bool // PostgreSQL leaves out what has a replication origin
 
-	logMu    sync.Mutex // flush uses log too
-	log      *wal.Reader
-	intactAt mtm.LSN // where the WAL ended when the publication was found intact; 0 once log has passed that
-	looks    uint64  // see catalog.Naming.Enter
+	unread chan unreadTxn // for readKeys
+	keysMu sync.Mutex     // before logMu
+	keys   *rowkeys.Finder
+
+	logMu       sync.Mutex // flush uses log too
+	log         *wal.Reader
+	definitions *rowkeys.Definitions
+	intactAt    mtm.LSN // where the WAL ended when the publication was found intact; 0 once log has passed that
+	looks       uint64  // see catalog.Naming.Enter
 }
 
 // drop throws away what was not complete when the stream broke: it comes again, from its start.
@@ -59,7 +63,6 @@ func (s *captureStream) drop() {
 
 // read takes messages until the stream breaks.
 func (s *captureStream) read(ctx context.Context) error {
-	defer s.keys.Close()
 	for {
 		if err := s.rested(ctx); err != nil {
 			return err
@@ -325,6 +328,7 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 		s.decoded(gid)
 		return t.abort()
 	}
+	t.mayWait = len(t.announced) == 0 && len(t.orders) == 0
 	err := s.addUndecoded(ctx, t, gid, m.XID, lsn)
 	if err == nil {
 		t, err = s.withUser(gid, t)
@@ -333,24 +337,35 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 		err = errRolledBackEarly
 	}
 	if refusal, is := err.(*mtm.Error); is {
-		s.mu.Lock()
-		s.delivered = lsn
-		s.mu.Unlock()
-		s.decoded(gid)
+		s.taken(gid, lsn)
 		s.sink.Refused(gid, lsn, refusal)
 		return t.abort()
 	}
 	if err != nil {
 		return errors.Join(err, t.abort())
 	}
+	if t.locks != nil {
+		return s.readKeysLater(ctx, unreadTxn{t, gid, lsn})
+	}
 	p, err := t.finish()
 	if err != nil {
 		return err
 	}
+	s.taken(gid, lsn)
+	s.deliver(gid, lsn, p)
+	return nil
+}
+
+// taken notes that the sink gets gid, which ends at lsn, or its refusal. No later stream delivers it again.
+func (s *captureStream) taken(gid mtm.GID, lsn mtm.LSN) {
 	s.mu.Lock()
 	s.delivered = lsn
 	s.mu.Unlock()
 	s.decoded(gid)
+}
+
+// deliver gives the sink the payload of a prepared transaction.
+func (s *captureStream) deliver(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 	if p.Has(mtm.PayloadDDL) {
 		s.cfg.Catalog.Prepared(gid)
 	}
@@ -359,7 +374,6 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 		s.sink.Blocked(gid, other)
 	}
 	s.sink.Captured(gid, lsn, p)
-	return nil
 }
 
 // heldOpen ends a chunk of t. It delivers a transaction that a session of ours holds open, when all of it is here.

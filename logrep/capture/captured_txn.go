@@ -10,6 +10,7 @@ import (
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/largeobj"
 	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/pgoutput"
 )
 
@@ -55,9 +56,11 @@ type capturedTxn struct {
 	ahead      yielding
 	large      largeobj.Tally
 	names      writtenNames
-	ddlMessage []byte    // the content of ddl
-	updates    []mtm.LSN // see rowkeys.Payload
-	onlyChecks bool      // see rowkeys.Payload
+	ddlMessage []byte         // the content of ddl
+	updates    []mtm.LSN      // see rowkeys.Payload
+	onlyChecks bool           // see rowkeys.Payload
+	mayWait    bool           // its delivery may wait for the keys of its locked rows, while later transactions pass
+	locks      *rowkeys.Locks // those for which it waits
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared

@@ -24,8 +24,8 @@ func (s *captureStream) openLog(ctx context.Context) (err error) {
 	}
 	s.others.opened(s.began, s.log.Passed())
 	s.log.WatchOrigins(fmt.Sprintf("%s%d-", mtm.GIDPrefix, s.cfg.Node))
-	s.keys = rowkeys.NewFinder(s.cfg)
-	s.log.WatchCatalogs(s.keys.Forget)
+	s.definitions = rowkeys.NewDefinitions()
+	s.log.WatchCatalogs(s.definitions.Forget)
 	if s.home == nil {
 		s.log.Watch(s.others)
 		s.log.WatchCatalogs(s.cfg.Catalog.Changes.Begin())
@@ -102,8 +102,8 @@ func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 }
 
 // addUndecoded completes t, a local client's transaction, from the raw WAL up to end, which has all of t's changes. It checks that t's catalog writes
-// can be replicated, and that t names no object that was concurrently renamed or dropped. It then adds t's row locks. An *mtm.Error means that t must
-// be aborted.
+// can be replicated, and that t names no object that was concurrently renamed or dropped. It then adds t's row locks (see addRowLocks). An
+// *mtm.Error means that t must be aborted.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()

@@ -1,5 +1,13 @@
 package scenario
 
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
 const impliedLockTables = `
 	CREATE TABLE parent (id int PRIMARY KEY, code text UNIQUE, n int);
 	INSERT INTO parent SELECT i, 'c' || i FROM generate_series(1, 9) i;
@@ -58,4 +66,26 @@ var impliedLockCases = []rowLockCase{
 		"SELECT FROM parent WHERE id = 7 FOR KEY SHARE", "SELECT FROM parent WHERE id = 6 FOR KEY SHARE"},
 	{"locked, and its update rolled back", parentLock("7") + "; SAVEPOINT s; UPDATE parent SET n = 1 WHERE id = 7; ROLLBACK TO s; UPDATE parent SET n = 1 WHERE id = 6",
 		"SELECT FROM parent WHERE id = 7 FOR KEY SHARE", "SELECT FROM parent WHERE id = 6 FOR KEY SHARE"},
+}
+
+// keysAreReadAside checks that a commit passes another whose keys capture is still reading. Planning that read waits for an advisory lock.
+func keysAreReadAside(t *testing.T, c *testcluster.Cluster) {
+	slow, quick, direct := c.Node(1).Connect(), c.Node(1).Connect(), c.Node(1).ConnectPg()
+	execSQL(t, slow, `CREATE FUNCTION stall() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+			WHILE current_setting('application_name') = 'mtm_capture_keys' AND NOT pg_try_advisory_xact_lock_shared(7901) LOOP PERFORM pg_sleep(0.01); END LOOP;
+			RETURN 0; END $$;
+		CREATE TABLE stalling (id int PRIMARY KEY); INSERT INTO stalling VALUES (1); CREATE STATISTICS stall ON (id + public.stall()) FROM stalling`)
+	execSQL(t, direct, "SELECT pg_advisory_lock(7901)")
+	committed := make(chan error, 1)
+	go func() {
+		_, err := slow.Exec(t.Context(), "SELECT FROM stalling FOR UPDATE; INSERT INTO done DEFAULT VALUES")
+		committed <- err
+	}()
+	await(t, c, "the read of keys", func() error {
+		return direct.QueryRow(t.Context(), "SELECT FROM pg_stat_activity WHERE application_name = 'mtm_capture_keys' AND wait_event = 'PgSleep'").Scan()
+	})
+	execSQL(t, quick, firstChild)
+	require.Equal(t, 1, one[int](t, direct, "SELECT count(*) FROM pg_locks WHERE relation = 'stalling'::regclass AND pid IS NULL"), "the first is still prepared")
+	execSQL(t, direct, "SELECT pg_advisory_unlock(7901)")
+	require.NoError(t, <-committed)
 }

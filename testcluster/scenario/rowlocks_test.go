@@ -155,6 +155,7 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 			require.True(t, bothCommit(t, first, second, locks, tc.spares), "conflict with %s", tc.spares)
 		})
 	}
+	t.Run("keys are read aside", func(t *testing.T) { keysAreReadAside(t, c.For(t)) })
 	t.Run("skipped rows stay behind", func(t *testing.T) {
 		holder := c.For(t).Node(1).Connect()
 		claim := func() {

@@ -3,24 +3,29 @@ package rowkeys
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm"
+	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
 
-// definitions caches facts of the catalog that no DDL can change while a transaction has written the table or locked a row of it. They are read only
+// Definitions caches facts of the catalog that no DDL can change while a transaction has written the table or locked a row of it. They are read only
 // for the tables of an open transaction. So DDL that changes one commits later in the WAL than that transaction ends, and Forget hears of it before
 // any transaction that has seen the change.
-type definitions struct {
+type Definitions struct {
 	// tables has, for each file, the OIDs of its table and of those of which that is a partition.
 	tables map[wal.File][]uint32
 	files  map[uint32]wal.File     // the reverse, by the first OID
 	keys   map[uint32][]foreignKey // by the OID of the referencing table
 }
 
-func newDefinitions() definitions {
-	return definitions{tables: map[wal.File][]uint32{}, files: map[uint32]wal.File{}, keys: map[uint32][]foreignKey{}}
+// NewDefinitions returns an empty cache. It is not safe for concurrent use.
+func NewDefinitions() *Definitions {
+	return &Definitions{tables: map[wal.File][]uint32{}, files: map[uint32]wal.File{}, keys: map[uint32][]foreignKey{}}
 }
 
 type foreignKey struct {
@@ -46,20 +51,19 @@ const definitionsSQL = `SELECT json_build_object(
 		WHERE t.tgrelid = r AND t.tgfoid = '"RI_FKey_check_ins"'::regproc) ORDER BY i) FROM unnest($3::oid[]) WITH ORDINALITY u (r, i)))`
 
 // Forget drops the cached definitions that committed transactions may have changed. It must get all that the WAL reader finds.
-func (f *Finder) Forget(changes []mtm.CatalogChange) {
+func (d *Definitions) Forget(changes []mtm.CatalogChange) {
 	for _, c := range changes {
 		if c.OID == 0 { // all relations
-			f.known = newDefinitions()
+			*d = *NewDefinitions()
 		}
-		delete(f.known.tables, f.known.files[c.OID])
-		delete(f.known.files, c.OID)
-		delete(f.known.keys, c.OID)
+		delete(d.tables, d.files[c.OID])
+		delete(d.files, c.OID)
+		delete(d.keys, c.OID)
 	}
 }
 
 // define caches the definitions of files and of tables that are not cached yet. known is false if a file has no table.
-func (f *Finder) define(ctx context.Context, files []wal.File, tables []uint32) (known bool, err error) {
-	d := &f.known
+func (d *Definitions) define(ctx context.Context, conn *pgconn.PgConn, files []wal.File, tables []uint32) (known bool, err error) {
 	files = slices.DeleteFunc(files, func(file wal.File) bool { return d.tables[file] != nil })
 	tables = slices.DeleteFunc(tables, func(oid uint32) bool { _, cached := d.keys[oid]; return cached })
 	if len(files)+len(tables) == 0 {
@@ -67,19 +71,16 @@ func (f *Finder) define(ctx context.Context, files []wal.File, tables []uint32) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
-	if err := f.connect(ctx); err != nil {
-		return false, err
-	}
 	spaces, nodes := fileArrays(files)
-	result := f.conn.ExecPrepared(ctx, definitionsStatement, [][]byte{spaces, nodes, array(tables)}, nil, nil).Read()
-	if result.Err != nil {
-		return false, result.Err
+	answer, err := postgres.Query(ctx, conn, definitionsSQL, string(spaces), string(nodes), string(array(tables)))
+	if err != nil {
+		return false, fmt.Errorf("read the foreign keys of written tables: %w", err)
 	}
 	var found struct {
 		Files [][]uint32
 		Keys  [][]foreignKey
 	}
-	if err := json.Unmarshal(result.Rows[0][0], &found); err != nil {
+	if err := json.Unmarshal(answer[0][0], &found); err != nil {
 		return false, err
 	}
 	for i, keys := range found.Keys {

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/wal"
@@ -21,7 +23,7 @@ import (
 type Payload struct {
 	// DDL is true if the transaction has DDL that the other nodes replay.
 	DDL bool
-	// Frames is nil if the transaction is large.
+	// Frames is nil if the transaction was streamed.
 	Frames iter.Seq[payload.Frame]
 	// Updates has the position in the WAL of each update among Frames, in their order.
 	Updates []mtm.LSN
@@ -83,10 +85,7 @@ type spared struct {
 }
 
 // spare finds those of a transaction's locks that need no query. It asks PostgreSQL only for definitions that are not cached.
-func (f *Finder) spare(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, p Payload) (s spared, _ error) {
-	if p.Frames == nil || p.DDL || len(txn.Exclusive()) > 0 || slices.ContainsFunc(locks, func(l wal.FileLocks) bool { return l.Partial }) {
-		return s, nil
-	}
+func (d *Definitions) spare(ctx context.Context, conn *pgconn.PgConn, txn *wal.Transaction, locks []wal.FileLocks, p Payload) (s spared, _ error) {
 	r, err := p.index()
 	if r == nil {
 		return s, err
@@ -101,10 +100,10 @@ func (f *Finder) spare(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 		return s, nil
 	}
 	tallies := txn.Tallies()
-	if known, err := f.define(ctx, slices.Collect(maps.Keys(tallies)), slices.Collect(maps.Keys(r.tables))); !known {
+	if known, err := d.define(ctx, conn, slices.Collect(maps.Keys(tallies)), slices.Collect(maps.Keys(r.tables))); !known {
 		return s, err
 	}
-	s.implied, err = f.known.implied(r, tallies)
+	s.implied, err = d.implied(r, tallies)
 	return s, err
 }
 
@@ -166,7 +165,7 @@ type parentKey struct {
 }
 
 // implied returns the files in which the transaction has locked no row but the parents of the rows that it has inserted.
-func (d *definitions) implied(r *rows, tallies map[wal.File]wal.Tally) (map[wal.File]bool, error) {
+func (d *Definitions) implied(r *rows, tallies map[wal.File]wal.Tally) (map[wal.File]bool, error) {
 	parents, uncounted, err := d.references(r)
 	implied := map[wal.File]bool{}
 	for key, values := range parents {
@@ -190,7 +189,7 @@ func (d *definitions) implied(r *rows, tallies map[wal.File]wal.Tally) (map[wal.
 
 // references returns the distinct values by which the inserted rows refer to each key. uncounted has the parents of all other foreign keys of the
 // written tables: the payload does not show which rows their checks have locked.
-func (d *definitions) references(r *rows) (parents map[parentKey]map[string]bool, uncounted map[uint32]bool, _ error) {
+func (d *Definitions) references(r *rows) (parents map[parentKey]map[string]bool, uncounted map[uint32]bool, _ error) {
 	parents, uncounted = map[parentKey]map[string]bool{}, map[uint32]bool{}
 	for oid, table := range r.tables {
 		for _, fk := range d.keys[oid] {

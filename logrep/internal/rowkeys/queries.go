@@ -70,10 +70,9 @@ const (
 		FROM mtm.pin_name(CASE WHEN set_config('lock_timeout', '1ms', true) IS NOT NULL THEN $1::oid END)`
 	keepRunnerSQL = "SELECT mtm.make_runner(r) FROM mtm.controlling_role($1::oid) r WHERE r <> 0 AND NOT mtm.has_runner(r)"
 
-	tablesStatement      = "tables"
-	readStatement        = "read"
-	definitionsStatement = "definitions"
-	scanStatement        = "scan"
+	tablesStatement = "tables"
+	readStatement   = "read"
+	scanStatement   = "scan"
 )
 
 var errTooManyWrites = &mtm.Error{
@@ -97,7 +96,7 @@ func (f *Finder) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	statements, role := map[string]string{readStatement: readSQL, definitionsStatement: definitionsSQL}, "NULL::int8"
+	statements, role := map[string]string{readStatement: readSQL}, "NULL::int8"
 	if string(has[0][1]) == "t" {
 		statements[scanStatement], role = scanSQL, "mtm.scanning_role(c.oid)::int8"
 	}
@@ -109,37 +108,22 @@ func (f *Finder) connect(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return wal.Prepare(ctx, conn)
 }
 
-// begin takes a snapshot, and returns the names and unique keys of the tables in which txn has row locks. flushed is a WAL position after all updates
+// begin takes a snapshot, and returns the names and unique keys of the tables in files, for a transaction with those alterations. flushed is a WAL position after all updates
 // that the snapshot sees. Reading the WAL that far shows which version of a locked row is visible, if another transaction has updated it.
-func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, ddl bool) (tables []table, flushed mtm.LSN, err error) {
+func (f *Finder) begin(ctx context.Context, files []wal.File, own alterations) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
 	if err := f.connect(ctx); err != nil {
 		return nil, 0, err
 	}
-	var files []wal.File
-	var catalogs []uint32
-	var places []wal.TID
-	for _, l := range locks {
-		files = append(files, l.File)
-	}
 	spaces, nodes := fileArrays(files)
-	entries, whole := txn.CatalogLog()
-	if !whole {
-		return nil, 0, errTooManyWrites
-	}
-	for _, e := range entries {
-		if e.Op == wal.Updated {
-			catalogs, places = append(catalogs, e.File.Node), append(places, e.Old)
-		}
-	}
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL REPEATABLE READ", nil, nil, nil, nil)
 	batch.ExecPrepared(tablesStatement, [][]byte{
-		spaces, nodes, array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
+		spaces, nodes, array(own.exclusive), array(own.catalogs), array(own.places), strconv.AppendBool(nil, own.ddl),
 	}, nil, nil)
 	// Do not wait for table locks while reading the keys. The committing transaction has locked these tables already, so a read can be blocked only
 	// by a stronger request that is queued behind that transaction, which in turn waits for the read.
