@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,6 +25,11 @@ const impliedLockTables = `
 	CREATE FUNCTION check_second() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM parent WHERE id = 2 FOR KEY SHARE; RETURN NEW; END';
 	CREATE TRIGGER check_second BEFORE INSERT ON checked FOR EACH ROW EXECUTE FUNCTION check_second();
 	ALTER TABLE checked ENABLE ALWAYS TRIGGER check_second;
+	CREATE TYPE shade AS ENUM ('a', 'b', 'c');
+	CREATE FUNCTION shade_of(text) RETURNS shade IMMUTABLE LANGUAGE sql AS 'SELECT (enum_range(NULL::public.shade))[$1::int]';
+	CREATE CAST (text AS shade) WITH FUNCTION shade_of;
+	CREATE TABLE shades (id shade PRIMARY KEY);
+	CREATE TABLE shaded (id serial PRIMARY KEY, a shade REFERENCES shades);
 	CREATE VIEW second_parent AS SELECT id FROM parent WHERE id = 2 FOR KEY SHARE;
 	CREATE FUNCTION share_parsed() RETURNS int LANGUAGE sql BEGIN ATOMIC SELECT id FROM parent WHERE id = 2 FOR KEY SHARE; END;
 	CREATE FUNCTION share_computed() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT FROM parent WHERE id = 2 FOR ' || 'KEY SHARE'; END $$`
@@ -49,6 +55,7 @@ var impliedLockCases = []rowLockCase{
 		"SELECT FROM parent WHERE id = 1 FOR NO KEY UPDATE", parentLock("2")},
 	{"parent updated after its child", "INSERT INTO child (a, b) VALUES (1, 3); UPDATE parent SET n = 1 WHERE id = 1", parentLock("3"), parentLock("2")},
 	{"child rolled back", "SAVEPOINT s; INSERT INTO child (a) VALUES (3); ROLLBACK TO s; " + firstChild, parentLock("1"), parentLock("3")},
+	{"key with a cast from text", "INSERT INTO shaded (a) VALUES ('a'), ('b')", "SELECT FROM shades WHERE id = 'b' FOR UPDATE", "SELECT FROM shades WHERE id = 'c' FOR UPDATE"},
 	{"check by a trigger", "INSERT INTO checked (a) VALUES (1)", parentLock("2"), parentLock("3")},
 
 	// The foreign key's own lock is missing, so the count alone would take another for it.
@@ -88,4 +95,25 @@ func keysAreReadAside(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, 1, one[int](t, direct, "SELECT count(*) FROM pg_locks WHERE relation = 'stalling'::regclass AND pid IS NULL"), "the first is still prepared")
 	execSQL(t, direct, "SELECT pg_advisory_unlock(7901)")
 	require.NoError(t, <-committed)
+}
+
+// readsWaitForNoTable checks that capture locks a table as a whole if it cannot read its keys at once, also after it has read another's.
+func readsWaitForNoTable(t *testing.T, c *testcluster.Cluster) {
+	holder, queued, direct := c.Node(1).Connect(), c.Node(1).ConnectPg(), c.Node(1).ConnectPg()
+	execSQL(t, holder, `CREATE TABLE wanted (id int PRIMARY KEY); CREATE INDEX ON wanted ((id + 1)); INSERT INTO wanted VALUES (1)`)
+	execAll(t, holder, "BEGIN", "SELECT FROM parent WHERE id = 1 FOR SHARE", "SELECT FROM wanted FOR SHARE", "INSERT INTO done DEFAULT VALUES")
+	locked := make(chan error, 1)
+	go func() {
+		_, err := queued.Exec(t.Context(), "BEGIN; LOCK wanted; COMMIT")
+		locked <- err
+	}()
+	await(t, c, "the queued lock", func() error {
+		return direct.QueryRow(t.Context(), "SELECT FROM pg_locks WHERE relation = 'wanted'::regclass AND NOT granted").Scan()
+	})
+	execSQL(t, holder, "COMMIT")
+	require.NoError(t, <-locked)
+	log, err := os.ReadFile(c.Dev().Info(t.Context()).Nodes[0].PgLog)
+	require.NoError(t, err)
+	require.Contains(t, string(log), "mtm_capture_keys ERROR:  canceling statement due to lock timeout")
+	require.NotContains(t, string(log), "mtm_capture_keys ERROR:  canceling statement due to statement timeout")
 }

@@ -141,7 +141,8 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	first, second := c.Node(1).Connect(), c.Node(2).Connect()
 	execAll(t, first, rowLockTables, impliedLockTables)
-	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')") // a new type cannot be decoded in its own transaction
+	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')")
+	execSQL(t, first, "INSERT INTO shades VALUES ('a'), ('b'), ('c')") // a new type cannot be decoded in its own transaction
 	t.Run("results are unchanged", func(t *testing.T) { sameResults(t, c.For(t).Node(1).Connect().PgConn()) })
 	for i, tc := range slices.Concat(rowLockCases, impliedLockCases) {
 		mode := []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec}[i%2]
@@ -155,6 +156,7 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 			require.True(t, bothCommit(t, first, second, locks, tc.spares), "conflict with %s", tc.spares)
 		})
 	}
+	t.Run("reads of keys wait for no table", func(t *testing.T) { readsWaitForNoTable(t, c.For(t)) })
 	t.Run("keys are read aside", func(t *testing.T) { keysAreReadAside(t, c.For(t)) })
 	t.Run("skipped rows stay behind", func(t *testing.T) {
 		holder := c.For(t).Node(1).Connect()

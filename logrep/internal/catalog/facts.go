@@ -96,9 +96,12 @@ type FKColumn struct {
 	Name   string `json:"name"`
 	Parent string `json:"parent"` // Parent is the quoted name of the referenced column.
 	Type   string `json:"type"`   // Type is the type of the referencing column.
-	Equal  string `json:"equal"`  // Equal is the operator that compares the parent's value (left) with the child's (right).
-	Left   string `json:"left"`   // Left is a cast to the operator's left operand type, or empty if none is needed.
-	Right  string `json:"right"`  // Right is a cast to the operator's right operand type, or empty if none is needed.
+	// Array is the type in which many values are passed, or empty if there is none. It is text[] only for a built-in type, because the owner of any
+	// other could define the cast from text.
+	Array string `json:"array"`
+	Equal string `json:"equal"` // Equal is the operator that compares the parent's value (left) with the child's (right).
+	Left  string `json:"left"`  // Left is a cast to the operator's left operand type, or empty if none is needed.
+	Right string `json:"right"` // Right is a cast to the operator's right operand type, or empty if none is needed.
 }
 
 // Matches returns the SQL condition that the parent row p has value in this column. SQL selects an operator by name, so anybody who may write to its

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,13 +41,15 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
           JOIN pg_catalog.pg_attribute ca ON ca.attrelid = c.conrelid AND ca.attnum = k.child
           JOIN pg_catalog.pg_attribute pa ON pa.attrelid = c.confrelid AND pa.attnum = k.parent WHERE ca.atttypid >= 16384 AND ca.atttypid <> pa.atttypid),
       'columns', (SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', ca.attname, 'parent', pg_catalog.quote_ident(pa.attname),
-            'type', pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT ca.atttypid UNION ALL
-                SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
-              SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1), 'equal', pg_catalog.format('OPERATOR(%I.%s)', opn.nspname, o.oprname),
+            'type', pg_catalog.format_type(bt.oid, -1), 'array', CASE WHEN bt.oid < 16384 THEN 'pg_catalog.text[]'
+              WHEN bt.typarray <> 0 AND bt.typdelim = ',' THEN pg_catalog.format_type(bt.typarray, -1) END, 'equal', pg_catalog.format('OPERATOR(%I.%s)', opn.nspname, o.oprname),
             'left', (SELECT '::' || ` + operandSQL + `o.oprleft), 'right', (SELECT '::' || ` + operandSQL + `o.oprright)) ORDER BY k.n)
           FROM ROWS FROM (pg_catalog.unnest(c.conkey), pg_catalog.unnest(c.confkey), pg_catalog.unnest(c.conpfeqop)) WITH ORDINALITY AS k (child, parent, op, n)
           JOIN pg_catalog.pg_attribute ca ON ca.attrelid = c.conrelid AND ca.attnum = k.child
           JOIN pg_catalog.pg_attribute pa ON pa.attrelid = c.confrelid AND pa.attnum = k.parent
+          CROSS JOIN LATERAL (WITH RECURSIVE base (oid) AS (SELECT ca.atttypid UNION ALL
+                SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
+              SELECT t.* FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd' LIMIT 1) bt
           JOIN pg_catalog.pg_operator o ON o.oid = k.op JOIN pg_catalog.pg_namespace opn ON opn.oid = o.oprnamespace)))
     FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_constraint c ON c.oid = t.tgconstraint
     JOIN pg_catalog.pg_class p ON p.oid = c.confrelid JOIN pg_catalog.pg_namespace n ON n.oid = p.relnamespace
@@ -92,17 +95,20 @@ const noParent = "mtm: parents: "
 // initForeignKey makes the SQL of fk, whose rows are in child. Who has no parent may have gone, too, in the same transaction: a row that is
 // still there must have one. An empty child cannot be read with the rights that lock the parent: then every row counts as still there.
 func initForeignKey(fk *catalog.ForeignKey, child string) {
-	one, many, unnest, names, gone, goneMany := "", "", "", "", "", ""
+	one, many, unnest, gone, goneMany := "", "", "", "", ""
 	for i, c := range fk.Columns {
 		n := strconv.Itoa(i + 1)
 		if i > 0 {
-			one, many, unnest, names = one+" AND ", many+" AND ", unnest+", ", names+", "
+			one, many = one+" AND ", many+" AND "
 			gone, goneMany = gone+" AND ", goneMany+" AND "
 		}
 		one += c.Matches("$" + n)
 		many += c.Matches("v.c" + n)
-		unnest += "pg_catalog.unnest($" + n + "::pg_catalog.text[])"
-		names += "c" + n
+		array := "$" + n + "::" + cmp.Or(c.Array, "pg_catalog.text[]")
+		if i == 0 {
+			unnest = "SELECT pg_catalog.generate_series(1, pg_catalog.cardinality(" + array + ")) AS n"
+		}
+		unnest += ", pg_catalog.unnest(" + array + ") AS c" + n
 		has := "c." + postgres.QuoteIdent(c.Name) + "::pg_catalog.text" + equalOp
 		gone += has + "$" + n + "::" + c.Type + "::pg_catalog.text"
 		goneMany += has + "v.c" + n + "::" + c.Type + "::pg_catalog.text"
@@ -113,10 +119,10 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 			"THEN " + failWith(noParent) + " ELSE 1 END FROM l"
 	}
 	lockEach := func(unless string) string { // OFFSET 0 keeps the planner from hashing a whole table
-		return "SELECT pg_catalog.count((" + lockOne(many, unless+" OFFSET 0") + ")) FROM ROWS FROM (" + unnest + ") AS v (" + names + ")"
+		return "SELECT pg_catalog.count((" + lockOne(many, unless+" OFFSET 0") + ")) FROM (" + unnest + ") v"
 	}
 	lockAll := func(unless string) string {
-		return "WITH v AS MATERIALIZED (SELECT * FROM ROWS FROM (" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
+		return "WITH v AS MATERIALIZED (" + unnest + "), " +
 			"l AS MATERIALIZED (SELECT v.n FROM v JOIN " + fk.Parent + " p ON " + many + " FOR KEY SHARE OF p) " +
 			"SELECT pg_catalog.string_agg(n::pg_catalog.text, ' ') AS answer FROM v WHERE NOT n" + equalOp + "ANY (SELECT n FROM l) AND EXISTS (" + unless + ")"
 	}
@@ -402,10 +408,13 @@ func (t *applyTxn) sendChecks(refs []reference) error {
 	if t.job.Payload.Has(mtm.PayloadEarly) {
 		one, each = fk.One, fk.Each
 	}
-	if len(refs) > 1 {
+	if len(refs) > 1 && !slices.ContainsFunc(fk.Columns, func(c catalog.FKColumn) bool { return c.Array == "" }) {
 		return t.sendAs(a, t.statement(each), postgres.Texts(arrayLiterals(refs)), note)
 	}
-	return t.sendAs(a, t.statement(one), refs[0].values, note)
+	for i := 0; i < len(refs) && err == nil; i++ {
+		err = t.sendAs(a, t.statement(one), refs[i].values, note)
+	}
+	return err
 }
 
 // missingParents locks the parents of refs and returns those that have none.

@@ -64,10 +64,12 @@ const (
 	// schemaSQL says what schema mtm has. It may be missing, or not upgraded yet.
 	schemaSQL = "SELECT to_regclass('mtm.local_tables') IS NOT NULL, (to_regproc('mtm.scanning_role'), to_regproc('mtm.pin_name')) IS NOT NULL"
 	// readSQL and scanSQL run the query $2 on table $1, which the query calls t. It has one row, with the column answer. scanSQL has role $3 run it.
-	// mtm.run_all resets all settings, so scanSQL sets lock_timeout as begin does.
-	readSQL = "SELECT * FROM mtm.read_as($1::oid, $2)"
+	readSQL = "SELECT * FROM mtm.read_as(" + impatiently + ", $2)"
 	scanSQL = `SELECT to_json(mtm.run_all($3::oid, '{}', concat('WITH t AS NOT MATERIALIZED (SELECT ctid, * FROM ONLY ', $1::oid::regclass, ') ', $2::text))) ->> 'answer'
-		FROM mtm.pin_name(CASE WHEN set_config('lock_timeout', '1ms', true) IS NOT NULL THEN $1::oid END)`
+		FROM mtm.pin_name(` + impatiently + `)`
+	// impatiently is $1, for a statement that waits for no table lock. The committing transaction has locked the table already, so a read can be
+	// blocked only by a stronger request that is queued behind that transaction, which in turn waits for the read. mtm.run_all resets the setting.
+	impatiently   = "CASE WHEN set_config('lock_timeout', '1ms', true) IS NOT NULL THEN $1::oid END"
 	keepRunnerSQL = "SELECT mtm.make_runner(r) FROM mtm.controlling_role($1::oid) r WHERE r <> 0 AND NOT mtm.has_runner(r)"
 
 	tablesStatement = "tables"
@@ -125,9 +127,6 @@ func (f *Finder) begin(ctx context.Context, files []wal.File, own alterations) (
 	batch.ExecPrepared(tablesStatement, [][]byte{
 		spaces, nodes, array(own.exclusive), array(own.catalogs), array(own.places), strconv.AppendBool(nil, own.ddl),
 	}, nil, nil)
-	// Do not wait for table locks while reading the keys. The committing transaction has locked these tables already, so a read can be blocked only
-	// by a stronger request that is queued behind that transaction, which in turn waits for the read.
-	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil)
 	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
 		return nil, 0, err
