@@ -16,6 +16,9 @@ var readsTarget = target{direction: atLeast, required: 0.95}
 
 var readAccount = workload{script: fmt.Sprintf("\\set id random(1, %d)\nSELECT balance FROM accounts WHERE id = :id;\n", accountRows)}
 
+// readBlock is readAccount as a framework sends it.
+var readBlock = workload{script: "BEGIN;\n" + readAccount.script + "COMMIT;\n"}
+
 func readsPrograms(c choices) error {
 	if c.alone {
 		return nil
@@ -50,22 +53,33 @@ func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
 	}
 	seconds := l.turnSeconds(3)
 	table := section("Reads", fmt.Sprintf("`pgbench -M prepared` selects one of 100,000 rows by its key, in turns of %d s. "+
-		"Both proxies reach the same PostgreSQL by its Unix socket; PgBouncer is in session mode. Processor time is per statement, connecting included.", seconds),
-		"clients | through | statements a second | CPU, ms | server | proxy | client", 2)
+		"Both proxies reach the same PostgreSQL by its Unix socket; PgBouncer is in session mode. A block has `BEGIN` and `COMMIT` around the `SELECT`. "+
+		"Processor time is per read, connecting included.", seconds),
+		"clients | through | reads a second | CPU, ms | server | proxy | client", 2)
+	type cell struct {
+		title   string
+		read    workload
+		clients int
+	}
+	var cells []cell
 	for _, clients := range l.clientCounts(1, 16) {
+		cells = append(cells, cell{clientsText(clients), readAccount, clients})
+	}
+	most := cells[len(cells)-1]
+	for _, c := range append(cells, cell{most.title + ", in a block", readBlock, most.clients}) {
 		turns, err := alternate(l.rounds, len(proxies), func(i, _ int) (sample, error) {
-			s, err := proxies[i].metered(func() (sample, error) { return l.pgbenchTurn(ctx, proxies[i].url, readAccount, clients, seconds) })
-			l.progress(fmt.Sprintf("reads, %s, %s: %.0f a second", clientsText(clients), proxies[i].title, s.rate))
+			s, err := proxies[i].metered(func() (sample, error) { return l.pgbenchTurn(ctx, proxies[i].url, c.read, c.clients, seconds) })
+			l.progress(fmt.Sprintf("reads, %s, %s: %.0f a second", c.title, proxies[i].title, s.rate))
 			return s, err
 		})
 		if err != nil {
 			return nil, err
 		}
 		for i, p := range proxies {
-			table += fmt.Sprintf("| %d | %s | %s | %s |\n", clients, p.title, seriesOf(turns[i], rateOf), cpuCells(turns[i]))
+			table += fmt.Sprintf("| %s | %s | %s | %s |\n", c.title, p.title, seriesOf(turns[i], rateOf), cpuCells(turns[i]))
 		}
 		if !l.alone {
-			goals = append(goals, ratioGoal("reads, "+clientsText(clients), readsTarget, "tps", seriesOf(turns[0], rateOf), "PgBouncer", seriesOf(turns[1], rateOf)))
+			goals = append(goals, ratioGoal("reads, "+c.title, readsTarget, "tps", seriesOf(turns[0], rateOf), "PgBouncer", seriesOf(turns[1], rateOf)))
 		}
 	}
 	l.print(table)

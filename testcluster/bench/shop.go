@@ -13,7 +13,7 @@ import (
 )
 
 //go:embed shop.lua
-var shopScript []byte
+var shopSource []byte
 
 // shopCell is one transaction of the shop, with its clients on so many nodes.
 type shopCell struct {
@@ -89,40 +89,58 @@ func (s *system) addStandbys(ctx context.Context) error {
 	return err
 }
 
-// compareShops gives turns to the systems, of which the first two run mtmd, and to g. g is nil if mtm is measured alone.
-func (l *lab) compareShops(ctx context.Context, systems []*system, g *galera) ([]goal, error) {
-	script := filepath.Join(l.dir, "shop.lua")
-	if err := os.WriteFile(script, shopScript, 0o644); err != nil {
+func (l *lab) shopScript() string { return filepath.Join(l.dir, "shop.lua") }
+
+// openShop has an ordinary role make the shop's tables in s.
+func (l *lab) openShop(ctx context.Context, s *system) (_ *shopSystem, err error) {
+	if _, err := s.ordinaryRole(ctx); err != nil {
 		return nil, err
 	}
+	shop := &shopSystem{}
+	if shop.sysbenchSystem, err = sysbenchOn(s, "app"); err != nil {
+		return nil, err
+	}
+	if len(s.daemons) > 0 {
+		shop.ours = s
+	}
+	return shop, l.fillShop(ctx, shop)
+}
+
+func (l *lab) fillShop(ctx context.Context, s *shopSystem) error {
+	l.progress("filling " + s.title)
+	if err := os.WriteFile(l.shopScript(), shopSource, 0o644); err != nil {
+		return err
+	}
+	_, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], []string{l.shopScript(), "prepare"})...)
+	return err
+}
+
+// order runs the shop's orders on one node.
+func (s *shopSystem) order(ctx context.Context, script string, clients, seconds int) (sample, error) {
+	return s.run(ctx, 1, clients, seconds, "--kind=order", script)
+}
+
+// compareShops gives turns to the systems, of which the first two run mtmd, and to g. g is nil if mtm is measured alone.
+func (l *lab) compareShops(ctx context.Context, systems []*system, g *galera) ([]goal, error) {
 	var shops []*shopSystem
 	for _, s := range systems {
-		_, err := s.ordinaryRole(ctx)
+		shop, err := l.openShop(ctx, s)
 		if err != nil {
-			return nil, err
-		}
-		one := &shopSystem{}
-		if one.sysbenchSystem, err = sysbenchOn(s, "app"); err != nil {
-			return nil, err
-		}
-		if shops = append(shops, one); len(s.daemons) > 0 {
-			one.ours = s
-		}
-	}
-	if g != nil {
-		one := sysbenchOnGalera(g)
-		one.settle = func(ctx context.Context) error { return g.compare(ctx, "SELECT count(*), sum(stock) FROM sb.products") }
-		shops = append(shops, &shopSystem{sysbenchSystem: one})
-	}
-	for _, s := range shops {
-		l.progress("filling " + s.title)
-		if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], []string{script, "prepare"})...); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.title, err)
 		}
+		shops = append(shops, shop)
+	}
+	if g != nil {
+		shop := &shopSystem{sysbenchSystem: sysbenchOnGalera(g)}
+		shop.settle = func(ctx context.Context) error { return g.compare(ctx, "SELECT count(*), sum(stock) FROM sb.products") }
+		if err := l.fillShop(ctx, shop); err != nil {
+			return nil, fmt.Errorf("%s: %w", shop.title, err)
+		}
+		shops = append(shops, shop)
 	}
 	for range l.rounds {
 		for _, s := range shops {
-			if err := whileOthersFrozen(ctx, shops, s, func() error { return l.shopTurn(ctx, s, script) }); err != nil {
+			if err := whileOthersFrozen(ctx, shops, s, func() error { return l.shopTurn(ctx, s) }); err != nil {
 				return nil, err
 			}
 		}
@@ -141,15 +159,14 @@ func whileOthersFrozen(ctx context.Context, all []*shopSystem, running *shopSyst
 }
 
 // shopTurn measures every cell once, after a run that does not count, in which workers start and caches fill.
-func (l *lab) shopTurn(ctx context.Context, s *shopSystem, script string) error {
+func (l *lab) shopTurn(ctx context.Context, s *shopSystem) error {
 	clients := l.clientCounts(16)[0]
+	if _, err := s.order(ctx, l.shopScript(), clients, 2); err != nil {
+		return err
+	}
 	var samples []sample
-	for i, cell := range slices.Concat(shopCells[:1], shopCells) {
-		seconds := l.turnSeconds(4)
-		if i == 0 {
-			seconds = 2
-		}
-		one, err := s.run(ctx, min(cell.nodes, len(s.nodes)), clients, seconds, "--kind="+cell.kind, script)
+	for _, cell := range shopCells {
+		one, err := s.run(ctx, min(cell.nodes, len(s.nodes)), clients, l.turnSeconds(4), "--kind="+cell.kind, l.shopScript())
 		if err != nil {
 			return err
 		}
@@ -160,7 +177,7 @@ func (l *lab) shopTurn(ctx context.Context, s *shopSystem, script string) error 
 			}
 		}
 	}
-	s.turns = append(s.turns, samples[1:])
+	s.turns = append(s.turns, samples)
 	return s.settle(ctx)
 }
 

@@ -34,6 +34,7 @@ const (
 // subjects are measured in this order. The last one on the shared cluster is the one that leaves most behind.
 var subjects = []subject{
 	{name: "shop", measure: (*lab).shop, programs: sysbenchPrograms, ownClusters: true},
+	{name: "scrub", measure: (*lab).scrub, programs: ownerPrograms, ownClusters: true},
 	{name: "sysbench", measure: (*lab).sysbench, programs: sysbenchPrograms},
 	{name: "reads", measure: (*lab).reads, programs: readsPrograms},
 	{name: "function", measure: (*lab).function},

@@ -21,8 +21,8 @@ import (
 func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
 	for text, want := range map[string]string{
 		"bulk,sysbench,bulk": "sysbench bulk",
-		"required":           "shop sysbench reads function queue ddl migration bulk roundtrips deployment readers restore application release databases",
-		"growth,required":    "shop sysbench reads function queue ddl migration bulk roundtrips deployment readers restore application release databases growth",
+		"required":           "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers restore application release databases",
+		"growth,required":    "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers restore application release databases growth",
 	} {
 		chosen, err := chooseSubjects(text)
 		require.NoError(t, err)
@@ -147,7 +147,7 @@ func TestEverySubjectRuns(t *testing.T) {
 	tools, err := filepath.Abs("../../.cache/tools/bin")
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
-	goals := map[string]int{"shop": 6, "sysbench": 2, "reads": 1, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 9,
+	goals := map[string]int{"shop": 6, "scrub": 1, "sysbench": 2, "reads": 2, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 9,
 		"deployment": 1, "restore": 1, "application": 2, "readers": 2, "roundtrips": 2, "tpcb": 1, "cost": 2, "owner": 1, "release": 3, "databases": 1, "growth": 4}
 	require.ElementsMatch(t, subjectNames(), slices.Collect(maps.Keys(goals)))
 	lines := 0
