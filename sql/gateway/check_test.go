@@ -51,7 +51,7 @@ func TestOrdinaryCommitsGoWithoutTheCheck(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
 	h.run(t, `create function mtm.drawn(text, boolean) returns text language sql as 'select null::text';
-		create function mtm.drawn_among(oid[], oid[], text) returns text language sql as 'select null::text';
+		create function mtm.drawn_among(oid[], oid[], name[], name[], text) returns text language sql as 'select null::text';
 		create or replace function mtm.check_commit() returns void language plpgsql as 'begin raise sqlstate ''MT027''; end'`,
 		`drop function mtm.drawn, mtm.drawn_among; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
 	conn := h.connect(t, pgx.QueryExecModeExec)

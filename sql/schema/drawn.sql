@@ -44,17 +44,25 @@ END $$;
 DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
 
 -- mtm.drawn for a transaction whose code can draw only from these sequences, and sets none. A draw from one of counted shows in the statistics; one
--- from silent may not. The lists err towards too many, so they will do where it is harmless to carry a position in vain: if the transaction has
+-- from silent may not. Those with names, in the schemas of the session's search_path, are counted too.
+-- The lists err towards too many, so they will do where it is harmless to carry a position in vain: if the transaction has
 -- only drawn, and in its node's classes. Otherwise it returns NULL, and the gateway calls mtm.drawn. Empty: there is nothing to tell.
 --
 -- Most commits run this, and PostgreSQL sets up each expression anew in every transaction. So it has few.
-CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], standing text) RETURNS text
+CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], schemas name[], names name[], standing text) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE
     seq oid;
     entry text; -- as the result, for one sequence
     entries text;
 BEGIN
+    IF cardinality(counted) > 16 OR names <> '{}' THEN
+        IF names <> '{}' AND pg_conf_load_time() >= now() THEN -- that may have changed search_path
+            RETURN NULL;
+        END IF;
+        counted := ARRAY(SELECT r FROM unnest(counted || ARRAY(SELECT to_regclass(format('%I.%I', s, n))::oid FROM unnest(schemas) s, unnest(names) n)) r
+            WHERE pg_stat_get_xact_blocks_fetched(r) <> 0);
+    END IF;
     FOREACH seq IN ARRAY counted || silent LOOP
         CONTINUE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND seq <> ALL (silent);
         SELECT CASE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND mtm.own_last(seq) IS NULL THEN '' -- a value from the session's cache reads no page

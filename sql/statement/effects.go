@@ -6,6 +6,8 @@ import (
 	"unicode/utf8"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/sql/internal/command"
 )
 
 // Effects are what code may do that bears on how its transaction commits, and that PostgreSQL does not show. They are read from the code's
@@ -44,6 +46,7 @@ const (
 	Unlisted                           // it may use a relation that it does not name, or in a way that PostgreSQL's statistics do not count
 	OpensSequence                      // a call of currval(), lastval() or setval(), whose sequence is not among the names
 	SetsUnnamed                        // set_config() with a computed name, which may switch PostgreSQL's statistics off for a while
+	setsPath      = Commands(command.SetsPath)
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.

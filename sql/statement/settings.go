@@ -86,6 +86,7 @@ func (c *Code) readSetConfig(args []words) {
 			c.Commands |= SetsUnnamed
 		}
 		c.readCounting(args[0])
+		c.readPath(args[0])
 		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
 			return
 		}
@@ -100,7 +101,23 @@ func (c *Code) readSetConfig(args []words) {
 func (c *Code) readSet(w words) {
 	c.sets(w.settingNames()...)
 	c.readCounting(w)
+	c.readPath(w)
 }
+
+// readPath notes whether the name of a setting in w may change which schemas are searched, if only for the transaction.
+func (c *Code) readPath(w words) {
+	for i := range w.tokens {
+		name, ok := w.value(i)
+		if name = strings.ToLower(name); w.at(i) == t.Token_TO || w.at(i) == '=' {
+			return
+		}
+		if w.isName(i) && !ok || strings.Contains(name, computedName) || slices.Contains(pathWords, name) {
+			c.Commands |= setsPath
+		}
+	}
+}
+
+var pathWords = []string{"search_path", "schema", "role", "authorization", "session_authorization"}
 
 // readCounting notes whether the name of a setting in w may switch PostgreSQL's statistics, if only for the transaction.
 func (c *Code) readCounting(w words) {

@@ -28,7 +28,7 @@ const (
 	// namesSQL selects the kind, name and properties of each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It
 	// adds the inheritance children of those tables: changed objects are learned from the cache invalidations in the WAL, which may not name a child
 	// whose parent has no columns.
-	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema) FROM (
+	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema), schema FROM (
 			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
 				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))))
@@ -69,6 +69,7 @@ type nameRow struct {
 	Kind                        byte
 	Name                        string
 	Sequence, Cached, Temporary bool
+	Schema                      uint32
 }
 
 type functionRow struct {
@@ -196,6 +197,9 @@ func (n nameRow) addTo(o *graph.Object) {
 		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Field, Name: n.Name}, To: self})
 	default:
 		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Use, Name: statement.CodeName(n.Name)}, To: self})
+	}
+	if o.Schema = n.Schema; n.Sequence {
+		o.Name = n.Name
 	}
 	for trait, has := range map[graph.Traits]bool{graph.Sequence: n.Sequence, graph.Cached: n.Cached, graph.Temporary: n.Temporary} {
 		if has {

@@ -17,6 +17,8 @@ type Reach struct {
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
+	// Bare, if not nil, stands for Sequences where the code writes a table by this name and gives no schema.
+	Bare *Draws
 	// Traits is the union of the properties of all relations that may be accessed. From it a commit learns whether a temporary table prevents PREPARE
 	// TRANSACTION, or deferred triggers must be fired. Those count only if their table may be written.
 	Traits Traits
@@ -74,9 +76,9 @@ func (g *Graph) Knows(n Node) bool {
 // Walk traverses the graph from n, and summarizes everything that it reaches.
 func (g *Graph) Walk(n Node) *Reach {
 	w := walker{Graph: g, found: &Reach{Relations: map[Kind][]uint32{}}, seen: map[Node]way{}}
-	for w.visit(n, direct); len(w.todo) > 0; w.todo = w.todo[1:] {
-		w.follow(w.todo[0].node, w.todo[0].by)
-	}
+	w.visit(n, direct)
+	w.drain()
+	w.found.Bare = g.bareDraws(n)
 	for kind, oids := range w.found.Relations {
 		w.found.Relations[kind] = sorted(oids)
 	}
@@ -136,6 +138,12 @@ func (w *walker) visit(n Node, by way) {
 	}
 	w.seen[n] |= by
 	w.todo = append(w.todo, reached{n, by})
+}
+
+func (w *walker) drain() {
+	for ; len(w.todo) > 0; w.todo = w.todo[1:] {
+		w.follow(w.todo[0].node, w.todo[0].by)
+	}
 }
 
 // follow notes what n does itself, and visits what it leads to.

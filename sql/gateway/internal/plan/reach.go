@@ -8,6 +8,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -19,6 +20,8 @@ import (
 // maxSnapshots is the most versions of the cached catalog that are kept for one transaction, to predict which relations it may have used. If
 // concurrent DDL changes the catalog more often, the commit finds those relations in pg_locks instead.
 const maxSnapshots = 8
+
+const setsPath = statement.Commands(command.SetsPath)
 
 // ran records the code that a transaction block has run, so that its commit can tell which tables it may have written without reading pg_locks.
 type ran struct {
@@ -37,6 +40,8 @@ type ran struct {
 	unlisted bool
 	// keyShares is true if a statement has FOR KEY SHARE.
 	keyShares bool
+	// movedPath is true if search_path may have changed since the first query.
+	movedPath bool
 }
 
 // addSnapshot records a version of the cached catalog whose functions and triggers the transaction may run. Concurrent DDL can change them while it
@@ -67,6 +72,8 @@ func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 // effects, make those unpredictable, the commit reads pg_locks instead.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
+	sets := st.Body.Commands&setsPath != 0 || st.Kind == statement.Savepoint && st.Body.Effects&statement.Undoes != 0 && s.Block.saw(tagSet) // a rollback may undo a SET
+	r.movedPath = r.movedPath || sets && r.queries
 	switch {
 	case st.Controls(), st.Kind == statement.Session && st.Body.Commands&statement.Unlisted == 0:
 		return
@@ -183,6 +190,8 @@ type Reach struct {
 	ran    ran
 	schema uint32
 	parts  []*graph.Reach
+	bare   []bool // for each of parts: the statements give its name no schema
+	onPath bool   // the commit has let PostgreSQL look up sequences by name
 	latest *catalog.Index
 }
 
@@ -220,7 +229,7 @@ func (s *State) reachOf(r ran) *Reach {
 			found.add(index, &s.prepared.code)
 		}
 		for _, oid := range r.types {
-			found.note(index.Reach(graph.Node{Kind: graph.Type, OID: oid}), false)
+			found.note(index.Reach(graph.Node{Kind: graph.Type, OID: oid}), false, false)
 		}
 	}
 	if found.Listed = !unlisted(found.Facts); !found.Listed {
@@ -231,13 +240,16 @@ func (s *State) reachOf(r ran) *Reach {
 
 func (r *Reach) add(index *catalog.Index, code *statement.Code) {
 	r.Facts = r.And(graph.Facts{Direct: code.Effects, Commands: code.Commands})
-	graph.Roots(code, func(n graph.Node, likely bool) { r.note(index.Reach(n), likely) })
-	graph.Sources(code, func(n graph.Node) { r.note(index.Reach(n), false) })
+	graph.Roots(code, func(n graph.Node, likely bool) {
+		// A name behind a dot is among Fields or, before the column list of COPY, among Calls.
+		r.note(index.Reach(n), likely, n.Kind == graph.Fill && !slices.Contains(code.Fields, n.Name) && !slices.Contains(code.Calls, n.Name))
+	})
+	graph.Sources(code, func(n graph.Node) { r.note(index.Reach(n), false, false) })
 }
 
-func (r *Reach) note(part *graph.Reach, likely bool) {
+func (r *Reach) note(part *graph.Reach, likely, bare bool) {
 	if r.Facts, r.Traits = r.And(part.As(likely)), r.Traits|part.Traits; len(part.Relations)+len(part.Sequences) > 0 {
-		r.parts = append(r.parts, part)
+		r.parts, r.bare = append(r.parts, part), append(r.bare, bare)
 	}
 }
 
@@ -247,9 +259,18 @@ func (r *Reach) Relations(how graph.Kind) []uint32 {
 	return r.list(func(part *graph.Reach) []uint32 { return part.Relations[how] })
 }
 
-// Sequences returns the sorted OIDs of the sequences from which the block may have taken values.
-func (r *Reach) Sequences() []uint32 {
-	return r.list(func(part *graph.Reach) []uint32 { return part.Sequences })
+// draws lists the sequences from which the block may have taken values. With onPath, it gives names instead where many tables share one, if the
+// session's search_path has been the same for all statements.
+func (r *Reach) draws(onPath bool) (all graph.Draws) {
+	onPath = onPath && !r.ran.movedPath && !r.Runs(setsPath|statement.SetsUnnamed) && r.All()&statement.Sets == 0
+	for i, part := range r.parts {
+		if onPath && r.bare[i] && part.Bare != nil {
+			all = all.Add(*part.Bare)
+		} else if len(part.Sequences) > 0 {
+			all = all.Add(graph.Draws{OIDs: part.Sequences})
+		}
+	}
+	return all
 }
 
 // Cached reports whether the sequence has CACHE above 1, so that a session takes several values at once.
@@ -284,7 +305,8 @@ func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
 	later := s.reachOf(again)
-	grown := !later.Listed || len(later.Sequences()) > len(r.Sequences())
+	now, before := later.draws(r.onPath), r.draws(r.onPath)
+	grown := !later.Listed || len(now.Names) > len(before.Names) || len(now.OIDs) > len(before.OIDs)
 	for _, how := range []graph.Kind{graph.Write, graph.Scan, graph.Query} {
 		grown = grown || tables && len(later.Relations(how)) > len(r.Relations(how))
 	}

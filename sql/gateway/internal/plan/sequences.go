@@ -2,39 +2,49 @@ package plan
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
 // Drawn returns an SQL FROM item whose column d says how far the transaction has advanced sequences, so that the other nodes can follow. It has no
-// row if there is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the three parameters from $n on
+// row if there is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the four parameters from $n on
 // describe them (State.Draws). If it could, mtm.drawn_among normally answers; mtm.drawn reads pg_locks.
 func Drawn(n int, standing, mayLock string) string {
 	return Qualify(fmt.Sprintf(`(SELECT d FROM (SELECT COALESCE(CASE WHEN %s AND $%d::pg_catalog.bool `+
-		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], %s) END, mtm.drawn(%[5]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
-		listed, n, n+1, n+2, standing, mayLock))
+		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], pg_catalog.current_schemas(false), $%d::pg_catalog.name[], %s) END, `+
+		`mtm.drawn(%[6]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
+		listed, n, n+1, n+2, n+3, standing, mayLock))
 }
 
-// Draws returns three parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
+// Draws returns four parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
 // after a possible setval(), whose sequence cannot be predicted. The second lists candidates that are examined only if the statistics show a page
-// fetch. The third lists those that are always examined, as with CACHE above 1, where values come from the session's memory.
+// fetch. The third lists those that are always examined, as with CACHE above 1, where values come from the session's memory. The fourth has the
+// names of further candidates, on the session's search_path. DDL since the transaction began may have changed what is on that path.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
-	for _, oid := range r.Sequences() {
+	r.onPath = !s.Overtaken()
+	all := r.draws(r.onPath)
+	for _, oid := range all.OIDs {
 		if r.Counted() && !r.Cached(oid) {
 			counted = append(counted, oid)
 		} else {
 			silent = append(silent, oid)
 		}
 	}
-	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent)}
+	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent), Array(all.Names)}
 }
 
 // DrawsNothing reports whether the transaction's code shows that it used no sequence. Its commit can then skip reporting sequence positions, which
 // keep values from going back when another node writes next.
 func (s *State) DrawsNothing(r *Reach) bool {
-	return r.Listed && !s.temporary.stale && !s.setsSequence() && len(r.Sequences()) == 0
+	return r.Listed && !s.temporary.stale && !s.setsSequence() && !r.mayDraw()
+}
+
+func (r *Reach) mayDraw() bool {
+	return slices.ContainsFunc(r.parts, func(part *graph.Reach) bool { return len(part.Sequences) > 0 })
 }
 
 func (s *State) setsSequence() bool { return s.Block.Commands&statement.SetsSequence != 0 }
@@ -67,5 +77,5 @@ func (s *State) NoteSequences(steps []Step) []Step {
 // have to follow. That needs no transaction ID, so even a transaction without one may have something to replicate.
 func (s *State) MayHaveDrawn() bool {
 	r := s.Reach()
-	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || len(r.Sequences()) > 0 || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)
+	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || r.mayDraw() || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)
 }

@@ -35,7 +35,7 @@ const (
 
 var (
 	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
-		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM `)+plan.Drawn(2, "$5::pg_catalog.text", "$6::pg_catalog.bool"))
+		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM `)+plan.Drawn(2, "$6::pg_catalog.text", "$7::pg_catalog.bool"))
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
