@@ -82,6 +82,8 @@ type Capture struct {
 	health    slotHealth               // of slot
 	muted     int                      // how many were not
 
+	unreadFrom []mtm.LSN // where the PREPARE of each transaction begins that waits for readKeys, in order; under mu
+
 	user map[mtm.GID]*capturedTxn // what users prepared and is not announced yet; only the reader touches it
 }
 

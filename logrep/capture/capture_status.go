@@ -105,6 +105,9 @@ func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 	if c.delivered <= c.acked {
 		confirmed = max(confirmed, c.idle)
 	}
+	if len(c.unreadFrom) > 0 {
+		confirmed = min(confirmed, c.unreadFrom[0])
+	}
 	return max(c.idle, c.delivered), min(confirmed, c.others.searched())
 }
 

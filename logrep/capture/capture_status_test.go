@@ -80,3 +80,14 @@ func TestMalformedStreamMessagesAreErrors(t *testing.T) {
 		require.ErrorIs(t, new(captureStream).copyData(t.Context(), []byte(data)), pgoutput.ErrMalformed, "%q", data)
 	}
 }
+
+func TestTheSlotKeepsATransactionThatWaitsForItsKeys(t *testing.T) {
+	c := NewCapture(postgres.Config{DSN: "unused"}, pgtest.NewSink())
+	c.others.passed(1000)
+	s := &captureStream{Capture: c, unread: make(chan unreadTxn, 1)}
+	s.readKeysLater(unreadTxn{gid: mtm.GID{Origin: 1, Gen: 1, Seq: 1}, lsn: 200}, 100)
+	s.taken(mtm.GID{Origin: 1, Gen: 1, Seq: 2}, 300)
+	c.Ack(300)
+	_, confirmed := c.positions()
+	require.Equal(t, mtm.LSN(100), confirmed)
+}

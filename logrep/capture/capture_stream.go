@@ -345,7 +345,8 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 		return errors.Join(err, t.abort())
 	}
 	if t.locks != nil {
-		return s.readKeysLater(ctx, unreadTxn{t, gid, lsn})
+		s.readKeysLater(unreadTxn{t, gid, lsn}, mtm.LSN(m.PrepareLSN))
+		return nil
 	}
 	p, err := t.finish()
 	if err != nil {

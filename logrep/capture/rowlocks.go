@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -22,6 +24,8 @@ const (
 	maxUpdates = 10_000
 	// maxUnread is how many transactions may wait for their keys before the stream waits too, and how many share a query.
 	maxUnread = 64
+	// unreadGrace is how long those transactions may still take once the stream has ended.
+	unreadGrace = 3 * time.Second
 )
 
 // unreadTxn is a prepared transaction that waits for the keys of its locked rows.
@@ -80,48 +84,53 @@ func (t *capturedTxn) addLocks(f mtm.Footprint) error {
 	return t.footprint(0, &pgoutput.Logical{Transactional: true, Prefix: mtm.FootprintPrefix, Content: content})
 }
 
-// readKeysLater hands t to readKeys.
-func (s *captureStream) readKeysLater(ctx context.Context, t unreadTxn) error {
-	select {
-	case s.unread <- t:
-		s.taken(t.gid, t.lsn)
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// readKeysLater hands t to readKeys. start is where its PREPARE begins: the slot keeps t until it is delivered, like any transaction.
+func (s *captureStream) readKeysLater(t unreadTxn, start mtm.LSN) {
+	s.mu.Lock()
+	s.unreadFrom = append(s.unreadFrom, start)
+	s.mu.Unlock()
+	s.taken(t.gid, t.lsn)
+	s.unread <- t
 }
 
-// readKeys delivers or refuses each transaction from s.unread, until that is closed.
-func (s *captureStream) readKeys(ctx context.Context) {
+// readKeys delivers or refuses each transaction from s.unread, in order, until that is closed.
+func (s *captureStream) readKeys(stream context.Context) {
 	defer s.keys.Close()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(stream))
+	defer cancel()
+	defer context.AfterFunc(stream, func() { time.AfterFunc(unreadGrace, cancel) })()
 	for first := range s.unread {
-		waiting, locks := []unreadTxn{first}, []*rowkeys.Locks{first.locks}
+		waiting := []unreadTxn{first}
 		for range min(len(s.unread), maxUnread-1) {
-			t := <-s.unread
-			waiting, locks = append(waiting, t), append(locks, t.locks)
+			waiting = append(waiting, <-s.unread)
 		}
-		for i, err := range s.addKeys(ctx, waiting, locks) {
-			s.deliverUnread(waiting[i], err)
-		}
+		s.deliverWithKeys(ctx, waiting)
 	}
 }
 
-// addKeys adds its locks to each of waiting, and returns the error of each.
-func (s *captureStream) addKeys(ctx context.Context, waiting []unreadTxn, locks []*rowkeys.Locks) []error {
+// deliverWithKeys reads the keys of all of waiting at once. If that fails, the cause may be one transaction's table, or a session that was lost, so
+// it reads them one by one. Finder.Read fails only for a cause that all share, and so refuses the rest too.
+func (s *captureStream) deliverWithKeys(ctx context.Context, waiting []unreadTxn) {
 	s.keysMu.Lock()
 	defer s.keysMu.Unlock()
-	errs := make([]error, len(waiting))
-	footprints, failure := s.keys.ReadAll(ctx, s.catchUpBeside, locks)
+	locks := make([]*rowkeys.Locks, len(waiting))
 	for i, t := range waiting {
-		if failure != nil { // the cause may be one transaction's table, or a session that was lost
-			errs[i] = s.keys.Read(ctx, s.catchUpBeside, t.locks, t.addLocks)
-			continue
-		}
-		for _, f := range footprints[i] {
-			errs[i] = errors.Join(errs[i], t.addLocks(f))
-		}
+		locks[i] = t.locks
 	}
-	return errs
+	footprints, together := s.keys.ReadAll(ctx, s.catchUpBeside, locks)
+	var err error
+	for i, t := range waiting {
+		if together != nil && err == nil {
+			err = s.keys.Read(ctx, s.catchUpBeside, t.locks, t.addLocks)
+		}
+		for n := 0; together == nil && err == nil && n < len(footprints[i]); n++ {
+			err = t.addLocks(footprints[i][n])
+		}
+		s.deliverUnread(t, err)
+		s.mu.Lock()
+		s.unreadFrom = slices.Delete(s.unreadFrom, 0, 1)
+		s.mu.Unlock()
+	}
 }
 
 // catchUpBeside is the rowkeys.CatchUp of a goroutine other than the stream's reader.
