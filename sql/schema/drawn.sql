@@ -50,7 +50,7 @@ DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
 --
 -- Most commits run this, and PostgreSQL sets up each expression anew in every transaction. So it has few.
 CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], schemas name[], names name[], standing text) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
+LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE
     seq oid;
     entry text; -- as the result, for one sequence

@@ -26,6 +26,8 @@ const drawTen = "INSERT INTO drawn (n)" + tenRows
 var waysToATenant = []string{
 	"SET search_path = tenant1|" + drawTen,
 	"BEGIN|SET LOCAL search_path = public, tenant1, tenant2|" + drawTen + "|COMMIT",
+	"SET search_path = pg_temp, tenant1|BEGIN|" + drawTen + "|COMMIT",
+	"SET search_path = pg_temp|BEGIN|INSERT INTO tenant1.drawn (n)" + tenRows + "|COMMIT",
 	"INSERT INTO tenant1.drawn (n)" + tenRows,
 	"COPY tenant1.drawn (n) FROM PROGRAM 'seq 10'",
 	"INSERT INTO borrowing (n)" + tenRows,

@@ -13,10 +13,12 @@ import (
 // row if there is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the four parameters from $n on
 // describe them (State.Draws). If it could, mtm.drawn_among normally answers; mtm.drawn reads pg_locks.
 func Drawn(n int, standing, mayLock string) string {
+	// current_schemas() would create the session's temporary schema if pg_temp leads the path.
+	schemas := fmt.Sprintf(`CASE WHEN pg_catalog.cardinality($%d::pg_catalog.name[]) = 0 THEN '{}' WHEN pg_catalog.pg_my_temp_schema() <> 0 `+
+		`OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_setting('search_path') COLLATE pg_catalog."C"), 'pg_temp') = 0 THEN pg_catalog.current_schemas(false) END`, n+3)
 	return Qualify(fmt.Sprintf(`(SELECT d FROM (SELECT COALESCE(CASE WHEN %s AND $%d::pg_catalog.bool `+
-		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], pg_catalog.current_schemas(false), $%d::pg_catalog.name[], %s) END, `+
-		`mtm.drawn(%[6]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
-		listed, n, n+1, n+2, n+3, standing, mayLock))
+		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], %s, $%d::pg_catalog.name[], %s) END, mtm.drawn(%[7]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
+		listed, n, n+1, n+2, schemas, n+3, standing, mayLock))
 }
 
 // Draws returns four parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
