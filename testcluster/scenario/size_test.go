@@ -114,8 +114,11 @@ func TestCostDoesNotGrowWithTheDatabase(t *testing.T) {
 	for i := 1; i <= addedTables; i++ {
 		_, _ = fmt.Fprintf(&grow, growSchema, i)
 		_, _ = fmt.Fprintf(&read, "SELECT FROM t%d;", i)
+		if i%20 == 0 || i == addedTables { // on a busy machine, all at once take longer than a statement may
+			execSQL(t, db, grow.String())
+			grow.Reset()
+		}
 	}
-	execSQL(t, db, grow.String())
 	for _, n := range c.Nodes() {
 		for range lockHolders {
 			sendEach(t, n.Connect(), "BEGIN", read.String())
