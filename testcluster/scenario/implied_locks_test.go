@@ -12,6 +12,7 @@ import (
 const impliedLockTables = `
 	CREATE TABLE parent (id int PRIMARY KEY, code text UNIQUE, n int);
 	INSERT INTO parent SELECT i, 'c' || i FROM generate_series(1, 9) i;
+	INSERT INTO parent VALUES (0, '');
 	CREATE TABLE child (id serial PRIMARY KEY, a int REFERENCES parent, b bigint REFERENCES parent, code text REFERENCES parent (code));
 	CREATE TABLE late (id serial PRIMARY KEY, a int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 	CREATE TABLE computed (id serial PRIMARY KEY, n int, a int GENERATED ALWAYS AS (n + 1) STORED REFERENCES parent);
@@ -47,6 +48,7 @@ var impliedLockCases = []rowLockCase{
 	{"foreign key", firstChild, parentLock("1"), parentLock("2")},
 	{"foreign key spares an update", firstChild, parentLock("1"), "SELECT FROM parent WHERE id = 1 FOR NO KEY UPDATE"},
 	{"two foreign keys", "INSERT INTO child (a, b) VALUES (1, 2), (1, NULL)", parentLock("2"), parentLock("3")},
+	{"empty string as a key", "INSERT INTO child (code) VALUES ('')", parentLock("0"), parentLock("1")},
 	{"deferred foreign key", "INSERT INTO late (a) VALUES (1)", parentLock("1"), parentLock("2")},
 	{"partitioned parent and child", "INSERT INTO part (a) VALUES (1), (2)", "SELECT FROM split WHERE id = 2 FOR UPDATE", "SELECT FROM split WHERE id = 3 FOR UPDATE"},
 	{"foreign key on a generated column", "INSERT INTO computed (n) VALUES (1); " + firstChild, parentLock("2"), parentLock("3")},

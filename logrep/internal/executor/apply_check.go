@@ -332,7 +332,7 @@ func (f relFK) values(row pgoutput.Tuple, set []byte) ([][]byte, bool) {
 			return nil, false
 		}
 		changed = changed || set[i] == 's'
-		values = append(values, append([]byte(nil), row[i].Data...))
+		values = append(values, append([]byte{}, row[i].Data...)) // nil would be NULL, not an empty string
 	}
 	return values, changed
 }
