@@ -463,28 +463,11 @@ func (t *applyTxn) lockParents(child *applyRel, of *catalog.ForeignKey, arrays [
 func arrayLiterals(refs []reference) []string {
 	arrays := make([]string, len(refs[0].values))
 	for i := range arrays {
-		arrays[i] = arrayLiteral(refs, i)
+		var array []byte
+		for _, r := range refs {
+			array = appendElement(array, r.values[i])
+		}
+		arrays[i] = string(array) + "}"
 	}
 	return arrays
-}
-
-// arrayLiteral is the text form of an array of the i-th values.
-func arrayLiteral(refs []reference, i int) string {
-	var b strings.Builder
-	b.WriteByte('{')
-	for n, r := range refs {
-		if n > 0 {
-			b.WriteByte(',')
-		}
-		b.WriteByte('"')
-		for _, c := range r.values[i] {
-			if c == '"' || c == '\\' {
-				b.WriteByte('\\')
-			}
-			b.WriteByte(c)
-		}
-		b.WriteByte('"')
-	}
-	b.WriteByte('}')
-	return b.String()
 }
