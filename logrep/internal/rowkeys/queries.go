@@ -113,8 +113,9 @@ func (f *Finder) connect(ctx context.Context) error {
 	return wal.Prepare(ctx, conn)
 }
 
-// begin takes a snapshot, and returns the names and unique keys of the tables in files, for a transaction with those alterations. flushed is a WAL position after all updates
-// that the snapshot sees. Reading the WAL that far shows which version of a locked row is visible, if another transaction has updated it.
+// begin takes a snapshot, and returns the names and unique keys of the tables in files, for a transaction with those alterations. flushed is a WAL
+// position after all updates that the snapshot sees. Reading the WAL that far shows which version of a locked row is visible, if another
+// transaction has updated it.
 func (f *Finder) begin(ctx context.Context, files []wal.File, own alterations) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()

@@ -1,8 +1,9 @@
 // Package rowkeys turns a transaction's row locks, which the write-ahead log identifies by file and TID, into footprints: tables by name and
 // rows by key, so that other nodes can lock them.
 //
-// Most locks need no query (implied.go). It reads the keys of the others in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they were
-// before the transaction. Where it cannot determine a key, the footprint locks the whole table: a lock may grow, but is never lost.
+// Most locks need no query (implied.go). It reads the keys of the others in a session of its own while the transaction is prepared or held open, so it
+// sees the rows and definitions as they were before the transaction. Where it cannot determine a key, the footprint locks the whole table: a
+// lock may grow, but is never lost.
 package rowkeys
 
 import (
