@@ -92,3 +92,20 @@ func TestRunnersAreKeptAndContainTheirCode(t *testing.T) {
 	require.Len(t, p.B.Rows("SELECT 1 FROM pg_class WHERE relowner = "+mtm.QuoteLiteral(role)+"::regrole"), 1)
 	require.Len(t, p.B.Rows(runners), 1)
 }
+
+// The worker has a list of the tables with deferred triggers. Nothing tells it of this one.
+func TestADeferredTriggerThatIsNewRunsAsItsRole(t *testing.T) {
+	p := newPair(t, runnerTables)
+	p.A.Exec("CREATE OR REPLACE FUNCTION own.code(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1")
+	p.B.Exec(`SET ROLE weak; CREATE TABLE own.late (); CREATE TABLE own.fired (who text);
+		CREATE FUNCTION own.fire() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO own.fired VALUES (current_user); RETURN NULL; END'; RESET ROLE`)
+	const insert = "INSERT INTO own.t VALUES (%d, 'INSERT INTO own.late DEFAULT VALUES')"
+	for id := range 6 {
+		if id == 3 {
+			p.B.Exec("CREATE CONSTRAINT TRIGGER g AFTER INSERT ON own.late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION own.fire(); " +
+				"ALTER TABLE own.late ENABLE ALWAYS TRIGGER g")
+		}
+		p.Commit(fmt.Sprintf(insert, id))
+	}
+	require.Equal(t, []string{"|weak", "|weak", "|weak"}, p.B.Rows("SELECT who FROM own.fired"))
+}

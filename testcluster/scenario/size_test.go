@@ -21,6 +21,7 @@ const (
 		CREATE FUNCTION place() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO orders DEFAULT VALUES; END';
 		CREATE FUNCTION quiet() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT n FROM counter WHERE id = 1); END';
 		CREATE TABLE items (id bigserial PRIMARY KEY, parent bigint REFERENCES orders, product int REFERENCES counter);
+		CREATE ROLE app; CREATE TABLE notes (id bigserial PRIMARY KEY, parent bigint REFERENCES notes); ALTER TABLE notes OWNER TO app; INSERT INTO notes VALUES (0);
 		CREATE TABLE events (id bigserial, tenant int) PARTITION BY LIST (tenant); CREATE TABLE events0 PARTITION OF events FOR VALUES IN (0)`
 	// growSchema adds the objects with number %[1]d.
 	growSchema = `CREATE TABLE t%[1]d (id serial PRIMARY KEY, parent int REFERENCES t%[1]d, made timestamptz DEFAULT now());
@@ -35,6 +36,7 @@ const (
 // sized are transactions whose cost must not depend on the rest of the database. | separates statements. Each runs in a session of its own.
 var sized = []struct{ once, measured, undo string }{
 	{measured: "INSERT INTO orders (parent) VALUES (1)"},
+	{once: "SET ROLE app", measured: "INSERT INTO notes (parent) VALUES (0)"},
 	{measured: "UPDATE counter SET n = n + 1 WHERE id = 1"},
 	{measured: "INSERT INTO events (tenant) VALUES (0)"},
 	{measured: "INSERT INTO orders VALUES (-nextval('cached'))"},

@@ -45,6 +45,7 @@ type Session struct {
 	hasOrigin  bool
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
 	runners    runnerState
+	deferring  deferring
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
 
 	firstJob  mtm.GID  // see UnsetError

@@ -208,15 +208,6 @@ func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalo
 	return &own, a, nil
 }
 
-// checkDeferred queues a call that runs the deferred constraint checks now, each as the non-superuser role that could attach code to its table,
-// usually the owner. COMMIT or PREPARE would otherwise run that code with the worker's superuser rights. The call is needed only if such a role's
-// code has run in the transaction.
-func (s *Session) checkDeferred() {
-	if s.runners.called || s.tainted {
-		s.queue(s.statement("SELECT mtm.check_deferred($1, false)"), [][]byte{s.serverPath}, sentStmt{})
-	}
-}
-
 // learnServerPath reads and caches the search_path of the server's configuration, which mtm.usual_path uses as a default. It must be
 // called outside a transaction.
 func (s *Session) learnServerPath() error {
