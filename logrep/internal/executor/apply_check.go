@@ -96,6 +96,7 @@ const noParent = "mtm: parents: "
 // still there must have one. An empty child cannot be read with the rights that lock the parent: then every row counts as still there.
 func initForeignKey(fk *catalog.ForeignKey, child string) {
 	one, many, unnest, gone, goneMany := "", "", "", "", ""
+	var hidden []string // as unnest, but the planner sees no length, and so keeps one plan
 	for i, c := range fk.Columns {
 		n := strconv.Itoa(i + 1)
 		if i > 0 {
@@ -109,6 +110,7 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 			unnest = "SELECT pg_catalog.generate_series(1, pg_catalog.cardinality(" + array + ")) AS n"
 		}
 		unnest += ", pg_catalog.unnest(" + array + ") AS c" + n
+		hidden = append(hidden, "pg_catalog.unnest((SELECT "+array+")) AS c"+n)
 		has := "c." + postgres.QuoteIdent(c.Name) + "::pg_catalog.text" + equalOp
 		gone += has + "$" + n + "::" + c.Type + "::pg_catalog.text"
 		goneMany += has + "v.c" + n + "::" + c.Type + "::pg_catalog.text"
@@ -119,7 +121,7 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 			"THEN " + failWith(noParent) + " ELSE 1 END FROM l"
 	}
 	lockEach := func(unless string) string { // OFFSET 0 keeps the planner from hashing a whole table
-		return "SELECT pg_catalog.count((" + lockOne(many, unless+" OFFSET 0") + ")) FROM (" + unnest + ") v"
+		return "SELECT pg_catalog.count((" + lockOne(many, unless+" OFFSET 0") + ")) FROM (SELECT " + strings.Join(hidden, ", ") + ") v"
 	}
 	lockAll := func(unless string) string {
 		return "WITH v AS MATERIALIZED (" + unnest + "), " +
@@ -149,7 +151,7 @@ type fkChecks struct {
 }
 
 const (
-	fkSingles = 256  // so many are checked in the write that prepares
+	fkUnasked = 256  // so many are checked in the write that prepares
 	FkMost    = 4096 // so many are held back; then they are checked, and those kept that have no parent yet
 )
 
@@ -369,7 +371,7 @@ func (t *applyTxn) checkReferences() error {
 	todo := append(t.fk.open, t.fk.todo...)
 	t.fk.open, t.fk.todo = nil, nil
 	clear(t.fk.seen)
-	if len(todo) > fkSingles {
+	if len(todo) > fkUnasked {
 		missing, err := t.missingParents(todo)
 		if err == nil && len(missing) > 0 {
 			err = &parentError{rel: missing[0].rel, fk: missing[0].fk}

@@ -113,10 +113,7 @@ func (t *applyTxn) prepare() error {
 	if err := t.endHeld(); err != nil {
 		return err
 	}
-	if err := t.endGroup(); err != nil {
-		return err
-	}
-	if err := t.checkReferences(); err != nil {
+	if err := t.endRows(); err != nil {
 		return err
 	}
 	if err := t.recheck(); err != nil {

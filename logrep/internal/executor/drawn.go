@@ -36,24 +36,28 @@ func (t *applyTxn) followDrawn(content []byte) error {
 	if err != nil {
 		return err
 	}
-	query := "SELECT mtm.follow_drawn(" + t.sequenceSQL() + ", $2::pg_catalog.int8, $3::pg_catalog.bool"
 	for _, name := range slices.Sorted(maps.Keys(positions)) {
-		params := [][]byte{[]byte(name), strconv.AppendInt(nil, positions[name].Last, 10), t.sharedParam(positions[name].Shared)}
-		// Pass the fourth argument, how many of the sequence's values may duplicate those of older rows, only if it was sent, because
-		// mtm.follow_drawn lacks it until schema mtm is upgraded.
-		end := ")"
-		if meant := positions[name].Meant; meant != nil {
-			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, *meant, 10))
-		}
-		if err := t.send(t.statement(query+end), params, sentStmt{}); err != nil {
+		if err := t.follow(name, positions[name]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+func (t *applyTxn) follow(name string, p position) error {
+	query := "SELECT mtm.follow_drawn(" + t.sequenceSQL() + ", $2::pg_catalog.int8, $3::pg_catalog.bool"
+	params := [][]byte{[]byte(name), strconv.AppendInt(nil, p.Last, 10), t.sharedParam(p.Shared)}
+	if p.Meant != nil { // mtm.follow_drawn lacks the argument until schema mtm is upgraded
+		query, params = query+", $4::pg_catalog.int8", append(params, strconv.AppendInt(nil, *p.Meant, 10))
+	}
+	return t.send(t.statement(query+")"), params, sentStmt{})
+}
+
 // followFurthest advances a sequence to the furthest of several positions, none of which is shared. One that cycles follows each in turn.
 func (t *applyTxn) followFurthest(name string, positions []int64) error {
+	if len(positions) == 1 {
+		return t.follow(name, position{Last: positions[0]})
+	}
 	query := "SELECT mtm.follow_drawn(s, pg_catalog.unnest((SELECT CASE WHEN seqcycle THEN $2::pg_catalog.int8[] " +
 		"WHEN seqincrement OPERATOR(pg_catalog.>) 0 THEN ARRAY[$4::pg_catalog.int8] ELSE ARRAY[$5::pg_catalog.int8] END " +
 		"FROM pg_catalog.pg_sequence WHERE seqrelid" + equalOp + "s::pg_catalog.oid)), $3::pg_catalog.bool) FROM (SELECT " + t.sequenceSQL() + " OFFSET 0) q (s)"

@@ -19,15 +19,14 @@ type groupEnd struct {
 	positions map[string][]int64 // by the quoted name of the sequence
 }
 
-// postpone keeps m for the end of the payload if that is a group's, and reports whether it did.
+// postpone keeps m for the end of the payload if it can wait, and reports whether it did. The positions of a lone transaction wait too, so that its
+// rows and the checks of their foreign keys share one call of a runner.
 func (t *applyTxn) postpone(m *pgoutput.Logical) (bool, error) {
-	if t.fk == nil || t.job.Payload.Parts.Len() < 2 { // recovery applies many payloads in one transaction
-		return false, nil
-	}
-	switch m.Prefix {
-	case mtm.FootprintPrefix:
+	switch {
+	case t.fk == nil: // recovery applies many payloads in one transaction
+	case m.Prefix == mtm.FootprintPrefix && t.job.Payload.Parts.Len() > 1:
 		return t.end.addLocks(m.Content)
-	case mtm.DrawnPrefix:
+	case m.Prefix == mtm.DrawnPrefix && t.checked && !t.job.Payload.Has(mtm.PayloadDDL):
 		return t.end.addPositions(m.Content)
 	}
 	return false, nil
@@ -64,14 +63,17 @@ func (e *groupEnd) addPositions(content []byte) (bool, error) {
 	return true, nil
 }
 
-// endGroup takes the row locks of all parts, and follows their sequences.
-func (t *applyTxn) endGroup() error {
+// endRows takes the row locks of all parts, checks their foreign keys, and follows their sequences.
+func (t *applyTxn) endRows() error {
 	end := t.end
 	t.end = groupEnd{}
 	for _, l := range end.locks {
 		if err := t.lockRows(l); err != nil {
 			return err
 		}
+	}
+	if err := t.checkReferences(); err != nil {
+		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(end.positions)) {
 		if err := t.followFurthest(name, end.positions[name]); err != nil {

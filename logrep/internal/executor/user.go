@@ -24,7 +24,7 @@ func (t *applyTxn) announce(content []byte) error {
 		return err
 	}
 	if t.fk != nil {
-		if err := t.checkReferences(); err != nil {
+		if err := t.endRows(); err != nil {
 			return err
 		}
 		t.fk = &fkChecks{seen: map[string]bool{}}
