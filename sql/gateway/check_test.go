@@ -51,9 +51,10 @@ func TestOrdinaryCommitsGoWithoutTheCheck(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
 	h.run(t, `create function mtm.drawn(text, boolean) returns text language sql as 'select null::text';
-		create function mtm.drawn_among(oid[], oid[], name[], name[], text) returns text language sql as 'select null::text';
+		create function mtm.drawn_among(oid[], oid[], name[], name[], boolean, text) returns text[] language sql as 'select null::text[]';
+		create function mtm.session_schemas() returns name[] language sql as 'select null::name[]';
 		create or replace function mtm.check_commit() returns void language plpgsql as 'begin raise sqlstate ''MT027''; end'`,
-		`drop function mtm.drawn, mtm.drawn_among; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
+		`drop function mtm.drawn, mtm.drawn_among, mtm.session_schemas; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
 	conn := h.connect(t, pgx.QueryExecModeExec)
 	mustExec(t, conn)("insert into t values (1, 'x')")
 	mustExec(t, conn)("begin; update t set id = 2; commit")

@@ -43,43 +43,60 @@ END $$;
 
 DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
 
+-- Whether a commit tells the position of a sequence that it has only drawn from.
+CREATE OR REPLACE FUNCTION mtm.is_told(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN s.mode IN ('dense', 'ascending') AND NOT (s.stepped AND (pg_sequence_parameters(s.seqid)).cycle_option)
+        AND mtm.is_followed(s);
+END $$;
+
+-- The schemas of the session's search_path. NULL if they may have changed since the transaction began, or if asking would create the temporary schema.
+CREATE OR REPLACE FUNCTION mtm.session_schemas() RETURNS name[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN pg_catalog.pg_conf_load_time() OPERATOR(pg_catalog.<) pg_catalog.now() AND (pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0
+        OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_setting('search_path') COLLATE pg_catalog."C"), 'pg_temp') OPERATOR(pg_catalog.=) 0)
+        THEN pg_catalog.current_schemas(false) END;
+END $$;
+
 -- mtm.drawn for a transaction whose code can draw only from these sequences, and sets none. A draw from one of counted shows in the statistics; one
--- from silent may not. Those with names, in the schemas of the session's search_path, are counted too.
+-- from silent may not. Those with names, in one of schemas, are counted too. regular: the gateway knows that each is told, and is stepped or counts by one.
 -- The lists err towards too many, so they will do where it is harmless to carry a position in vain: if the transaction has
--- only drawn, and in its node's classes. Otherwise it returns NULL, and the gateway calls mtm.drawn. Empty: there is nothing to tell.
+-- only drawn, and in its node's classes. Otherwise it returns NULL, and the gateway calls mtm.drawn. The array is empty if there is nothing to tell.
 --
--- Most commits run this, and PostgreSQL sets up each expression anew in every transaction. So it has few.
-CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], schemas name[], names name[], standing text) RETURNS text
+-- Most commits run this, and PostgreSQL sets up each expression anew in every transaction. So it has few, and regular sequences need no query.
+CREATE OR REPLACE FUNCTION mtm.drawn_among(counted oid[], silent oid[], schemas name[], names name[], regular boolean, standing text) RETURNS text[]
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE
     seq oid;
-    entry text; -- as the result, for one sequence
+    usable boolean;
+    told boolean;
+    class record;
     entries text;
 BEGIN
     IF cardinality(counted) > 16 OR names <> '{}' THEN
-        IF names <> '{}' AND pg_conf_load_time() >= now() THEN -- that may have changed search_path
-            RETURN NULL;
-        END IF;
         counted := ARRAY(SELECT r FROM unnest(counted || ARRAY(SELECT to_regclass(format('%I.%I', s, n))::oid FROM unnest(schemas) s, unnest(names) n)) r
             WHERE pg_stat_get_xact_blocks_fetched(r) <> 0);
     END IF;
     FOREACH seq IN ARRAY counted || silent LOOP
         CONTINUE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND seq <> ALL (silent);
-        SELECT CASE WHEN pg_stat_get_xact_blocks_fetched(seq) = 0 AND mtm.own_last(seq) IS NULL THEN '' -- a value from the session's cache reads no page
-            WHEN (stepped OR mode = 'dense' AND standing IN ('leader', 'asking')) AND (currval(seq) - set_start) % set_increment = 0
-                AND (pg_sequence_last_value(seq) - set_start) % set_increment = 0
-                AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)
-            THEN CASE WHEN mode IN ('dense', 'ascending') AND NOT (stepped AND (pg_sequence_parameters(seq)).cycle_option)
-                    AND (mtm.is_empty('mtm.local_tables') AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = seq) OR mtm.is_followed(s))
-                THEN concat(', ', to_json(seq::regclass), ': {"last": ', pg_sequence_last_value(seq), ', "shared": false}') ELSE '' END END
-        INTO entry FROM mtm.sequences s WHERE seqid = seq AND mode <> 'block';
-        IF FOUND AND entry IS NULL OR current_setting('mtm.old_snapshot', true) = 'true' THEN
-            RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
+        IF NOT regular THEN
+            SELECT stepped OR mode = 'dense' AND standing IN ('leader', 'asking'), mtm.is_told(s) INTO usable, told FROM mtm.sequences s WHERE seqid = seq
+                AND CASE WHEN mode <> 'block' THEN pg_stat_get_xact_blocks_fetched(seq) <> 0 OR mtm.own_last(seq) IS NOT NULL END; -- a cached value reads no page
+            IF NOT usable OR current_setting('mtm.old_snapshot', true) = 'true' THEN
+                RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
+            END IF;
+            CONTINUE WHEN NOT FOUND;
         END IF;
-        entries := concat(entries, entry);
+        class := pg_sequence_parameters(seq);
+        IF ((class.increment % 16 = 0 OR standing IN ('leader', 'asking')) AND (currval(seq) - class.start_value) % class.increment = 0
+            AND (pg_sequence_last_value(seq) - class.start_value) % class.increment = 0
+            AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)) IS NOT TRUE THEN
+            RAISE EXCEPTION USING ERRCODE = 'MTM00';
+        END IF;
+        entries := CASE WHEN told IS FALSE THEN entries ELSE concat(entries, ', ', to_json(seq::regclass), ': {"last": ', pg_sequence_last_value(seq), '}') END;
     END LOOP;
     -- After the flush, the session's next transaction starts with no counts.
-    RETURN CASE WHEN entries <> '' AND pg_stat_force_next_flush() IS NOT NULL THEN '{' || substr(entries, 3) || '}' ELSE '' END;
+    RETURN CASE WHEN entries IS NOT NULL AND pg_stat_force_next_flush() IS NOT NULL THEN ARRAY[concat('{', substr(entries, 3), '}')] ELSE '{}' END;
 EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
     RETURN NULL;
 END $$;
@@ -337,20 +354,18 @@ BEGIN
         RETURN;
     END IF;
     SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
-    WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
-        IF s.seqcache > 1 THEN
-            DISCARD SEQUENCES; -- a value from this session's cache would not move it
-        END IF;
-        IF (seen::numeric - last) / s.seqincrement > 64 THEN
-            PERFORM mtm.advance(seq, greatest(s.seqmin, least(s.seqmax, seen))::numeric - s.seqincrement);
-        END IF;
-        BEGIN
-            last := nextval(seq);
-        EXCEPTION WHEN sequence_generator_limit_exceeded THEN
-            EXIT;
-        END;
-        last := pg_sequence_last_value(seq);
-    END LOOP;
+    BEGIN
+        WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
+            IF s.seqcache > 1 THEN
+                DISCARD SEQUENCES; -- a value from this session's cache would not move it
+            END IF;
+            IF (seen::numeric - last) / s.seqincrement > 64 THEN
+                PERFORM mtm.advance(seq, greatest(s.seqmin, least(s.seqmax, seen))::numeric - s.seqincrement);
+            END IF;
+            last := CASE WHEN nextval(seq) IS NOT NULL THEN pg_sequence_last_value(seq) END;
+        END LOOP;
+    EXCEPTION WHEN sequence_generator_limit_exceeded THEN
+    END;
     here := mtm.shares_values(m, last); -- its steps have kept its class
     IF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m, meant) -- whoever draws from now on is beyond seen
         WHEN shared OR shared IS NOT NULL AND here AND m.stepped THEN mtm.is_used_here(seq, true) END) THEN

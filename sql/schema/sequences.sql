@@ -178,6 +178,10 @@ BEGIN
         END IF;
         INSERT INTO mtm.sequences SELECT (s).* WHERE s.mode <> 'off';
     END IF;
+    IF NOT fresh AND s.mode <> old.mode THEN -- so that the gateway reads it again
+        done := mtm.allow_writes('pg_sequence');
+        UPDATE pg_sequence SET seqcache = seqcache WHERE seqrelid = seq;
+    END IF;
     IF s.mode = 'block' THEN
         PERFORM mtm.set_block(old, s);
         RETURN;

@@ -30,6 +30,13 @@ var waysToASequence = []struct{ define, use string }{
 	{"CREATE RULE r AS ON INSERT TO plain DO ALSO INSERT INTO drawn (n) VALUES (NEW.n)", "INSERT INTO plain" + tenRows},
 	{"CREATE TEMPORARY VIEW v AS SELECT draw()", "BEGIN|TABLE v|COMMIT"},
 	{"CREATE TEMPORARY TABLE scratch (n int, id int DEFAULT nextval('s'))", "INSERT INTO scratch" + tenRows},
+	{"SELECT draw()", "UPDATE drawn SET id = DEFAULT"},
+	{"SELECT draw()", "UPDATE drawn SET (id, n) = (DEFAULT, 1)"},
+	{"SELECT draw()|PREPARE u AS UPDATE drawn SET id = DEFAULT", "BEGIN|UPDATE drawn SET n = 0|EXECUTE u|COMMIT|DEALLOCATE u"},
+	{"SELECT draw()", "BEGIN|UPDATE drawn SET n = 0|COPY drawn (n) FROM PROGRAM 'seq 10'|COMMIT"},
+	{"", "MERGE INTO drawn USING generate_series(1, 10) g ON false WHEN NOT MATCHED THEN INSERT (n) VALUES (g)"},
+	{"INSERT INTO plain VALUES (1)|CREATE TRIGGER g AFTER UPDATE ON plain EXECUTE FUNCTION draws()", "UPDATE plain SET n = 2"},
+	{"SELECT draw()|CREATE VIEW v AS TABLE drawn|CREATE RULE r AS ON UPDATE TO v DO INSTEAD UPDATE drawn SET id = DEFAULT", "UPDATE v SET n = 2"},
 	{"PREPARE p AS SELECT draw()", "BEGIN|EXECUTE p|COMMIT|DEALLOCATE p"},
 	{"CREATE TABLE a (a d)", "BEGIN|SELECT '{(1)}'::_a|COMMIT"},
 	{"CREATE FUNCTION key(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN nextval(''s''); END'|" +
@@ -130,4 +137,26 @@ func (r reached) byPassingVersion() {
 		require.NoError(r, <-done)
 		r.run("COMMIT")
 	})
+}
+
+// idsAfterChanges checks that a commit goes by what a sequence is now, and not by what the gateway has read before.
+func idsAfterChanges(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	r, peer := reached{t, c, c.Node(1).Connect(), "changed"}, c.Node(2).Connect()
+	r.run(fmt.Sprintf(reachedSchema, r.schema) + "ALTER SEQUENCE s OWNED BY drawn.id")
+	awaitAlone := func(what string) { // a change on one node reaches the gateway within a second
+		const last = "SELECT pg_sequence_last_value('changed.s')"
+		await(t, c, "a draw "+what, func() error {
+			before := one[int](t, peer, last)
+			r.run(drawTen)
+			return peer.QueryRow(t.Context(), "SELECT WHERE ("+last+") = $1", before).Scan()
+		})
+	}
+	r.requireFollowed("at first", func() { r.run(drawTen) })
+	r.run("SET mtm.sequence_mode = step|SELECT mtm.alter_sequences()")
+	awaitAlone("in step mode")
+	r.run("SET mtm.sequence_mode = ascending|SELECT mtm.alter_sequences()")
+	r.requireFollowed("in ascending mode again", func() { r.run(drawTen) })
+	r.run("SELECT mtm.make_table_local('drawn')")
+	awaitAlone("of a local table")
 }

@@ -72,6 +72,7 @@ func TestIDsAscend(t *testing.T) {
 	sequencesMoveByEffect(t, sessions)
 	idsByEveryWay(t, c)
 	idsOfTenants(t, c)
+	idsAfterChanges(t, c)
 
 	altering := c.Node(1).Connect()
 	sendEach(t, sessions[0], "SELECT pg_stat_force_next_flush()", "BEGIN", "SELECT nextval('down')", "ROLLBACK")

@@ -27,16 +27,22 @@ const (
 
 	// namesSQL selects the kind, name and properties of each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It
 	// adds the inheritance children of those tables: changed objects are learned from the cache invalidations in the WAL, which may not name a child
-	// whose parent has no columns.
+	// whose parent has no columns. It adds the sequences that they own too, which are no longer followed once their table is local.
 	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema), schema FROM (
 			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
-				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))))
+				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))) || ARRAY(
+				SELECT objid FROM unnest($1::oid[]) t, LATERAL (SELECT classid, objid, deptype FROM pg_depend
+					WHERE (refclassid, refobjid) = ('pg_class'::regclass, t) AND refobjsubid > 0 OFFSET 0) d
+				WHERE classid = 'pg_class'::regclass AND deptype IN ('a', 'i') AND (SELECT relkind = 'S' FROM pg_class WHERE oid = objid)))
 			UNION ALL SELECT oid, 'f', proname, pronamespace, false, false FROM pg_proc WHERE oid = ANY ($1)
 			UNION ALL SELECT oid, 't', typname, typnamespace, false, false FROM pg_type WHERE oid = ANY ($1) AND typrelid = 0
 			UNION ALL SELECT oid, 'o', oprname, oprnamespace, false, false FROM pg_operator WHERE oid = ANY ($1)
 		) o (id, kind, name, schema, is_sequence, cached)
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
+
+	// regularSQL selects those of the sequences $1 that are not graph.Irregular. mtm.drawn_among tells the dense ones by their increment.
+	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)`
 
 	// functionsSQL selects functionRows. A function whose body is stored as a parse tree has no source text; edgesSQL covers that body.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
@@ -108,6 +114,7 @@ type reader struct {
 	conn      *pgx.Conn
 	builtins  map[uint32]statement.Effects
 	temporary uint32 // the OID of the only temporary schema to read, or 0 for none
+	modes     bool   // schema mtm has what regularSQL needs
 	objects   map[uint32]*graph.Object
 }
 
@@ -154,10 +161,12 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 	if err != nil {
 		return err
 	}
-	var found, functions []uint32
+	var found, functions, sequences []uint32
 	for _, n := range names {
 		if found, r.objects[n.OID] = append(found, n.OID), (&graph.Object{}); graph.Kind(n.Kind) == graph.Call {
 			functions = append(functions, n.OID)
+		} else if n.Sequence && !n.Cached {
+			sequences = append(sequences, n.OID)
 		}
 	}
 	if err := r.addFunctions(ctx, functions); err != nil {
@@ -165,6 +174,9 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 	}
 	for _, n := range names {
 		n.addTo(r.objects[n.OID])
+	}
+	if err := r.addModes(ctx, sequences); err != nil {
+		return err
 	}
 	edges, err := collect[edgeRow](ctx, r.conn, edgesSQL, found, slices.Collect(maps.Keys(r.builtins)), withZero)
 	for _, e := range edges {
@@ -188,6 +200,17 @@ func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
 	return err
 }
 
+func (r *reader) addModes(ctx context.Context, sequences []uint32) error {
+	if !r.modes || len(sequences) == 0 {
+		return nil
+	}
+	regular, err := collectOIDs(ctx, r.conn, regularSQL, sequences)
+	for _, oid := range regular {
+		r.objects[oid].Traits &^= graph.Irregular
+	}
+	return err
+}
+
 func (n nameRow) addTo(o *graph.Object) {
 	self := graph.Node{Kind: graph.Kind(n.Kind), OID: n.OID}
 	switch self.Kind {
@@ -201,7 +224,7 @@ func (n nameRow) addTo(o *graph.Object) {
 	if o.Schema = n.Schema; n.Sequence {
 		o.Name = n.Name
 	}
-	for trait, has := range map[graph.Traits]bool{graph.Sequence: n.Sequence, graph.Cached: n.Cached, graph.Temporary: n.Temporary} {
+	for trait, has := range map[graph.Traits]bool{graph.Sequence | graph.Irregular: n.Sequence, graph.Cached: n.Cached, graph.Temporary: n.Temporary} {
 		if has {
 			o.Traits |= trait
 		}

@@ -29,9 +29,10 @@ type Log interface {
 const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL max_parallel_workers_per_gather = 0; " +
 	"SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off"
 
-// openSQL selects the current database's OID, and the xmax and in-progress list of the snapshot, which identify the invisible transactions.
+// openSQL selects the current database's OID, and the xmax and in-progress list of the snapshot, which identify the invisible transactions. The
+// last column is reader.modes.
 const openSQL = `SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_snapshot_xmax(s)::xid,
-	ARRAY(SELECT pg_snapshot_xip(s)::xid) FROM pg_current_snapshot() s`
+	ARRAY(SELECT pg_snapshot_xip(s)::xid), to_regproc('mtm.is_told') IS NOT NULL FROM pg_current_snapshot() s`
 
 // renewed returns a copy of old in which the changed objects are read again. If the list of changes is not whole, all objects are read.
 //
@@ -45,9 +46,10 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 	return &r, pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) (err error) {
 		var database, next uint32
 		var open, oids []uint32
-		if err := conn.QueryRow(ctx, openSQL).Scan(&database, &next, &open); err != nil {
+		if err := conn.QueryRow(ctx, openSQL).Scan(&database, &next, &open, &r.modes); err != nil {
 			return err
 		}
+		whole = whole && r.modes == old.modes
 		for _, c := range changes {
 			if c.Database != database {
 				continue
@@ -57,7 +59,7 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 			}
 			oids, whole = append(oids, c.OID), whole && c.OID != mtm.AllObjects
 		}
-		read := reader{conn: conn, builtins: r.builtins, objects: map[uint32]*graph.Object{}}
+		read := reader{conn: conn, builtins: r.builtins, modes: r.modes, objects: map[uint32]*graph.Object{}}
 		if !whole {
 			if oids, err = collectOIDs(ctx, conn, allSQL); err == nil {
 				err = read.readBuiltins(ctx)

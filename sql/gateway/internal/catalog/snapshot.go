@@ -32,6 +32,7 @@ type Snapshot struct {
 	// builtins has the side effects of PostgreSQL's built-in functions, such as sending a notification, by OID. It is nil if the catalog was never
 	// read.
 	builtins map[uint32]statement.Effects
+	modes    bool // see reader
 	// suspects names the functions that a transaction had called when PostgreSQL unexpectedly refused to prepare it. Later transactions that call
 	// them skip PREPARE TRANSACTION, and stay open until the cluster has decided.
 	suspects []string

@@ -87,6 +87,8 @@ const (
 	TakesAdvisory // code that may take an advisory lock, which a commit must then report to the other nodes
 	Unprepares    // code that may make PREPARE TRANSACTION fail
 	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL, whose updates need a workaround
+	// Irregular marks a sequence unless it is known that a commit which draws from it only has to tell its position.
+	Irregular
 )
 
 // Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at

@@ -133,11 +133,13 @@ func (r *Reach) written() []string {
 	return []string{r.Condition(!r.Defines), OIDs(tables), "false"}
 }
 
-// emitSQL writes a logical message, so that logical decoding sees the transaction even if it has only taken locks. The query's first column is the
-// transaction's isolation level. The message ends with $1.
-var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +
-	`COALESCE(pg_catalog.current_setting('mtm.wait_peer_commits', true), '') || ` +
-	`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' ELSE '' END || $1::pg_catalog.text)`)
+// EmitSQL returns a query that writes a logical message, so that logical decoding sees the transaction even if it has only taken locks. The message
+// ends with $n. The query's first column is the transaction's isolation level. The expressions first run before the message is written.
+func EmitSQL(n int, first ...string) string {
+	return "SELECT " + strings.Join(append([]string{"pg_catalog.current_setting('transaction_isolation')"}, first...), ", ") +
+		Qualify(`, pg_catalog.pg_logical_emit_message(true, 'mtm', pg_catalog.concat('wait=', pg_catalog.current_setting('mtm.wait_peer_commits', true), `+
+			`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' END, $`+strconv.Itoa(n)+`::pg_catalog.text))`)
+}
 
 // The SQL statements that the gateway runs in a client's session in order to commit its transaction.
 var (
@@ -184,10 +186,10 @@ var (
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
 	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. A change of a sequence that the other nodes
 	// must follow, such as a setval(), counts as a write to a table.
-	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
+	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN "+Drawn(4, "'asking'", "false")+" IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
-	emit        = Declare("emit", emitSQL)
-	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
+	emit        = Declare("emit", EmitSQL(1))
+	emitChecked = Declare("emit_checked", EmitSQL(1)+", mtm.check_commit()")
 
 	// fireAgain runs triggers that are still pending after SET CONSTRAINTS ALL IMMEDIATE, because a trigger deferred them again. At COMMIT, their
 	// writes would be too late to replicate. The call gives even a reading transaction an ID, so it is skipped unless a deferrable user trigger may
@@ -308,6 +310,10 @@ type Closing struct {
 	// Before has the statements that run first when a transaction is about to be prepared. They precede the gateway's pg_logical_emit_message(),
 	// which ensures that logical decoding sees the transaction even if it changed no row.
 	Before []Step
+	// Emit writes that message. If Checks is false, a feature may replace it with another query of EmitSQL, which saves a statement. The message's
+	// parameter is added to those that Emit has.
+	Emit   Step
+	Checks bool // Emit calls mtm.check_commit() too
 	// After has the last statements before PREPARE TRANSACTION. The last row returned feeds the check for serialization conflicts between nodes:
 	// normally the isolation level, unless a statement here returns what a serializable transaction has read.
 	After []Step
@@ -320,20 +326,20 @@ type Closing struct {
 // and c.TwoPhase. held is true if the transaction is held open instead of prepared.
 func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held bool) []Step {
 	c.State, c.Check, c.Reach, c.Before, c.After = &pl.State, check, pl.Reach(), steps, nil
-	for _, f := range pl.Features {
-		f.Closing(c)
-	}
 	// Call mtm.check_commit() too if the transaction may have written catalog rows that are rightly local: for temporary objects, if it cannot be
 	// prepared, or for a database's settings, after ALTER, DO or CALL. The function marks these rows in the WAL, so that they are not refused as
 	// unreplicated changes. An older version of schema mtm needs the call at every commit.
-	last, words := emit, ""
-	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
-		last = emitChecked
+	if c.Emit, c.Checks = emit, check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)); c.Checks {
+		c.Emit = emitChecked
 	}
+	for _, f := range pl.Features {
+		f.Closing(c)
+	}
+	words := ""
 	if c.Reach.onlyChecks() && pl.Node.Catalog.Settled() {
 		words = note.OnlyChecks
 	}
-	return append(append(c.Before, last.With(words)), c.After...)
+	return append(append(c.Before, c.Emit.With(append(c.Emit.Params, words)...)), c.After...)
 }
 
 // Suspects returns the user functions that the block has called. They are blamed if PostgreSQL unexpectedly refuses to prepare the block.

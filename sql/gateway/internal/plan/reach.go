@@ -189,11 +189,25 @@ type Reach struct {
 
 	ran    ran
 	schema uint32
-	parts  []*graph.Reach
-	bare   []bool // for each of parts: the statements give its name no schema
-	onPath bool   // the commit has let PostgreSQL look up sequences by name
+	parts  []part
+	onPath bool // the session's search_path has had the same schemas for all statements
 	latest *catalog.Index
 }
+
+// part is what one name of the transaction's code reaches.
+type part struct {
+	*graph.Reach
+	use use
+}
+
+// use says what the code does with a name, as far as that narrows the sequences that it reaches.
+type use uint8
+
+const (
+	anyUse    use = iota
+	fillsBare     // it writes a table, and gives no schema
+	updates       // it writes a table, but uses none of its defaults
+)
 
 // Reach predicts the open transaction's side effects, and the relations and sequences that it may have used, so that its commit need not read
 // pg_locks. A transaction without client statements is one that the gateway runs for itself; its SQL is not recorded, so its relations count as
@@ -206,7 +220,12 @@ func (s *State) Reach() *Reach {
 	if found.Facts = found.And(graph.Facts{Direct: b.Effects, Fired: b.fired}); !found.Listed && !b.ran.unlisted {
 		b.ran.unlisted, s.temporary.stale = true, true
 	}
+	found.onPath = !s.Overtaken() && found.keepsPath() // DDL may have changed what is on the path
 	return found
+}
+
+func (r *Reach) keepsPath() bool {
+	return !r.ran.movedPath && !r.Runs(setsPath|statement.SetsUnnamed) && r.All()&statement.Sets == 0
 }
 
 func (s *State) reachOf(r ran) *Reach {
@@ -229,7 +248,7 @@ func (s *State) reachOf(r ran) *Reach {
 			found.add(index, &s.prepared.code)
 		}
 		for _, oid := range r.types {
-			found.note(index.Reach(graph.Node{Kind: graph.Type, OID: oid}), false, false)
+			found.note(index.Reach(graph.Node{Kind: graph.Type, OID: oid}), false, anyUse)
 		}
 	}
 	if found.Listed = !unlisted(found.Facts); !found.Listed {
@@ -240,16 +259,31 @@ func (s *State) reachOf(r ran) *Reach {
 
 func (r *Reach) add(index *catalog.Index, code *statement.Code) {
 	r.Facts = r.And(graph.Facts{Direct: code.Effects, Commands: code.Commands})
-	graph.Roots(code, func(n graph.Node, likely bool) {
-		// A name behind a dot is among Fields or, before the column list of COPY, among Calls.
-		r.note(index.Reach(n), likely, n.Kind == graph.Fill && !slices.Contains(code.Fields, n.Name) && !slices.Contains(code.Calls, n.Name))
-	})
-	graph.Sources(code, func(n graph.Node) { r.note(index.Reach(n), false, false) })
+	graph.Roots(code, func(n graph.Node, likely bool) { r.note(index.Reach(n), likely, useOf(n, code)) })
+	graph.Sources(code, func(n graph.Node) { r.note(index.Reach(n), false, anyUse) })
 }
 
-func (r *Reach) note(part *graph.Reach, likely, bare bool) {
-	if r.Facts, r.Traits = r.And(part.As(likely)), r.Traits|part.Traits; len(part.Relations)+len(part.Sequences) > 0 {
-		r.parts, r.bare = append(r.parts, part), append(r.bare, bare)
+// fillingWords are the keywords without which a statement that updates or deletes rows evaluates no default.
+var fillingWords = []string{"default", "insert", "copy", "truncate", "refresh"}
+
+func useOf(n graph.Node, code *statement.Code) use {
+	mentions := func(word string) bool {
+		return slices.Contains(code.Names, word) || slices.Contains(code.Targets, word) || slices.Contains(code.Calls, word)
+	}
+	switch {
+	case n.Kind != graph.Fill:
+		return anyUse
+	case slices.Contains(code.Changed, n.Name) && !slices.ContainsFunc(fillingWords, mentions): // the node of kind Change has its triggers
+		return updates
+	case slices.Contains(code.Fields, n.Name), slices.Contains(code.Calls, n.Name): // a name behind a dot, perhaps before the column list of COPY
+		return anyUse
+	}
+	return fillsBare
+}
+
+func (r *Reach) note(reached *graph.Reach, likely bool, how use) {
+	if r.Facts, r.Traits = r.And(reached.As(likely)), r.Traits|reached.Traits; len(reached.Relations)+len(reached.Sequences) > 0 {
+		r.parts = append(r.parts, part{reached, how})
 	}
 }
 
@@ -259,15 +293,15 @@ func (r *Reach) Relations(how graph.Kind) []uint32 {
 	return r.list(func(part *graph.Reach) []uint32 { return part.Relations[how] })
 }
 
-// draws lists the sequences from which the block may have taken values. With onPath, it gives names instead where many tables share one, if the
-// session's search_path has been the same for all statements.
-func (r *Reach) draws(onPath bool) (all graph.Draws) {
-	onPath = onPath && !r.ran.movedPath && !r.Runs(setsPath|statement.SetsUnnamed) && r.All()&statement.Sets == 0
-	for i, part := range r.parts {
-		if onPath && r.bare[i] && part.Bare != nil {
-			all = all.Add(*part.Bare)
-		} else if len(part.Sequences) > 0 {
-			all = all.Add(graph.Draws{OIDs: part.Sequences})
+// draws lists the sequences from which the block may have taken values. Where it can, it gives names instead if many tables share one.
+func (r *Reach) draws() (all graph.Draws) {
+	for _, p := range r.parts {
+		switch {
+		case p.use == updates || len(p.Sequences) == 0:
+		case p.use == fillsBare && r.onPath && p.Bare != nil:
+			all = all.Add(*p.Bare)
+		default:
+			all = all.Add(graph.Draws{OIDs: p.Sequences})
 		}
 	}
 	return all
@@ -277,8 +311,8 @@ func (r *Reach) draws(onPath bool) (all graph.Draws) {
 func (r *Reach) Cached(sequence uint32) bool { return r.latest.Traits(sequence)&graph.Cached != 0 }
 
 func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
-	for _, part := range r.parts {
-		oids = append(oids, of(part)...)
+	for _, p := range r.parts {
+		oids = append(oids, of(p.Reach)...)
 	}
 	slices.Sort(oids)
 	return slices.Compact(oids)
@@ -305,8 +339,10 @@ func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
 	later := s.reachOf(again)
-	now, before := later.draws(r.onPath), r.draws(r.onPath)
-	grown := !later.Listed || len(now.Names) > len(before.Names) || len(now.OIDs) > len(before.OIDs)
+	later.onPath = r.onPath && later.keepsPath()
+	now, before := later.draws(), r.draws()
+	grown := !later.Listed || len(now.Names) > len(before.Names) || len(now.OIDs) > len(before.OIDs) ||
+		r.mayDraw() && later.Traits&^r.Traits&graph.Irregular != 0
 	for _, how := range []graph.Kind{graph.Write, graph.Scan, graph.Query} {
 		grown = grown || tables && len(later.Relations(how)) > len(r.Relations(how))
 	}

@@ -9,26 +9,24 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn returns an SQL FROM item whose column d says how far the transaction has advanced sequences, so that the other nodes can follow. It has no
-// row if there is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the four parameters from $n on
-// describe them (State.Draws). If it could, mtm.drawn_among normally answers; mtm.drawn reads pg_locks.
+// Drawn returns an SQL expression that says how far the transaction has advanced sequences, so that the other nodes can follow. It is NULL if there
+// is nothing to tell. $1 says whether the gateway could predict the sequences (Reach.Condition), and the six parameters from $n on describe them
+// (State.Draws). If it could, mtm.drawn_among normally answers; mtm.drawn reads pg_locks.
 func Drawn(n int, standing, mayLock string) string {
-	// current_schemas() would create the session's temporary schema if pg_temp leads the path.
-	schemas := fmt.Sprintf(`CASE WHEN pg_catalog.cardinality($%d::pg_catalog.name[]) = 0 THEN '{}' WHEN pg_catalog.pg_my_temp_schema() <> 0 `+
-		`OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_setting('search_path') COLLATE pg_catalog."C"), 'pg_temp') = 0 THEN pg_catalog.current_schemas(false) END`, n+3)
-	return Qualify(fmt.Sprintf(`(SELECT d FROM (SELECT COALESCE(CASE WHEN %s AND $%d::pg_catalog.bool `+
-		`THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], %s, $%d::pg_catalog.name[], %s) END, mtm.drawn(%[7]s, %s)) OFFSET 0) c (d) WHERE d <> '') m`,
-		listed, n, n+1, n+2, schemas, n+3, standing, mayLock))
+	return Qualify(fmt.Sprintf(`(COALESCE(CASE WHEN %s AND $%d::pg_catalog.bool THEN mtm.drawn_among($%d::pg_catalog.oid[], $%d::pg_catalog.oid[], `+
+		`CASE WHEN $%d::pg_catalog.bool THEN mtm.session_schemas() ELSE '{}' END, $%d::pg_catalog.name[], $%d::pg_catalog.bool, %s) END, `+
+		`ARRAY[mtm.drawn(%[8]s, %s)]))[1]`, listed, n, n+1, n+2, n+3, n+4, n+5, standing, mayLock))
 }
 
-// Draws returns four parameters for the query that finds the sequences whose positions the other nodes must learn (see Drawn). The first is false
-// after a possible setval(), whose sequence cannot be predicted. The second lists candidates that are examined only if the statistics show a page
-// fetch. The third lists those that are always examined, as with CACHE above 1, where values come from the session's memory. The fourth has the
-// names of further candidates, on the session's search_path. DDL since the transaction began may have changed what is on that path.
+// Draws returns the parameters that describe, for Drawn, the sequences from which the transaction may have taken values. They are:
+//   - false after a possible setval(), whose sequence cannot be predicted;
+//   - the candidates that are examined only if the statistics show a page fetch;
+//   - those that are always examined, as with CACHE above 1, where values come from the session's memory;
+//   - whether there are further candidates on the session's search_path, and their names;
+//   - whether the cached catalog shows that none is graph.Irregular.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
-	r.onPath = !s.Overtaken()
-	all := r.draws(r.onPath)
+	all := r.draws()
 	for _, oid := range all.OIDs {
 		if r.Counted() && !r.Cached(oid) {
 			counted = append(counted, oid)
@@ -36,17 +34,23 @@ func (s *State) Draws(r *Reach) []string {
 			silent = append(silent, oid)
 		}
 	}
-	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent), Array(all.Names)}
+	regular := len(silent) == 0 && !s.Overtaken() && r.Traits&graph.Irregular == 0
+	return []string{
+		strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent), strconv.FormatBool(len(all.Names) > 0), Array(all.Names), strconv.FormatBool(regular),
+	}
 }
+
+// OnlyDraws reports whether the transaction's code is known, and sets no sequence.
+func (s *State) OnlyDraws(r *Reach) bool { return r.Listed && !s.setsSequence() }
 
 // DrawsNothing reports whether the transaction's code shows that it used no sequence. Its commit can then skip reporting sequence positions, which
 // keep values from going back when another node writes next.
 func (s *State) DrawsNothing(r *Reach) bool {
-	return r.Listed && !s.temporary.stale && !s.setsSequence() && !r.mayDraw()
+	return s.OnlyDraws(r) && !s.temporary.stale && !r.mayDraw()
 }
 
 func (r *Reach) mayDraw() bool {
-	return slices.ContainsFunc(r.parts, func(part *graph.Reach) bool { return len(part.Sequences) > 0 })
+	return slices.ContainsFunc(r.parts, func(p part) bool { return len(p.Sequences) > 0 && p.use != updates })
 }
 
 func (s *State) setsSequence() bool { return s.Block.Commands&statement.SetsSequence != 0 }

@@ -4,6 +4,7 @@
 package drawn
 
 import (
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -33,10 +34,14 @@ const (
 	other  standing = "other"
 )
 
+// tellSQL writes the positions as a logical message, if there are any.
+var tellSQL = `pg_catalog.pg_logical_emit_message(true, '` + mtm.DrawnPrefix + plan.Qualify(`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || `) +
+	plan.Drawn(2, "$8::pg_catalog.text", "$9::pg_catalog.bool") + `, 'UTF8'))`
+
 var (
-	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
-		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM `)+plan.Drawn(2, "$6::pg_catalog.text", "$7::pg_catalog.bool"))
-	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
+	positions = plan.Declare("drawn", "SELECT "+tellSQL)
+	emitDrawn = plan.Declare("emit_drawn", plan.EmitSQL(10, tellSQL))
+	checkXID  = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
 // Feature keeps sequence values and transaction IDs from going back when clients move to another node. It adds SQL to each commit that reports
@@ -79,8 +84,12 @@ func (f *Feature) Closing(c *plan.Closing) {
 		is = former
 	}
 	if !c.State.DrawsNothing(c.Reach) {
-		params := append([]string{c.Reach.Condition(true)}, c.State.Draws(c.Reach)...)
-		c.Before = append(c.State.NoteSequences(c.Before), positions.With(append(params, string(is), strconv.FormatBool(!c.TwoPhase))...))
+		params := slices.Concat([]string{c.Reach.Condition(true)}, c.State.Draws(c.Reach), []string{string(is), strconv.FormatBool(!c.TwoPhase)})
+		if c.Before = c.State.NoteSequences(c.Before); c.State.OnlyDraws(c.Reach) && !c.Checks {
+			c.Emit = emitDrawn.With(params...)
+		} else {
+			c.Before = append(c.Before, positions.With(params...))
+		}
 	}
 	if w.XIDLimit != 0 && is != other {
 		c.Before = append(c.Before, checkXID.With(strconv.FormatUint(w.XIDLimit, 10)))
