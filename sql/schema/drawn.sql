@@ -46,8 +46,7 @@ DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
 -- Whether a commit tells the position of a sequence that it has only drawn from.
 CREATE OR REPLACE FUNCTION mtm.is_told(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN s.mode IN ('dense', 'ascending') AND NOT (s.stepped AND (pg_sequence_parameters(s.seqid)).cycle_option)
-        AND mtm.is_followed(s);
+    RETURN s.mode IN ('dense', 'ascending') AND NOT (s.stepped AND (SELECT seqcycle FROM pg_sequence WHERE seqrelid = s.seqid)) AND mtm.is_followed(s);
 END $$;
 
 -- The schemas of the session's search_path. NULL if they may have changed since the transaction began, or if asking would create the temporary schema.
@@ -88,8 +87,8 @@ BEGIN
             CONTINUE WHEN NOT FOUND;
         END IF;
         class := pg_sequence_parameters(seq);
-        IF ((class.increment % 16 = 0 OR standing IN ('leader', 'asking')) AND (currval(seq) - class.start_value) % class.increment = 0
-            AND (pg_sequence_last_value(seq) - class.start_value) % class.increment = 0
+        IF ((class.increment % 16 = 0 OR standing IN ('leader', 'asking')) AND NOT (regular AND class.cycle_option)
+            AND (currval(seq) - class.start_value) % class.increment = 0 AND (pg_sequence_last_value(seq) - class.start_value) % class.increment = 0
             AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)) IS NOT TRUE THEN
             RAISE EXCEPTION USING ERRCODE = 'MTM00';
         END IF;

@@ -10,9 +10,11 @@ import "slices"
 // own since. The catalog cache of mtmd cannot replace that count, because it lags behind DDL that commits while the worker waits for a lock.
 const deferredSQL = `SELECT scans, tables, CASE WHEN EXISTS (SELECT FROM unnest(tables) t
 		WHERE pg_stat_get_xact_blocks_fetched(t) + pg_stat_get_xact_tuples_inserted(t) > 0) THEN mtm.check_deferred($1, false) END
-	FROM (SELECT scans, CASE WHEN scans = (SELECT $2::int8) THEN (SELECT $3::oid[])
+	FROM (SELECT scans, CASE WHEN scans = (SELECT $2::text) THEN (SELECT $3::oid[])
 			ELSE ARRAY(SELECT tgrelid FROM pg_trigger WHERE tgdeferrable AND tgenabled IN ('A', 'R')) END AS tables
-		FROM (SELECT pg_stat_get_numscans(i) + pg_stat_get_xact_numscans(i) AS scans FROM CAST('pg_trigger_tgrelid_tgname_index' AS regclass) i OFFSET 0) s OFFSET 0) d`
+		FROM (SELECT concat(pg_stat_get_numscans(i) + pg_stat_get_xact_numscans(i), ' since ',
+				(SELECT pg_stat_get_db_stat_reset_time(oid) FROM pg_database WHERE datname = current_database())) AS scans
+			FROM CAST('pg_trigger_tgrelid_tgname_index' AS regclass) i OFFSET 0) s OFFSET 0) d`
 
 // deferring is the result of deferredSQL, as text. Both fields are nil at first.
 type deferring struct{ scans, tables []byte }

@@ -26,7 +26,7 @@ func (t *applyTxn) postpone(m *pgoutput.Logical) (bool, error) {
 	case t.fk == nil: // recovery applies many payloads in one transaction
 	case m.Prefix == mtm.FootprintPrefix && t.job.Payload.Parts.Len() > 1:
 		return t.end.addLocks(m.Content)
-	case m.Prefix == mtm.DrawnPrefix && t.checked && !t.job.Payload.Has(mtm.PayloadDDL):
+	case m.Prefix == mtm.DrawnPrefix && (t.checked || t.job.Payload.Parts.Len() > 1):
 		return t.end.addPositions(m.Content)
 	}
 	return false, nil

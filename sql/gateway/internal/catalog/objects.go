@@ -42,7 +42,8 @@ const (
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
 
 	// regularSQL selects those of the sequences $1 that are not graph.Irregular. mtm.drawn_among tells the dense ones by their increment.
-	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)`
+	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)
+		AND NOT (SELECT seqcycle FROM pg_sequence WHERE seqrelid = seqid)`
 
 	// functionsSQL selects functionRows. A function whose body is stored as a parse tree has no source text; edgesSQL covers that body.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
