@@ -45,6 +45,7 @@ var recursions = map[string]string{
 	"logrep/internal/ddl: WithoutRows":              "one level: the rest does not begin with EXPLAIN",
 	"sql/gateway/internal/login: Socket":            "the wrappers of one connection",
 	"sql/gateway/internal/plan: State.noteSettings": "one level: no saved name is AllSettings",
+	"sql/gateway/internal/procedure: rewriter.copy": "maxCallees and maxBlocks",
 	"sql/gateway: driver.call":                      "one level: a call's input is a bystander's, which calls in a new goroutine",
 	"sql/statement: Code.read":                      "maxNesting",
 	"sql/statement: classify":                       "maxInner",

@@ -2,11 +2,13 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"mtm"
 	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/reply"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
@@ -162,6 +164,15 @@ func (d *driver) signal(s session.Signals) {
 			d.unlocked(func() { d.srv.cancelBackend(d.login.Key) })
 			if d.session.CancelSent(); s.Slow && i == 0 {
 				d.srv.slowCancels.Release(1)
+			}
+		})
+	}
+	if s.Post != nil {
+		d.spawn(func() {
+			var err error
+			if d.unlocked(func() { err = s.Post.Call.Give(d.ctx, s.Post.Order) }); err != nil && !errors.Is(err, procedure.ErrClosed) {
+				_ = login.Socket(d.login.Backend).Close()
+				d.session.BackendGone(err)
 			}
 		})
 	}

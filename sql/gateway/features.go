@@ -26,6 +26,7 @@ import (
 	"mtm/sql/gateway/internal/feature/virtual"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
@@ -46,6 +47,7 @@ type features struct {
 	drawn    drawn.Feature
 	listen   listen.Feature
 	virtual  virtual.Feature
+	call     *procedure.Call // the session's last one, or nil
 
 	// clusterLocks caches whether advisory locks, row locks and SERIALIZABLE hold across nodes. Finding that out (Config.ClusterLocks) may wait for
 	// PostgreSQL, and therefore must not happen under the session's mutex.
@@ -139,6 +141,9 @@ func (f *features) close() {
 	f.rows.Close()
 	f.advisory.Close()
 	f.listen.Close()
+	if f.call != nil {
+		_ = f.call.Close() // the next call in its slot drops what is left
+	}
 	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexed.Load() {
 		failed()
 	}

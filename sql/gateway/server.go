@@ -18,6 +18,7 @@ import (
 	"mtm/internal/base/socket"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/statement"
 )
@@ -45,6 +46,7 @@ type Server struct {
 	count     counters
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
+	callSlots    procedure.Slots
 	slowCancels  *semaphore.Weighted // see session.Env.MayCancelSlow
 	commitTime   atomic.Int64        // session.Pace.Commit
 	serializable atomic.Int64        // when another node committed a SERIALIZABLE transaction, in nanoseconds since 1970; 0: never

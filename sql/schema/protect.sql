@@ -318,7 +318,7 @@ END $$;
 
 -- Guards our new tables. Row security gives pg_read_all_data and pg_write_all_data no more than others have. Tables that others may read cannot
 -- have it: under row_security = off, as pg_dump's, it would be an error.
--- Three are empty outside of a transaction and written often: only TRUNCATE, with its lock, does
+-- Four are empty outside of a transaction and written often: only TRUNCATE, with its lock, does
 -- harm there. They are also those that a prepared transaction may have locked, which must not keep the node from being upgraded.
 DO $$
 DECLARE
@@ -328,7 +328,7 @@ BEGIN
     IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard' AND tgqual IS NOT NULL) THEN
         DROP TRIGGER guard ON mtm.cluster_settings; -- that of release 0.2.0 fires only through a gateway
     END IF;
-    FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles') AS scratch,
+    FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles', 'committing') AS scratch,
             c.relname, NOT has_table_privilege('public', c.oid, 'SELECT, INSERT') AS private FROM pg_class c
         WHERE c.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || c.relname = ANY (mtm.own_objects())
             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'guard')

@@ -77,7 +77,7 @@ var cases = []useCase{
 
 	{"procedure that commits", []string{
 		"CREATE PROCEDURE p() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..2 LOOP COMMIT AND CHAIN; END LOOP; END $$", "DO 'BEGIN ROLLBACK; END'",
-	}, []string{"commit-in-procedure: procedure public.p()", "commit-in-procedure: statement DO"}, refused + many},
+	}, []string{"commit-in-procedure: procedure public.p()", "commit-in-procedure: statement DO"}, withCare},
 	{"BEGIN ATOMIC", []string{"CREATE FUNCTION f() RETURNS xid BEGIN ATOMIC SELECT 1; SELECT xmax FROM t; END"},
 		[]string{"row-version: function public.f()"}, one},
 	{"dynamic SQL", []string{function(`q := 'SELECT ctid FROM ' || 't' || E' WHERE n = \'1'; EXECUTE q || format($$' LIMIT %1$s FOR UPDATE -- 5s$$, 1)`)},
@@ -101,9 +101,9 @@ var cases = []useCase{
 	}, []string{"serializable: default_transaction_isolation of database postgres", "serializable: default_transaction_isolation of role app"}, one},
 
 	{"refused in an extension", []string{
-		"CREATE EXTENSION ltree", "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'", "CREATE UNLOGGED TABLE u ()",
+		"CREATE EXTENSION ltree", "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN CREATE ROLE r; END'", "CREATE UNLOGGED TABLE u ()",
 		"ALTER EXTENSION ltree ADD PROCEDURE p", "ALTER EXTENSION ltree ADD TABLE u",
-	}, []string{"commit-in-procedure: procedure public.p() of extension ltree", "unlogged-table: table public.u"}, refused + one},
+	}, []string{"roles-in-function: procedure public.p() of extension ltree", "unlogged-table: table public.u"}, refused + one},
 	{"roles", []string{function("CREATE ROLE r"), "DO 'BEGIN CREATE ROLE r; DROP ROLE r; END'"}, []string{"roles-in-function: function public.f()"}, refused},
 	{"nested DDL", []string{
 		"CREATE FUNCTION e() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN CREATE TABLE x (); END'", "CREATE EVENT TRIGGER e ON table_rewrite EXECUTE FUNCTION e()",

@@ -75,9 +75,6 @@ const (
 
 // advice has a finding of each kind, without objects, in the order of a report.
 var advice = []Finding{
-	{Kind: CommitInProcedure, Level: Refused,
-		Cause:  "COMMIT or ROLLBACK inside a procedure or DO fails with 2D000, also with one writer.",
-		Remedy: "Move the loop to the client, and call the procedure once per transaction."},
 	{Kind: SerializableNotify, Level: Refused,
 		Cause:  "SERIALIZABLE is in use, and these notify. A SERIALIZABLE transaction that writes and notifies fails with 0A000, also with one writer.",
 		Remedy: "If a SERIALIZABLE transaction runs one of these, use REPEATABLE READ for it, or notify after its commit."},
@@ -145,6 +142,9 @@ var advice = []Finding{
 	ofObstacle(obstacle.Tablespace, Care),
 	ofObstacle(obstacle.UndecodableText, Care),
 	ofObstacle(obstacle.LossyOutput, Care),
+	{Kind: CommitInProcedure, Level: Care,
+		Cause:  "COMMIT inside a procedure or DO works in PL/pgSQL, except under SERIALIZABLE. If a commit fails with 40001, the call ends, and its earlier commits stay.",
+		Remedy: "Write the procedure so that another call goes on where it has ended."},
 	{Kind: LocalStatement, Level: Care,
 		Cause:  "ALTER SYSTEM, and the progress of a replication origin, stay on one node.",
 		Remedy: "Change settings with mtmctl config. Keep a position in a table."},

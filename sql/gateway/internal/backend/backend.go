@@ -72,6 +72,8 @@ const (
 type Prepared struct {
 	plan.Statement
 	Position func(int) int
+	// ParameterTypes is the end of the Parse message, if the statement's text is kept.
+	ParameterTypes []byte
 }
 
 // Mode says how PostgreSQL treats the messages that it receives.

@@ -101,6 +101,9 @@ func (f Function) Object(code statement.Code) *Object {
 	if !f.Trigger && (!f.Compiled() && code.Effects&(statement.Undoes|statement.Obscure) != 0 || code.Effects&statement.WritesLarge != 0) {
 		o.Traits |= Traps
 	}
+	if Mentions(&code, "commit", "rollback") {
+		o.Traits |= Commits
+	}
 	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
 	if f.Language == "" {
 		// Record a property such as taking advisory locks on the user's objects that call a built-in, not on the built-in. Otherwise every database

@@ -89,6 +89,7 @@ const (
 	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL, whose updates need a workaround
 	// Irregular marks a sequence unless it is known that a commit which draws from it only has to tell its position.
 	Irregular
+	Commits // code that may run COMMIT or ROLLBACK
 )
 
 // Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at

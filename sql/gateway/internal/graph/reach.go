@@ -42,6 +42,13 @@ func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	visit(Node{Kind: Anywhere}, true)
 }
 
+// Mentions reports whether code has one of the words, as a name or a keyword.
+func Mentions(code *statement.Code, words ...string) bool {
+	return slices.ContainsFunc(words, func(word string) bool {
+		return slices.Contains(code.Names, word) || slices.Contains(code.Targets, word) || slices.Contains(code.Calls, word)
+	})
+}
+
 // Sources calls visit for each name of a relation whose rows the SQL code may read. Callers use these names only to list the tables that a
 // transaction may have read; the side effects of the code come from Roots.
 func Sources(code *statement.Code, visit func(n Node)) {
@@ -208,6 +215,7 @@ func (w *walker) function(oid uint32, by way) {
 	if o == nil || o.Code == nil {
 		return
 	}
+	w.found.Traits |= o.Traits & Commits
 	facts := Facts{Direct: o.Code.Effects, Commands: o.Code.Commands, Refused: o.Refused}
 	if by == anywhere {
 		facts.Direct, facts.Fired = facts.Direct&^statement.Writes, facts.Direct

@@ -267,13 +267,10 @@ func (r *Reach) add(index *catalog.Index, code *statement.Code) {
 var fillingWords = []string{"default", "insert", "copy", "truncate", "refresh"}
 
 func useOf(n graph.Node, code *statement.Code) use {
-	mentions := func(word string) bool {
-		return slices.Contains(code.Names, word) || slices.Contains(code.Targets, word) || slices.Contains(code.Calls, word)
-	}
 	switch {
 	case n.Kind != graph.Fill:
 		return anyUse
-	case slices.Contains(code.Changed, n.Name) && !slices.ContainsFunc(fillingWords, mentions): // the node of kind Change has its triggers
+	case slices.Contains(code.Changed, n.Name) && !graph.Mentions(code, fillingWords...): // the node of kind Change has its triggers
 		return updates
 	case slices.Contains(code.Fields, n.Name), slices.Contains(code.Calls, n.Name): // a name behind a dot, perhaps before the column list of COPY
 		return anyUse

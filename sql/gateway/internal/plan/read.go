@@ -135,7 +135,7 @@ func Patched(source string, from, to int, patches []statement.Patch) string {
 
 // Kept returns the copy of st to store for a prepared statement. It omits Source if no later plan needs the text.
 func (st Statement) Kept() Statement {
-	if (st.Kind == statement.Read || st.Kind == statement.Write) && len(st.Hide) == 0 {
+	if (st.Kind == statement.Read || st.Kind == statement.Write) && len(st.Hide) == 0 && !st.mayCall() {
 		st.Source = ""
 	}
 	return st

@@ -26,7 +26,13 @@ func (s *Session) FromBackend(msg []byte, instead *mtm.Error) {
 	if s.end.cause != nil {
 		return
 	}
-	if err := (answers{s}).take(msg, instead); err != nil {
+	var err error
+	if s.calling != nil {
+		err = s.calling.take(msg, instead)
+	} else {
+		err = answers{s}.take(msg, instead)
+	}
+	if err != nil {
 		s.end.lose(err)
 		s.cancel.signals.Disconnect = true
 	}

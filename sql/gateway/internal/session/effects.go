@@ -8,6 +8,7 @@ import (
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/procedure"
 )
 
 // Effects lists the I/O that the session's state machine asks its driver (the code in package gateway that runs it) to do, in the order of the
@@ -33,6 +34,8 @@ type Signals struct {
 	// GiveUp, if not zero, names the session's committing transaction, whose client has cancelled or disconnected. The commit coordinator is to abort
 	// it, unless the cluster has already decided its outcome.
 	GiveUp mtm.GID
+	// Post, if not nil, is to be given to its procedure. If that fails, the driver ends the session.
+	Post *Post
 }
 
 // Call is a blocking operation, such as waiting for a commit's outcome, that is performed for the session's state machine, which does no I/O itself.
@@ -77,6 +80,9 @@ type (
 	// CheckCursors returns an error if the query of a cursor WITH HOLD may try to write and trap the error. That query runs during COMMIT, in
 	// read-only mode, so the write would be lost silently. Answer is the result of plan.HeldCursors.
 	CheckCursors struct{ Answer string }
+	// CopyProcedures readies the statement Text to commit by itself, and sets Result.Call unless it has no need to. Path is the result of
+	// plan.SearchPath.
+	CopyProcedures struct{ Text, Path string }
 
 	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
@@ -143,24 +149,25 @@ type (
 	Run struct{ Job plan.Job }
 )
 
-func (Admit) call()         {}
-func (CatchUp) call()       {}
-func (Inspect) call()       {}
-func (Settle) call()        {}
-func (ReadTemporary) call() {}
-func (Audit) call()         {}
-func (LargeObjects) call()  {}
-func (NextPart) call()      {}
-func (CheckCursors) call()  {}
-func (Permit) call()        {}
-func (Report) call()        {}
-func (Held) call()          {}
-func (Obeyed) call()        {}
-func (Outcome) call()       {}
-func (Yield) call()         {}
-func (Pause) call()         {}
-func (AwaitWinner) call()   {}
-func (Run) call()           {}
+func (Admit) call()          {}
+func (CatchUp) call()        {}
+func (Inspect) call()        {}
+func (Settle) call()         {}
+func (ReadTemporary) call()  {}
+func (Audit) call()          {}
+func (LargeObjects) call()   {}
+func (NextPart) call()       {}
+func (CheckCursors) call()   {}
+func (CopyProcedures) call() {}
+func (Permit) call()         {}
+func (Report) call()         {}
+func (Held) call()           {}
+func (Obeyed) call()         {}
+func (Outcome) call()        {}
+func (Yield) call()          {}
+func (Pause) call()          {}
+func (AwaitWinner) call()    {}
+func (Run) call()            {}
 
 // Interruptible reports whether the blocking operation c must end early when the client cancels, or the transaction or session is aborted
 // (View.Interrupted).
@@ -183,6 +190,7 @@ type Result struct {
 	Events  graph.Facts
 	Private *catalog.Private
 	Parts   Parts
+	Call    *procedure.Call
 }
 
 // Parts iterates over a transaction's changes to large objects, which logical decoding omits. Each call returns the next piece to emit as a logical

@@ -66,8 +66,11 @@ func (d *distribution) obeyed(order Order) {
 }
 
 // rolledBack handles an error in a transaction that stayed open during its commit on all nodes, because PostgreSQL cannot prepare it. It rolls the
-// transaction back, and tells the commit coordinator that this node no longer has it.
-func (d *distribution) rolledBack() { d.s.rollback(func() { d.gone(true) }) }
+// transaction back, and tells the commit coordinator that this node no longer has it. In a procedure, the error may have come just after the
+// COMMIT.
+func (d *distribution) rolledBack() {
+	d.s.rollback(func() { d.gone(d.s.calling == nil || !d.sentCommit) })
+}
 
 // broken handles the loss of the connection to PostgreSQL, which ends an unprepared transaction during its commit on all nodes. If COMMIT was already
 // sent, its local result is unknown. The cluster may still commit the transaction, so the session waits for the outcome.
@@ -94,7 +97,7 @@ func (d *distribution) gone(rolledBack bool) {
 // cluster has decided, and that can still fail. Its rows are then applied from the journal, so the client gets only a warning.
 func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 	switch {
-	case d.failure == nil:
+	case d.failure == nil, e == nil && d.s.calling != nil: // a procedure ends with that error
 	case e == nil: // the cluster has committed, so all nodes have the transaction's rows
 		d.s.Jobs().Warn(&mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,

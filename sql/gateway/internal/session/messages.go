@@ -111,6 +111,9 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 			b, at := wire.Begin(nil, 'P')
 			msg = wire.End(append(wire.CString(wire.CString(b, m.name), text), types...), at)
 		}
+		if m.prepared.Source != "" {
+			m.prepared.ParameterTypes = slices.Clone(types)
+		}
 	}
 	m.n, r.bytes = len(msg), append(r.bytes, msg...)
 	r.messages = append(r.messages, m)
@@ -367,6 +370,9 @@ func (s sender) runs(stmts []plan.Statement) backend.Traits {
 		}
 		if st.Kind != statement.Read && st.Kind != statement.Session {
 			traits = 0
+		}
+		if st.Has(statement.Chain) {
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 		}
 		if st.Has(statement.DeallocatesAll) {
 			// DEALLOCATE ALL drops the gateway's prepared statements too. Mark them for a new Parse now, because one may be queued before the

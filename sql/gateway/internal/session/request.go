@@ -130,6 +130,14 @@ func (s receiver) veto(i int, e *mtm.Error) {
 }
 
 func (s receiver) dispatch() {
+	if s.mayCommitInside() {
+		s.startCall(s.route)
+	} else {
+		s.route()
+	}
+}
+
+func (s receiver) route() {
 	r := &s.request
 	way := plan.Stepwise
 	if unreported := r.form == plan.Batch && s.conflict.unreportedError != nil && s.plan.Status == plan.InBlock; r.script == nil && r.end == atSync && r.vetoes == nil && !unreported {

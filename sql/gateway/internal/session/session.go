@@ -64,6 +64,7 @@ type Session struct {
 	commit *distribution
 	// trial is the running statement if it may have to be undone and repeated, such as SELECT FOR UPDATE, or else nil.
 	trial    *trial
+	calling  *calling  // the running statement if it may end transactions itself, or else nil
 	loneBind *loneBind // the last Bind, if it came without its Execute, or else nil
 	history  history
 	end      ending
@@ -128,6 +129,10 @@ func (s *Session) advance() {
 		case relaying && s.in.gone && s.end.cause == nil:
 			s.end.leave()
 		case !relaying && usesBackend && s.pg.Mode == backend.CopyIn && receiver{s}.copyMessage():
+		case s.inner() != nil:
+			if !s.inner().relay() {
+				return
+			}
 		default:
 			if s.waits == forReady && s.pg.Mode == backend.Skipping && !relaying {
 				// The gateway sent a statement of its own, by the extended protocol, ahead of the client's simple Query. It has failed, so PostgreSQL
@@ -140,6 +145,14 @@ func (s *Session) advance() {
 			return
 		}
 	}
+}
+
+// inner returns nil unless the session's steps go to a procedure's hook.
+func (s *Session) inner() *innerLine {
+	if s.calling == nil {
+		return nil
+	}
+	return s.calling.inner
 }
 
 // waitIsOver reports whether the event that the session waits for has occurred.
@@ -211,7 +224,9 @@ func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 		if step.Flags&plan.Token != 0 {
 			step.Params = append(step.Params[:len(step.Params):len(step.Params)], s.env.Token())
 		}
-		if step.Flags&plan.Pinned != 0 {
+		if inner := s.inner(); inner != nil { // the hook has planner settings of its own
+			inner.steps = append(inner.steps, step)
+		} else if step.Flags&plan.Pinned != 0 {
 			s.pg.AddStep(plan.Pin, owner)
 			s.pg.AddStep(step, owner)
 			step = plan.Unpin

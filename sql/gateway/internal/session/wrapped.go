@@ -159,8 +159,8 @@ func withoutBlock(msg []byte, code string, alone bool) []byte {
 	case code == "25001" && alone && field('W') != "":
 		return wire.SetField(msg, 'M', strings.Replace(field('M'), " cannot run inside a transaction block", " cannot be executed from a function", 1))
 	case code == "2D000" && field('D') == "" && field('H') == "":
-		msg = wire.SetField(msg, 'D', "COMMIT and ROLLBACK inside of CALL or DO bypass the gateway, so they cannot be replicated.")
-		return wire.SetField(msg, 'H', "Remove the COMMIT and call the procedure once per transaction, or run each part over dblink through the gateway.")
+		msg = wire.SetField(msg, 'D', "In a cluster, COMMIT and ROLLBACK inside of CALL or DO work only in PL/pgSQL, and only if that statement is sent by itself.")
+		return wire.SetField(msg, 'H', "See docs/functions.md#procedures-that-commit, or call the procedure once per transaction.")
 	}
 	return msg
 }

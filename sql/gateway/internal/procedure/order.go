@@ -1,0 +1,120 @@
+package procedure
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
+)
+
+// Order tells a waiting hook what to do. The zero value makes it fail, which ends the client's statement.
+type Order struct {
+	Do    Action `json:"do"`
+	Steps []Step `json:"steps,omitempty"`
+}
+
+// Action is the kind of an Order.
+type Action string
+
+// The actions.
+const (
+	Run      Action = "run"      // run the steps, and report Ran
+	Commit   Action = "commit"   // let the COMMIT proceed; the next report is Committed
+	Continue Action = "continue" // go on with the procedure after a commit
+)
+
+// Step is one of the gateway's statements. Its parameters have type text, and there may be up to 12.
+type Step struct {
+	Text   string   `json:"text"`
+	Params []string `json:"params"`
+	Query  bool     `json:"query"`
+}
+
+// StepOf returns s as a hook runs it.
+func StepOf(s plan.Step) Step {
+	text := strings.TrimSpace(s.Text)
+	return Step{text, append([]string{}, s.Params...), strings.HasPrefix(text, "SELECT") || strings.HasPrefix(text, "WITH")}
+}
+
+// ErrClosed is the error of Give after Close.
+var ErrClosed = errors.New("the call has ended")
+
+// Give writes o into the call's file. The hook must have reported since the last order.
+func (c *Call) Give(ctx context.Context, o Order) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return ErrClosed
+	}
+	body, err := json.Marshal(o)
+	if err != nil {
+		return fmt.Errorf("encode an order: %w", err)
+	}
+	c.orders++
+	line := fmt.Sprintf("%d %s %d %x", c.caller.PID, c.secret, c.orders, body)
+	// A cancelled query would end the connection, and with it the signals to other sessions.
+	return c.caller.Signals.Use(context.WithoutCancel(ctx), func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "SELECT mtm.give_order($1, $2)", c.slot, line)
+		return err
+	})
+}
+
+// Event is what a hook reports.
+type Event string
+
+// The events.
+const (
+	Commits   Event = "commit"    // a COMMIT has run all triggers, and waits
+	Ran       Event = "ran"       // the steps of an order have run
+	Committed Event = "committed" // a COMMIT is complete on this node
+	Waits     Event = "waiting"   // nothing has changed
+)
+
+// Report is a hook's message.
+type Report struct {
+	Event Event
+	// Values has, for each step that Ran, the first column of its last row, or nil if it had no row.
+	Values []*string
+}
+
+// Report reads the body of a NoticeResponse. ok is false unless one of this call's hooks has sent it.
+func (c *Call) Report(notice []byte) (r Report, ok bool) {
+	text, ok := strings.CutPrefix(wire.Field(notice, 'M'), c.secret+" ")
+	if !ok {
+		return r, false
+	}
+	event, rows, _ := strings.Cut(text, " ")
+	if r.Event = Event(event); r.Event == Ran && json.Unmarshal([]byte(rows), &r.Values) != nil {
+		return Report{}, true
+	}
+	for _, row := range r.Values {
+		if row != nil {
+			*row = firstColumn(*row)
+		}
+	}
+	return r, true
+}
+
+// firstColumn reads a row as PostgreSQL prints it. In quotes, it doubles each quote and backslash.
+func firstColumn(row string) string {
+	var value strings.Builder
+	quoted := false
+	for i := 1; i < len(row)-1 && (quoted || row[i] != ','); i++ {
+		switch c := row[i]; {
+		case quoted && (c == '\\' || c == '"' && row[i+1] == '"'):
+			i++
+			value.WriteByte(row[i])
+		case c == '"':
+			quoted = !quoted
+		default:
+			value.WriteByte(c)
+		}
+	}
+	return value.String()
+}

@@ -1,0 +1,200 @@
+package procedure
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/sqltoken"
+	"mtm/sql/statement"
+)
+
+// maxName is the length at which PostgreSQL cuts a name, in bytes.
+const maxName = 63
+
+// source is a client's statement, or code in PL/pgSQL, with its tokens.
+type source struct {
+	text   string
+	tokens []sqltoken.Token
+}
+
+// lex fails if PostgreSQL might find other tokens: a backslash before a quote is read by standard_conforming_strings.
+func lex(text string) (s source, ok bool) {
+	if len(text) > statement.MaxText || sqltoken.Slow(text) {
+		return s, false
+	}
+	s.text = text
+	s.tokens, ok = sqltoken.Scan(text)
+	for i := range s.tokens {
+		if word := s.word(i); strings.HasPrefix(word, "'") && strings.Contains(strings.ReplaceAll(word, `\\`, ""), `\'`) {
+			return s, false
+		}
+	}
+	return s, ok && len(s.tokens) > 0
+}
+
+func (s source) at(i int) t.Token {
+	if i < 0 || i >= len(s.tokens) {
+		return t.Token_NUL
+	}
+	return s.tokens[i].Code
+}
+
+func (s source) word(i int) string {
+	if i < 0 || i >= len(s.tokens) {
+		return ""
+	}
+	return s.text[s.tokens[i].Start:s.tokens[i].End]
+}
+
+func (s source) among(i int, codes ...t.Token) bool { return slices.Contains(codes, s.at(i)) }
+
+func (s source) follow(i int, codes ...t.Token) bool {
+	for n, code := range codes {
+		if s.at(i+n) != code {
+			return false
+		}
+	}
+	return true
+}
+
+// semicolon returns the first one from token i on, or the number of tokens.
+func (s source) semicolon(i int) int {
+	for i < len(s.tokens) && s.at(i) != ';' {
+		i++
+	}
+	return i
+}
+
+// begins reports whether a statement may begin at token i. PL/pgSQL's grammar has no other place for one that is not a block or a loop.
+func (s source) begins(i int) bool {
+	return s.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || strings.EqualFold(s.word(i-1), "loop")
+}
+
+// ends reports whether a COMMIT or ROLLBACK begins at token i, and not a use of a variable or column with that name.
+func (s source) ends(i int) bool {
+	return s.among(i, t.Token_COMMIT, t.Token_ROLLBACK) && (s.at(i+1) == ';' || s.follow(i+1, t.Token_AND, t.Token_CHAIN, ';') ||
+		s.follow(i+1, t.Token_AND, t.Token_NO, t.Token_CHAIN, ';'))
+}
+
+// leads reports whether a CALL or DO may begin at token i.
+func (s source) leads(i int) bool {
+	switch s.at(i) {
+	case t.Token_CALL:
+		for i++; s.isName(i) && !s.among(i, t.Token_IN_P, t.Token_AND, t.Token_OR, t.Token_WHEN, t.Token_ELSE); i++ { // else it is a column in a CASE
+			if i++; s.at(i) == t.Token_UESCAPE {
+				i += 2
+			}
+			if s.at(i) != '.' {
+				return s.at(i) == '('
+			}
+		}
+	case t.Token_DO:
+		return s.at(i+1) != t.Token_NOTHING // not in a MERGE
+	}
+	return false
+}
+
+// isBlock reports whether the code ends as a block does, so that what is added behind it completes no statement.
+func (s source) isBlock() bool {
+	last := len(s.tokens) - 1
+	if s.at(last) == ';' {
+		last--
+	}
+	return s.at(last) == t.Token_END_P || s.at(last-1) == t.Token_END_P && s.isName(last)
+}
+
+// controls reports whether the code has a statement that ends a transaction, or may lead to one.
+func (s source) controls() bool {
+	for i := range s.tokens {
+		if s.begins(i) && (s.ends(i) || s.leads(i)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s source) isName(i int) bool {
+	word := s.word(i)
+	if word == "" || s.among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST) {
+		return false
+	}
+	first := word[0] | ' '
+	return s.among(i, t.Token_IDENT, t.Token_UIDENT) || first >= 'a' && first <= 'z'
+}
+
+// name returns "" unless token i is a name whose value needs no escapes, and is not cut.
+func (s source) name(i int) string {
+	name := s.word(i)
+	switch {
+	case !s.isName(i) || s.at(i) == t.Token_UIDENT:
+		return ""
+	case name[0] == '"':
+		name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
+	default:
+		name = sqltoken.Fold(name)
+	}
+	if len(name) > maxName {
+		return ""
+	}
+	return name
+}
+
+// callee is the name in a CALL. schema is empty if it gives none.
+type callee struct{ schema, name string }
+
+// callee reads the CALL at token i, and returns the last token of the name.
+func (s source) callee(i int) (c callee, last int, ok bool) {
+	if c.name, last = s.name(i+1), i+1; s.at(i+2) == '.' && c.name != "" {
+		c, last = callee{c.name, s.name(i + 3)}, i+3
+	}
+	return c, last, c.name != "" && s.at(last+1) == '('
+}
+
+// block reads the DO at token i, and returns its code and the token of that. It fails for other languages, and for strings with escapes.
+func (s source) block(i int) (code string, at int, ok bool) {
+	rest := i + 2
+	if at = i + 1; s.at(at) == t.Token_LANGUAGE {
+		at, rest = i+3, i+1
+	}
+	end := i + 2
+	if s.at(rest) == t.Token_LANGUAGE {
+		if end = i + 4; s.name(rest+1) != "plpgsql" && s.word(rest+1) != "'plpgsql'" {
+			return "", 0, false
+		}
+	}
+	if s.at(at) != t.Token_SCONST || !s.among(end, ';', t.Token_NUL) || s.word(at)[0] != '$' && (s.word(at)[0] != '\'' || strings.Contains(s.word(at), `\`)) {
+		return "", 0, false
+	}
+	word := s.word(at)
+	if word[0] == '$' {
+		tag := strings.IndexByte(word[1:], '$') + 2
+		return word[tag : len(word)-tag], at, true
+	}
+	code, ok = sqltoken.Unquote(word)
+	return code, at, ok
+}
+
+func (s source) span(first, last int) string { return s.text[s.tokens[first].Start:s.tokens[last].End] }
+
+func (s source) before(i int, text string) statement.Patch {
+	return statement.Patch{At: s.tokens[i].Start, Text: text}
+}
+
+func (s source) behind(i int, text string) statement.Patch {
+	return statement.Patch{At: s.tokens[i].End, Text: text}
+}
+
+func (s source) instead(first, last int, text string) statement.Patch {
+	return statement.Patch{At: s.tokens[first].Start, Len: s.tokens[last].End - s.tokens[first].Start, Text: text}
+}
+
+// dollarQuoted is code as a string constant that means the same under every setting.
+func dollarQuoted(code string) string {
+	tag := "$mtm"
+	for strings.Contains(code, tag) {
+		tag += "_"
+	}
+	return tag + "$" + code + tag + "$"
+}

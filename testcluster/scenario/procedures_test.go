@@ -1,0 +1,199 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/internal/base/testpg"
+	"mtm/testcluster"
+)
+
+const batchRoles = `CREATE ROLE batcher LOGIN; CREATE ROLE stranger; GRANT CREATE ON SCHEMA public TO batcher; CREATE SCHEMA closed; CREATE SCHEMA other AUTHORIZATION batcher;
+	CREATE PROCEDURE closed.p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'; CREATE PROCEDURE forbidden() LANGUAGE plpgsql AS 'BEGIN COMMIT; END';
+	REVOKE ALL ON PROCEDURE forbidden FROM public`
+
+const batchSchema = `CREATE TABLE done (id serial PRIMARY KEY, n int CHECK (n <> 5)); CREATE TABLE late (n int PRIMARY KEY, up int REFERENCES late INITIALLY DEFERRED);
+	CREATE PROCEDURE batch(n int) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO done (n) VALUES (batch.n); IF n % 2 = 1 THEN COMMIT; ELSE ROLLBACK; END IF; END $$;
+	CREATE PROCEDURE batch(n text) LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'text %', n; COMMIT; END $$;
+	CREATE PROCEDURE batches(first int, last int, INOUT ran int DEFAULT 0) LANGUAGE plpgsql AS $$
+		#variable_conflict use_variable
+		BEGIN FOR n IN first..last LOOP
+			CALL batch(n); ran := ran + 1;
+			IF n = 13 THEN RETURN; END IF;
+		END LOOP; END; -- the end $$;
+	CREATE PROCEDURE other.down(n int, OUT depth int) LANGUAGE plpgsql AS $$ BEGIN depth := 0;
+		IF n > 0 THEN INSERT INTO done (n) VALUES (n); COMMIT; CALL other.down(n - 1, depth); depth := depth + 1; END IF; END $$;
+	CREATE PROCEDURE leaves(int, VARIADIC more int[]) LANGUAGE plpgsql AS $$ BEGIN
+		INSERT INTO done (n) VALUES ($1); COMMIT; INSERT INTO done (n) SELECT unnest(more) WHERE leaves.found; EXIT leaves; END $$;
+	CREATE FUNCTION holds(n int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+		EXECUTE format('DECLARE %I CURSOR WITH HOLD FOR SELECT mtm.await_commit(0)', random()); RETURN true; END $$;
+	CREATE DOMAIN holding AS int CHECK (holds(VALUE)); CREATE PROCEDURE held(n holding) LANGUAGE plpgsql AS 'BEGIN CALL batch(n::int); END';
+	CREATE PROCEDURE definer() LANGUAGE plpgsql SECURITY DEFINER AS 'BEGIN COMMIT; END';
+	CREATE PROCEDURE in_sql(n int) LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n)';
+	CREATE FUNCTION note(n int) RETURNS int LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n) RETURNING n';
+	CREATE TABLE chain (n int); CREATE FUNCTION extend() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+		INSERT INTO chain SELECT NEW.n - 1 WHERE NEW.n > 0; PERFORM note(100 + NEW.n); RAISE NOTICE 'as %', current_user; RETURN NULL; END $$;
+	CREATE CONSTRAINT TRIGGER extend AFTER INSERT ON chain INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION extend()`
+
+// asOnOneServer are statements whose results, errors, notices and rows must be those of a plain PostgreSQL.
+var asOnOneServer = []string{
+	"CALL batches(1, 6)",
+	"CALL batches(last => 20, first => 11)",
+	`CALL"batch"('x'::text)`,
+	"DO'BEGIN RESET ALL; COMMIT; PERFORM note(CASE WHEN true THEN call IS NULL END::int) FROM (SELECT 1) c (call); END'",
+	"CALL other.down(3, NULL)",
+	"CALL batches(note(7), 7)",
+	"CALL batches(1)",
+	"CALL batches(1, nothing)",
+	"DO $$ BEGIN CALL in_sql(1); COMMIT; CALL in_sql(2); ROLLBACK; CALL in_sql(3); END $$",
+	"DO LANGUAGE plpgsql 'BEGIN PERFORM note(1); DO ''BEGIN COMMIT; PERFORM note(2); END''; ROLLBACK; END'",
+	"DO $$ DECLARE r record; BEGIN FOR r IN SELECT note(g) FROM generate_series(1, 3) g LOOP COMMIT; PERFORM note(10 * r.note); END LOOP; END $$",
+	"DO $$ DECLARE n int; BEGIN INSERT INTO done (n) VALUES (1), (2); COMMIT; GET DIAGNOSTICS n = ROW_COUNT; RAISE NOTICE '% %', n, FOUND; END $$",
+	"DO $$ BEGIN COMMIT; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; PERFORM note(1); COMMIT AND CHAIN; " +
+		"RAISE NOTICE '%', current_setting('transaction_isolation'); COMMIT; RAISE NOTICE '%', current_setting('transaction_isolation'); END $$",
+	"DO $$ BEGIN COMMIT; SET TRANSACTION READ ONLY; PERFORM FROM done; COMMIT; PERFORM note(1); END $$",
+	"DO $$ BEGIN PERFORM note(1); COMMIT; BEGIN PERFORM note(2); COMMIT; EXCEPTION WHEN invalid_transaction_termination THEN RAISE NOTICE '%', SQLERRM; END; END $$",
+	"DO $$ BEGIN PERFORM note(1); COMMIT; PERFORM note(5); EXCEPTION WHEN check_violation THEN PERFORM note(6); COMMIT; END $$",
+	"DO $$ BEGIN BEGIN PERFORM note(5); EXCEPTION WHEN check_violation THEN PERFORM note(6); COMMIT; RETURN; END; PERFORM note(7); END $$",
+	"DO $$ BEGIN PERFORM note(1); COMMIT; PERFORM note(2); INSERT INTO late VALUES (1, 2); COMMIT; END $$",
+	"DO $$ BEGIN INSERT INTO chain VALUES (2); COMMIT; SET CONSTRAINTS ALL IMMEDIATE; INSERT INTO chain VALUES (0); COMMIT; END $$",
+	"DO $$ DECLARE commit int := 1; t text := 'made'; BEGIN commit := commit + 1; EXECUTE 'CREATE TABLE ' || t || ' (n int)'; COMMIT; " +
+		"INSERT INTO made VALUES (commit); COMMIT; INSERT INTO done (n) TABLE made; DROP TABLE made; END $$",
+	"DO $$ BEGIN CREATE TEMPORARY TABLE todo AS SELECT 8 n; COMMIT; INSERT INTO done (n) TABLE todo; NOTIFY progress; COMMIT; DROP TABLE todo; END $$",
+	"DO $$ BEGIN PERFORM lo_from_bytea(4711, 'abc'); COMMIT; PERFORM note(length(lo_get(4711))); PERFORM lo_unlink(4711); END $$",
+	"DO $$ BEGIN PERFORM note(1); COMMIT; CALL definer(); END $$",
+	"DO $$ BEGIN PERFORM note(1); COMMIT; EXECUTE 'CALL batch(3)'; END $$",
+	"CALL forbidden()",
+	"DO $$ BEGIN CALL closed.p(); END $$",
+	"BEGIN; CALL batch(1); COMMIT",
+}
+
+// unforeseen are attempts to commit without the hooks. Each must fail with the code, and leave only the first row.
+var unforeseen = map[string]string{
+	"CREATE OR REPLACE PROCEDURE in_sql(n int) LANGUAGE plpgsql AS 'BEGIN COMMIT; END'; CALL in_sql(1)": "2D000",
+	"CREATE PROCEDURE pg_temp.p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'; CALL pg_temp.p()":            "2D000",
+	`DO E'BEGIN \103OMMIT; END'`:                                                      "2D000",
+	"PERFORM mtm.arm_commit(0); SET CONSTRAINTS ALL IMMEDIATE":                        "0A000",
+	"PERFORM mtm.arm_commit(0); COMMIT":                                               "0A000",
+	"EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT note(3)'; COMMIT":                 "0A000",
+	"ROLLBACK; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; PERFORM note(2); COMMIT": "0A000",
+	"SET LOCAL search_path = other; CALL batch(3)":                                    "0A000",
+	"RAISE INFO 'x commit' USING ERRCODE = 'MTM03'; PERFORM mtm.await_commit(0)":      "40000",
+}
+
+// batcher is a session of an ordinary role that keeps what it is told.
+type batcher struct {
+	*pgx.Conn
+	told []string
+}
+
+func newBatcher(t *testing.T, url string) *batcher {
+	t.Helper()
+	config, err := pgx.ParseConfig(url)
+	require.NoError(t, err)
+	b := &batcher{}
+	config.User, config.OnNotice = "batcher", func(_ *pgconn.PgConn, n *pgconn.Notice) { b.told = append(b.told, n.Message) }
+	b.Conn, err = pgx.ConnectConfig(t.Context(), config)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = b.PgConn().Conn().Close() })
+	return b
+}
+
+const doneRows = "SELECT coalesce(string_agg(n::text, ' ' ORDER BY id), '') FROM done"
+
+// outcome runs sql on an empty table.
+func (b *batcher) outcome(t *testing.T, sql string, extended bool) []string {
+	t.Helper()
+	execSQL(t, b.Conn, "DELETE FROM done")
+	b.told = nil
+	var results []*pgconn.Result
+	var err error
+	if extended && !strings.HasPrefix(sql, "BEGIN") {
+		result := b.PgConn().ExecParams(t.Context(), sql, nil, nil, nil, nil).Read()
+		results, err = append(results, result), result.Err
+	} else {
+		results, err = b.PgConn().Exec(t.Context(), sql).ReadAll()
+	}
+	if failure := (*pgconn.PgError)(nil); errors.As(err, &failure) {
+		b.told = append(b.told, fmt.Sprint(failure.Code, " ", failure.Message, " at ", failure.Position))
+	} else {
+		require.NoError(t, err)
+		b.told = append(b.told, fmt.Sprintf("%s %q", results[0].CommandTag, results[0].Rows))
+	}
+	if b.PgConn().TxStatus() != 'I' {
+		execSQL(t, b.Conn, "ROLLBACK")
+	}
+	return append(b.told, one[string](t, b.Conn, doneRows))
+}
+
+func TestProceduresCommit(t *testing.T) {
+	t.Parallel()
+	c, plainURL := testcluster.Start(t, testcluster.Options{NoProxy: true}), fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres", testpg.New(t).Port)
+	admin, err := pgx.Connect(t.Context(), plainURL)
+	require.NoError(t, err)
+	execSQL(t, admin, batchRoles)
+	require.NoError(t, admin.Close(t.Context()))
+	execSQL(t, c.Node(1).Connect(), batchRoles)
+	plain, db, peer := newBatcher(t, plainURL), newBatcher(t, c.Node(1).URL()), c.Node(2).Connect()
+	execSQL(t, plain.Conn, batchSchema)
+	execSQL(t, db.Conn, batchSchema)
+
+	for i, sql := range append(asOnOneServer, asOnOneServer...) {
+		want := plain.outcome(t, sql, i >= len(asOnOneServer))
+		require.Equal(t, want, db.outcome(t, sql, i >= len(asOnOneServer)), sql)
+		require.Equal(t, want[len(want)-1], one[string](t, peer, doneRows), sql)
+	}
+	for attempt, code := range unforeseen {
+		told := db.outcome(t, "DO $do$ BEGIN PERFORM note(1); COMMIT; PERFORM note(2); "+attempt+"; END $do$", false)
+		require.Equal(t, code, told[len(told)-2][:5], "%s: %s", attempt, told)
+		requireOnAll(t, c, "1", doneRows)
+	}
+	require.Equal(t, []string{"CALL []", "1 2 3"}, db.outcome(t, "CALL leaves(1, 2, 3)", false))
+	requireOnAll(t, c, "1 2 3", doneRows)
+	callsWithParameters(t, db)
+	callIsInterrupted(t, c, db)
+	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^call_'"))
+	c.RequireEqual()
+}
+
+func callsWithParameters(t *testing.T, db *batcher) {
+	t.Helper()
+	execSQL(t, db.Conn, "DELETE FROM done")
+	for _, first := range []int{21, 31} { // the second call binds a statement that is prepared already
+		require.Equal(t, 103, one[int](t, db.Conn, "CALL batches($1, $2, $3)", first, first+2, 100))
+	}
+	require.Equal(t, "21 23 31 33", one[string](t, db.Conn, doneRows))
+
+	require.Equal(t, "0A000", sqlState(execIn(t.Context(), db.Conn, false, "CALL held($1)", 7)), "a cursor that the Bind has declared")
+
+	var failure *pgconn.PgError
+	_, err := db.Exec(t.Context(), "CALL batches($1, 5)", 5)
+	require.ErrorAs(t, err, &failure)
+	require.Regexp(t, `\nPL/pgSQL function batch\(integer\) line 1 at SQL statement\nSQL statement "CALL +batch\(n\)"\n`+
+		`PL/pgSQL function batches\(integer,integer,integer\) line 4 at CALL$`, failure.Where)
+}
+
+// callIsInterrupted cancels a procedure that does nothing but commit, so at any step of a commit.
+func callIsInterrupted(t *testing.T, c *testcluster.Cluster, db *batcher) {
+	t.Helper()
+	peer := c.Node(2).Connect()
+	for round := range 12 {
+		execSQL(t, db.Conn, "DELETE FROM done")
+		execSQL(t, db.Conn, fmt.Sprintf("SET statement_timeout = %d", round%2*(300+7*round)))
+		ended := sendAside(t, db.Conn, "DO $$ BEGIN FOR n IN 6..1000000 LOOP PERFORM note(n); COMMIT; END LOOP; END $$")
+		if round%2 == 0 {
+			await(t, c, "two batches", func() error { return peer.QueryRow(t.Context(), "SELECT FROM done WHERE n = 7").Scan() })
+			require.NoError(t, db.PgConn().CancelRequest(t.Context()))
+		}
+		require.Equal(t, "57014", sqlState(<-ended))
+		execSQL(t, db.Conn, "RESET statement_timeout")
+		requireOnAll(t, c, one[string](t, db.Conn, doneRows), doneRows)
+		require.True(t, one[bool](t, peer, "SELECT count(*) = coalesce(max(n), 5) - 5 AND count(*) = count(DISTINCT n) FROM done"))
+	}
+}
