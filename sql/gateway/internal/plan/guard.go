@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"mtm/sql/statement"
 )
@@ -35,16 +36,40 @@ func (s *Settings) Set(name, value string) {
 }
 
 // Misread reports whether the gateway's lexer may tokenize text differently from PostgreSQL, because the session's settings change what a backslash
-// means.
+// means, or a character ends with a byte that is punctuation in ASCII.
 func (s *Settings) Misread(text string) bool {
 	switch s.Encoding {
 	case "BIG5", "GB18030", "GBK", "JOHAB", "SJIS", "SHIFT_JIS_2004", "UHC": // a byte below 128 may be part of another character
+		if splitsWord(text, s.Encoding == "JOHAB") {
+			return true
+		}
 	default:
 		if !s.Escapes {
 			return false
 		}
 	}
 	return strings.Contains(text, `\`)
+}
+
+// splitsWord reports whether a byte that may be a character's second would read as a semicolon, as only in JOHAB, or would cut a word that has a dollar sign. The
+// rest of that word could then begin a quoted string.
+func splitsWord(text string, johab bool) bool {
+	cut, dollar := false, false
+	for i := range len(text) {
+		switch b := text[i]; {
+		case b >= utf8.RuneSelf, b == '_', b >= '0' && b <= '9', b|' ' >= 'a' && b|' ' <= 'z':
+		case b == '$':
+			dollar = true
+		case (b >= '@' || johab && b > '0') && i > 0 && text[i-1] >= utf8.RuneSelf:
+			cut, dollar = true, dollar || b == ';'
+		default:
+			cut, dollar = false, false
+		}
+		if cut && dollar {
+			return true
+		}
+	}
+	return false
 }
 
 // ReadOnlyDefault tracks the value of default_transaction_read_only that the client has asked for. In PostgreSQL, the gateway keeps the setting on
