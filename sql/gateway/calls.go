@@ -136,9 +136,10 @@ func (c jobConn) request(give func(session.Jobs)) (string, *mtm.Error) {
 	d := c.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	give(d.session.Jobs())
+	jobs := d.session.Jobs()
+	give(jobs)
 	for d.carryOut(worker); ; d.changed.Wait() {
-		if r, ok := d.session.Jobs().Answer(); ok {
+		if r, ok := jobs.Answer(); ok {
 			return r.Value, r.Err
 		}
 	}

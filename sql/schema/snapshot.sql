@@ -75,3 +75,13 @@ BEGIN
             USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     END IF;
 END $$;
+
+-- Whether this serializable transaction has read what another wrote, which was prepared before the gateway's open read-only transaction
+-- read mtm.committing. PostgreSQL refuses the write of such a pivot without dooming it.
+CREATE OR REPLACE FUNCTION mtm.is_pivot() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO mtm.committing VALUES (0, 0);
+    RAISE EXCEPTION USING ERRCODE = 'MTM00';
+EXCEPTION WHEN OTHERS THEN
+    RETURN SQLSTATE <> 'MTM00';
+END $$;

@@ -29,6 +29,8 @@ func TestSerializableAcrossNodes(t *testing.T) {
 		{"ways to choose the level", serialLevels},
 		{"simultaneous commits", serialRace},
 		{"no needless failures", serialSuccesses},
+		{"reads that the statement does not name", serialHiddenReads},
+		{"transactions that only read", serialReports},
 		{"imported snapshot", serialImport},
 		{"prepared by the user", serialPrepared},
 		{"recovery", serialRecovery},

@@ -10,6 +10,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/certify"
+	"mtm/internal/node/reports"
 )
 
 // certifier detects read-write conflicts between SERIALIZABLE transactions of different nodes. It shares one certify.History among the sessions, the
@@ -22,6 +23,7 @@ type certifier struct {
 
 	mu      sync.Mutex
 	history certify.History
+	reports reports.Checker
 	// ages holds the age of each SERIALIZABLE transaction of another node that is being applied here. In a conflict, the older transaction wins.
 	ages map[mtm.GID]uint64
 	// ddl holds the transactions in flight that are flagged as DDL, and so may rename tables or replicate a user's PREPARE TRANSACTION. When one
@@ -43,6 +45,11 @@ type sessionCertifier struct {
 func (s sessionCertifier) Mark() uint64 { return s.gate.serial.now.Load() }
 
 func (s sessionCertifier) Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID) {
+	access, claim := reports.Split(access)
+	if claim.Outdated(gid) {
+		s.Abort(gid, errReported())
+		return
+	}
 	t := certify.Transaction{GID: gid, Access: access.In(s.database), Pending: pending}
 	s.gate.mu.Lock()
 	if c := s.gate.waiting[gid]; c != nil {
@@ -61,7 +68,9 @@ func (c *certifier) register(t certify.Transaction, since certify.Mark) {
 	defer c.mu.Unlock()
 	if conflict, found := c.history.Register(t, since); found {
 		c.post(coordinator.Cancelled{GID: t.GID, Err: serializationFailure(conflict)})
+		return
 	}
+	c.reports.Register(t.GID, t.Access)
 }
 
 // arrive implements logrep.Config.Certify: it checks another node's SERIALIZABLE transaction for conflicts with local ones, and either refuses it
@@ -70,6 +79,10 @@ func (c *certifier) register(t certify.Transaction, since certify.Mark) {
 func (c *certifier) arrive(gid mtm.GID, access mtm.Access) *mtm.Error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	access, claim := reports.Split(access)
+	if !c.reports.Admit(gid, access, claim) {
+		return errReported()
+	}
 	victims, refusal := c.history.Arrive(certify.Transaction{GID: gid, Age: c.ages[gid], Access: access})
 	if refusal != nil {
 		return serializationFailure(*refusal)
@@ -86,6 +99,7 @@ func (c *certifier) inherit(prepared []mtm.GID) {
 	defer c.mu.Unlock()
 	for _, gid := range prepared {
 		c.history.Inherit(gid)
+		c.reports.Inherit(gid)
 	}
 }
 
@@ -115,6 +129,7 @@ func (c *certifier) observe(action coordinator.Action) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
+			c.reports.Arrive(x.GID)
 		}
 	// A batch of this node's transactions commits. None is SERIALIZABLE, but one that an earlier mtmd process left prepared has unknown tables, and so
 	// aborts all SERIALIZABLE transactions until the conflict checks learn of its end. So report each commit to them.
@@ -127,11 +142,13 @@ func (c *certifier) observe(action coordinator.Action) {
 		defer c.mu.Unlock()
 		if x.Commit && c.ddl[x.GID] {
 			c.history.Renamed()
+			c.reports.Renamed()
 			c.history.MayAnnounce(x.GID)
 		}
 		delete(c.ddl, x.GID)
 		delete(c.ages, x.GID)
 		c.history.Decided(x.GID, x.Commit)
+		c.reports.Decided(x.GID, x.Commit)
 	}
 }
 
@@ -141,6 +158,7 @@ func (c *certifier) finished(gid mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.history.Finished(gid)
+	c.reports.Finished(gid, uint64(c.history.Mark()))
 	c.now.Store(uint64(c.history.Mark()))
 }
 

@@ -36,9 +36,10 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
         LATERAL (VALUES (kind, CASE refclassid WHEN 'pg_proc'::regclass THEN 'f' WHEN 'pg_type'::regclass THEN 't' WHEN 'pg_operator'::regclass THEN 'o' END),
             (CASE WHEN defaults THEN 'd' ELSE kind END, CASE WHEN relation THEN 'u' END), (kind, CASE WHEN relation AND NOT defaults THEN 'q' END),
             (translate(kind, 'u', 'w'), CASE WHEN relation AND writes THEN 'd' END), (translate(kind, 'u', 'w'), CASE WHEN relation AND writes THEN 'c' END)) e (kind, used_kind)
-        WHERE refobjid >= 16384 AND e.used_kind IS NOT NULL AND (NOT relation OR refobjid <> owner OR class = 'pg_rewrite'::regclass AND p.kind = 'w')
-    UNION SELECT owner, kind, owner, 'f', 5::oid FROM part WHERE strpos(tree, '{ROWMARKCLAUSE') > 0
-    UNION SELECT owner, 'l', 0, 'u', owner FROM part WHERE class = 'pg_rewrite'::regclass AND strpos(tree, '{ROWMARKCLAUSE') > 0
+        WHERE refobjid >= 16384 AND e.used_kind IS NOT NULL AND (NOT relation OR refobjid <> owner OR class = 'pg_rewrite'::regclass AND p.kind = 'w'
+            OR class = 'pg_policy'::regclass AND strpos(tree, '{SUBLINK') > 0) -- each part depends on its own table, but only these may read it
+    UNION SELECT owner, e.* FROM part p, LATERAL (VALUES (kind, owner, 'f', 5::oid), ('l', 0, 'u', owner)) e (kind, id, used_kind, used)
+        WHERE strpos(tree, '{ROWMARKCLAUSE') > 0 AND (e.kind <> 'l' OR class = 'pg_rewrite'::regclass)
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
     UNION SELECT oid, 'V', 0, 'u', oid FROM pg_class c WHERE oid = ANY ($1) AND relreplident = 'f'
         AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v' OFFSET 0)

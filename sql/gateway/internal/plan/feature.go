@@ -11,7 +11,7 @@ type Feature interface {
 	Closing(c *Closing)
 	// Observe tells this plug-in of the session, such as cluster-wide locking, that a statement has completed, a transaction has ended, or the like.
 	Observe(e Event)
-	// Chore returns housekeeping work that is due at the given moment, or nil. The session ignores the Job's error.
+	// Chore returns housekeeping work that is due at the given moment, or nil. The session ignores the Job's error, unless the moment says otherwise.
 	Chore(s *State, at Moment) Job
 }
 
@@ -44,6 +44,8 @@ const (
 	AfterTransaction Moment = iota
 	// BetweenRequests is when the client's last request is fully answered.
 	BetweenRequests
+	// BeforeLocalCommit is when a transaction is about to commit on this node alone. An error of the Job rolls it back.
+	BeforeLocalCommit
 )
 
 // Passive is a Feature that adds nothing. A feature embeds it for the methods that it does not need.

@@ -69,6 +69,9 @@ type Plan struct {
 	Where Place
 	// Alone is true if the client has no open block, and no other statement is known to run in the same transaction.
 	Alone bool
+	// Serializable is true if the statement's transaction may need the checks of that level. They need a block, and steps between the statement
+	// and its commit.
+	Serializable bool
 
 	Action  Action
 	Refusal *mtm.Error

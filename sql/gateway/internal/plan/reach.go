@@ -392,7 +392,9 @@ func Among(n int) string {
 const (
 	Changed = "(pg_catalog.pg_stat_get_xact_tuples_inserted(r) <> 0 OR pg_catalog.pg_stat_get_xact_tuples_updated(r) <> 0 " +
 		"OR pg_catalog.pg_stat_get_xact_tuples_deleted(r) <> 0)"
-	Scanned = "(pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0 OR pg_catalog.pg_stat_get_xact_numscans(r) <> 0 " +
+	Scanned = "(pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0 OR " + Searched + ")"
+	// Searched is Scanned without the pages that a mere insert fetches.
+	Searched = "(pg_catalog.pg_stat_get_xact_numscans(r) <> 0 " +
 		"OR EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = r AND pg_catalog.pg_stat_get_xact_numscans(indexrelid) <> 0 OFFSET 0))"
 )
 

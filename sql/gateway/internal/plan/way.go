@@ -73,7 +73,7 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	}
 	guarded := true
 	for i := range plans {
-		guarded = guarded && s.runsGuarded(plans[i].Statement, form, len(plans))
+		guarded = guarded && !plans[i].Serializable && s.runsGuarded(plans[i].Statement, form, len(plans))
 	}
 	switch p := &plans[0]; {
 	case p.Alone && p.Has(statement.Unguarded) && !s.ReadOnly.Current:
@@ -167,7 +167,7 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
-		a.AtOnce = !mayWaitForNodes && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) &&
+		a.AtOnce = !mayWaitForNodes && !plans[0].Serializable && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) &&
 			!facts.Runs(statement.SetsSequence) && s.Node.LargeObjects != ChecksAll
 	}
 	return a

@@ -180,7 +180,20 @@ func (c *commit) checkCursors(has bool, next func()) {
 
 // here commits on this node alone. If the gateway has made the block READ ONLY to prevent writes during COMMIT (plan.Sealed), a COMMIT AND CHAIN is
 // not forwarded, because the next block would be READ ONLY too. The gateway then sends its own COMMIT and BEGIN.
-func (c *commit) here(mode plan.Mode) {
+func (c *commit) here(mode plan.Mode) { c.checkHere(0, func() { c.endHere(mode) }) }
+
+// checkHere lets the features, from index first on, refuse a local commit.
+func (c *commit) checkHere(first int, next func()) {
+	for i, f := range c.s.plan.Features[first:] {
+		if job := f.Chore(&c.s.plan.State, plan.BeforeLocalCommit); job != nil {
+			c.call(Run{job}, func(Result) { c.checkHere(first+i+1, next) })
+			return
+		}
+	}
+	next()
+}
+
+func (c *commit) endHere(mode plan.Mode) {
 	s := c.s
 	if s.env.Count(PlainCommits); c.forwards && (mode == plan.Here || !c.chain) {
 		c.next(outcome{verdict: forward})

@@ -235,7 +235,8 @@ type calls struct {
 	returns []func(Result)
 	job     jobState
 	// answer is the result of the last request, such as an SQL query, that a plug-in's running Job has made to the session.
-	answer Result
+	answer   Result
+	answered int // the depth of that Job
 
 	interruptible bool // the session is waiting outside PostgreSQL, where a cancel request to PostgreSQL has no effect
 }

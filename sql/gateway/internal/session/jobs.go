@@ -9,10 +9,14 @@ import (
 
 // Jobs is the interface through which a running plan.Job makes requests to its Session. The methods mirror those of plan.Conn. Those that return
 // nothing deliver their result later, through Answer.
-type Jobs struct{ s *Session }
+type Jobs struct {
+	s *Session
+	// depth tells the job from one that runs on its behalf, as part of a commit that it has asked for.
+	depth int
+}
 
 // Jobs returns the interface through which a plug-in's blocking work (a plan.Job) runs SQL, commits or rolls back in the session s.
-func (s *Session) Jobs() Jobs { return Jobs{s} }
+func (s *Session) Jobs() Jobs { return Jobs{s, len(s.calls.returns)} }
 
 // jobState tracks Go code that runs its own SQL in the session (a plan.Job): the code is running, waits for its query or commit, or can fetch the
 // result.
@@ -38,7 +42,7 @@ func (j Jobs) serve(state func()) {
 }
 
 func (j Jobs) answer(r Result) {
-	j.s.calls.job, j.s.calls.answer = jobAnswered, r
+	j.s.calls.job, j.s.calls.answer, j.s.calls.answered = jobAnswered, r, j.depth
 	j.s.await(forReturn, nil)
 }
 
@@ -49,7 +53,7 @@ func (j Jobs) answerWith(e *mtm.Error) { j.answer(Result{Err: e}) }
 // Answer returns the result of the last SQL query, commit or other request that blocking Go code (a plan.Job) has made to the session. It returns
 // false while the result is not ready, and after it has been fetched.
 func (j Jobs) Answer() (Result, bool) {
-	if j.s.calls.job != jobAnswered {
+	if j.s.calls.job != jobAnswered || j.s.calls.answered != j.depth {
 		return Result{}, false
 	}
 	j.s.calls.job = jobWorks

@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -40,10 +41,15 @@ type Certifier interface {
 //
 // Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be named gets the empty name, which
 // stands for all tables.
+//
+// Where the graph has missed a read of a table that is written, its count of scans shows that, and the query reads pg_locks too. $5 is the
+// transaction's claim (Reports).
 var access = plan.Declare("access", plan.Qualify(`
 WITH lists AS MATERIALIZED (
 	SELECT `+plan.Listed+` AND NOT EXISTS (SELECT FROM `+plan.Among(4)+`
-			WHERE CASE WHEN NOT `+plan.Scanned+` THEN pg_catalog.pg_relation_is_publishable(r) AND pg_catalog.pg_relation_filenode(r) IS NOT NULL END) AS suffice,
+			WHERE CASE WHEN NOT `+plan.Scanned+` THEN pg_catalog.pg_relation_is_publishable(r) AND pg_catalog.pg_relation_filenode(r) IS NOT NULL END)
+		AND NOT EXISTS (SELECT FROM `+plan.Among(2)+` WHERE CASE WHEN r <> ALL ((SELECT $3::pg_catalog.oid[] || $4::pg_catalog.oid[])::pg_catalog.oid[])
+			THEN `+plan.Searched+` END) AS suffice,
 		pg_catalog.pg_stat_force_next_flush()
 ), locks AS MATERIALIZED (
 	SELECT relation, mode, virtualtransaction FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND NOT (SELECT suffice FROM lists)
@@ -60,6 +66,7 @@ WITH lists AS MATERIALIZED (
 	FROM used u, pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass::pg_catalog.oid, u.relation, 0) o
 	WHERE o.object_names IS NULL OR o.object_names[1] <> ALL ('{mtm,pg_catalog,pg_toast}'::pg_catalog.text[])
 		AND (o.type = 'index' AND u.read OR pg_catalog.pg_relation_is_publishable(u.relation))
+	UNION ALL SELECT true, pg_catalog.json_build_object('schema', '', 'name', claim) FROM (SELECT (SELECT $5::pg_catalog.text)) c (claim) WHERE claim <> ''
 ), footprint AS MATERIALIZED (
 	SELECT pg_catalog.convert_to(pg_catalog.json_build_object('access', pg_catalog.json_build_object(
 		'reads', pg_catalog.json_agg(name) FILTER (WHERE read), 'writes', pg_catalog.json_agg(name) FILTER (WHERE NOT read)
@@ -97,6 +104,15 @@ type Feature struct {
 	// to check for conflicts with other nodes.
 	Likely bool
 
+	Reports Reports   // nil if transactions that only read are not checked
+	Own     *own.Conn // on which no statement waits for a lock
+
+	snapshot atomic.Pointer[snapshot]
+	// lowerDefault is one more than plan.State.SetCount was when the session's default level was last seen not to be serializable, or else 0.
+	lowerDefault int
+	byDefault    bool // the last statement runs outside a block, at that default level
+	alone        bool // it is the only one of its transaction
+
 	since  atomic.Uint64
 	warned bool
 }
@@ -114,6 +130,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 			return nil
 		}})
 	}
+	f.planSnapshot(p)
 }
 
 // Observe implements plan.Feature.
@@ -121,10 +138,16 @@ func (f *Feature) Observe(e plan.Event) {
 	if e.Kind == plan.NoSnapshot && f.Certifier != nil {
 		f.since.Store(f.Certifier.Mark())
 	}
+	if e.Kind == plan.NoSnapshot {
+		f.snapshot.Store(nil)
+	}
 	configures := false
 	for _, st := range e.Stmts {
 		if st.Kind == statement.Begin || st.Kind == statement.Session {
-			f.Likely = f.Likely || strings.Contains(strings.ToLower(st.Text(e.Text)), "serializable")
+			names := strings.Contains(strings.ToLower(st.Text(e.Text)), serializable)
+			if f.Likely = f.Likely || names; names && st.Kind == statement.Session {
+				f.lowerDefault = 0
+			}
 		}
 		configures = configures || slices.Contains(st.Body.Calls, "set_config")
 	}
@@ -144,8 +167,10 @@ func (f *Feature) Closing(c *plan.Closing) {
 		// and otherwise from pg_locks. The counters are not used if DDL has committed since the transaction began: the transaction's snapshot of
 		// pg_index may then lack an index, whose scans would be overlooked.
 		r := c.Reach
-		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
+		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()),
+			plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)), "")
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
+		f.claim(c, &footprint.Params[len(footprint.Params)-1])
 	}
 	gid := c.GID
 	c.Prepared = func(answer string) *mtm.Error {
@@ -178,11 +203,5 @@ func (f *Feature) certify(gid mtm.GID, answer string) {
 		f.Certifier.Abort(gid, errUnseenIsolation)
 		return
 	}
-	var pending []mtm.GID
-	for name := range strings.FieldsSeq(names) {
-		if gid, ours := mtm.ParseUserName(name); ours {
-			pending = append(pending, gid)
-		}
-	}
-	f.Certifier.Certify(gid, f.Since(), *footprint.Access, pending)
+	f.Certifier.Certify(gid, f.Since(), *footprint.Access, userGIDs(names))
 }
