@@ -74,7 +74,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, ReadersWait: cfg.ReadersWait,
 		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
-		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin,
+		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin, OutageGrace: cfg.OutageGrace,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 		AwaitNote: func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
 	})

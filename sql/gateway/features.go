@@ -65,6 +65,7 @@ type features struct {
 	// hangUp starts, at most once, the periodic check whether the client has disconnected during a statement. Only sessions that may have
 	// client_connection_check_interval set need the check.
 	hangUp sync.Once
+	grace  sessionGrace
 }
 
 // newDriver assembles a client's session: its state machine, its timer, and its features, which are the modules for cluster-wide locks, DDL, LISTEN
@@ -73,6 +74,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	d := &driver{srv: srv, db: db, login: l, ctx: ctx}
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
+	f.grace.renewed = time.Now()
 	f.advisory = advisory.Feature{
 		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
 		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log},
@@ -184,6 +186,9 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 	return nil, false
 }
 
+// Statement implements plan.Feature.
+func (f *features) Statement(p *plan.Plan) { f.grace.observe(p.Statement) }
+
 // Observe implements plan.Feature.
 func (f *features) Observe(e plan.Event) {
 	for _, st := range e.Stmts {
@@ -261,7 +266,7 @@ func (f *features) Dismissal(idle bool) *mtm.Error {
 	if idle && f.d.srv.drain.on.Load() && !f.admin.Load() {
 		return relay.ErrDrained
 	}
-	return nil
+	return f.overdue()
 }
 
 // lockOwner implements advisory.Owner.

@@ -42,9 +42,10 @@ type Server struct {
 	readers   Readers                         // nil: the node always keeps up
 	winners   winner.Waits
 	drain     drainer
+	outage    atomic.Pointer[outage] // nil: the node serves
 	exits     exits
 	count     counters
-	work      sync.WaitGroup // what runs beside sessions: cancel requests
+	work      sync.WaitGroup // what runs beside sessions: cancel requests, and watchOutages
 
 	callSlots    procedure.Slots
 	slowCancels  *semaphore.Weighted // see session.Env.MayCancelSlow
@@ -108,6 +109,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	stop := context.AfterFunc(ctx, s.Close)
 	defer stop()
+	s.background(func() { s.watchOutages(ctx) })
 	var conns sync.WaitGroup
 	for i, l := range s.listeners {
 		serve := s.connection

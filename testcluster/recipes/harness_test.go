@@ -55,7 +55,10 @@ func sections(t *testing.T) map[string][]string {
 }
 
 // sectionsOf is sections for any page.
-func sectionsOf(t *testing.T, page string) map[string][]string {
+func sectionsOf(t *testing.T, page string) map[string][]string { return blocksOf(t, page, "sh") }
+
+// blocksOf is sectionsOf for any language.
+func blocksOf(t *testing.T, page, language string) map[string][]string {
 	text, err := os.ReadFile("../../docs/" + page)
 	require.NoError(t, err)
 	blocks, heading := map[string][]string{}, ""
@@ -64,7 +67,7 @@ func sectionsOf(t *testing.T, page string) map[string][]string {
 			if at := strings.LastIndex(part, "\n## "); at >= 0 {
 				heading, _, _ = strings.Cut(part[at+len("\n## "):], "\n")
 			}
-		} else if body, ok := strings.CutPrefix(part, "sh\n"); ok {
+		} else if body, ok := strings.CutPrefix(part, language+"\n"); ok {
 			blocks[heading] = append(blocks[heading], body+"\n")
 		}
 	}

@@ -358,7 +358,7 @@ func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault, measured b
 // how he is; operators get in.
 func TestMinorityIsSilent(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{MtmdSettings: []string{keepSessions}})
 	n := c.Node(1)
 	execAll(t, n.Connect(), "CREATE TABLE t (id int PRIMARY KEY, v text)", "INSERT INTO t VALUES (1, 'old'), (2, 'old')")
 	plain, block, cursor := n.Connect(), n.Connect(), n.Connect()

@@ -52,7 +52,7 @@ func statusPageOf(t *testing.T, n *testcluster.Node) string {
 }
 
 func TestLimpingNodeIsExcludedNamedAndReturns(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=250ms"}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=250ms", keepSessions}})
 	shows := func(pattern string, read func() string) {
 		t.Helper()
 		want := regexp.MustCompile(pattern)

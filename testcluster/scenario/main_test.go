@@ -25,6 +25,9 @@ import (
 // patience is how long anything is waited for: long, for a machine with every core busy.
 const patience = time.Minute
 
+// keepSessions is the setting for a test whose sessions must outlast their node's exclusion, however long that takes.
+const keepSessions = "outage_grace=0s"
+
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "mtm-scenario-")
 	if err != nil {

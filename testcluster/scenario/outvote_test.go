@@ -137,7 +137,7 @@ func TestNodesWithoutSlotsEndAUsersPreparedTransaction(t *testing.T) {
 func TestASnapshotWithoutALeaseServesNoRead(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{MtmdSettings: []string{keepSessions}})
 	writer := c.Node(1).Connect()
 	execSQL(t, writer, "CREATE TABLE t (id int)")
 	simple := func(sql string) func(*pgx.Conn) error {

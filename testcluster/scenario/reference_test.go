@@ -109,7 +109,7 @@ func oneThenTwoDown(t *testing.T, c *testcluster.Cluster, _ *load) {
 	c.Node(3).Start()
 	awaitWithout(c.Node(3), c.Node(2))
 	awaitWithout(c.Node(1), c.Node(2))
-	retried(t, db, "INSERT INTO down VALUES ('1,3')")
+	retried(t, c.Node(1).Connect(), "INSERT INTO down VALUES ('1,3')")
 	c.Node(2).Start()
 	whole(t, c)
 	require.Equal(t, "1,2 1,3", one[string](t, c.Node(2).Connect(), "SELECT string_agg(nodes, ' ' ORDER BY nodes) FROM down"))

@@ -14,7 +14,7 @@ import (
 // TestSerializableAcrossNodes proves that SERIALIZABLE transactions of different nodes commit only in a serial order.
 func TestSerializableAcrossNodes(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{MtmdSettings: []string{keepSessions}})
 	execSQL(t, c.Node(1).Connect(), `CREATE TABLE a (v int); CREATE TABLE b (v int); CREATE TABLE "é ""x" (v int PRIMARY KEY);
 		CREATE TABLE parted (v int) PARTITION BY LIST (v); CREATE TABLE part1 PARTITION OF parted FOR VALUES IN (1);
 		CREATE TABLE part2 PARTITION OF parted FOR VALUES IN (2); CREATE TABLE checked (v int);

@@ -27,7 +27,7 @@ func TestALostSlotIsMadeAgain(t *testing.T) {
 	c.WaitOnline()
 	require.Equal(t, generation, n.Status().GenNum)
 	execSQL(t, n.Connect(), "INSERT INTO lost VALUES (1)")
-	execSQL(t, other, "INSERT INTO lost VALUES (2)")
+	execSQL(t, c.Node(2).Connect(), "INSERT INTO lost VALUES (2)")
 	requireNonePrepared(t, c)
 	c.RequireEqual()
 }

@@ -467,7 +467,7 @@ func catalogsLocked(t *testing.T, c *testcluster.Cluster) {
 func TestCatalogsStayLocked(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{keepSessions}})
 	const vacuum = "VACUUM FULL pg_authid, pg_operator, pg_namespace, pg_class" // as of all tables, in an order that hurts
 	node, other := c.Node(1), c.Node(2).Connect()
 	execSQL(t, other, "CREATE TABLE meanwhile (id serial PRIMARY KEY)")

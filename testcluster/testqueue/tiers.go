@@ -41,6 +41,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
 	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
+	{"sql/gateway/outage.go docs/balancers.md", "TestPoolsLeave"},
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},
 	{"logrep/initcopy/ internal/members/", "ThatRunsIsCopied IsRehearsed NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
 	{"internal/base/pgpool/", "HostileSettings"},

@@ -53,6 +53,7 @@ type Config struct {
 	HeartbeatSend time.Duration
 	HeartbeatRecv time.Duration
 	DrainOnStop   time.Duration
+	OutageGrace   time.Duration
 	MaxWorkers    int
 	RetryAuto     int
 	RetentionSize int64 // bytes
@@ -114,6 +115,7 @@ var settings = []setting{
 	{"slow_node_threshold", 50 * time.Millisecond, "the delay below which no node counts as slow"},
 	{"rejoin_delay", 2 * time.Second, "how long a node that was lost twice must be stable before it returns; it doubles with each further loss; 0s: it returns at once"},
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
+	{"outage_grace", 5 * time.Second, "how long sessions stay open on a node that does not serve clients; 0s: without limit"},
 	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
 	{"readers_wait", true, "while nobody reads on this node, let other nodes answer a commit before it is finished here, and the next reader wait instead"},
@@ -205,7 +207,7 @@ func readConfig(v *viper.Viper) (Config, error) {
 		TLSCert: v.GetString("tls_cert"), TLSKey: v.GetString("tls_key"), ClientTLSCert: v.GetString("client_tls_cert"),
 		ClientTLSKey: v.GetString("client_tls_key"), LogLevel: v.GetString("log_level"), LogFormat: v.GetString("log_format"),
 		TrustRemote: v.GetBool("trust_remote"), HeartbeatSend: v.GetDuration("heartbeat_send_timeout"),
-		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"),
+		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"), OutageGrace: v.GetDuration("outage_grace"),
 		Commits: Commits{
 			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
 			ReadersWait:  v.GetBool("readers_wait"),
@@ -315,6 +317,9 @@ func (c Config) check() error {
 	}
 	if c.DrainOnStop < 0 {
 		return fmt.Errorf("setting drain_on_stop: %v is below 0", c.DrainOnStop)
+	}
+	if c.OutageGrace < 0 {
+		return fmt.Errorf("setting outage_grace: %v is below 0", c.OutageGrace)
 	}
 	if c.MaxWorkers < 2 || c.RetryAuto < 0 || c.PermitTimeout <= 0 || c.ResolveTimeout <= 0 || c.LogMinCommit < 0 {
 		return fmt.Errorf("settings max_workers (at least 2), retry_autocommit and log_min_commit_duration (at least 0), permit_timeout and resolve_timeout (above 0): out of range")

@@ -25,6 +25,7 @@ type Config struct {
 	HeartbeatRecv  time.Duration
 	PermitTimeout  time.Duration
 	ResolveTimeout time.Duration
+	OutageGrace    time.Duration
 	LogMinCommit   time.Duration
 	OneRoundTrip   bool
 	ReadersWait    bool
@@ -70,6 +71,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
+	e.gate.grace = cfg.OutageGrace
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
 	// Block clients' requests until the journal is replayed. Other nodes may have acknowledged commits that are only prepared here, trusting the
 	// last mtmd process's promise to serve no read before it had committed them.

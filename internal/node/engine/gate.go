@@ -25,6 +25,7 @@ type gate struct {
 	resolve time.Duration // how long an outcome is waited for
 	log     *slog.Logger
 	slow    time.Duration // a commit that takes so long is logged; 0: none is
+	grace   time.Duration // see OutageGrace
 
 	expect     atomic.Pointer[func(mtm.GID)] // tells capture that gid is due; nil before the node serves
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open
@@ -155,6 +156,9 @@ func (g *gate) committing() int {
 
 // Refused implements gateway.Commits.
 func (g *gate) Refused() *mtm.Error { return g.lease.refused() }
+
+// OutageGrace tells the gateway how long sessions stay open while the node refuses reads; 0: without limit.
+func (g *gate) OutageGrace() time.Duration { return g.grace }
 
 // Permit implements gateway.Commits.
 func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
