@@ -4,7 +4,7 @@
 # scripts/test.sh verdict sums up the last runs of test and test-ci. It fails if a job failed, a test has no tier, or a selected test did not run.
 #
 #   STEP="NAME..."  only these steps or jobs
-#   JOBS=5          at most so many jobs at once; by default one more than twice the processors
+#   JOBS=5          at most so many jobs at once; by default one more than twice the processors, and in test-release one on each
 #   LONG=1          tests take their full size
 #   BUDGET=45       the minutes of test-ci, from BEGAN (seconds since 1970; by default now)
 #   SINCE=COMMIT    test-ci takes what has changed since that commit

@@ -11,6 +11,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -87,13 +88,14 @@ func parseOptions(args []string) (o options, err error) {
 	flags.StringVar(&o.variant, "variant", "", "test-release resumes a run only if the files and this `text`, such as a seed, are the same")
 	flags.StringVar(&o.dir, "dir", "", "the `directory` for output and results")
 	flags.StringVar(&o.record, "record", "", "a `file` that remembers when each job passed, and how long it took")
-	flags.IntVar(&o.most, "jobs", 2*runtime.NumCPU()+1, "the most jobs at once, beside those in the background")
+	flags.IntVar(&o.most, "jobs", 0, "the most jobs at once, beside those in the background; 0: as many as suit the machine and the target")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
 	o.target, o.steps, o.began = target(*name), strings.Fields(*steps), time.Unix(*began, 0)
+	o.most = cmp.Or(o.most, o.target.mostJobs(runtime.NumCPU()))
 	if targets[o.target] == nil || o.dir == "" || o.most < 1 {
-		return o, errors.New("a run needs a known -target, -dir, and -jobs of at least 1 (see go doc)")
+		return o, errors.New("a run needs a known -target, -dir, and -jobs of at least 0 (see go doc)")
 	}
 	return o, nil
 }

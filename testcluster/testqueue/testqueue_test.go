@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -56,6 +57,14 @@ func TestOnlyAnIdleMachineGetsMoreJobs(t *testing.T) {
 	jobs := []string{"s shared a 10.5s", "s shared b 20.5s", "s shared c 30s", "s shared d 30s", "s shared e 30s"}
 	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 10.5, "d": 20.5, "e": 40.5}, schedule(t, 0, nil, jobs...))
 	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 1, "d": 5, "e": 14}, schedule(t, 1, nil, jobs...))
+}
+
+func TestAReleaseRunsOneJobOnEachProcessor(t *testing.T) {
+	for args, want := range map[string]int{"test-release": runtime.NumCPU(), "test-release -jobs 77": 77, "test-ci": 2*runtime.NumCPU() + 1} {
+		o, err := parseOptions(strings.Fields("-dir d -target " + args))
+		require.NoError(t, err)
+		require.Equal(t, want, o.most, args)
+	}
 }
 
 func TestOnlyBackgroundJobsRunBesideOneThatRunsAlone(t *testing.T) {

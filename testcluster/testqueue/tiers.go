@@ -94,6 +94,15 @@ var targets = map[target]func(job) bool{
 	targetMatrix:  func(j job) bool { return j.repeat || isCore(j.name) },
 }
 
+// mostJobs is how many jobs may run at once on a machine. At full size, a test that waits while another job starts may soon need a whole
+// processor, and its cluster excludes a starved node. So a release runs one job on each.
+func (t target) mostJobs(processors int) int {
+	if t == targetRelease {
+		return processors
+	}
+	return 2*processors + 1
+}
+
 func isQuick(j job) bool {
 	return j.step == stepVet || j.tier == always && j.step != "lint" && (j.step != stepClusters || j.name == oneCluster)
 }
