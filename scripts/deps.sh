@@ -58,6 +58,27 @@ unpack_kerberos() {
 		libgssapi-krb5-2 libgssrpc4 libkdb5-10 libkadm5srv-mit12 libkadm5clnt-mit12 libss2 libverto1 libverto-libev1 libev4
 }
 
+# manual_tools provides for TestTools of testcluster/recipes.
+manual_tools() {
+	local major
+	major=$("$(pg_bin)/postgres" --version | grep -oE '[0-9]+' | head -1) || true
+	want python3-django python3-psycopg2 ruby-activerecord ruby-pg
+	want "postgresql-$major-cron" "postgresql-$major-pgq3" pgqd
+	provide "slapd nagios4" slapd nagios4-core
+	provide icinga2 icinga2-bin
+	# The packaged launcher has an absolute path.
+	[ ! -e "$libraries/icinga2/sbin/icinga2" ] || ln -sf "$libraries/icinga2/sbin/icinga2" "$tools/root/usr/sbin/"
+}
+
+# want PACKAGE... installs those that are absent. Only some tests need them, so a failure is a warning.
+want() {
+	local absent=() package
+	for package; do
+		[ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || absent+=("$package")
+	done
+	[ ${#absent[@]} = 0 ] || { can_install && install "${absent[@]}"; } || echo "warning: some tests need Debian's packages ${absent[*]}" >&2
+}
+
 test_programs() {
 	have chromium || { can_install && install chromium; } || missing+=("chromium (Debian: sudo apt-get install chromium)")
 	have curl || { can_install && install curl; } || missing+=("curl")
@@ -66,16 +87,13 @@ test_programs() {
 	{ have krb5kdc && have kdb5_util && have kadmin.local && have kinit; } || unpack_kerberos ||
 		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
 	provide haproxy haproxy
+	manual_tools
 	provide pgbouncer pgbouncer
 }
 
 # long_programs provides for the tests of containers and of other machines' packages. Outside CI they are skipped without these.
 long_programs() {
-	local absent=() package
-	for package in podman runc netavark aardvark-dns iptables iproute2 containernetworking-plugins debootstrap rpm qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; do
-		[ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || absent+=("$package")
-	done
-	[ ${#absent[@]} = 0 ] || { can_install && install "${absent[@]}"; } || echo "warning: some tests need Debian's packages ${absent[*]}" >&2
+	want podman runc netavark aardvark-dns iptables iproute2 containernetworking-plugins debootstrap rpm qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
 	provide "containerd containerd-shim-runc-v2 ctr" containerd
 	from_conda compose docker-compose docker-compose
 	from_conda kubernetes "etcd kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet coredns kubectl helm" \

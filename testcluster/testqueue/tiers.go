@@ -55,6 +55,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"cmd/mtmctl/internal/container/ packaging/container/ packaging/helm/ docs/kubernetes.md", "TestChart TestKubernetes"},
 	{"packaging/monitoring/ packaging/helm/mtm/mtm-alerts.yml", "AlertsFire DashboardQueries"},
 	{"testcluster/recipes/testdata/", "AlertsFire TestUninstall"},
+	{"testcluster/recipes/testdata/tools/ docs/drivers.md docs/change-feeds.md", "TestTools"},
 	{"testcluster/manual/testdata/", "InstallationManual"},
 	{"sql/gateway/testdata/", "long-units/sql/gateway"},
 	{"sql/schema/testdata/", "long-units/sql/schema"},
