@@ -63,7 +63,7 @@ manual_tools() {
 	local major
 	major=$("$(pg_bin)/postgres" --version | grep -oE '[0-9]+' | head -1) || true
 	want python3-django python3-psycopg2 ruby-activerecord ruby-pg
-	want "postgresql-$major-cron" "postgresql-$major-pgq3" pgqd
+	want "postgresql-$major-cron" "postgresql-$major-partman" "postgresql-$major-pgq3" pgqd
 	provide "slapd nagios4" slapd nagios4-core
 	provide icinga2 icinga2-bin
 	# The packaged launcher has an absolute path.

@@ -37,6 +37,7 @@ func TestTools(t *testing.T) {
 	run("Django", useDjango)
 	run("Rails", useRails)
 	run("PgQ", usePgQ)
+	run("pg_partman", usePartman)
 	run("LDAP", func(m *recipe) { useLDAP(m, directory) })
 	run("Nagios", useNagios)
 	run("Icinga", useIcinga)
@@ -220,4 +221,18 @@ object PerfdataWriter "results" {
 }
 `, bin, m.c.Dev().Dir(), m.dir)))...)
 	m.awaitOutput("cat results.*", 0, "UP, MTM OK - 3 of 3 nodes serve ?, serving=3;")
+}
+
+// usePartman moves a table's rows into partitions, a commit for each, and then has another node make and drop partitions.
+func usePartman(m *recipe) {
+	m.needs("pg_partman", hasExtension("pg_partman"))
+	m.c.Node(1).Psql(`CREATE SCHEMA partman; CREATE EXTENSION pg_partman SCHEMA partman; GRANT ALL ON SCHEMA partman TO app;
+		GRANT ALL ON ALL TABLES IN SCHEMA partman TO app; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA partman TO app;
+		SET ROLE app; CREATE TABLE events (id int PRIMARY KEY) PARTITION BY RANGE (id);
+		SELECT partman.create_parent('public.events', 'id', 'native', '10', p_premake => 1); INSERT INTO events SELECT generate_series(0, 59);
+		CALL partman.partition_data_proc('public.events', p_wait => 0)`)
+	const state = "SELECT count(*), count(DISTINCT tableoid), (SELECT count(*) FROM events_default), to_regclass('events_p60') FROM events"
+	m.requireOnAll("60|6|0|", state)
+	m.c.Node(2).Psql(`SET ROLE app; UPDATE partman.part_config SET retention = 30, retention_keep_table = false; CALL partman.run_maintenance_proc()`)
+	m.requireOnAll("40|4|0|events_p60", state)
 }
