@@ -46,6 +46,7 @@ func TestOneCluster(t *testing.T) {
 		{"a client hangs up in the COMMIT of what is held open", openCommitIsLeft},
 		{"status and nodes on all", statusOnAll},
 		{"numbers drawn in blocks come once", blockSequences},
+		{"foreign keys with PERIOD or generated columns", unusualForeignKeys},
 		{"settings that DDL depends on", settingsOfDDL},
 		{"a SET to the same value travels", setToTheSameValue},
 		{"advise counts the ids that are left", adviseOnANode},

@@ -185,7 +185,7 @@ func newerFeatures(w world) {
 			"CREATE EVENT TRIGGER e ON login EXECUTE FUNCTION f()",
 			"CREATE TABLE v (a int, b int GENERATED ALWAYS AS (a)); ALTER TABLE t ADD b int GENERATED ALWAYS AS (n)",
 			"CREATE TABLE p (a int4range, b daterange, PRIMARY KEY (a, b WITHOUT OVERLAPS), CONSTRAINT k FOREIGN KEY (a, PERIOD b) REFERENCES p)")
-		want = []string{"login-write: event trigger e", "replica-identity: table public.v", "local-foreign-key: constraint k on public.p"}
+		want = []string{"login-write: event trigger e", "replica-identity: table public.v"}
 	}
 	require.Equal(w, want, found(w.advise("postgres")))
 }

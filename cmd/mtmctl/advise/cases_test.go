@@ -119,7 +119,7 @@ var cases = []useCase{
 		"ALTER TABLE u REPLICA IDENTITY NOTHING, ENABLE REPLICA RULE r",
 		"CREATE EXTENSION postgres_fdw; CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw; CREATE FOREIGN TABLE far () SERVER s",
 	}, []string{
-		"replica-identity: table public.u", "local-foreign-key: constraint u_b_fkey", "replica-trigger: rule r", "remote-write: foreign table public.far",
+		"replica-identity: table public.u", "replica-trigger: rule r", "remote-write: foreign table public.far",
 		"lossy-output: column public.u.x",
 	}, refused + one},
 	{"ids", []string{

@@ -113,7 +113,6 @@ var advice = []Finding{
 		Cause:  "A row's xmin and xmax differ between nodes, so a token that was read on one node does not match on another.",
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
 	ofObstacle(obstacle.UnloggedTable, OneWriter),
-	ofObstacle(obstacle.LocalForeignKey, OneWriter),
 	{Kind: AdvisoryLockInFunction, Level: OneWriter,
 		Cause:  "An advisory lock that a function, trigger, view or DO takes does not wait for other nodes: one of two transactions gets 40001.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},

@@ -44,11 +44,6 @@ WITH here AS (
     SELECT 'access-method', 'table', name FROM relations JOIN pg_am a ON a.oid = relam
     WHERE relkind = 'r' AND relpersistence = 'p' AND amhandler <> 'heap_tableam_handler'::regproc
     UNION ALL
-    SELECT 'local-foreign-key', 'constraint', quote_ident(conname) || ' on ' || name FROM pg_constraint k JOIN relations r ON r.oid = conrelid
-    WHERE contype = 'f' AND conparentid = 0 AND (EXISTS (SELECT FROM pg_index WHERE indexrelid = conindid AND indisexclusion)
-        OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = conrelid AND attnum = ANY (conkey) AND attgenerated <> '')
-        OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey) AND attgenerated <> ''))
-    UNION ALL
     SELECT 'replica-trigger', 'trigger', quote_ident(tgname) || ' on ' || name FROM pg_trigger JOIN relations r ON r.oid = tgrelid
     WHERE tgenabled IN ('R', 'A') AND NOT tgisinternal AND tgparentid = 0 AND tgname !~ '^[!~]mtm_'
     UNION ALL

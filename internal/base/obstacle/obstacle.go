@@ -27,7 +27,6 @@ const (
 	BackgroundWorker  Kind = "background-worker"
 	ReplicaIdentity   Kind = "replica-identity"
 	AccessMethod      Kind = "access-method"
-	LocalForeignKey   Kind = "local-foreign-key"
 	ReplicaTrigger    Kind = "replica-trigger"
 	RemoteWrite       Kind = "remote-write"
 	UndecodableText   Kind = "undecodable-text"
@@ -65,8 +64,6 @@ var advice = map[Kind]Advice{
 		"Give the table a primary key, and REPLICA IDENTITY DEFAULT or USING INDEX."},
 	AccessMethod: {"mtm replicates the rows of heap tables, and these are stored otherwise.",
 		"Run ALTER TABLE ... SET ACCESS METHOD heap."},
-	LocalForeignKey: {"A foreign key with PERIOD or on a generated column is checked only on the node that writes, so two nodes can break it together.",
-		"Choose one writer, or use a foreign key on plain columns."},
 	ReplicaTrigger: {"Triggers and rules fire only on the node that writes, also with ENABLE REPLICA or ALWAYS.",
 		"Use ordinary triggers: what they write is replicated."},
 	RemoteWrite: {"A write to a foreign table or by dblink is no part of the cluster's commit. It fails with 25006 if it goes directly to a node's PostgreSQL.",

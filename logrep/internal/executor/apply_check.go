@@ -32,7 +32,7 @@ import (
 //
 // Recovery checks nothing: what it applies was decided by those who did.
 
-// Foreign keys with PERIOD (18) are left out: a range is covered by several parents.
+// Foreign keys with PERIOD (18) are left out: a range is covered by several parents. The footprint has their locks.
 const factsSQL = `SELECT pg_catalog.json_build_object(
   'fks', COALESCE((SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', c.conname,
       'parent', CASE p.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || pg_catalog.format('%I.%I', n.nspname, p.relname),
