@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
@@ -72,6 +73,9 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 	h, lasts, err := s.Holder(ctx, w)
 	if !lasts || job.IsCancelled() {
 		return true, err
+	}
+	if h.Advisory && w.App == pgpool.Gateway.App { // the gateway holds the key for this transaction's session, and gives way by itself
+		return true, nil
 	}
 	if job.insists {
 		if !h.Advisory {

@@ -5,6 +5,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/login"
@@ -44,8 +45,9 @@ type served struct {
 	lookups *own.Conn
 	// signals is a separate connection to PostgreSQL that holds advisory locks as signals to clients' backends: a backend polls for such a lock to
 	// learn the answer to its cluster-wide lock request, or blocks on one while its session waits in the gateway.
-	signals *own.Conn
-	busy    *rowlock.Busy
+	signals  *own.Conn
+	occupier *advisory.Occupier
+	busy     *rowlock.Busy
 	// audit checks a transaction that is about to commit on this node alone. It refuses writes to system catalogs that would make the nodes differ,
 	// and reports whether there are changes to replicate after all. It is nil if catalog writes are not checked.
 	audit Audit
@@ -60,8 +62,11 @@ func newServed(conf Config) served {
 	if conf.Ending == nil {
 		conf.Ending = func() {}
 	}
-	lookups := own.New(conf.Connect)
-	return served{conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.CatalogLog, conf.Log)}
+	lookups, signals := own.New(conf.Connect), own.New(conf.Connect)
+	return served{
+		conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: signals, occupier: &advisory.Occupier{Conn: signals},
+		catalog: catalog.NewCache(lookups, conf.Catalog, conf.CatalogLog, conf.Log),
+	}
 }
 
 // NewDatabase creates a Database for Databases.Find to return. The fields of conf that concern listening and logins are ignored.

@@ -77,7 +77,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	f.grace.renewed = time.Now()
 	f.advisory = advisory.Feature{
 		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
-		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log},
+		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log}, Occupier: db.occupier,
 	}
 	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
@@ -284,3 +284,7 @@ func (o lockOwner) AnswersLast() bool  { return o.d.view().LastAnswer }
 func (o lockOwner) SessionLocks() bool { return o.d.view().SessionLocks }
 func (o lockOwner) NoSessionLocks()    { o.d.input(bystander, (*session.Session).NoSessionLocks) }
 func (o lockOwner) Fail(e *mtm.Error)  { o.d.input(bystander, func(s *session.Session) { s.Fail(e) }) }
+
+func (o lockOwner) Preempt(e *mtm.Error) {
+	o.d.input(bystander, func(s *session.Session) { s.Preempt(e) })
+}

@@ -105,6 +105,9 @@ type Standing struct {
 	// Retreated is when the session last undid a statement to release its row locks, or lost a conflict with another node's transaction. A remote
 	// transaction that was seen waiting for this session's locks before that time may no longer be blocked.
 	Retreated time.Time
+	// Ungranted is the last time at which the session may have held an advisory lock that it was about to be granted or to give up. A remote
+	// transaction that was seen waiting for one of its advisory locks until then should keep waiting.
+	Ungranted time.Time
 	// Aborted is set once the gateway has begun to abort the transaction, which may still hold its locks.
 	Aborted bool
 }
@@ -120,6 +123,7 @@ func (s *Server) Standing(pid int32) Standing {
 	return Standing{
 		TableLock: st.TableLock, SessionLock: lasting, KeepsAdvisoryLocks: s.KeepsAdvisoryLocks(pid), Committing: st.HasPermit,
 		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated, Aborted: st.Aborted,
+		Ungranted: o.driver.features.advisory.Ungranted(),
 	}
 }
 

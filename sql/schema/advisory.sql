@@ -122,3 +122,61 @@ BEGIN
                     (f.name ~ 'shared')::text, (f.name ~ 'xact')::text, (f.name ~ 'try')::text) END));
     END LOOP;
 END $$;
+
+-- Returns how often the session holds each of its advisory locks at session level, by "classid objid objsubid mode". It first sets the counts
+-- that wanted names, but takes no lock that the session has released. The gateway so undoes a statement's locks, as no rollback does.
+--
+-- PostgreSQL shows no count, so each lock is released until that fails, and is taken again. A transaction-level lock keeps others out meanwhile.
+-- The owner's rights keep the warnings out of the log, and serve a role that may lock only through a SECURITY DEFINER function.
+CREATE OR REPLACE FUNCTION mtm.advisory_counts(wanted jsonb) RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error SET log_min_messages = error AS $$
+DECLARE
+    name text;
+    key1 int8;
+    key2 int4;
+    shared boolean;
+    goal int;
+    released int;
+    before int;
+    counted int;
+    taken int;
+    canceled text;
+    names text[] := '{}';
+    counts int[] := '{}';
+BEGIN
+    FOR name, key1, key2, shared IN SELECT concat_ws(' ', classid, objid, objsubid, mode),
+            CASE objsubid WHEN 1 THEN classid::int8 << 32 | objid::int8 ELSE classid::int4 END, CASE objsubid WHEN 2 THEN objid::int4 END, mode = 'ShareLock'
+        FROM pg_locks WHERE locktype = 'advisory' AND granted AND pid = pg_backend_pid()
+    LOOP
+        goal := wanted ->> name; released := 0; counted := NULL; taken := 0;
+        BEGIN
+            PERFORM mtm.advisory_local(key1, key2, shared, true, false);
+            LOOP -- a cancel must not leave the lock released, so the block goes on where it was interrupted
+                BEGIN
+                    WHILE counted IS NULL LOOP
+                        before := released;
+                        released := released + CASE
+                            WHEN key2 IS NULL THEN CASE WHEN shared THEN pg_advisory_unlock_shared(key1) ELSE pg_advisory_unlock(key1) END
+                            WHEN shared THEN pg_advisory_unlock_shared(key1::int4, key2) ELSE pg_advisory_unlock(key1::int4, key2) END::int;
+                        counted := CASE WHEN released = before THEN released END;
+                    END LOOP;
+                    WHILE counted > 0 AND taken < coalesce(goal, counted) LOOP
+                        taken := taken + CASE
+                            WHEN key2 IS NULL THEN CASE WHEN shared THEN pg_try_advisory_lock_shared(key1) ELSE pg_try_advisory_lock(key1) END
+                            WHEN shared THEN pg_try_advisory_lock_shared(key1::int4, key2) ELSE pg_try_advisory_lock(key1::int4, key2) END::int;
+                    END LOOP;
+                    EXIT;
+                EXCEPTION WHEN query_canceled THEN
+                    canceled := SQLERRM;
+                END;
+            END LOOP;
+            RAISE SQLSTATE 'MTM02'; -- only a rollback releases a transaction-level lock
+        EXCEPTION WHEN SQLSTATE 'MTM02' THEN
+            names := names || name; counts := counts || taken;
+        END;
+        IF canceled IS NOT NULL THEN
+            RAISE query_canceled USING MESSAGE = canceled;
+        END IF;
+    END LOOP;
+    RETURN (SELECT coalesce(jsonb_object_agg(l, n), '{}') FROM unnest(names, counts) u (l, n) WHERE n > 0);
+END $$;

@@ -26,7 +26,8 @@ func TestAdvisoryLocksHoldAcrossNodes(t *testing.T) {
 	}{
 		{"try, shared and unlock", advisoryTries},
 		{"holders take turns without an error", advisoryTurns},
-		{"of two holders in functions one commits", advisoryInFunctions},
+		{"of two holders in deferred triggers one commits", advisoryAtCommit},
+		{"locks in functions", advisoryInFunctions},
 		{"a prepared transaction keeps its lock", advisoryPrepared},
 		{"a holder that is cut off loses the lock", advisoryExclusion},
 	} {
@@ -91,24 +92,23 @@ func advisoryTurns(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, turns*len(scripts)*len(c.Nodes()), one[int](t, c.Node(1).Connect(), "SELECT count(DISTINCT n) FROM turns"))
 }
 
-func advisoryInFunctions(t *testing.T, c *testcluster.Cluster) {
+// advisoryAtCommit: no trial sees the lock of a deferred trigger, so only the footprint keeps its transaction from committing beside a holder.
+func advisoryAtCommit(t *testing.T, c *testcluster.Cluster) {
+	execAll(t, c.Node(1).Connect(), "CREATE TABLE late_bookings (room int)",
+		"CREATE FUNCTION lock_late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM lock_room(NEW.room); RETURN NEW; END $$",
+		"CREATE CONSTRAINT TRIGGER late AFTER INSERT ON late_bookings INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION lock_late()")
 	commit := func(db *pgx.Conn, room int) error {
 		_, err := db.Exec(t.Context(), fmt.Sprintf("INSERT INTO bookings VALUES (%d); COMMIT", room))
 		return err
 	}
-	for i, holder := range []struct {
-		call  string
-		keeps bool // the lock cannot be taken from it
-	}{{"lock_room", false}, {"pg_advisory_xact_lock", true}, {"keep_room", true}} {
+	for i, call := range []string{"lock_room", "pg_advisory_xact_lock", "keep_room"} {
 		room := 100 + i
 		a, b := c.Node(1).Connect(), c.Node(2).Connect()
-		execAll(t, a, "BEGIN", fmt.Sprintf("SELECT %s(%d)", holder.call, room))
-		execAll(t, b, "BEGIN", fmt.Sprintf("SELECT lock_room(%d)", room))
+		execAll(t, a, "BEGIN", fmt.Sprintf("SELECT %s(%d)", call, room))
+		execAll(t, b, "BEGIN", fmt.Sprintf("INSERT INTO late_bookings VALUES (%d)", room))
 		errB, errA := commit(b, room), commit(a, room)
-		if holder.keeps {
-			require.NoError(t, errA, holder.call)
-		}
-		require.ElementsMatch(t, []string{sqlState(nil), "40001"}, []string{sqlState(errA), sqlState(errB)}, holder.call)
+		require.NoError(t, errA, call)
+		require.ElementsMatch(t, []string{sqlState(nil), "40001"}, []string{sqlState(errA), sqlState(errB)}, call)
 		require.Equal(t, 1, one[int](t, c.Node(3).Connect(), "SELECT count(*) FROM bookings WHERE room = $1", room))
 	}
 }

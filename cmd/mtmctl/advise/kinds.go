@@ -114,7 +114,7 @@ var advice = []Finding{
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
 	ofObstacle(obstacle.UnloggedTable, OneWriter),
 	{Kind: AdvisoryLockInFunction, Level: OneWriter,
-		Cause:  "An advisory lock that a function, trigger, view or DO takes does not wait for other nodes: one of two transactions gets 40001.",
+		Cause:  "If another node has an advisory lock that a function, trigger, view or DO takes, the statement runs again, or gets 40001 if it cannot.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
 	{Kind: RowLockInFunction, Level: OneWriter,
 		Cause:  "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, do not wait for other nodes: both sessions get the row, and one gets 40001.",

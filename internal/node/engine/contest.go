@@ -52,6 +52,10 @@ type rules struct {
 // it is older and has worked for long, or if it holds a table lock and is older after a head start. The zero Verdict aborts its transaction.
 func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) logrep.Verdict {
 	winner := mtm.Winner{LockOwner: mtm.LockOwner{Node: r.node, PID: c.PID}, Began: c.Began}
+	// The holder took the lock inside a function, and the cluster has yet to grant it. If it is denied, the holder gives it up by itself.
+	if c.Advisory && c.Asked.Before(holder.Ungranted) {
+		return logrep.Verdict{Wait: true}
+	}
 	// Aborting the holder's transaction would not release its advisory lock, so the remote transaction must lose.
 	if c.Advisory && (c.Began == 0 || holder.Direct || holder.KeepsAdvisoryLocks) {
 		winner.Advisory = true

@@ -46,6 +46,7 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"table lock, older DDL":         {contest: with(ran(ms), table), remote: ago(2*ms) - mtm.HeadStart, want: "loses"},
 		"hidden advisory lock":          {contest: with(ran(ms), advisory), remote: now, want: "loses"},
 		"session's advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true}, "advisory lock"},
+		"ungranted advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true, Ungranted: time.Now()}, "waits"},
 		"idle, with an advisory lock":   {contest: logrep.Contest{Advisory: true}, remote: now, want: "advisory lock"},
 	} {
 		verdict := func(title gateway.RowTitle) string {

@@ -118,7 +118,7 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 		return graph.Facts{Direct: st.Body.Effects}
 	}
 	facts := known.Of(st.Body)
-	if facts.Fired |= s.private.stored.of(known).All() & (lasting | statement.Draws); st.Timing == statement.Prepared {
+	if facts.Fired |= s.private.stored.of(known).All() & (lasting | statement.Draws | TakesLock); st.Timing == statement.Prepared {
 		return facts.And(s.prepared.of(known))
 	}
 	return facts

@@ -89,6 +89,8 @@ type Plan struct {
 	// Trial, if not nil, checks each run of the statement, and may have it undone and repeated, as when SELECT FOR UPDATE has locked a row that
 	// another node has locked too. If Trial is nil, the first run is final.
 	Trial Trial
+	// RestoresLocks is true if Trial undoes what a run has done to the session's advisory locks, so that those do not forbid a repeat.
+	RestoresLocks bool
 	// Instead is the gateway's code that runs in place of the client's statement when Action is Replace. If the statement is the only one of its
 	// transaction, Instead may return ErrDeclined to have it run normally.
 	Instead Job

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 
 	"mtm"
@@ -59,6 +60,51 @@ var (
 func (s *State) RunsOnce(st Statement) bool {
 	return st.Kind == statement.CopyFrom || st.Has(statement.Lasting) || s.lingers(st.Statement, s.Facts(st.Statement).And(s.ofTypes(st)))
 }
+
+// Repeats reports whether a Trial may undo and repeat the statement. DDL is not repeated, because the gateway records it for the other nodes.
+func (p *Plan) Repeats() bool {
+	if !p.RestoresLocks {
+		return !p.State.RunsOnce(p.Statement)
+	}
+	return (p.Kind == statement.Read || p.Kind == statement.Write) && !p.Has(statement.Lasting) &&
+		!p.State.Facts(p.Statement.Statement).And(p.State.ofTypes(p.Statement)).May(statement.Lingers)
+}
+
+// AddTrial makes t judge the statement's runs, after the Trial that the plan may have already.
+func (p *Plan) AddTrial(t Trial) {
+	if p.Trial != nil {
+		t = both{p.Trial, t}
+	}
+	p.Trial = t
+}
+
+// both accepts a run that two trials accept. The first may be asked to Prepare or Abandon after it has accepted a run, and its Steps are not run.
+type both struct{ first, second Trial }
+
+func (b both) Steps() (before, behind Step) {
+	b.first.Steps()
+	return b.second.Steps()
+}
+
+func (b both) Judge(ctx context.Context, c Conn, run Run) *mtm.Error {
+	if e := b.first.Judge(ctx, c, run); e != nil {
+		return e
+	}
+	return b.second.Judge(ctx, c, run)
+}
+
+func (b both) Prepare(ctx context.Context, c Conn) *mtm.Error {
+	if e := b.first.Prepare(ctx, c); e != nil {
+		return e
+	}
+	return b.second.Prepare(ctx, c)
+}
+
+func (b both) Abandon(ctx context.Context, c Conn) *mtm.Error {
+	return cmp.Or(b.second.Abandon(ctx, c), b.first.Abandon(ctx, c))
+}
+
+func (b both) Sure() bool { return b.first.Sure() && b.second.Sure() }
 
 // Reopening returns a step that repeats the client's BEGIN statement st, so that the block can be restarted with the same modes.
 func (s *State) Reopening(st Statement) Step {

@@ -135,11 +135,12 @@ func (b *Buffer) AddAside(msg []byte) {
 	if b.stage.on {
 		b.stage.asides = append(b.stage.asides, msg...)
 	} else {
-		b.addAside(msg)
+		b.AddAhead(msg)
 	}
 }
 
-func (b *Buffer) addAside(msg []byte) {
+// AddAhead lets a message go to the client at once, ahead of all that is held back or staged.
+func (b *Buffer) AddAhead(msg []byte) {
 	b.buf = slices.Insert(b.buf, b.free, msg...)
 	b.free += len(msg)
 }
@@ -171,7 +172,7 @@ func (b *Buffer) SendNotices() {
 		size := min(wire.Size(held), len(held)) // a long row comes in pieces
 		if msg := held[:size]; msg[0] != 'N' {
 			b.buf = append(b.buf, msg...)
-		} else if b.addAside(msg); len(b.sent) < maxSentNotices {
+		} else if b.AddAhead(msg); len(b.sent) < maxSentNotices {
 			b.sent = append(b.sent, crc32.ChecksumIEEE(msg))
 			b.raised = len(b.sent)
 		}

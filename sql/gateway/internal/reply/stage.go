@@ -41,7 +41,7 @@ func (b *Buffer) Accept() {
 	if st.complete != nil {
 		b.AddComplete(st.complete)
 	}
-	b.addAside(st.asides)
+	b.AddAhead(st.asides)
 }
 
 // Discard ends staging, and drops the staged response. If part of it was already streamed, the client still gets the remaining rows, but no

@@ -136,7 +136,9 @@ func (s answers) notice(e *backend.Expect, msg []byte) {
 	if bytes.Contains(msg, []byte(mtm.TokenPrefix)) || e.Owner != backend.Client && (logged || e.Flags&plan.Silent != 0) {
 		return
 	}
-	if s.out.AddNotice(msg) && s.noticesDue.IsZero() {
+	if s.trial != nil && s.trial.undo == never { // the run is the only one, and may be long
+		s.out.AddAhead(msg)
+	} else if s.out.AddNotice(msg) && s.noticesDue.IsZero() {
 		s.noticesDue = s.env.Now().Add(noticeDelay)
 	}
 }

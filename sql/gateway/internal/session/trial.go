@@ -30,6 +30,7 @@ type trial struct {
 	undo    undo
 	opening plan.Step // the block's BEGIN, which is sent again after a ROLLBACK to repeat its first statement
 	phase   trialPhase
+	running bool // PostgreSQL has not answered all of the current run
 	// last is true if the statement cannot be undone and repeated after a conflict with another node's row locks, for example because the client
 	// already has some of its rows.
 	last bool
@@ -89,7 +90,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 	}
 	t := &trial{s: s, of: p.Trial, text: p.Source, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
 	switch {
-	case t.runs.typ == 'E' && t.bind == nil || s.plan.RunsOnce(p.Statement):
+	case t.runs.typ == 'E' && t.bind == nil || !p.Repeats():
 		t.undo, t.last = never, true
 	case t.opening.Text != "" && len(p.Before) == 0 && !s.names.hasPortalBut(t.runs):
 		t.undo = byRestart
@@ -97,7 +98,12 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 		t.save()
 	}
 	s.trial = t
-	t.run(false)
+	// A portal's locks belong to the subtransaction of its Bind. The savepoint releases them only if the portal is made again behind it.
+	rebind := p.RestoresLocks && t.undo == bySavepoint && t.bind != nil
+	if rebind {
+		s.pg.AddClosePortal(t.bind.name, backend.Gateway)
+	}
+	t.run(rebind)
 }
 
 // save sets the savepoint to which a run of the statement can be rolled back.
@@ -121,7 +127,7 @@ func (n names) hasPortalBut(m *message) bool {
 // one, the statement is undone and run again. rebind is true if an earlier execution has used up the portal, so the Bind is sent again.
 func (t *trial) run(rebind bool) {
 	s := t.s
-	if s.result.done = false; !t.last {
+	if s.result.done, t.running = false, true; !t.last {
 		t.phase = tentative
 	}
 	before, behind := t.of.Steps()
@@ -142,6 +148,7 @@ func (t *trial) run(rebind bool) {
 
 func (t *trial) ran() {
 	s, preemptedBy := t.s, t.preemptedBy
+	t.running = false
 	if t.last = t.last || s.out.Streamed(); t.last {
 		t.phase = settled
 	} else {
@@ -354,11 +361,17 @@ func (t *trial) absorbs(by Winner) bool {
 	if t == nil || t.phase == settled || by.GID.IsZero() {
 		return false
 	}
-	c := &t.s.conflict
-	if t.phase == tentative && t.s.result.err == nil && (c.cause == nil || c.cause == t.preemptedBy) {
-		t.preemptedBy = cmp.Or(t.preemptedBy, by.Cause)
-		c.cause = t.preemptedBy
-		t.s.cancel.send()
-	}
+	t.s.Preempt(by.Cause)
 	return true
+}
+
+// Preempt cancels the current run of a statement that has a plan.Trial, if there is such a run. The statement is repeated if it can be, and
+// otherwise fails with cause.
+func (s *Session) Preempt(cause *mtm.Error) {
+	t, c := s.trial, &s.conflict
+	if t != nil && t.running && s.result.err == nil && (c.cause == nil || c.cause == t.preemptedBy) {
+		t.preemptedBy = cmp.Or(t.preemptedBy, cause)
+		c.cause = t.preemptedBy
+		s.cancel.send()
+	}
 }

@@ -3,6 +3,8 @@
 // A client's calls are redirected to functions of schema mtm (package schema, advisory.sql), which ask the gateway for the cluster-wide lock and
 // then take the local one. The gateway does not count locks or follow savepoints. Whenever a lock may have ended, the gateway reads which locks
 // the backend still holds, and releases the others. Therefore it never releases a cluster-wide lock while the local one is held.
+//
+// A call inside a function, view, trigger or DO cannot be redirected. A statement that may reach one runs as a plan.Trial (trial.go).
 package advisory
 
 import (
@@ -33,6 +35,12 @@ type Locks interface {
 	ReleaseAll(pid int32, after mtm.GID)
 }
 
+// lister is an optional interface of Locks.
+type lister interface {
+	// AdvisoryElsewhere returns the cluster-wide advisory locks that sessions of other nodes hold. It may include those of other databases.
+	AdvisoryElsewhere(ctx context.Context) ([]mtm.AdvisoryLock, error)
+}
+
 // Owner is the session that holds the locks.
 type Owner interface {
 	// Committing reports whether the session is committing, in which case its locks must not be released yet. after is that transaction, or else the
@@ -42,6 +50,8 @@ type Owner interface {
 	AnswersLast() bool
 	// Fail makes the session's running statement fail with the given error.
 	Fail(*mtm.Error)
+	// Preempt cancels the current run of a plan.Trial. The statement fails with the given error if it cannot be repeated.
+	Preempt(*mtm.Error)
 	// SessionLocks reports whether the backend may hold a session-level advisory lock. NoSessionLocks records that it holds none.
 	SessionLocks() bool
 	NoSessionLocks()
@@ -77,6 +87,11 @@ type Feature struct {
 	// are redirected to those of schema mtm. It does not block.
 	Redirects func() bool
 	Signals   Signals
+	Occupier  *Occupier
+
+	trial atomic.Pointer[trial] // the latest trial that has begun to run
+	// unchecked is set if the backend may hold a session-level lock that no trial has seen, until the session is idle and Feature.settle has run.
+	unchecked atomic.Bool
 
 	// hidden is set once the session may have taken an advisory lock that the gateway did not see, as inside a function. Its commits then read
 	// pg_locks to find the locks to send to the other nodes.
@@ -243,6 +258,12 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 			return false, e
 		}
 	}
+	a.add(r.level, r.lock)
+	return true, nil
+}
+
+// add records that the cluster has granted locks, which the backend holds at some of the given levels.
+func (a *Feature) add(levels lockLevels, locks ...mtm.AdvisoryLock) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.heldMu.Lock()
@@ -250,12 +271,13 @@ func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error
 	if a.held == nil {
 		a.held = map[mtm.AdvisoryLock]lockLevels{}
 	}
-	a.held[r.lock] |= r.level
-	a.holding.Store(true)
-	if r.level == levelSession {
-		a.lasting.Store(true)
+	for _, lock := range locks {
+		a.held[lock] |= levels
+		a.holding.Store(true)
+		if levels&levelSession != 0 {
+			a.lasting.Store(true)
+		}
 	}
-	return true, nil
 }
 
 // endRequest stops serving the backend's pending request for a cluster-wide advisory lock, if any, and releases the lock that the gateway held to
@@ -333,6 +355,9 @@ func (a *Feature) recheckSessionLocks() {
 
 // Close releases all cluster-wide locks of the session, including those on rows and tables. Notice and Answer must not be called afterwards.
 func (a *Feature) Close() {
+	if t := a.trial.Load(); t != nil {
+		t.endRun()
+	}
 	a.endRequest(false)
 	a.mu.Lock()
 	a.closed = true

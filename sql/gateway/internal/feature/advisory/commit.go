@@ -11,10 +11,14 @@ import (
 	"mtm/sql/statement"
 )
 
-// A committing transaction sends the advisory locks of its backend to the other nodes, whose apply workers take them. This covers calls such as
-// pg_advisory_lock() in functions, triggers and DO, which the gateway cannot rewrite to mtm's cluster-wide versions: of two holders whose
-// transactions overlap, at most one commits. Locks that the cluster has granted are sent too, because the other holder may have taken its lock by
-// such a call.
+// A committing transaction sends the advisory locks of its backend to the other nodes, whose apply workers take them. So of two holders whose
+// transactions overlap, at most one commits. That covers the locks that no trial sees, such as those of deferred triggers. It also keeps the
+// cluster-wide holder from committing while a trial has the key locally.
+
+// nameOf returns the columns classid, objid, objsubid and mode of a lock in pg_locks, separated by blanks.
+func nameOf(lock mtm.AdvisoryLock) string {
+	return fmt.Sprintf("%d %d %d %s", lock.ClassID, lock.ObjID, lock.ObjSubID, lock.Mode)
+}
 
 // emitSQL returns a query that emits advisory locks as a logical message for the other nodes. from is a FROM item with the columns classid,
 // objid, objsubid and mode, as in pg_locks.
@@ -64,8 +68,11 @@ func (a *Feature) mayLockUnseen(p *plan.Plan) bool {
 func (a *Feature) Statement(p *plan.Plan) {
 	if a.mayLockUnseen(p) {
 		a.hidden.Store(true)
+		a.planTrial(p)
+	} else if p.Kind == statement.Read && p.Has(statement.Lasting) && a.hidden.Load() && p.State.Block.Effects&plan.TakesLock != 0 {
+		a.planTrial(p) // FETCH and MOVE run the query of an earlier statement
 	}
-	effects := p.State.MayDo(p.Statement.Statement)
+	effects := p.State.Facts(p.Statement.Statement).All()
 	if effects&statement.SessionLock != 0 && p.State.Node.ClusterLocks {
 		a.used.Store(true)
 	}
@@ -94,7 +101,7 @@ func (a *Feature) Closing(c *plan.Closing) {
 	a.heldMu.Lock()
 	defer a.heldMu.Unlock()
 	for lock, levels := range a.held {
-		if text := fmt.Sprintf("%d %d %d %s", lock.ClassID, lock.ObjID, lock.ObjSubID, lock.Mode); c.TwoPhase && levels == levelSession {
+		if text := nameOf(lock); c.TwoPhase && levels == levelSession {
 			except = append(except, text)
 		} else {
 			carried = append(carried, text)
@@ -107,8 +114,15 @@ func (a *Feature) Closing(c *plan.Closing) {
 	}
 }
 
-// Chore implements plan.Feature. It releases a transaction's cluster-wide advisory locks once the outcome of the transaction is known.
+// Chore implements plan.Feature. It releases a transaction's cluster-wide advisory locks once the outcome of the transaction is known, and
+// checks the session-level locks that no trial has seen.
 func (a *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
+	if t := a.trial.Load(); at == plan.BetweenRequests && t != nil && t.stop != nil { // an earlier error kept its statement from running
+		return t.Abandon
+	}
+	if at == plan.BetweenRequests && s.Status == plan.Idle && a.unchecked.Load() {
+		return a.settle
+	}
 	if at != plan.AfterTransaction || !a.used.Load() {
 		return nil
 	}

@@ -150,7 +150,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 		}
 	}
 	if clauses.Weakest != 0 && node.ClusterLocks {
-		p.Trial = &trial{f: f, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest]}
+		p.AddTrial(&trial{f: f, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest]})
 	}
 }
 
