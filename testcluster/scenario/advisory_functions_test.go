@@ -172,6 +172,11 @@ func wrappedTurns(t *testing.T, w wrappers) {
 		g.Go(func() (err error) {
 			for n := 0; n < turns && err == nil; n++ {
 				err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+					if i >= 4 { // a redirected call queues behind the others' runs
+						if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(401)"); err != nil {
+							return err
+						}
+					}
 					_, err := tx.Exec(ctx, insert, 0)
 					return err
 				})

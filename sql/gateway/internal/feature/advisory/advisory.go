@@ -89,7 +89,8 @@ type Feature struct {
 	Signals   Signals
 	Occupier  *Occupier
 
-	trial atomic.Pointer[trial] // the latest trial that has begun to run
+	trial  atomic.Pointer[trial] // the latest trial that has begun to run
+	asking atomic.Bool           // request is not nil
 	// unchecked is set if the backend may hold a session-level lock that no trial has seen, until the session is idle and Feature.settle has run.
 	unchecked atomic.Bool
 
@@ -213,6 +214,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel, r.done = cancel, make(chan struct{})
 	a.used.Store(true)
+	a.asking.Store(true)
 	a.mu.Lock()
 	a.request = r
 	a.mu.Unlock()
@@ -292,6 +294,7 @@ func (a *Feature) endRequest(taken bool) {
 	}
 	r.cancel()
 	<-r.done
+	a.asking.Store(false)
 	for range r.posts {
 		a.Signals.withdrawAnswer(r.answer)
 	}

@@ -132,8 +132,13 @@ func (t *trial) survey(ctx context.Context, c plan.Conn) (denied []mtm.AdvisoryL
 	return denied, e
 }
 
-// Ungranted returns the last time at which a trial may have held a lock in PostgreSQL that the cluster had not granted. It does not block.
+// Ungranted returns the last time at which the backend may have held a lock that the cluster had not granted. It does not block.
 func (a *Feature) Ungranted() time.Time {
+	// A redirected call that has queued behind another session's run gets the key for a moment. If the session has other locks, an applier
+	// may need one of those instead, and must not wait for as long as the call does.
+	if a.asking.Load() && !a.holding.Load() {
+		return time.Now()
+	}
 	t := a.trial.Load()
 	if t == nil {
 		return time.Time{}
