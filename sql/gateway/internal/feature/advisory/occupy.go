@@ -144,10 +144,10 @@ func (o *Occupier) read(pids []int32) (locks []localLock, err error) {
 // at most once, whatever has failed before.
 const (
 	namedSQL = ` FROM (SELECT name, l[3] = '1' AS one, l[4] = 'ShareLock' AS shared, l[1]::int8 << 32 | l[2]::int8 AS key, l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2
-		FROM unnest($1::text[]) name, string_to_array(name, ' ') l) l WHERE name `
-	ownSQL  = ` IN (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`
+		FROM unnest($1::text[]) name, string_to_array(name, ' ') l) l WHERE `
+	ownSQL  = `name = ANY (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`
 	takeSQL = `SELECT CASE WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
-		WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END` + namedSQL + "NOT" + ownSQL
+		WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END` + namedSQL + "NOT " + ownSQL
 	releaseSQL = `SELECT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
 		WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END` + namedSQL + ownSQL
 )

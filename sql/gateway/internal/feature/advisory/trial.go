@@ -48,7 +48,7 @@ type trial struct {
 	granted  lockSet            // the locks that were claimed for the statement, and are not yet the session's
 	busy     lockSet            // the denied locks, which are occupied for the next run
 	denied   []mtm.AdvisoryLock // those that the last run took
-	waited   bool               // the statement has waited in the cluster
+	passed   lockSet            // the lock for which the statement last waited in the cluster, and those that it took before that one
 	surveyed bool               // the other nodes' locks were listed for the statement
 	run      *occupation        // of the current or last run, or nil
 	stop     func()             // ends the watching of the current run, or is nil
@@ -176,7 +176,7 @@ func (t *trial) beginRun() {
 // neither works on under that lock nor blocks the commits of its holder.
 func (t *trial) watch(stop <-chan struct{}) {
 	a, began, pause := t.a, time.Now(), firstLook
-	if t.run != nil || t.waited {
+	if t.run != nil || t.passed != nil {
 		pause = quickLook
 	}
 	for {
@@ -341,15 +341,20 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 		return e
 	}
 	t.ungranted.Store(time.Now().UnixNano())
-	if last := t.run; last != nil && last.awaited != nil && slices.Contains(t.denied, *last.awaited) {
+	// The order in which a run took its locks is known only up to a wait. To keep a lock that comes after a denied one could cause a deadlock.
+	denied := setOf(t.denied)
+	if last := t.run; last != nil && last.awaited != nil && denied[*last.awaited] && !slices.ContainsFunc(last.earlier, func(lock mtm.AdvisoryLock) bool { return denied[lock] }) {
 		return t.await(ctx, c, *last.awaited, last.earlier)
+	}
+	if len(denied) > 0 {
+		t.keepOnly(t.passed)
 	}
 	if len(t.denied) == 0 || slices.ContainsFunc(t.denied, func(lock mtm.AdvisoryLock) bool { return !t.busy[lock] }) {
 		t.stuck = time.Now()
 	} else if time.Since(t.stuck) > stuckLimit {
 		return t.errDenied()
 	}
-	maps.Copy(t.busy, setOf(t.denied))
+	maps.Copy(t.busy, denied)
 	if t.run, t.denied = nil, nil; time.Since(t.began) > timeoutsAfter {
 		if e := patience.Await(ctx, c, patience.Wait{Detail: "It was run several times, because other sessions held its advisory locks.", Passed: time.Since(t.began), Run: t.pause}); e != nil {
 			return e
@@ -373,8 +378,9 @@ func (t *trial) pause(ctx context.Context) *mtm.Error {
 
 // await waits for lock in the cluster. As on one server, the statement meanwhile holds only the locks that it took earlier.
 func (t *trial) await(ctx context.Context, c plan.Conn, lock mtm.AdvisoryLock, earlier []mtm.AdvisoryLock) *mtm.Error {
-	t.keepOnly(setOf(earlier))
-	t.run, t.denied, t.busy, t.waited = nil, nil, lockSet{}, true
+	t.run, t.denied, t.busy, t.passed = nil, nil, lockSet{}, setOf(earlier)
+	t.keepOnly(t.passed)
+	t.passed[lock] = true
 	key := mtm.LockKey{Advisory: lock.AdvisoryKey}
 	return patience.Await(ctx, c, patience.Wait{
 		Detail: "It waited for " + key.String() + " in the cluster.", Passed: time.Since(t.began),
