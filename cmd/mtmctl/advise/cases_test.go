@@ -121,7 +121,7 @@ var cases = []useCase{
 	}, []string{
 		"replica-identity: table public.u", "replica-trigger: rule r", "remote-write: foreign table public.far",
 		"lossy-output: column public.u.x",
-	}, refused + one},
+	}, refused + withCare},
 	{"ids", []string{
 		"CREATE SEQUENCE a; CREATE SEQUENCE b AS int INCREMENT -1; CREATE SEQUENCE c; CREATE SEQUENCE d; CREATE SEQUENCE round MAXVALUE 99 CYCLE; CREATE DOMAIN code numeric(6, 2)",
 		"CREATE TABLE u (a int DEFAULT nextval('a'), c bigint DEFAULT nextval('c') UNIQUE, d code DEFAULT nextval('d'), e int GENERATED ALWAYS AS IDENTITY, wide bigserial)",
