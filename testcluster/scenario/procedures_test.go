@@ -158,6 +158,7 @@ func TestProceduresCommit(t *testing.T) {
 	requireOnAll(t, c, "1 2 3", doneRows)
 	callsWithParameters(t, db)
 	callIsInterrupted(t, c, db)
+	callTakesLocks(t, c, db)
 	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^call_'"))
 	c.RequireEqual()
 }
@@ -196,4 +197,29 @@ func callIsInterrupted(t *testing.T, c *testcluster.Cluster, db *batcher) {
 		requireOnAll(t, c, one[string](t, db.Conn, doneRows), doneRows)
 		require.True(t, one[bool](t, peer, "SELECT count(*) = coalesce(max(n), 5) - 5 AND count(*) = count(DISTINCT n) FROM done"))
 	}
+}
+
+// callTakesLocks guards a job by an advisory lock, as pg_partman does.
+func callTakesLocks(t *testing.T, c *testcluster.Cluster, db *batcher) {
+	t.Helper()
+	const job = "DO $$ BEGIN %s IF pg_try_advisory_lock(7) THEN RAISE NOTICE 'mine'; COMMIT; %s END IF; END $$"
+	rival := newBatcher(t, c.Node(2).URL())
+	execSQL(t, rival.Conn, "SELECT pg_advisory_lock(7)")
+	require.Equal(t, []string{"DO []", ""}, db.outcome(t, fmt.Sprintf(job, "", "PERFORM note(1);"), false))
+	for _, late := range []string{
+		fmt.Sprintf(job, "COMMIT;", "PERFORM note(1);"),
+		fmt.Sprintf(job, "COMMIT; SET TRANSACTION READ ONLY;", ""),
+		"DO $$ BEGIN COMMIT; PERFORM pg_advisory_lock(7), pg_sleep(3600); END $$",
+	} {
+		told := db.outcome(t, late, false)
+		require.Equal(t, []string{"40001", ""}, []string{told[len(told)-2][:5], told[len(told)-1]}, late)
+		require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7"), late)
+	}
+
+	execSQL(t, rival.Conn, "SELECT pg_advisory_unlock(7)")
+	require.Equal(t, []string{"mine", "DO []", "1"}, db.outcome(t, fmt.Sprintf(job, "", "PERFORM note(1), pg_advisory_xact_lock(8); COMMIT;"), false))
+	require.False(t, one[bool](t, rival.Conn, "SELECT pg_try_advisory_lock(7)"))
+	execSQL(t, rival.Conn, "SELECT pg_advisory_xact_lock(8)")
+	db.outcome(t, "DO $$ BEGIN COMMIT; PERFORM pg_advisory_unlock(7); END $$", false)
+	execSQL(t, rival.Conn, "SELECT pg_advisory_xact_lock(7)")
 }

@@ -23,6 +23,8 @@ type calling struct {
 	s    *Session
 	call *procedure.Call
 	st   plan.Statement
+	// trial, if not nil, checks the advisory locks that the procedure takes.
+	trial plan.Trial
 	// inner is not nil while a hook waits. Session.pg is then a line to the hook, and outer is the one to PostgreSQL.
 	inner *innerLine
 	outer backend.Line
@@ -62,10 +64,48 @@ func (s *Session) startCall(otherwise func()) {
 				otherwise()
 			default:
 				s.calling = &calling{s: s, call: r.Call, st: st}
-				s.calling.send(text)
+				s.calling.start(&s.request.plans[0], text)
 			}
 		})
 	}, plan.SearchPath)
+}
+
+func (c *calling) start(p *plan.Plan, text string) {
+	if p.BeforeCall == nil {
+		c.send(text)
+		return
+	}
+	c.trial = p.Trial
+	c.s.call(Run{p.BeforeCall}, func(r Result) {
+		if r.Err != nil {
+			c.s.tell(r.Err)
+			c.answered()
+			return
+		}
+		c.send(text)
+	})
+}
+
+// watch lets the trial look after the procedure's next transaction.
+func (c *calling) watch() {
+	if c.trial != nil {
+		c.trial.Steps()
+	}
+}
+
+// judge calls next if the cluster grants the advisory locks that the procedure has, and otherwise ends the procedure.
+func (c *calling) judge(next func()) {
+	if c.trial == nil {
+		next()
+		return
+	}
+	c.s.call(Run{func(ctx context.Context, conn plan.Conn) *mtm.Error { return c.trial.Judge(ctx, conn, plan.Last) }}, func(r Result) {
+		if r.Err != nil {
+			c.proceed(outcome{err: r.Err})
+		} else {
+			next()
+		}
+	})
 }
 
 // send turns the read-only default off, since each transaction of the procedure takes its mode from that. receiver.receive turns it on again.
@@ -78,6 +118,7 @@ func (c *calling) send(text string) {
 			return
 		}
 		s.plan.Calls()
+		c.watch()
 		s.out.Hold(reply.None)
 		s.result, s.history.beganAt = result{}, s.env.Now()
 		text, position := patched(text, 0, len(text), []statement.Patch{c.call.Patch})
@@ -136,11 +177,13 @@ func (c *calling) reported(r procedure.Report) error {
 	}
 	c.outer, s.pg, c.inner = s.pg, backend.Line{}, &innerLine{s: s, call: c.call}
 	if r.Event != procedure.Commits { // the transaction could not write
-		s.then(func() { c.proceed(outcome{}) })
+		s.then(func() { c.judge(func() { c.proceed(outcome{}) }) })
 		return nil
 	}
 	s.plan.CommitsInside(c.st)
-	s.then(func() { s.commitBlock(commit{Request: plan.Request{Age: s.micros()}, next: c.proceed}) })
+	s.then(func() {
+		c.judge(func() { s.commitBlock(commit{Request: plan.Request{Age: s.micros()}, next: c.proceed}) })
+	})
 	return nil
 }
 
@@ -168,6 +211,7 @@ func (c *calling) proceed(o outcome) {
 			if s.conflict.rollbackDue { // the locks are gone
 				s.conflict.cause, s.conflict.rollbackDue = nil, false
 			}
+			c.watch()
 			c.resume()
 		})
 	})
@@ -197,7 +241,9 @@ func (c *calling) fail(e *mtm.Error) {
 
 func (c *calling) answered() {
 	s := c.s
-	s.calling = nil
+	if s.calling = nil; c.trial != nil {
+		s.request.finally = append(s.request.finally, c.trial.Abandon)
+	}
 	s.request.finally = append(s.request.finally, func(context.Context, plan.Conn) *mtm.Error { return wire.AsError(c.call.Close()) })
 	s.pg.AddClose(copyStatement, backend.Gateway)
 	s.finish()

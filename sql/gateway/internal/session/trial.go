@@ -369,7 +369,9 @@ func (t *trial) absorbs(by Winner) bool {
 // otherwise fails with cause.
 func (s *Session) Preempt(cause *mtm.Error) {
 	t, c := s.trial, &s.conflict
-	if t != nil && t.running && s.result.err == nil && (c.cause == nil || c.cause == t.preemptedBy) {
+	if s.calling != nil && s.calling.inner == nil && c.cause == nil {
+		s.Fail(cause)
+	} else if t != nil && t.running && s.result.err == nil && (c.cause == nil || c.cause == t.preemptedBy) {
 		t.preemptedBy = cmp.Or(t.preemptedBy, cause)
 		c.cause = t.preemptedBy
 		s.cancel.send()

@@ -79,6 +79,12 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	}
 	p.RestoresLocks = true
 	p.AddTrial(t)
+	p.BeforeCall = func(ctx context.Context, c plan.Conn) *mtm.Error {
+		if t.once, t.before = true, nil; facts.All()&plan.TakesLock == 0 {
+			return nil
+		}
+		return t.foresee(ctx, c)
+	}
 	switch t.once = !p.Repeats(); {
 	case t.once || !facts.May(statement.SessionLock|statement.Unlocks|statement.UnlocksAll):
 	case p.State.SessionLocks || a.holding.Load():
@@ -91,8 +97,8 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	}
 }
 
-// foresee occupies the keys that other nodes hold, before the first run. It is for a statement that may release a lock that it has taken, which
-// then cannot be claimed after the run.
+// foresee occupies the keys that other nodes hold, before the first run. It is for a procedure that commits, and for a statement that may
+// release a lock that it has taken, which then cannot be claimed after the run.
 func (t *trial) foresee(ctx context.Context, c plan.Conn) *mtm.Error {
 	denied, e := t.survey(ctx, c)
 	if e == nil && len(denied) > 0 {
@@ -291,6 +297,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 // end releases the cluster-wide locks that the backend, which holds local, does not have after the statement.
 func (t *trial) end(local []mtm.AdvisoryLock) {
 	t.keepOnly(nil)
+	t.run = nil
 	t.a.heldMu.Lock()
 	unlocked := len(t.a.held) > len(local)
 	t.a.heldMu.Unlock()
