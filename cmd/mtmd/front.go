@@ -73,6 +73,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Router: d.router, AwaitWinner: s.admin.AwaitWinner, StorageError: func(err error) { d.storage.Suspect(s.connect, s.repair.IndexIsCorrupt, err) },
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
+	cfg.OldestUser = d.locks.OldestUser(s.id)
 	d.locks.Observe(&cfg)
 	return cfg
 }

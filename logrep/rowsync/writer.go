@@ -39,6 +39,7 @@ func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 	session, err := executor.NewSession(ctx, &n.cfg, pgpool.Repair, map[string]string{
 		"lock_timeout": postgres.Milliseconds(lockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
 		"client_connection_check_interval": "1s", "enable_seqscan": "off", "jit": "off", "lc_messages": "C",
+		"deadlock_timeout": postgres.Milliseconds(lockWait / 2), // after which autovacuum gives way
 	}, nil)
 	return &writer{cfg: &n.cfg, session: session}, err
 }

@@ -276,6 +276,7 @@ type LockRow struct {
 	Blockers      []*LockProcess         `protobuf:"bytes,10,rep,name=blockers,proto3" json:"blockers,omitempty"`
 	Ticket        uint64                 `protobuf:"varint,11,opt,name=ticket,proto3" json:"ticket,omitempty"`    // of the lock manager
 	Database      string                 `protobuf:"bytes,12,opt,name=database,proto3" json:"database,omitempty"` // of a prepared transaction
+	Age           int64                  `protobuf:"varint,13,opt,name=age,proto3" json:"age,omitempty"`          // of the session's transaction, in microseconds; 0: unknown, or autovacuum
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -392,6 +393,13 @@ func (x *LockRow) GetDatabase() string {
 		return x.Database
 	}
 	return ""
+}
+
+func (x *LockRow) GetAge() int64 {
+	if x != nil {
+		return x.Age
+	}
+	return 0
 }
 
 type LockSession struct {
@@ -555,7 +563,7 @@ const file_lockwatch_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x13.mtm.v1.LockProcessR\x05value:\x028\x01\"3\n" +
 	"\vLockProcess\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
-	"\x03pid\x18\x02 \x01(\rR\x03pid\"\xce\x02\n" +
+	"\x03pid\x18\x02 \x01(\rR\x03pid\"\xe0\x02\n" +
 	"\aLockRow\x12*\n" +
 	"\x06source\x18\x01 \x01(\x0e2\x12.mtm.v1.LockSourceR\x06source\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x10\n" +
@@ -569,7 +577,8 @@ const file_lockwatch_proto_rawDesc = "" +
 	"\bblockers\x18\n" +
 	" \x03(\v2\x13.mtm.v1.LockProcessR\bblockers\x12\x16\n" +
 	"\x06ticket\x18\v \x01(\x04R\x06ticket\x12\x1a\n" +
-	"\bdatabase\x18\f \x01(\tR\bdatabase\"\x96\x01\n" +
+	"\bdatabase\x18\f \x01(\tR\bdatabase\x12\x10\n" +
+	"\x03age\x18\r \x01(\x03R\x03age\"\x96\x01\n" +
 	"\vLockSession\x12\x10\n" +
 	"\x03pid\x18\x01 \x01(\rR\x03pid\x12\x18\n" +
 	"\ausename\x18\x02 \x01(\tR\ausename\x12)\n" +

@@ -61,6 +61,9 @@ type Config struct {
 	Locks Locks
 	// Reserve begins a Reservation for the transaction of process pid; nil, or without Locks: tables are locked on this node only.
 	Reserve func(pid int32) Reservation
+	// OldestUser returns the age of the oldest transaction that has a lock on one of the tables on any node, autovacuum apart; 0 if none is known.
+	// nil: DETACH PARTITION CONCURRENTLY only makes brief attempts to lock its tables.
+	OldestUser func(ctx context.Context, tables []mtm.TableName) time.Duration
 	// Rows lets statements with a locking clause wait for other nodes while ClusterLocks says so; nil: they conflict at commit.
 	Rows Rows
 	// SoleLocker spares them that while no other node has any. It is required with Rows.

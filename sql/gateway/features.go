@@ -79,7 +79,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
 		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log}, Occupier: db.occupier,
 	}
-	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log}
+	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log, OldestUser: conf.OldestUser}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
 	f.rows = rowlock.Feature{
 		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,

@@ -41,6 +41,8 @@ func TestTableLocksHoldOnAllNodes(t *testing.T) {
 		{"hidden locks travel", tableHiddenLocksTravel},
 		{"migrations beside blocks", tableMigrationsBesideBlocks},
 		{"DETACH CONCURRENTLY lets writers pass", detachLetsWritersPass},
+		{"DETACH CONCURRENTLY outlasts short readers", detachOutlastsShortReaders},
+		{"DETACH CONCURRENTLY cancels autovacuum", detachCancelsAutovacuum},
 		{"origin dies", tableLockOriginDies},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, lockedCluster{c.For(t), direct}) })

@@ -153,7 +153,8 @@ func fittingSettings(ctx context.Context, conn *pgx.Conn, table string) (indexpr
 
 // blocking runs a statement whose lock blocks the table's users, for a bounded time.
 func (r *rebuild) blocking(ctx context.Context, sql string) error {
-	_, err := r.conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d; SET statement_timeout = %d", lockWait.Milliseconds(), rewriteLimit.Milliseconds()))
+	_, err := r.conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d; SET statement_timeout = %d; SET deadlock_timeout = %d", // after which autovacuum gives way
+		lockWait.Milliseconds(), rewriteLimit.Milliseconds(), lockWait.Milliseconds()/2))
 	for try := 1; err == nil; try++ {
 		_, err = r.conn.Exec(ctx, sql)
 		if pg, is := errors.AsType[*pgconn.PgError](err); !is || pg.Code != "55P03" && pg.Code != "40P01" {

@@ -157,7 +157,8 @@ const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks),
 		coalesce(n.nspname || '.' || c.relname, l.relation::text, l.transactionid::text, l.virtualxid, ''),
 		coalesce((extract(epoch FROM l.waitstart) * 1000000)::int8, 0),
 		coalesce((extract(epoch FROM clock_timestamp() - l.waitstart) * 1000000)::int8, 0),
-		CASE WHEN NOT l.granted THEN (pg_blocking_pids(l.pid))[1:$2] END
+		CASE WHEN NOT l.granted THEN (pg_blocking_pids(l.pid))[1:$2] END,
+		coalesce((extract(epoch FROM clock_timestamp() - CASE WHEN a.backend_type <> 'autovacuum worker' THEN a.xact_start END) * 1000000)::int8, 0)
 	FROM l
 	LEFT JOIN pg_stat_activity a ON a.pid = l.pid
 	LEFT JOIN (SELECT o.virtualtransaction, x.gid, x.database FROM l o JOIN pg_prepared_xacts x ON x.transaction = o.transactionid WHERE o.pid IS NULL) p
@@ -213,7 +214,7 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 	var key mtm.AdvisoryKey
 	var subID int16
 	var blockers []int32
-	err := from.Scan(&row.Pid, &row.Gid, &row.Database, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &row.Object, &row.Since, &row.Waited, &blockers)
+	err := from.Scan(&row.Pid, &row.Gid, &row.Database, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &row.Object, &row.Since, &row.Waited, &blockers, &row.Age)
 	if row.Gid, row.Database, row.Object = printable(row.Gid), printable(row.Database), printable(row.Object); row.Locktype == "advisory" {
 		key.ObjSubID = uint8(subID)
 		_, row.Object = describeKey(mtm.LockKey{Advisory: key})

@@ -23,7 +23,8 @@ import (
 const databaseLimit = 10 * time.Second // for the tables of one database
 
 const (
-	truncateSetup = "SET session_replication_role = replica; SET lock_timeout = '100ms'; SET statement_timeout = '3s'"
+	// Autovacuum gives way only to a session that has waited for deadlock_timeout.
+	truncateSetup = "SET session_replication_role = replica; SET lock_timeout = '100ms'; SET deadlock_timeout = '20ms'; SET statement_timeout = '3s'"
 
 	// unloggedSQL lists the tables if the database has one writer, by its own route or else by the cluster's, $1. It locks none.
 	unloggedSQL = `SELECT c.oid, c.oid::regclass::text, (pg_stat_file(pg_relation_filepath(c.oid), true)).size IS DISTINCT FROM 0, code.*

@@ -48,6 +48,8 @@ type Feature struct {
 	Reserve func(pid int32) Reservation
 	Own     *own.Conn
 	Log     *slog.Logger
+	// OldestUser, which may be nil, is gateway.Config.OldestUser.
+	OldestUser func(context.Context, []mtm.TableName) time.Duration
 
 	// reservation is the set of table locks that the other nodes hold for the open transaction, or nil if no statement has locked tables there.
 	reservation Reservation
@@ -158,7 +160,9 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 		for i, table := range want.tables {
 			locks[i] = table.TableLock
 		}
-		e = c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return f.reservation.Lock(ctx, step, locks, want.nowait) }})
+		wait := want.meanwhile
+		wait.Run = func(ctx context.Context) *mtm.Error { return f.reservation.Lock(ctx, step, locks, want.nowait) }
+		e = c.Await(ctx, wait)
 	}
 	if !all || e != nil {
 		f.keep(step)
@@ -170,7 +174,7 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 // when a member runs an mtm version without these locks, or when the lock's holder may itself be waiting for this transaction, which already uses the
 // table.
 func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
-	for _, table := range want.tables {
+	for _, table := range slices.SortedFunc(slices.Values(want.tables), inKeyOrder) {
 		got := false
 		acquire := func(ctx context.Context, try bool) *mtm.Error {
 			return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
@@ -213,8 +217,15 @@ func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	if !table.Lockable {
 		return nil
 	}
-	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once(table.lockSQL()),
-		plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait"))
+	return f.undoing(c, beginWait, plan.Once(table.lockSQL()), undoWait, endWait)
+}
+
+// These steps enclose table locks that the session takes only in order to wait for them.
+var beginWait, undoWait, endWait = plan.Once("SAVEPOINT _mtm_wait"), plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait")
+
+// undoing runs steps that include undoWait.
+func (f *Feature) undoing(c plan.Conn, steps ...plan.Step) *mtm.Error {
+	_, e := c.Probe(steps...)
 	f.stale.Store(false) // any rollback sets stale, to have the table locks rechecked, but this one released none of the client's
 	return e
 }

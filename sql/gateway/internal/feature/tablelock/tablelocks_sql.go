@@ -19,13 +19,16 @@ import (
 
 // lockPlan lists the tables that one statement must lock in the cluster, and says how to wait for them.
 type lockPlan struct {
-	tables []lockedTable // in the order in which all sessions lock tables: by schema, name, and then strongest mode first
+	// tables are in the statement's order, parents before their children. Queries lock them in that order too, so any other would deadlock with them.
+	tables []lockedTable
 	nowait bool
 	// gentle makes the session wait for a cluster-wide table lock in the gateway only. Normally it also queues for the table in PostgreSQL, which
 	// makes the wait visible there, but blocks the writers that queue behind it.
 	gentle  bool
 	timeout time.Duration // the limit of the wait for the locks, from lock_timeout or statement_timeout; 0 means none
 	expired *mtm.Error    // the client's error when timeout expires
+	// meanwhile has a Check that runs while the session waits for the other nodes, or is zero.
+	meanwhile plan.Wait
 }
 
 // lockedTable is a table that a statement will lock, as the query namedTables returns it.
@@ -121,7 +124,6 @@ func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lock
 		return lockPlan{}, e
 	}
 	want.nowait = locks.NoWait
-	slices.SortFunc(want.tables, inKeyOrder)
 	if d := shownDuration(statementTimeout); d > 0 {
 		want.timeout, want.expired = d, plan.Timeout("statement", waitedDetail)
 	}
