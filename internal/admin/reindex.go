@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -77,8 +78,12 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 		return reindexed{}, err
 	}
 	defer localpg.CloseNow(conn)
-	_, err = conn.Exec(ctx, "SELECT set_config('search_path', $1, false)", o.SearchPath)
+	var tuning map[string]string
+	if err := json.Unmarshal([]byte(cmp.Or(o.Tuning, "{}")), &tuning); err != nil {
+		return reindexed{}, fmt.Errorf("read the settings for REINDEX: %w", err)
+	}
 	for _, sql := range []string{
+		pgpool.Tune(tuning, false, o.SessionUser, o.Role), "SELECT set_config('search_path', " + mtm.QuoteLiteral(o.SearchPath) + ", false)",
 		"SET SESSION AUTHORIZATION " + pgx.Identifier{o.SessionUser}.Sanitize(), "SET ROLE " + pgx.Identifier{o.Role}.Sanitize(),
 	} {
 		if err == nil {

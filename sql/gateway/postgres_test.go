@@ -55,6 +55,7 @@ func setUp() error {
 		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
 		"create function mtm.ddl_settings(text default '') returns json language sql return '{}'::json",
+		"create function mtm.tuning_of(jsonb) returns jsonb language sql return null::jsonb",
 		"create function mtm.planner_settings() returns jsonb language sql return '{}'::jsonb",
 		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",
 	)...)

@@ -185,16 +185,14 @@ BEGIN
             UNION ALL SELECT rngsubtype FROM pg_range WHERE class = 'pg_type'::regclass AND object IN (rngtypid, rngmultitypid)));
 END $$;
 
--- The settings that change what a DDL statement means: those that can be had everywhere, wherever the value comes from, for who applies it has
--- his own; of the others those that the session has its own. mtm.sequence_mode is not in pg_settings.
+-- The settings that go with a DDL statement (tuning.sql): the common ones, and of the others those that the session has its own.
+-- mtm.sequence_mode is not in pg_settings.
 -- To read pg_settings takes a millisecond. So the session remembers which of the others are its own, for as long as their values and the
 -- stamp stay. That is the gateway's count of its SETs, or else stands for the transaction.
 CREATE OR REPLACE FUNCTION mtm.ddl_settings(stamp text) RETURNS pg_catalog.json LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    common CONSTANT text[] := '{check_function_bodies,DateStyle,IntervalStyle,TimeZone,xmloption,standard_conforming_strings,
-        backslash_quote,array_nulls,transform_null_equals,bytea_output,extra_float_digits,row_security}';
-    others CONSTANT text[] := '{default_tablespace,default_table_access_method,default_toast_compression,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,
-        default_text_search_config,createrole_self_grant,quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations,xmlbinary}';
+    common CONSTANT text[] := mtm.meaning_settings(true);
+    others CONSTANT text[] := mtm.meaning_settings(false) || mtm.tuning_settings();
     now CONSTANT text := (SELECT stamp || ' ' || string_agg(current_setting(n, true), ' ') FROM unnest(others) n);
     known text := current_setting('mtm.own_settings', true);
 BEGIN

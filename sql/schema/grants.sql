@@ -10,7 +10,8 @@ DECLARE
         lift_bounds, list_events, list_locks, list_sessions, make_table_local, names_after, next_rows, nodes, note_roles, note_set_back,
         object_key, outcome, own_objects, own_value, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
         reserve_numbers, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
-        state, status, swap_guard, tell_roles, tell_row, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm}';
+        state, status, swap_guard, tell_roles, tell_row, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
+        meaning_settings, tuning_of, tuning_settings}';
 BEGIN
     EXECUTE (SELECT format('REVOKE ALL ON ROUTINE %s FROM public', string_agg(p.oid::regprocedure::text, ', '))
         FROM mtm.schema_members() m JOIN pg_proc p ON (p.tableoid, p.oid) = (m.classid, m.objid)

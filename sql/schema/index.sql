@@ -56,11 +56,10 @@ END $$;
 
 DROP FUNCTION IF EXISTS mtm.index_settings(text), mtm.named_settings(text, boolean); -- version 8 may have these too
 
--- The settings of this session for a build, beside mtm.ddl_settings.
+-- The settings of this session for a build, beside mtm.ddl_settings. No node builds in the client's session, so the server's limit must go too.
 CREATE OR REPLACE FUNCTION mtm.index_settings(sent text, planner jsonb DEFAULT mtm.planner_settings()) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(mtm.named_settings(sent, true, planner), '{}') || coalesce(jsonb_object_agg(name, setting), '{}') FROM pg_settings
-    WHERE name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND source IN ('session', 'client', 'user', 'database', 'database user')
+    SELECT coalesce(mtm.named_settings(sent, true, planner), '{}') || jsonb_build_object('temp_file_limit', current_setting('temp_file_limit'))
 $$;
 
 -- At the start of a build. Its session has logged in as a superuser. PostgreSQL evaluates an index's expressions as the table's owner, where

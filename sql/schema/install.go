@@ -108,6 +108,8 @@ var (
 	lightSQL string
 	//go:embed derive.sql
 	deriveSQL string
+	//go:embed tuning.sql
+	tuningSQL string
 	//go:embed words.sql
 	wordsSQL string
 	//go:embed names.sql
@@ -130,7 +132,7 @@ var (
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
-	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
+	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
 }
 

@@ -140,16 +140,21 @@ const (
 	// markBuild is for mtm.on_index_build. It fails where the schema is not upgraded yet.
 	markBuild = `SELECT set_config('mtm.index_build', CASE WHEN $1 AND NOT rolsuper THEN $2 ELSE '-' END, false), 'mtm.on_index_build'::regproc
 		FROM pg_roles WHERE rolname = $3`
-	// clientSettings sets those that any role may set, but not those on which this session depends.
+	// clientSettings sets those that any role may set, but not the tuning, nor those on which this session depends.
 	clientSettings = `SELECT set_config(c.key, c.value, false) FROM jsonb_each_text($1) c LEFT JOIN pg_settings s ON lower(s.name) = lower(c.key)
-		WHERE coalesce(s.context = 'user', strpos(c.key, '.') > 0)
+		WHERE coalesce(s.context = 'user', strpos(c.key, '.') > 0) AND c.key <> ALL (mtm.tuning_settings())
 			AND c.key !~* '^(mtm\.|client_|application_name$|role$|session_|search_path$)|transaction|_timeout$'`
 )
 
 // becomeClient gives conn the client's role and settings.
 func becomeClient(ctx context.Context, conn *pgx.Conn, x *mtmpb.HiddenIndex, index statement.Index) error {
+	var tuning map[string]string
+	if err := conn.QueryRow(ctx, "SELECT mtm.tuning_of($1)", x.GetSettings()).Scan(&tuning); err != nil {
+		return err
+	}
 	var b pgx.Batch
 	b.Queue(markBuild, index.Strings, x.GetTable(), x.GetSessionUser())
+	b.Queue(pgpool.Tune(tuning, false, x.GetSessionUser(), x.GetRole()))
 	b.Queue("SET SESSION AUTHORIZATION " + pgx.Identifier{x.GetSessionUser()}.Sanitize())
 	b.Queue("SET ROLE " + pgx.Identifier{x.GetRole()}.Sanitize())
 	b.Queue(clientSettings, x.GetSettings())

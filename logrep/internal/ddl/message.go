@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
@@ -21,6 +22,8 @@ type Message struct {
 	SessionUser string            `json:"session_user"` // SessionUser is the origin's session_user, or empty to run as mtm's own user.
 	SearchPath  string            `json:"search_path"`
 	Settings    map[string]string `json:"settings"`
+	// Tuning has the session's settings that change only how the statement runs, such as maintenance_work_mem. Settings has those that change what it does.
+	Tuning map[string]string `json:"tuning,omitempty"`
 	// For CREATE TABLE AS EXECUTE, Prepared is the name of the prepared statement, and Prepare is the PREPARE that creates it.
 	Prepared string `json:"prepared,omitempty"`
 	Prepare  string `json:"prepare,omitempty"`
@@ -125,7 +128,11 @@ func (d *Message) names() []string {
 // PostgreSQL lacks are skipped. It also enables sequential scans, which a worker otherwise disables because it finds rows by key.
 func (d *Message) Enter() string {
 	var b strings.Builder
-	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on'), ('event_triggers', 'on')")
+	b.WriteString(pgpool.Tune(d.Tuning, true, d.SessionUser, d.Role)) // before search_path is the client's
+	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('event_triggers', 'on')")
+	if _, tuned := d.Tuning["enable_seqscan"]; !tuned {
+		b.WriteString(", ('enable_seqscan', 'on')")
+	}
 	for _, name := range d.names() {
 		value := d.Settings[name]
 		switch name {
@@ -180,7 +187,7 @@ func (d *Message) Deallocate() string {
 // Neither Enter nor Leave reads pg_settings, which takes a millisecond.
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
-	for _, name := range d.names() {
+	for _, name := range slices.AppendSeq(d.names(), maps.Keys(d.Tuning)) {
 		// When the worker's settings are restored after replaying DDL, custom ones (those with a dot) keep the client's values. The
 		// client's mtm.sequence_mode, which decides how sequences avoid other nodes' values, must also apply to what mtm does with
 		// sequences after the statement.

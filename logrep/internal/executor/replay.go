@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -78,6 +79,9 @@ func (t *applyTxn) beginDDL(content []byte) error {
 		// Skip DDL that changed no permanent object. Rows that its functions wrote to replicated tables follow as ordinary changes.
 		return nil
 	}
+	if t.fk == nil { // Recovery cannot refuse the transaction, and may need more room than its origin did.
+		delete(d.Tuning, pgpool.TempFileLimit)
+	}
 	t.job.ddl.Store(true)
 	t.replay.last, t.replay.ending = d, ending
 	if err := t.beginReplay(); err != nil {
@@ -147,13 +151,13 @@ func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
 }
 
 // runPrinted runs SQL that was generated to reproduce a DDL statement's result, where its text could give another result here. The SQL runs with that
-// statement's rights, but does not need the client's settings.
+// statement's rights, and needs only the tuning among the client's settings.
 func (t *applyTxn) runPrinted(statements []string) error {
 	if len(statements) == 0 {
 		return nil
 	}
 	last := t.replay.last
-	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser})
+	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser, Tuning: last.Tuning})
 }
 
 // endDDL handles the "mtm.ddlend" message that ends a replicated DDL statement. For the outermost statement, it gives new partitions the

@@ -50,10 +50,11 @@ type indexJob struct {
 const (
 	// indexPlan returns no row if a CREATE INDEX or DROP INDEX cannot run concurrently on all nodes, for example because the role does not own the
 	// table or a user's event trigger would fire. Otherwise it returns the table and the session's role, settings and timeouts, as JSON in hex. $1 is
-	// the command tag, $2 the table to index or the index to drop, $3 the new index's name, and $4 the statement's text.
+	// the command tag, $2 the table to index or the index to drop, $3 the new index's name, $4 the statement's text, and $5 that text with
+	// the names of the session's custom settings.
 	indexPlan = `SELECT pg_catalog.encode(pg_catalog.convert_to((place::pg_catalog.jsonb OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
-		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($4)) OPERATOR(pg_catalog.||) (
+		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($5)) OPERATOR(pg_catalog.||) (
 			SELECT pg_catalog.jsonb_object_agg(name, setting::pg_catalog.int8 OPERATOR(pg_catalog.*) 1000000) FROM pg_catalog.pg_settings
 			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
 		FROM mtm.concurrent_table($1, pg_catalog.to_regclass($2), $3) place WHERE place IS NOT NULL`
@@ -107,7 +108,9 @@ func (f Feature) Statement(p *plan.Plan) {
 	job := &indexJob{text: text, index: index}
 	p.Replace(job.tag(), func(ctx context.Context, c plan.Conn) *mtm.Error {
 		// The Parse checks the syntax, which nothing else does before another node may replay the statement.
-		answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly), plan.Once(indexPlan, job.arguments(text)...))
+		state := c.State()
+		words := strings.Join(append(state.CustomSettings(), text), " ")
+		answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly), plan.Once(indexPlan, append(job.arguments(text), words)...))
 		if e != nil || answer == "" {
 			return plan.ErrDeclined
 		}

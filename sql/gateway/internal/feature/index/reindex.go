@@ -17,6 +17,8 @@ type Reindex struct {
 	SearchPath  string `json:"search_path"`
 	// Settings is a JSON object of the settings that an index's functions may read. An older release ignores it.
 	Settings string `json:"settings,omitempty"`
+	// Tuning is a JSON object of the session's settings for memory, temporary files and the like, or empty. An older release ignores it.
+	Tuning string `json:"tuning,omitempty"`
 }
 
 // settingsSQL is the part of a query after SELECT that returns, as a JSON object, the session's settings that an index's functions may read during
@@ -59,6 +61,7 @@ func (f Reindexing) Statement(p *plan.Plan) {
 		for what, to := range map[string]*string{
 			"current_user": &o.Role, "session_user": &o.SessionUser, "pg_catalog.current_setting('search_path')": &o.SearchPath,
 			fmt.Sprintf(settingsSQL, mtm.QuoteLiteral(plan.Array(state.CustomSettings()))): &o.Settings,
+			"mtm.tuning_of(mtm.ddl_settings()::pg_catalog.jsonb)":                          &o.Tuning,
 		} {
 			var e *mtm.Error
 			if *to, e = c.Ask(plan.Once("SELECT " + what)); e != nil {
