@@ -35,7 +35,7 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	switch {
 	case err != nil:
 		return err
-	case trusted:
+	case trusted, len(run) == 1 && d.AltersRoleSetting():
 		run = slices.Concat([]string{d.Enter() + d.EnterNamed() + d.EnterRole()}, run, []string{d.Leave()})
 	case kept.Made && len(run) == 1:
 		t.tainted = true

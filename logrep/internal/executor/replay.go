@@ -125,8 +125,27 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 		return t.runOnDatabases(d, s)
 	}
 	d.AddSettings(s, report)
-	d.Text = s.Edited(report.Edits(s, d.Now, t.replay.ending.empties()))
+	edits := report.Edits(s, d.Now, t.replay.ending.empties())
+	if edit, needed := s.RoleClauseEdit(); needed && report != nil {
+		d.Text = s.Edited(append(edits, edit))
+		return t.runConfigured(d, report)
+	}
+	d.Text = s.Edited(edits)
 	return t.runDDL(d)
+}
+
+// configureSQL gives the routine that report $1 describes the SET clauses that it has on the origin.
+const configureSQL = `UPDATE pg_catalog.pg_proc SET proconfig = nullif(ARRAY(SELECT pg_catalog.jsonb_array_elements_text(nullif($1::pg_catalog.jsonb -> 'configured', 'null'))), '{}')
+	WHERE oid = (SELECT mtm.find_object('pg_catalog.pg_proc', name) FROM pg_catalog.jsonb_to_recordset($1::pg_catalog.jsonb -> 'parts') p (name pg_catalog.text, part pg_catalog.text)
+		WHERE part = 'routine') AND mtm.is_own(xmin)`
+
+// runConfigured runs a statement that creates a routine, whose SET clauses were edited, and then restores those.
+func (t *applyTxn) runConfigured(d ddl.Message, report *ddl.Report) error {
+	err := t.runDDL(d)
+	if err == nil {
+		_, err = t.rows(configureSQL, report.Raw)
+	}
+	return err
 }
 
 // runOnDatabases runs a statement that names databases, such as GRANT ON DATABASE. It leaves out each database that is not replicated
