@@ -212,6 +212,12 @@ BEGIN
         told := 'permanent';
         PERFORM mtm.say_ddl(one, here);
     END LOOP;
+    FOR one IN SELECT datname FROM pg_database d JOIN mtm.noted_roles o ON (o.xid, o.kind, o.b) = (pg_current_xact_id(), 'p', d.oid)
+        WHERE datconnlimit BETWEEN 1 AND current_setting('max_connections')::int - 1 AND mtm.is_own(d.xmin) AND split_part(o.value, ' ', 3) <> datconnlimit::text
+    LOOP
+        RAISE WARNING 'mtmd''s own sessions count against the connection limit of database "%"', one
+            USING DETAIL = 'The limit applies to each node, and mtmd may have dozens of sessions there.', HINT = 'Limit the clients'' roles instead, with ALTER ROLE ... CONNECTION LIMIT.';
+    END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     PERFORM mtm.mark('leave');
     IF NOT done THEN

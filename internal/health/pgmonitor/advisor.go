@@ -39,6 +39,7 @@ type advisor struct {
 	ofPublications      publicationsLook
 	ofSubscriptions     findings
 	ofSettings          findings
+	ofLimits            findings
 	settings            atomic.Pointer[settingsLook]
 	notices             atomic.Pointer[[]overview.Warning]
 	horizons            atomic.Pointer[[]overview.Warning]
@@ -73,7 +74,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtHorizons, mon.lookAtCollations, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
+	looks := []look{mon.lookAtHorizons, mon.lookAtCollations, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtLimits, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 

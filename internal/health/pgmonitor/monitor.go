@@ -146,7 +146,8 @@ func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context)
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
 func (mon *Monitor) Warnings() []string {
-	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofSubscriptions.list(), mon.advisor.ofPublications.list(), mon.advisor.ofClients.list())
+	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofSubscriptions.list(), mon.advisor.ofPublications.list(), mon.advisor.ofClients.list(),
+		mon.advisor.ofLimits.list())
 }
 
 // stopLimit bounds NoteEnd.
