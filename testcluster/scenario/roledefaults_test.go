@@ -1,0 +1,55 @@
+package scenario
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// ordinaryRoleStoresRoleSetting: PostgreSQL refuses to check a value of role in the runner that replays such a role's other DDL.
+func ordinaryRoleStoresRoleSetting(t *testing.T, c *testcluster.Cluster) {
+	execSQL(t, c.Node(1).Connect(), `CREATE ROLE vault LOGIN CREATEROLE; CREATE ROLE service; GRANT service TO vault WITH ADMIN OPTION;
+		CREATE SCHEMA vault AUTHORIZATION vault`)
+	db := connectAs(t, c.Node(1), "vault", nil, nil)
+	execSQL(t, db, "CREATE ROLE lease LOGIN IN ROLE service")
+	const stored = `SELECT concat((SELECT string_agg(setconfig::text, ' ') FROM pg_db_role_setting WHERE setrole = 'lease'::regrole),
+		(SELECT proconfig FROM pg_proc WHERE proname = 'as_service'))`
+	for _, step := range [][2]string{
+		{"ALTER ROLE lease SET role = service;", "{role=service}"},
+		{"ALTER ROLE lease RESET role", ""},
+		{`ALTER USER lease IN DATABASE postgres SET "Role" TO 'service'`, "{role=service}"},
+		{"ALTER ROLE lease IN DATABASE postgres RESET ALL", ""},
+		{"CREATE FUNCTION as_service(role int) RETURNS name SET ROLE service SET work_mem = 99 RETURN current_user", "{role=service,work_mem=99}"},
+		{"ALTER FUNCTION as_service RESET role", "{work_mem=99}"},
+		{"ALTER FUNCTION as_service(int) SET role = service", "{work_mem=99,role=service}"},
+		{"ALTER FUNCTION as_service RESET ALL", ""},
+		{"DO 'BEGIN CREATE OR REPLACE FUNCTION as_service(role int) RETURNS name SET role TO service RETURN current_user; END'", "{role=service}"},
+	} {
+		sendEach(t, db, step[0])
+		requireOnAll(t, c, step[1], stored)
+	}
+}
+
+func databaseLimitCountsMtmd(t *testing.T, c *testcluster.Cluster) {
+	admin := c.Node(1).Connect()
+	execSQL(t, admin, "CREATE ROLE landlord LOGIN")
+	owner := one[string](t, admin, "SELECT datdba::regrole::text FROM pg_database WHERE datname = 'postgres'")
+	execSQL(t, admin, "ALTER DATABASE postgres OWNER TO landlord")
+	defer execAll(t, admin, "ALTER DATABASE postgres CONNECTION LIMIT -1", "ALTER DATABASE postgres OWNER TO "+owner)
+	var warnings []string
+	db := connectAs(t, c.Node(2), "landlord", nil, func(n *pgconn.Notice) { warnings = append(warnings, n.Message) })
+	execAll(t, db, "ALTER DATABASE postgres CONNECTION LIMIT 100000", "ALTER DATABASE postgres CONNECTION LIMIT 15", "ALTER DATABASE postgres RESET work_mem")
+	require.Equal(t, []string{`mtmd's own sessions count against the connection limit of database "postgres"`}, warnings)
+	awaitCheck(t, c, "use up the connection limit of database postgres, which is 15")
+	execSQL(t, db, "ALTER DATABASE postgres CONNECTION LIMIT -1")
+	await(t, c, "the end of the warning", func() error {
+		if checkMatches(t, c, "connection limit") == nil {
+			return errors.New("check still warns")
+		}
+		return nil
+	})
+}
