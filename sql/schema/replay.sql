@@ -84,7 +84,6 @@ CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     clauses text[] := string_to_array(coalesce(message ->> 'clauses', ''), ' ');
-    tuning CONSTANT jsonb := mtm.tuning_of(message -> 'settings');
     words text;
     done text;
 BEGIN
@@ -108,8 +107,8 @@ BEGIN
     done := mtm.change_state(jsonb_build_object('since', mtm.command_id(), 'tag', NULL, 'words', words));
     done := set_config('mtm.ddl_touched', '', true) || set_config('mtm.ddl_effects', '', true)
         || set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
-    IF tuning IS NOT NULL THEN
-        message := message || jsonb_build_object('settings', (message -> 'settings') - mtm.tuning_settings(), 'tuning', tuning);
+    IF message -> 'settings' ?| mtm.tuning_settings() THEN
+        message := message || jsonb_build_object('settings', (message -> 'settings') - mtm.tuning_settings(), 'tuning', mtm.tuning_of(message -> 'settings'));
     END IF;
     RETURN message - 'planner' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
         'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', words), 'code' = ANY (clauses), message -> 'planner'));

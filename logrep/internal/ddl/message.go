@@ -129,10 +129,11 @@ func (d *Message) names() []string {
 func (d *Message) Enter() string {
 	var b strings.Builder
 	b.WriteString(pgpool.Tune(d.Tuning, true, d.SessionUser, d.Role)) // before search_path is the client's
-	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('event_triggers', 'on')")
+	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ")
 	if _, tuned := d.Tuning["enable_seqscan"]; !tuned {
-		b.WriteString(", ('enable_seqscan', 'on')")
+		b.WriteString("('enable_seqscan', 'on'), ")
 	}
+	b.WriteString("('event_triggers', 'on')")
 	for _, name := range d.names() {
 		value := d.Settings[name]
 		switch name {
