@@ -86,9 +86,10 @@ func (f *Feature) attempt(ctx context.Context, c plan.Conn, want lockPlan) *mtm.
 	if e == nil {
 		e = lockHere()
 	}
-	if e == nil {
+	switch e {
+	case nil:
 		_, e = c.Probe(endWait)
-	} else if e == errTablesInUse {
+	case errTablesInUse:
 		f.keep(step)
 		if failed := f.undoing(c, undoWait, endWait); failed != nil {
 			return failed
