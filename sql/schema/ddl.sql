@@ -280,8 +280,8 @@ BEGIN
         EXCEPTION WHEN syntax_error THEN
             GET STACKED DIAGNOSTICS below = PG_EXCEPTION_CONTEXT;
         END;
-        below := substring(below, E'(?:^|\\n)PL/pgSQL function [^\\n]*(\\n.*)$');
-        sent := CASE WHEN right(stack, length(below)) = below AND starts_with(below, E'\nPL/pgSQL function ') THEN substr(left(stack, -length(below) - 1), 16) END;
+        below := '"' || substring(below, E'(?:^|\\n)PL/pgSQL function [^\\n]*(.*)$'); -- a function in C has no line, so the quote may be the end
+        sent := CASE WHEN right(stack, length(below)) = below THEN substr(left(stack, -length(below)), 16) END;
     ELSIF starts_with(stack, 'SQL function "') THEN -- if another function's name fits too, it is not known which one runs
         SELECT min(p.prosrc), count(*), substring(substr(stack, min(length(p.proname)) + 15), E'^" statement (\\d+)') INTO sent, n, nth
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
