@@ -34,6 +34,7 @@ func TestHide(t *testing.T) {
 		"select t.ctid, p.* from t, pg_type p":                                    "select t.ctid, p.* from t, {pg_type} p",
 		"with pg_tables as (select) select from pg_tables":                        "",
 
+		"select t.* from repack.tables t, s.tables":      "select t.* from " + repackView + " t, s.tables",
 		"select * from s.pg_class":                       "",
 		"select * from pg_class('x')":                    "",
 		"select a is distinct from pg_class from b":      "",

@@ -25,9 +25,12 @@ var informationSchemas = func() map[string]string {
 	return columns
 }()
 
-// informationView is what a client sees instead of the view of information_schema whose name is tokens i to i+2. It is empty if they are
-// no such name, or the view shows nothing of ours.
+// informationView is what a client sees instead of the view of information_schema, or of pg_repack, whose name is tokens i to i+2. It is empty
+// if they are no such name, or the view shows nothing of ours.
 func (w words) informationView(i int) (name, instead string) {
+	if w.at(i+1) == '.' && w.nameAt(i) == "repack" && w.nameAt(i+2) == "tables" {
+		return "tables", repackView
+	}
 	if w.at(i+1) != '.' || w.nameAt(i) != "information_schema" {
 		return "", ""
 	}
@@ -40,6 +43,10 @@ func (w words) informationView(i int) (name, instead string) {
 	}
 	return "", ""
 }
+
+// repackView lists the tables that pg_repack may rewrite. Local tables are not among them: their log would have the changes of all nodes.
+const repackView = `(SELECT * FROM repack.tables WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm' ` +
+	`AND relid OPERATOR(pg_catalog.<>) ALL (SELECT l.relid::pg_catalog.oid FROM mtm.local_tables l))`
 
 // sequencesView has what Hibernate compares with its own idea of the increment.
 const sequencesView = `(SELECT s.sequence_catalog, s.sequence_schema, s.sequence_name, s.data_type, s.numeric_precision, s.numeric_precision_radix, s.numeric_scale, ` +
