@@ -86,6 +86,9 @@ test_programs() {
 	have promtool || unpack promtool prometheus || missing+=("promtool, which comes with Prometheus")
 	{ have krb5kdc && have kdb5_util && have kadmin.local && have kinit; } || unpack_kerberos ||
 		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
+	# It has an extension, which PostgreSQL finds only where the package installs it.
+	[ -x /usr/lib/postgresql/15/bin/pg_repack ] || { can_install && install postgresql-15-repack; } ||
+		echo "warning: could not provide pg_repack (Debian's package: postgresql-15-repack)" >&2
 	provide haproxy haproxy
 	manual_tools
 	provide pgbouncer pgbouncer

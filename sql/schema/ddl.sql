@@ -305,6 +305,7 @@ END $$;
 
 -- Triggers and rules that are ENABLE ALWAYS or REPLICA fire where rows of other nodes are applied, by a superuser. So those that run somebody's
 -- functions only superusers may enable. One that an earlier transaction enabled, or that a partition inherits, is not this statement's doing.
+-- Nor may others enable pg_repack's: that it is ALWAYS shows that it has missed no write (repack.sql).
 -- It runs as whoever runs the statement, and looks nothing up in his search_path.
 CREATE OR REPLACE FUNCTION mtm.may_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
@@ -321,7 +322,8 @@ BEGIN
     IF EXISTS (
             SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) d.objid
                 JOIN pg_catalog.pg_proc p ON p.oid OPERATOR(pg_catalog.=) t.tgfoid JOIN pg_catalog.pg_roles o ON o.oid OPERATOR(pg_catalog.=) p.proowner
-            WHERE NOT t.tgisinternal AND t.tgenabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]) AND NOT o.rolsuper AND mtm.is_own(t.xmin)
+            WHERE NOT t.tgisinternal AND t.tgenabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]) AND mtm.is_own(t.xmin)
+                AND (NOT o.rolsuper OR t.tgname OPERATOR(pg_catalog.=) 'repack_trigger')
                 AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger parent
                     WHERE parent.oid OPERATOR(pg_catalog.=) t.tgparentid AND parent.tgenabled OPERATOR(pg_catalog.=) t.tgenabled))
         OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_rewrite r ON r.ev_class OPERATOR(pg_catalog.=) d.objid
@@ -438,6 +440,7 @@ DECLARE
     done text;
 BEGIN
     IF NOT mtm.is_light() THEN
+        done := CASE WHEN to_regnamespace('repack') IS NOT NULL THEN mtm.follow_repack(tg_tag)::text END;
         done := mtm.end_command(tg_tag);
     ELSIF NOT mtm.switched_own() THEN
         RETURN;

@@ -115,12 +115,3 @@ BEGIN
             ELSE 'SELECT min(%1$I)::text FROM t WHERE %1$I > %2$L::bigint' END, c.attname, mtm.range_end(s))) v
     WHERE s.seqid = seq;
 END $$;
-
--- For the sequence of pg_repack's log. On a direct connection that log is this node's alone, and lacks other nodes' changes or their order.
-CREATE OR REPLACE FUNCTION mtm.refuse_direct_repack() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' AND current_setting('session_replication_role') <> 'replica' THEN
-        RAISE EXCEPTION 'pg_repack cannot run on a direct connection' USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'It could lose changes that other nodes make meanwhile.', HINT = 'Connect it to the gateway''s port.';
-    END IF;
-END $$;

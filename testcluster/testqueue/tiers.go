@@ -40,6 +40,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
+	{"logrep/internal/audit/ sql/schema/ddl.sql sql/schema/repack.sql sql/schema/monotonic.sql", "TestRepack"},
 	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
 	{"sql/gateway/outage.go docs/balancers.md", "TestPoolsLeave"},
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},

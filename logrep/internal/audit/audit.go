@@ -84,14 +84,20 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 // UPDATE of a catalog. A write passes if it concerns this node alone, as those of ANALYZE do.
 func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (err error) {
 	m := maintenance{rewrites: rewrites(k.loose), statistics: k.statistics, newFiles: slices.ContainsFunc(k.loose, func(w *write) bool { return w.newFile })}
-	left := slices.DeleteFunc(k.loose, plainlyLocal)
+	left := slices.DeleteFunc(slices.Clone(k.loose), plainlyLocal)
 	if len(left) == 0 && len(k.withRoles) == 0 {
 		return nil
 	}
 	if m.facts, err = readFacts(ctx, conn, xid, slices.Concat(left, k.withRoles)); err != nil {
 		return err
 	}
-	left = slices.DeleteFunc(left, m.local)
+	if left = slices.DeleteFunc(left, m.local); slices.ContainsFunc(left, (*write).maySwap) {
+		swapped, err := readSwaps(ctx, conn, xid, k.loose) // not left: one side of a swap may have passed for a new file, or for ANALYZE
+		if err != nil {
+			return err
+		}
+		left = slices.DeleteFunc(left, swapped.take)
+	}
 	// Changes of roles are replicated by comparing the role catalogs before and after a statement (mtm.tell_roles), so their writes were accepted
 	// above. But a direct UPDATE of such a catalog can change columns that are not compared, and would go unreplicated, so refuse it.
 	for _, w := range k.withRoles {

@@ -65,21 +65,24 @@ UNION ALL SELECT 'local', 'pg_shdepend', ctid::text FROM pg_shdepend WHERE ctid 
 // restoreStatisticsSince is the first version with pg_restore_relation_stats.
 const restoreStatisticsSince = 18
 
-func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*write) (facts, error) {
-	origins := func(c catalog) string {
-		var tids []string
-		for _, w := range writes {
-			if w.catalog == c && w.row.origin != "" {
-				tids = append(tids, strconv.Quote(w.row.origin))
-			}
+// replaced lists, as an array, the TIDs of the committed rows of c that writes have updated or deleted.
+func replaced(writes []*write, c catalog) string {
+	var tids []string
+	for _, w := range writes {
+		if w.catalog == c && w.row.origin != "" {
+			tids = append(tids, strconv.Quote(w.row.origin))
 		}
-		return "{" + strings.Join(tids, ",") + "}"
 	}
+	return "{" + strings.Join(tids, ",") + "}"
+}
+
+func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*write) (facts, error) {
 	f := facts{
 		writing: map[catalog]bool{}, direct: map[catalog]bool{}, old: map[place]oldRow{},
 		restoresStatistics: postgres.ServerVersion(conn) >= restoreStatisticsSince,
 	}
-	rows, err := postgres.Query(ctx, conn, factsSQL, strconv.FormatUint(uint64(xid), 10), origins(pgClass), origins(pgDatabase), origins(pgRoleSetting), origins(pgShdepend))
+	rows, err := postgres.Query(ctx, conn, factsSQL, strconv.FormatUint(uint64(xid), 10),
+		replaced(writes, pgClass), replaced(writes, pgDatabase), replaced(writes, pgRoleSetting), replaced(writes, pgShdepend))
 	if err != nil {
 		return f, fmt.Errorf("read the locks of transaction %d: %w", xid, err)
 	}
