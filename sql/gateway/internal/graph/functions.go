@@ -41,8 +41,8 @@ var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr ge
 	pg_partition_ pg_prepared_xact pg_read_ pg_relation_size pg_restore_ pg_safe_snapshot_ pg_sequence_ pg_show_ pg_sleep pg_stat_clear_snapshot
 	pg_stat_file pg_stat_force_ pg_stat_get_ pg_stat_have_ pg_table pg_total_relation_size pg_wal_summary_ pg_xact_ set_config`)
 
-// knownSymbols lists the C symbols of the trigger functions in PostgreSQL's contrib extensions that run no user SQL.
-var knownSymbols = []string{"autoinc", "insert_username", "moddatetime", "lo_manage", "triggered_change_notification", "check_primary_key"}
+// knownSymbols lists the C symbols of the trigger functions in PostgreSQL's contrib extensions and pg_repack that run no user SQL.
+var knownSymbols = []string{"autoinc", "insert_username", "moddatetime", "lo_manage", "triggered_change_notification", "check_primary_key", "repack_trigger"}
 
 // Read returns the effects of the function's own body, without those of its callees. source is its prosrc.
 func (f Function) Read(source string) (code statement.Code) {
@@ -60,9 +60,9 @@ func (f Function) Read(source string) (code statement.Code) {
 			code.Effects |= statement.Writes
 		}
 	case slices.Contains(knownSymbols, source):
-		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" {
-			// The contrib triggers autoinc and check_primary_key use relations that their arguments name. The gateway does not read those, so a
-			// commit must find the relations in pg_locks.
+		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" || source == "repack_trigger" {
+			// These triggers use relations that their arguments name. The gateway does not read those, so a commit must find the relations in
+			// pg_locks.
 			code.Commands = statement.Unlisted
 		}
 	case strings.HasPrefix(source, "dblink_"): // dblink runs SQL in another session, which a rollback does not undo

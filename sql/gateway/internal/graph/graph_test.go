@@ -23,6 +23,7 @@ func TestWhatAFunctionDoesItself(t *testing.T) {
 		{"plpython3u", "return 1", "su", statement.Obscure},
 		{"c", "uuid_generate_v4", "vs", 0},
 		{"c", "moddatetime", "vu", 0},
+		{"c", "repack_trigger", "vu", 0},
 		{"c", "dblink_exec", "vu", statement.Lingers},
 		{"c", "http_request", "vu", statement.Obscure},
 		{"internal", "be_lo_create", "vu", statement.WritesLarge},
