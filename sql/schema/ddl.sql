@@ -267,6 +267,7 @@ BEGIN
         RETURN; -- the last are this node's own
     END IF;
     PERFORM mtm.tell_roles(false);
+    done := CASE WHEN tg_tag = 'DROP TABLE' AND to_regnamespace('repack') IS NOT NULL THEN mtm.say_repack_locks()::text END;
     GET DIAGNOSTICS stack = PG_CONTEXT;
     n := strpos(stack, E'\n');
     stack := substr(stack, (n + 1)::int); -- without the line about this function

@@ -20,6 +20,14 @@ CREATE OR REPLACE FUNCTION mtm.repack_runs(OUT rel oid, OUT log oid, OUT copy oi
         AND EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_repack')
 $$;
 
+-- For mtm.nested_ddl. After a failure pg_repack locks the table in a function, and drops the log. Other nodes would take that lock last, and
+-- deadlock with each writer that has the table and needs the log.
+CREATE OR REPLACE FUNCTION mtm.say_repack_locks() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.say_ddl(format('LOCK TABLE ONLY %s', rel::regclass)), mtm.must_send() FROM mtm.repack_runs()
+    WHERE rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock');
+END $$;
+
 -- For mtm.on_ddl, on each node.
 CREATE OR REPLACE FUNCTION mtm.follow_repack(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE

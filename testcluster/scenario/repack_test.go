@@ -3,6 +3,7 @@ package scenario
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -225,8 +226,18 @@ func repackFails(t *testing.T, c *testcluster.Cluster) {
 		requireRepackGone(t, c)
 	}
 
+	// The cleanup waits for a writer of another node.
 	run, resume := pausedRepack(t, c)
+	writer, watcher := c.Node(2).ConnectPg(), c.Node(1).ConnectPg()
+	execSQL(t, writer, "BEGIN; LOCK bloated IN ROW EXCLUSIVE MODE")
 	require.NoError(t, run.Process.Signal(os.Interrupt))
+	await(t, c, "the cleanup", func() error {
+		if !one[bool](t, watcher, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'pg_repack' AND wait_event_type = 'Lock')") {
+			return errors.New("it does not wait")
+		}
+		return nil
+	})
+	execSQL(t, writer, "ROLLBACK")
 	failed(run, "")
 	resume()
 

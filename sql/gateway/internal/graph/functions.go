@@ -65,6 +65,8 @@ func (f Function) Read(source string) (code statement.Code) {
 			// pg_locks.
 			code.Commands = statement.Unlisted
 		}
+	case source == "repack_drop": // pg_repack's cleanup locks and drops tables, and is not repeated by pg_repack if it loses a conflict
+		code.Effects, code.Commands = statement.Writes|statement.LocksTable, statement.Unlisted
 	case strings.HasPrefix(source, "dblink_"): // dblink runs SQL in another session, which a rollback does not undo
 		code.Effects = statement.Lingers
 	case f.Parallel != 's' && (volatile || f.Volatility == 's' && f.TakesText):

@@ -24,6 +24,7 @@ func TestWhatAFunctionDoesItself(t *testing.T) {
 		{"c", "uuid_generate_v4", "vs", 0},
 		{"c", "moddatetime", "vu", 0},
 		{"c", "repack_trigger", "vu", 0},
+		{"c", "repack_drop", "vu", statement.Writes | statement.LocksTable},
 		{"c", "dblink_exec", "vu", statement.Lingers},
 		{"c", "http_request", "vu", statement.Obscure},
 		{"internal", "be_lo_create", "vu", statement.WritesLarge},
