@@ -177,7 +177,10 @@ BEGIN
             FROM mtm.reassignments() r LEFT JOIN pg_authid n ON n.oid = r.giver
                 JOIN mtm.noted_roles g ON (g.xid, g.kind, g.a) = (pg_current_xact_id(), 'r', r.giver)
                 LEFT JOIN mtm.noted_roles h ON (h.xid, h.kind, h.a) = (g.xid, 'r', r.heir)
-        ), gone AS (SELECT role FROM x WHERE kind = 'r' AND was AND NOT there)
+        ), gone AS ( -- DROP ROLE keeps this lock. Without it another session has dropped the role, and may have used the name again.
+            SELECT role, EXISTS (SELECT FROM pg_locks l
+                WHERE (l.pid, l.classid, l.objid, l.mode) = (pg_backend_pid(), 'pg_authid'::regclass, role, 'AccessExclusiveLock') AND l.locktype = 'object') AS own
+            FROM x WHERE kind = 'r' AND was AND NOT there)
         SELECT t.text, coalesce(d.datname = current_database(), true) FROM x LEFT JOIN pg_database d ON d.oid = x.b AND x.kind NOT IN ('m', 'w') CROSS JOIN LATERAL (
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND NOT x.there
@@ -201,7 +204,8 @@ BEGIN
             UNION ALL SELECT 7, format('ALTER DATABASE %I %s', d.datname, x.value) WHERE x.kind = 'p' AND x.there
             UNION ALL SELECT 0, NULL WHERE x.kind = 'x' AND x.was AND (x.there OR mtm.is_own(d.xmin))
         ) t (step, text)
-        WHERE (x.kind IN ('r', 'g') OR x.there OR NOT EXISTS (SELECT FROM gone WHERE gone.role = x.role OR x.kind = 'm' AND gone.role = x.b))
+        WHERE (x.there OR NOT EXISTS (SELECT FROM gone
+                WHERE (gone.role = x.role OR x.kind = 'm' AND gone.role = x.b) AND NOT (gone.own AND x.kind IN ('r', 'g'))))
             AND (x.b = 0 OR x.kind IN ('m', 'w') OR d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()) OR mtm.is_own(d.xmin)) -- else it was dropped meanwhile
         ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP

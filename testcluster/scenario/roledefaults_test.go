@@ -53,3 +53,24 @@ func databaseLimitCountsMtmd(t *testing.T, c *testcluster.Cluster) {
 		return nil
 	})
 }
+
+// blockKeepsRecreatedRole: mtm compares the roles before and after a DO, and a role that is missing does not show who has dropped it.
+func blockKeepsRecreatedRole(t *testing.T, c *testcluster.Cluster) {
+	admin, block := c.Node(1).Connect(), c.Node(1).Connect()
+	const create = "CREATE ROLE reborn; GRANT CREATE ON DATABASE postgres TO reborn"
+	execAll(t, admin, create, "SELECT pg_advisory_lock(80)")
+	done := make(chan error, 1)
+	go func() {
+		_, err := block.Exec(t.Context(), "DO 'BEGIN PERFORM pg_advisory_xact_lock(80); CREATE ROLE bystander_of_reborn; END'")
+		done <- err
+	}()
+	await(t, c, "the block to wait", func() error {
+		var pid int
+		return admin.QueryRow(t.Context(), "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = 80 AND NOT granted").Scan(&pid)
+	})
+	execAll(t, admin, "DROP OWNED BY reborn; DROP ROLE reborn", create, "SELECT pg_advisory_unlock(80)")
+	require.NoError(t, <-done)
+	requireOnAll(t, c, "reborn true", "SELECT coalesce(min(rolname || ' ' || has_database_privilege(oid, 'postgres', 'CREATE')), '') FROM pg_roles WHERE rolname = 'reborn'")
+	execSQL(t, admin, "DO 'BEGIN DROP OWNED BY reborn; DROP ROLE reborn, bystander_of_reborn; END'")
+	requireOnAll(t, c, "0", "SELECT count(*)::text FROM pg_roles WHERE rolname ~ 'reborn'")
+}

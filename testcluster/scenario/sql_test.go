@@ -52,6 +52,7 @@ func TestOneCluster(t *testing.T) {
 		{"the tuning of DDL travels", tuningTravels},
 		{"a concurrent build obeys temp_file_limit", buildObeysTempFileLimit},
 		{"an ordinary role stores the setting role", ordinaryRoleStoresRoleSetting},
+		{"a DO keeps a role that was created again", blockKeepsRecreatedRole},
 		{"a database's connection limit counts mtmd", databaseLimitCountsMtmd},
 		{"advise counts the ids that are left", adviseOnANode},
 		{"planner switches", plannerSwitches},
