@@ -5,6 +5,8 @@
 package sqltoken
 
 import (
+	"strings"
+
 	pgquery "github.com/pganalyze/pg_query_go/v6"
 	"github.com/pganalyze/pg_query_go/v6/parser"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -51,7 +53,7 @@ func Slow(text string) bool {
 	return false
 }
 
-// Scan lexes text, comments left out, as with standard_conforming_strings = on. ok is false when the lexer refuses it.
+// Scan lexes text, comments left out, as with standard_conforming_strings = on. ok is false when the lexer refuses it, or may misread it.
 func Scan(text string) (tokens []Token, ok bool) {
 	wire, err := parser.ScanToProtobuf(text)
 	if err != nil {
@@ -85,7 +87,27 @@ func Scan(text string) (tokens []Token, ok bool) {
 			tokens = append(tokens, tok)
 		}
 	}
+	if continuesEscapes(text, tokens) {
+		return nil, false
+	}
 	return tokens, true
+}
+
+// continuesEscapes reports whether an E string goes on behind a comment, with a backslash. PostgreSQL reads that as an escape. This lexer
+// begins a plain string there, and so may end it elsewhere.
+func continuesEscapes(text string, tokens []Token) bool {
+	escapes := false
+	for _, tok := range tokens {
+		switch word := text[tok.Start:tok.End]; {
+		case tok.Code != pgquery.Token_SCONST || word == "":
+			escapes = false
+		case word[0] != '\'':
+			escapes = word[0]|' ' == 'e'
+		case escapes && strings.Contains(word, `\`):
+			return true
+		}
+	}
+	return false
 }
 
 // scanToken reads one ScanToken: start = 1, end = 2, token = 4, keyword_kind = 5, all varints.
