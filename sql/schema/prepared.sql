@@ -87,3 +87,10 @@ BEGIN
     UPDATE mtm.prepared p SET commits = finish_prepared.commits WHERE p.name = x.name;
     PERFORM mtm.must_send(); -- the other nodes must hear of it, whoever calls this
 END $$;
+
+-- The gids in the caller's snapshot. A scan of a range of tids takes no predicate lock, which a SERIALIZABLE caller would keep.
+CREATE OR REPLACE FUNCTION mtm.pending_gids() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_tidscan = on SET jit = off AS $$
+BEGIN
+    RETURN (SELECT coalesce(string_agg(gid, ' '), '') FROM mtm.prepared WHERE ctid >= '(0,0)');
+END $$;

@@ -73,20 +73,32 @@ BEGIN
     RAISE EXCEPTION 'a procedure cannot commit a transaction that %', why USING ERRCODE = 'feature_not_supported', HINT = hint;
 END $$;
 
+-- On PostgreSQL 15, code that runs during a COMMIT could make a read-only transaction writable. So the hooks do. It returns whether it has.
+CREATE OR REPLACE FUNCTION mtm.lift_read_only() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('transaction_read_only') = 'off' OR current_setting('server_version_num')::int >= 160000 THEN
+        RETURN false;
+    END IF;
+    RESET transaction_read_only;
+    RETURN true;
+END $$;
+
 -- Precedes a COMMIT. A transaction that cannot write, and has not, needs nobody's consent.
 CREATE OR REPLACE FUNCTION mtm.arm_commit(slot int) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    lifted CONSTANT boolean := mtm.lift_read_only();
 BEGIN
     IF current_setting('transaction_isolation') = 'serializable' THEN -- PostgreSQL might refuse it after the cluster's decision
         PERFORM mtm.refuse_commit('is SERIALIZABLE', 'Use REPEATABLE READ, or commit from the client.');
-    ELSIF current_setting('transaction_read_only') = 'on' AND current_setting('server_version_num')::int < 160000 THEN
-        RESET transaction_read_only; -- as code that runs during the COMMIT could
-    END IF;
-    IF current_setting('transaction_read_only') = 'off' THEN
-        RETURN mtm.queue_commit(slot, 1, NULL);
+    ELSIF current_setting('transaction_read_only') = 'off' THEN
+        PERFORM mtm.queue_commit(slot, 1, NULL);
+        IF lifted THEN
+            SET LOCAL transaction_read_only = on; -- for AND CHAIN
+        END IF;
     ELSIF pg_current_xact_id_if_assigned() IS NOT NULL THEN
         PERFORM mtm.refuse_commit('was made read-only after a write', 'Leave out SET TRANSACTION READ ONLY.');
     END IF;
-    RETURN false;
+    RETURN true;
 END $$;
 
 -- Runs the gateway's statements of a commit, and returns when the cluster has decided it. By then only PostgreSQL's own part of the COMMIT must be
@@ -103,6 +115,7 @@ DECLARE
     answers text[];
 BEGIN
     GET DIAGNOSTICS stack = PG_CONTEXT;
+    PERFORM mtm.lift_read_only();
     IF NOT starts_with(split_part(stack, E'\n', 2), 'PL/pgSQL function ') THEN -- any statement but COMMIT has a line of its own
         PERFORM mtm.refuse_commit('runs SET CONSTRAINTS ALL IMMEDIATE during its COMMIT', 'Name the constraints.');
     ELSIF NEW.round > 1000 THEN

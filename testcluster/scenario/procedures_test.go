@@ -34,6 +34,8 @@ const batchSchema = `CREATE TABLE done (id serial PRIMARY KEY, n int CHECK (n <>
 	CREATE FUNCTION holds(n int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
 		EXECUTE format('DECLARE %I CURSOR WITH HOLD FOR SELECT mtm.await_commit(0)', random()); RETURN true; END $$;
 	CREATE DOMAIN holding AS int CHECK (holds(VALUE)); CREATE PROCEDURE held(n holding) LANGUAGE plpgsql AS 'BEGIN CALL batch(n::int); END';
+	CREATE PROCEDURE other.in(n int) LANGUAGE plpgsql AS 'BEGIN PERFORM note(n); COMMIT; END';
+	CREATE PROCEDURE swallows() LANGUAGE plpgsql AS 'BEGIN PERFORM note(3); ASSERT true, loop commit; END';
 	CREATE PROCEDURE definer() LANGUAGE plpgsql SECURITY DEFINER AS 'BEGIN COMMIT; END';
 	CREATE PROCEDURE in_sql(n int) LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n)';
 	CREATE FUNCTION note(n int) RETURNS int LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n) RETURNING n';
@@ -69,6 +71,9 @@ var asOnOneServer = []string{
 	"DO $$ BEGIN PERFORM lo_from_bytea(4711, 'abc'); COMMIT; PERFORM note(length(lo_get(4711))); PERFORM lo_unlink(4711); END $$",
 	"DO $$ BEGIN PERFORM note(1); COMMIT; CALL definer(); END $$",
 	"DO $$ BEGIN PERFORM note(1); COMMIT; EXECUTE 'CALL batch(3)'; END $$",
+	"DO $$ BEGIN CALL other.in(1); ROLLBACK; END $$",
+	"DO $$ BEGIN COMMIT; PERFORM note(CASE WHEN true THEN call BETWEEN (1) AND 2 END::int) FROM (SELECT 1) c (call); END $$",
+	"DO $$ BEGIN COMMIT; SET TRANSACTION READ ONLY; COMMIT AND CHAIN; PERFORM note(1); END $$",
 	"CALL forbidden()",
 	"DO $$ BEGIN CALL closed.p(); END $$",
 	"BEGIN; CALL batch(1); COMMIT",
@@ -80,6 +85,8 @@ var unforeseen = map[string]string{
 	"CREATE PROCEDURE pg_temp.p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'; CALL pg_temp.p()":            "2D000",
 	`DO E'BEGIN \103OMMIT; END'`:                                                      "2D000",
 	"PERFORM mtm.arm_commit(0); SET CONSTRAINTS ALL IMMEDIATE":                        "0A000",
+	"CALL U&\"batch\" UESCAPE '' --\n'!' (3)":                                         "2D000",
+	"CALL swallows()":                                                                 "42601",
 	"PERFORM mtm.arm_commit(0); COMMIT":                                               "0A000",
 	"EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT note(3)'; COMMIT":                 "0A000",
 	"ROLLBACK; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; PERFORM note(2); COMMIT": "0A000",
@@ -159,6 +166,8 @@ func TestProceduresCommit(t *testing.T) {
 	callsWithParameters(t, db)
 	callIsInterrupted(t, c, db)
 	callTakesLocks(t, c, db)
+	locksFollowTransactions(t, c, db)
+	textHidesNoCommit(t, c)
 	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^call_'"))
 	c.RequireEqual()
 }
@@ -205,16 +214,12 @@ func callTakesLocks(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	const job = "DO $$ BEGIN %s IF pg_try_advisory_lock(7) THEN RAISE NOTICE 'mine'; COMMIT; %s END IF; END $$"
 	rival := newBatcher(t, c.Node(2).URL())
 	execSQL(t, rival.Conn, "SELECT pg_advisory_lock(7)")
-	require.Equal(t, []string{"DO []", ""}, db.outcome(t, fmt.Sprintf(job, "", "PERFORM note(1);"), false))
-	for _, late := range []string{
-		fmt.Sprintf(job, "COMMIT;", "PERFORM note(1);"),
-		fmt.Sprintf(job, "COMMIT; SET TRANSACTION READ ONLY;", ""),
-		"DO $$ BEGIN COMMIT; PERFORM pg_advisory_lock(7), pg_sleep(3600); END $$",
-	} {
-		told := db.outcome(t, late, false)
-		require.Equal(t, []string{"40001", ""}, []string{told[len(told)-2][:5], told[len(told)-1]}, late)
-		require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7"), late)
+	for _, first := range []string{"", "COMMIT;", "COMMIT; SET TRANSACTION READ ONLY;"} {
+		require.Equal(t, []string{"DO []", ""}, db.outcome(t, fmt.Sprintf(job, first, "PERFORM note(1);"), false), first)
 	}
+	told := db.outcome(t, "DO $$ BEGIN COMMIT; PERFORM pg_advisory_lock(7), pg_sleep(3600); END $$", false)
+	require.Equal(t, []string{"40001", ""}, []string{told[len(told)-2][:5], told[len(told)-1]})
+	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7"))
 
 	execSQL(t, rival.Conn, "SELECT pg_advisory_unlock(7)")
 	require.Equal(t, []string{"mine", "DO []", "1"}, db.outcome(t, fmt.Sprintf(job, "", "PERFORM note(1), pg_advisory_xact_lock(8); COMMIT;"), false))

@@ -74,6 +74,7 @@ type Prepared struct {
 	Position func(int) int
 	// ParameterTypes is the end of the Parse message, if the statement's text is kept.
 	ParameterTypes []byte
+	Lexing         plan.Lexing // at the time of the Parse
 }
 
 // Mode says how PostgreSQL treats the messages that it receives.

@@ -43,12 +43,43 @@ func (s *Settings) Misread(text string) bool {
 		if splitsWord(text, s.Encoding == "JOHAB") {
 			return true
 		}
+		if s.Encoding == "SHIFT_JIS_2004" && (strings.Contains(text, "\x81\x5f") || strings.Contains(text, "\x81\xb0")) { // converted to \ and ~
+			return true
+		}
 	default:
 		if !s.Escapes {
 			return false
 		}
 	}
 	return strings.Contains(text, `\`)
+}
+
+// Lexing is the settings by which PostgreSQL reads a text.
+type Lexing struct {
+	encoding string
+	escapes  bool
+}
+
+// Lexing returns the current ones.
+func (s *Settings) Lexing() Lexing { return Lexing{s.Encoding, s.Escapes} }
+
+// ReadsAs reports whether text means the same now as under the settings then.
+func (s *Settings) ReadsAs(then Lexing, text string) bool {
+	return then == s.Lexing() || !strings.ContainsFunc(text, func(r rune) bool { return r == '\\' || r >= utf8.RuneSelf })
+}
+
+// CheckNoWrite fails if the transaction has written.
+var CheckNoWrite = Declare("no_write", "SELECT mtm.refuse_write() WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL")
+
+// MayLiftGuard reports whether code that runs while st is parsed or bound outside a block, such as a domain's check, may write. PostgreSQL 15
+// lets that code make the transaction writable by RESET.
+func (s *State) MayLiftGuard(st Statement) bool {
+	return !s.Settings.StrictReadOnly && st.analyzed()
+}
+
+// analyzed reports whether PostgreSQL may analyze a query when it parses st. The transaction then has a snapshot.
+func (st Statement) analyzed() bool {
+	return st.Kind == statement.Read || st.Kind == statement.Write || st.Kind == statement.DDL || st.Kind == statement.Unknown
 }
 
 // splitsWord reports whether a byte that may be a character's second would read as a semicolon, as only in JOHAB, or would cut a word that has a dollar sign. The

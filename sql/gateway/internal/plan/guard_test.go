@@ -13,6 +13,7 @@ func TestSecondBytesThatChangeTheTokens(t *testing.T) {
 	}{
 		{"SJIS", "SELECT 1 AS \x83{$a$; COMMIT; SELECT 1 AS \x83{$a$", true},
 		{"GBK", "SELECT $\x83|$ ' $\x83|$; COMMIT --'", true},
+		{"SHIFT_JIS_2004", "SELECT E'\x81\x5f''; COMMIT; --'", true},
 		{"JOHAB", "SELECT 1 AS \xe0;", true},
 		{"SJIS", "SELECT '\x83{', $1 AS \x83\x83; DO $$ BEGIN END $$ -- \x83@", false},
 		{"UTF8", "SELECT 1 AS \xc3\xa9{$a$", false},

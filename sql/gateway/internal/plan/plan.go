@@ -91,7 +91,7 @@ type Plan struct {
 	Trial Trial
 	// RestoresLocks is true if Trial undoes what a run has done to the session's advisory locks, so that those do not forbid a repeat.
 	RestoresLocks bool
-	// BeforeCall, if not nil, runs before a CALL or DO that commits inside. Trial then judges each of its transactions, as a Last run.
+	// BeforeCall, if not nil, runs before a CALL or DO that commits inside, and after each of its commits. Trial judges each transaction as a Last run.
 	BeforeCall Job
 	// Instead is the gateway's code that runs in place of the client's statement when Action is Replace. If the statement is the only one of its
 	// transaction, Instead may return ErrDeclined to have it run normally.

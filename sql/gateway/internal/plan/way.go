@@ -221,7 +221,7 @@ func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 	for use, st := range next {
 		switch {
 		case use == Parse:
-			begun = begun || st.Kind == statement.Read || st.Kind == statement.Write
+			begun = begun || st.analyzed()
 		case use == Bind:
 			bound = !complete
 		case st.Kind == statement.FinishPrepared: // COMMIT PREPARED and ROLLBACK PREPARED are refused in a block

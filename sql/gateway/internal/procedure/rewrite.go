@@ -84,7 +84,7 @@ const outermostMark = " /* mtm's outermost */ "
 
 // outermost is the code that the client's statement runs. It has none of the user's text, which could leave it without its last commit.
 func (w *rewriter) outermost(verb, rest string) string {
-	return "BEGIN " + verb + outermostMark + rest + "; " + w.arm() + "COMMIT;" + w.await(false) + " SET TRANSACTION READ ONLY; END"
+	return "BEGIN " + verb + outermostMark + rest + "; " + w.commit("COMMIT") + " SET TRANSACTION READ ONLY; END"
 }
 
 func (o original) arguments() string {
@@ -185,15 +185,10 @@ func apply(s source, patches []statement.Patch) string {
 // hook is a statement that calls a function of schema mtm. PERFORM would change FOUND and ROW_COUNT.
 func hook(call string) string { return " IF mtm." + call + " THEN END IF; " }
 
-func (w *rewriter) arm() string { return hook(fmt.Sprintf("arm_commit(%d)", w.slot)) }
-
-// await is what follows a COMMIT. The second one ends the hook's transaction, so that the code can still begin the next with SET TRANSACTION.
-func (w *rewriter) await(chain bool) string {
-	text := hook(fmt.Sprintf("await_commit(%d)", w.slot))
-	if chain {
-		return text + "COMMIT AND CHAIN;"
-	}
-	return text + "COMMIT;"
+// commit is a COMMIT with its hooks. No semicolon parts a hook from its COMMIT, so text that takes one for a part of an expression takes both.
+// The second COMMIT ends the last hook's transaction, so that the code can still begin the next with SET TRANSACTION.
+func (w *rewriter) commit(verb string) string {
+	return fmt.Sprintf(" IF mtm.arm_commit(%[1]d) IS NOT NULL THEN %[2]s; END IF; IF mtm.await_commit(%[1]d) THEN %[2]s; END IF;", w.slot, verb)
 }
 
 // hooks returns the changes to all statements that end a transaction, or may lead to one.
@@ -203,7 +198,11 @@ func (w *rewriter) hooks(s source, depth int) (patches []statement.Patch) {
 		case !s.begins(i):
 		case s.ends(i):
 			if w.commits = true; s.at(i) == t.Token_COMMIT {
-				patches = append(patches, s.before(i, w.arm()), s.behind(s.semicolon(i), w.await(s.follow(i+1, t.Token_AND, t.Token_CHAIN))))
+				verb, end := "COMMIT", s.semicolon(i)
+				if s.follow(i+1, t.Token_AND, t.Token_CHAIN) {
+					verb = "COMMIT AND CHAIN"
+				}
+				patches = append(patches, s.instead(i, end, w.commit(verb)+strings.Repeat("\n", strings.Count(s.span(i, end), "\n"))))
 			}
 		case s.leads(i):
 			patches = append(patches, w.redirect(s, i, depth)...)

@@ -29,6 +29,7 @@ func TestOnlyWhatCanCommitIsRewritten(t *testing.T) {
 		"CALL plain()": false, "CALL mixed()": false, "CALL unknown()": false, "CALL d.s.commits()": false, "SELECT commits()": false,
 		"DO LANGUAGE plperl 'BEGIN COMMIT; END'": false, `DO $$ BEGIN PERFORM '\'; COMMIT; --'; END $$`: false, "DO $$ BEGIN CALL plain(); END $$": false,
 		"DO $$ BEGIN CREATE TEMP TABLE t () ON COMMIT DROP; commit := CASE WHEN a THEN commit ELSE call END; END $$": false,
+		"DO $$ BEGIN ROLLBACK; COMM\xddT; END $$": false, "DO $$ BEGIN ROLLBACK; COMMİT; END $$": false,
 		"DO $$ BEGIN COMMIT; END; COMMIT $$":                    false,
 		`DO $$ BEGIN PERFORM '\\', '\d', E'\''; COMMIT; END $$`: true,
 	} {
@@ -41,7 +42,8 @@ func TestEveryPlaceOfAStatementGetsItsHook(t *testing.T) {
 	for _, place := range []string{"BEGIN ? END", "BEGIN NULL;? END", "BEGIN IF a THEN/**/? END IF; END", "BEGIN CASE WHEN a THEN NULL; ELSE ? END CASE; END",
 		"BEGIN <<l>> Loop ? END LOOP; END", "BEGIN EXCEPTION WHEN OTHERS THEN ? END", "BEGIN DO 'BEGIN ? END'; END"} {
 		for inner, hook := range map[string]string{
-			"commit;": "arm_commit(0) THEN END IF; commit; IF mtm.await", "COMMIT AND CHAIN;": "END IF; COMMIT AND CHAIN; IF mtm.await_commit(0) THEN END IF; COMMIT AND CHAIN;",
+			"commit;": "arm_commit(0) IS NOT NULL THEN COMMIT; END IF; IF mtm.await", "COMMIT AND CHAIN;": "THEN COMMIT AND CHAIN; END IF; IF mtm.await_commit(0) THEN COMMIT AND CHAIN;",
+			"CALL s.in();": "BEGIN CALL s.in(); EXCEPTION", "CALL é[();": "BEGIN CALL é[(); EXCEPTION", "CALL between.p();": "BEGIN CALL between.p(); EXCEPTION",
 			"CALL commits();": "CALL  mtm.call_1_();", "CALL mixed();": "BEGIN CALL mixed(); EXCEPTION", `CALL U&"p"();`: `BEGIN CALL U&"p"(); EXCEPTION`,
 			"DO LANGUAGE other $o$ $o$;": "BEGIN DO LANGUAGE other $o$ $o$; EXCEPTION",
 		} {

@@ -1,6 +1,7 @@
 package procedure
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +20,9 @@ type source struct {
 	tokens []sqltoken.Token
 }
 
+// foldsToCommit matches a word that is COMMIT in a Turkish locale with a single-byte encoding.
+var foldsToCommit = regexp.MustCompile(`(?i)^comm[^\x00-\x7f]t$`)
+
 // lex fails if PostgreSQL might find other tokens: a backslash before a quote is read by standard_conforming_strings.
 func lex(text string) (s source, ok bool) {
 	if len(text) > statement.MaxText || sqltoken.Slow(text) {
@@ -27,7 +31,7 @@ func lex(text string) (s source, ok bool) {
 	s.text = text
 	s.tokens, ok = sqltoken.Scan(text)
 	for i := range s.tokens {
-		if word := s.word(i); strings.HasPrefix(word, "'") && strings.Contains(strings.ReplaceAll(word, `\\`, ""), `\'`) {
+		if word := s.word(i); strings.HasPrefix(word, "'") && strings.Contains(strings.ReplaceAll(word, `\\`, ""), `\'`) || foldsToCommit.MatchString(word) {
 			return s, false
 		}
 	}
@@ -78,18 +82,14 @@ func (s source) ends(i int) bool {
 		s.follow(i+1, t.Token_AND, t.Token_NO, t.Token_CHAIN, ';'))
 }
 
-// leads reports whether a CALL or DO may begin at token i.
+// leads reports whether a CALL or DO may begin at token i. It is false only where the word is certainly a variable, or a column in a CASE.
 func (s source) leads(i int) bool {
 	switch s.at(i) {
 	case t.Token_CALL:
-		for i++; s.isName(i) && !s.among(i, t.Token_IN_P, t.Token_AND, t.Token_OR, t.Token_WHEN, t.Token_ELSE); i++ { // else it is a column in a CASE
-			if i++; s.at(i) == t.Token_UESCAPE {
-				i += 2
-			}
-			if s.at(i) != '.' {
-				return s.at(i) == '('
-			}
+		if s.among(i+1, t.Token_IN_P, t.Token_AND, t.Token_OR, t.Token_WHEN, t.Token_ELSE) { // these are reserved
+			return false
 		}
+		return s.among(i+1, t.Token_IDENT, t.Token_UIDENT) || s.isName(i+1) && (s.at(i+2) == '.' || s.at(i+2) == '(' && s.at(i+1) != t.Token_BETWEEN)
 	case t.Token_DO:
 		return s.at(i+1) != t.Token_NOTHING // not in a MERGE
 	}

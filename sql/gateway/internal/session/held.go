@@ -97,7 +97,7 @@ func (d *distribution) gone(rolledBack bool) {
 // cluster has decided, and that can still fail. Its rows are then applied from the journal, so the client gets only a warning.
 func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 	switch {
-	case d.failure == nil, e == nil && d.s.calling != nil: // a procedure ends with that error
+	case d.failure == nil, e == nil && d.s.calling != nil && d.failure.Code == errCanceled.Code: // a cancel may come after the COMMIT
 	case e == nil: // the cluster has committed, so all nodes have the transaction's rows
 		d.s.Jobs().Warn(&mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,

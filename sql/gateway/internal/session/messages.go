@@ -31,6 +31,9 @@ type request struct {
 	script  *script
 	finally []plan.Job
 
+	// bare is true while the request is sent outside a transaction block, with no statement that is allowed to write.
+	bare bool
+
 	// apart is true if the request is a pipeline's first statement, such as VACUUM, that must run outside a transaction block. The gateway adds a
 	// Sync of its own, so the client gets no ReadyForQuery.
 	apart bool
@@ -83,7 +86,15 @@ func (r *request) sent() {
 // reset forgets the client's Query, or its messages up to a Sync, so that the next message begins a new request.
 func (r *request) reset() {
 	r.sent()
-	r.begun, r.script, r.finally, r.apart = false, nil, nil, false
+	r.begun, r.script, r.finally, r.apart, r.bare = false, nil, nil, false, false
+}
+
+// guarded reports whether only the read-only default keeps the next message from writing.
+func (r *request) guarded() bool {
+	if r.script != nil {
+		return r.script.where == plan.Outside
+	}
+	return r.bare
 }
 
 // add parses an extended-protocol message, and appends it to the request. It returns false if the message is malformed.
@@ -112,7 +123,7 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 			msg = wire.End(append(wire.CString(wire.CString(b, m.name), text), types...), at)
 		}
 		if m.prepared.Source != "" {
-			m.prepared.ParameterTypes = slices.Clone(types)
+			m.prepared.ParameterTypes, m.prepared.Lexing = slices.Clone(types), pl.Settings.Lexing()
 		}
 	}
 	m.n, r.bytes = len(msg), append(r.bytes, msg...)
@@ -354,7 +365,23 @@ func (s sender) send(m *message) {
 	}
 	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
 		s.in.flow = passed
+	} else if unrun := s.unrun(m); unrun != nil && r.guarded() && s.plan.MayLiftGuard(unrun.Statement) {
+		s.add(backend.Exposed, plan.CheckNoWrite)
 	}
+}
+
+// unrun returns the statement that m has PostgreSQL analyze, if no Execute follows for which the session has chosen a way.
+func (s sender) unrun(m *message) *backend.Prepared {
+	switch {
+	case m.typ == 'D' && m.traits&backend.OfStatement != 0:
+		if slices.ContainsFunc(s.request.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name }) {
+			return nil
+		}
+		return s.names.statements[m.name]
+	case m.typ != 'E' && !m.executed:
+		return m.prepared
+	}
+	return nil
 }
 
 // runs adds the possible side effects of stmts, which are about to be sent, to those that the transaction's commit must check for. It returns flags

@@ -25,6 +25,8 @@ type calling struct {
 	st   plan.Statement
 	// trial, if not nil, checks the advisory locks that the procedure takes.
 	trial plan.Trial
+	// before, if not nil, runs before each of the procedure's transactions.
+	before plan.Job
 	// inner is not nil while a hook waits. Session.pg is then a line to the hook, and outer is the one to PostgreSQL.
 	inner *innerLine
 	outer backend.Line
@@ -40,7 +42,12 @@ func (s receiver) mayCommitInside() bool {
 		return false
 	}
 	runs := slices.IndexFunc(r.messages, func(m message) bool { return m.to > m.from })
-	return !slices.ContainsFunc(r.messages[runs+1:], func(m message) bool { return m.typ != 'C' && m.typ != 'D' })
+	if p := r.messages[runs].prepared; p != nil && !s.plan.Settings.ReadsAs(p.Lexing, p.Source) { // the Bind parses its text again
+		return false
+	}
+	return !slices.ContainsFunc(r.messages[runs+1:], func(m message) bool {
+		return m.typ != 'C' && (m.typ != 'D' || m.traits&backend.OfStatement != 0) // to describe a statement may run its code
+	})
 }
 
 // startCall runs the request as a calling, or calls otherwise if it turns out to end no transaction.
@@ -71,19 +78,25 @@ func (s *Session) startCall(otherwise func()) {
 }
 
 func (c *calling) start(p *plan.Plan, text string) {
-	if p.BeforeCall == nil {
-		c.send(text)
-		return
+	if c.before = p.BeforeCall; c.before != nil {
+		c.trial = p.Trial
 	}
-	c.trial = p.Trial
-	c.s.call(Run{p.BeforeCall}, func(r Result) {
-		if r.Err != nil {
-			c.s.tell(r.Err)
+	c.prepare(func(e *mtm.Error) {
+		if e != nil {
+			c.s.tell(e)
 			c.answered()
 			return
 		}
 		c.send(text)
 	})
+}
+
+func (c *calling) prepare(next func(*mtm.Error)) {
+	if c.before == nil {
+		next(nil)
+		return
+	}
+	c.s.call(Run{c.before}, func(r Result) { next(r.Err) })
 }
 
 // watch lets the trial look after the procedure's next transaction.
@@ -194,6 +207,17 @@ func (c *calling) proceed(o outcome) {
 		c.fail(e)
 		return
 	}
+	c.prepare(func(e *mtm.Error) {
+		if e != nil {
+			c.fail(e)
+		} else {
+			c.admit()
+		}
+	})
+}
+
+func (c *calling) admit() {
+	s := c.s
 	s.admit(Admit{Lease: true, Catalog: true}, func(e *mtm.Error) {
 		if s.cancel.byClient {
 			e = errCanceled

@@ -80,7 +80,9 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	p.RestoresLocks = true
 	p.AddTrial(t)
 	p.BeforeCall = func(ctx context.Context, c plan.Conn) *mtm.Error {
-		if t.once, t.before = true, nil; facts.All()&plan.TakesLock == 0 {
+		a.note(false, true) // the last transaction's locks have ended
+		a.releaseEnded(0)
+		if t.once, t.before, t.busy = true, nil, (lockSet{}); facts.All()&plan.TakesLock == 0 {
 			return nil
 		}
 		return t.foresee(ctx, c)

@@ -38,7 +38,7 @@ func (f *Feature) known() *snapshot { return cmp.Or(f.snapshot.Load(), &snapshot
 // takeSnapshot bounds the time of the transaction's snapshot. It returns two isolation levels, the access mode and the pending gids.
 var takeSnapshot = plan.Declare("snapshot", plan.Qualify(`SELECT pg_catalog.concat_ws(';', pg_catalog.current_setting('transaction_isolation'), `+
 	`pg_catalog.current_setting('default_transaction_isolation'), pg_catalog.current_setting('transaction_read_only'), `+
-	`COALESCE((SELECT pg_catalog.string_agg(gid, ' ') FROM mtm.prepared), ''))`))
+	`mtm.pending_gids())`))
 
 const serializable = "serializable"
 
