@@ -12,9 +12,9 @@ import (
 
 // ordinaryRoleStoresRoleSetting: PostgreSQL refuses to check a value of role in the runner that replays such a role's other DDL.
 func ordinaryRoleStoresRoleSetting(t *testing.T, c *testcluster.Cluster) {
-	execSQL(t, c.Node(1).Connect(), `CREATE ROLE vault LOGIN CREATEROLE; CREATE ROLE service; GRANT service TO vault WITH ADMIN OPTION;
-		CREATE SCHEMA vault AUTHORIZATION vault`)
-	db := connectAs(t, c.Node(1), "vault", nil, nil)
+	execSQL(t, c.Node(1).Connect(), `CREATE ROLE leaser LOGIN CREATEROLE; CREATE ROLE service; GRANT service TO leaser WITH ADMIN OPTION;
+		CREATE SCHEMA leaser AUTHORIZATION leaser`)
+	db := connectAs(t, c.Node(1), "leaser", nil, nil)
 	execSQL(t, db, "CREATE ROLE lease LOGIN IN ROLE service")
 	const stored = `SELECT concat((SELECT string_agg(setconfig::text, ' ') FROM pg_db_role_setting WHERE setrole = 'lease'::regrole),
 		(SELECT proconfig FROM pg_proc WHERE proname = 'as_service'))`
