@@ -34,6 +34,10 @@ func TestTools(t *testing.T) {
 		t.Run(name, func(t *testing.T) { test(openShell(t, c.For(t))) })
 	}
 	run("pg_cron is scheduled", scheduleCron) // its jobs run at the full minute, so the other tools go first
+	run("JDBC", useJDBC)
+	run("pgx", usePgx)
+	run("psycopg", usePsycopg)
+	run("node-postgres", useNodePostgres)
 	run("Django", useDjango)
 	run("Rails", useRails)
 	run("PgQ", usePgQ)
@@ -61,7 +65,7 @@ func hasExtension(name string) bool {
 func (m *recipe) needs(tool string, has bool) {
 	if !has {
 		require.Empty(m.t, os.Getenv("CI"), "CI needs %s", tool)
-		m.t.Skipf("%s is not installed: scripts/deps.sh test provides it", tool)
+		m.t.Skipf("%s is not installed: scripts/deps.sh test or scripts/drivers.sh provides it", tool)
 	}
 }
 
@@ -96,7 +100,7 @@ func awaitCron(m *recipe) {
 	m.requireOnAll("t|{1}", "SELECT count(*) = count(DISTINCT minute), array_agg(DISTINCT id % 16) FROM tick") // an id's remainder is its node
 }
 
-// runApplication runs the manual's code and then a file of testdata/tools, which migrates, and loses one conflict with node 2.
+// runApplication runs the manual's code and then a file of testdata/tools, which loses one conflict with node 2.
 func (m *recipe) runApplication(interpreter, manual, file string) {
 	application, err := os.ReadFile("testdata/tools/" + file)
 	require.NoError(m.t, err)
