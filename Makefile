@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff docs fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -100,6 +100,10 @@ lint: ## run golangci-lint on the newer Go files
 
 apidiff: ## fail if the exported Go API is incompatible with a release
 	@scripts/apidiff.sh
+
+docs: ## build the manual as a site with search, into dist/manual (SERVE=1: show it on 127.0.0.1:8000)
+	@scripts/deps.sh docs
+	@PYTHONDONTWRITEBYTECODE=1 mkdocs $(if $(SERVE),serve,build --quiet) --config-file scripts/site/mkdocs.yml
 
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')

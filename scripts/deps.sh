@@ -2,6 +2,7 @@
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
 # what is missing where it is not. With the argument "test" it also provides the programs that some tests outside
 # make test need, with "long" those for containers and packages too, and with "bench" those that make bench compares mtm with.
+# With "docs" it provides only the generator of the manual's site.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 
@@ -144,6 +145,12 @@ bench_programs() {
 	provide pgbouncer pgbouncer
 	provide "mariadbd mariadb-install-db mariadb wsrep_sst_rsync" mariadb-server mariadb-server-core mariadb-client-core galera-4
 }
+
+if [ "${1:-}" = docs ]; then
+	want mkdocs mkdocs-material
+	have mkdocs || { echo "missing: MkDocs 1.4 or newer, with its theme Material (Debian: sudo apt-get install mkdocs mkdocs-material)" >&2 && exit 1; }
+	exit 0
+fi
 
 have go || missing+=("go 1.26 or newer (https://go.dev/dl)")
 have gcc || have cc || missing+=("a C compiler (Debian: apt-get install gcc libc6-dev)")

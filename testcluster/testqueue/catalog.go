@@ -56,6 +56,7 @@ func catalog(tests []test) []job {
 		{step: "simulator", class: background, tier: always, command: "idly scripts/sim.sh"},
 		{step: "simulator-long", class: shared, tier: inTurn, command: "more_seeds", guess: guessLong},
 		{step: stepVet, class: shared, tier: inTurn, command: "env GOGC=400 go vet ./...", guess: guessUsual},
+		{step: "site", class: shared, tier: inTurn, command: "make -s docs", guess: time.Minute},
 		{step: stepAPI, class: shared, tier: inTurn, command: "scripts/apidiff.sh", guess: guessLong},
 	}
 	for i := range jobs {
