@@ -10,7 +10,7 @@ import (
 	"mtm/testcluster"
 )
 
-// Sections of docs/install.md.
+// Sections of docs/credentials.md.
 const (
 	newAuthority = "Replacing the certificate authority"
 	newPassword  = "Changing the password of mtmd"

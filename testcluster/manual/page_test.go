@@ -2,6 +2,7 @@ package manual
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,6 +15,11 @@ const (
 	upgradePath = checkout + "/docs/upgrade.md"
 )
 
+// companions are the pages that readPage reads together with a page, because their commands continue its example.
+var companions = map[string][]string{
+	manualPath: {"nodes.md", "referee.md", "credentials.md", "setup.md"},
+}
+
 // page is the fenced blocks of Markdown files, by the heading above them.
 type page struct {
 	t      *testing.T
@@ -23,9 +29,11 @@ type page struct {
 func readPage(t *testing.T, paths ...string) *page {
 	var text []byte
 	for _, path := range paths {
-		file, err := os.ReadFile(path)
-		require.NoError(t, err)
-		text = append(text, file...)
+		for _, name := range append([]string{filepath.Base(path)}, companions[path]...) {
+			file, err := os.ReadFile(filepath.Join(filepath.Dir(path), name))
+			require.NoError(t, err)
+			text = append(text, file...)
+		}
 	}
 	p := &page{t: t, blocks: map[string][]string{}}
 	heading := ""

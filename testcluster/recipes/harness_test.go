@@ -48,7 +48,7 @@ var mtmctlDir = sync.OnceValues(func() (string, error) {
 // sections gives the sh blocks of the pages about operations, by the second-level heading above them.
 func sections(t *testing.T) map[string][]string {
 	all := map[string][]string{}
-	for _, page := range []string{"monitoring.md", "maintenance.md", "backup.md", "troubleshooting.md"} {
+	for _, page := range []string{"monitoring.md", "scrub.md", "maintenance.md", "backup.md", "standbys.md", "troubleshooting.md"} {
 		maps.Copy(all, sectionsOf(t, page))
 	}
 	return all
