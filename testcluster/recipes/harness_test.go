@@ -45,11 +45,14 @@ var mtmctlDir = sync.OnceValues(func() (string, error) {
 	return filepath.Dir(path), err
 })
 
+var recipePages = strings.Fields(`monitoring scrub maintenance postgresql-settings upgrade-postgresql uninstall access backup standbys
+	lost-majority fresh-copy repair troubleshooting`)
+
 // sections gives the sh blocks of the pages about operations, by the second-level heading above them.
 func sections(t *testing.T) map[string][]string {
 	all := map[string][]string{}
-	for _, page := range []string{"monitoring.md", "scrub.md", "maintenance.md", "backup.md", "standbys.md", "troubleshooting.md"} {
-		maps.Copy(all, sectionsOf(t, page))
+	for _, page := range recipePages {
+		maps.Copy(all, sectionsOf(t, page+".md"))
 	}
 	return all
 }
