@@ -43,7 +43,7 @@ func TestServicesOfKubernetesAreTolerated(t *testing.T) {
 
 func TestVariablesOfScriptsAndImagesAreKnown(t *testing.T) {
 	variable := regexp.MustCompile(`\bMTM_\w+`)
-	for _, pattern := range []string{"Makefile", "scripts/*.sh", "packaging/container/*", "docs/testing.md", "docs/containers.md"} {
+	for _, pattern := range []string{"Makefile", "scripts/*.sh", "packaging/container/*", "docs/testing*.md", "docs/containers.md"} {
 		files, _ := filepath.Glob("../../../" + pattern)
 		require.NotEmpty(t, files, pattern)
 		for _, file := range files {
