@@ -9,11 +9,11 @@ import (
 
 // This file holds the sliding window of latency samples that pace.go uses to detect slow nodes.
 
-// delay is one latency sample, with the kind of operation that was slow.
+// delay is one latency sample, with its symptom: the kind of operation that was slow.
 type delay struct {
 	millis  uint64
 	symptom mtm.Symptom
-	loaded  bool // loaded is true if the latency was sampled during long DDL, a large transaction or heavy WAL writing, which may excuse it.
+	loaded  bool // loaded is true if the node was loaded at the time of the sample, which may excuse the latency.
 	busy    bool // busy is true if a client's statement was running when the latency was sampled. A busy node may be slower before it is excluded.
 }
 
@@ -34,8 +34,7 @@ func (d *delays) add(sample delay) {
 	d.all[0], d.count = sample, min(d.count+1, paceSamples)
 }
 
-// drop zeroes the latency samples whose cause is s, such as a slow catch-up. It is called when that cause has ended, so that the samples no
-// longer make the node look slow.
+// drop zeroes the samples with symptom s. It is called when the cause of s has ended, so that the samples no longer make the node look slow.
 func (d *delays) drop(s mtm.Symptom) {
 	for i := range d.all {
 		if d.all[i].symptom == s {
@@ -47,8 +46,8 @@ func (d *delays) drop(s mtm.Symptom) {
 // known reports whether a node's latency has been sampled often enough to serve as a baseline, against which another node can be judged slow.
 func (d *delays) known() bool { return d.count >= usualShare }
 
-// reached returns a percentile of the latency samples: the latency that share of them reach or exceed, or zero if fewer show any delay. The result's
-// symptom is the most frequent cause of delay among those samples, such as a slow journal sync.
+// reached returns a percentile of the samples: the latency that share of them reach or exceed, or zero if fewer show any delay. The result has the
+// most frequent symptom among those samples.
 func (d *delays) reached(share int) delay {
 	all := d.all
 	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
@@ -71,8 +70,8 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	// Catching up, refusing transactions, a frozen backend and failing test writes are lasting conditions, whose duration so far is sampled as the
-	// node's latency. Such samples keep growing, so judge the node's slowness by the largest rather than by a percentile.
+	// Recovery, refusing transactions, a frozen backend and failing probes are lasting conditions, whose duration so far is sampled as the node's
+	// latency. Such samples keep growing, so judge the node's slowness by the largest rather than by a percentile.
 	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing {
 		usual.millis = d.reached(1).millis
 	}
@@ -89,8 +88,8 @@ func (d *delays) above(floor uint64) (count int) {
 	return count
 }
 
-// loaded reports whether heavy work, such as long DDL or a large transaction, may explain a node's high latency. That is so if enough latency
-// samples were taken during such work, and most of the other samples are not slow too. floor is the threshold for a slow sample.
+// loaded reports whether being loaded may explain a node's high latency. That is so if enough samples are loaded, and most of the others are not slow
+// too. floor is the threshold for a slow sample.
 func (d *delays) loaded(floor uint64) bool {
 	quiet, slow := 0, 0
 	for _, s := range d.all[:d.count] {
@@ -103,8 +102,7 @@ func (d *delays) loaded(floor uint64) bool {
 	return d.count-quiet >= loadedShare && (slow < lateShare || 4*slow < 3*quiet)
 }
 
-// busy reports whether clients' statements were running at no fewer than busyShare of the moments at which the node sampled its latency. Such a
-// node may be allowed a higher latency before it is excluded as slow.
+// busy reports whether at least busyShare of the samples are busy. Such a node may be allowed a higher latency before it is excluded as slow.
 func (d *delays) busy() bool {
 	count := 0
 	for _, s := range d.all[:d.count] {

@@ -6,30 +6,27 @@ import (
 	"mtm"
 )
 
-// This file carries out a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. See
-// generations/force.go, and docs/design-generations.md for the safety argument.
+// This file carries out a forced quorum. See generations/force.go, and docs/design-generations.md for the safety argument.
 //
-// Each forced quorum begins an epoch, a new range of the numbers of memberships (generations). No transaction stays undecided from one epoch to the
-// next (rule F4): one kept node, the source, commits or aborts them all before it adopts the forced membership. The other kept nodes copy those
-// outcomes when they catch up, and Paxos no longer decides those transactions.
+// No transaction stays undecided from one epoch to the next (rule F4): one kept node, the source, commits or aborts them all before it enters the
+// forced generation. The other kept nodes get those outcomes by recovery, and Paxos no longer decides those transactions.
 
-// Seal is the event for the first step of a forced quorum, by which an operator lets a minority continue without the lost nodes. Each
-// remaining node durably votes for Gen, and from then on ignores the lost nodes. Seal has no effect while a lost node is connected;
-// Node.Survivor shows whether it took effect.
+// Seal is the event for the first step of a forced quorum. Each kept node durably votes for Gen, and from then on ignores the lost nodes. Seal has no
+// effect while a lost node is connected; Node.Survivor shows whether it took effect.
 type Seal struct {
 	Gen mtm.Generation
 }
 
-// Force is the event that lets a minority continue as the cluster, on an operator's order. It goes to the node from which the others will recover,
-// once all have voted for the new membership Gen (Seal). That node commits the transactions in Commit, aborts all others in doubt, and enters Gen. The
-// event is not persisted: after a restart, mtmctl force-quorum must be run again.
+// Force is the event that completes a forced quorum. It goes to the source (ForcePlan.Source) once all kept nodes have voted for Gen (Seal). The
+// source commits the transactions in Commit, aborts all others in doubt, and enters Gen. The event is not persisted: after a restart, mtmctl
+// force-quorum must be run again.
 type Force struct {
 	Gen    mtm.Generation
 	Commit []mtm.GID
 }
 
-// LaterEpoch tells the state machine of a membership (Gen) that another node reports. A number in a later range (epoch) means that an operator has
-// forced a minority to continue as the cluster. If that was done without this node's vote, this node is dropped for good.
+// LaterEpoch tells the state machine of a generation that another node reports. If Gen is of a later epoch that this node has not voted for, this
+// node is superseded.
 type LaterEpoch struct {
 	Gen mtm.Generation
 }
@@ -61,14 +58,14 @@ func (n *Node) stepForce(ev Event) {
 
 func (n *Node) sealed() bool { return n.m != nil && n.m.Sealed() }
 
-// ofEarlierEpoch reports whether transaction gid began before an operator forced a minority of the nodes to continue without the rest. Its outcome
-// is then not decided by Paxos, but by that operation, from what the remaining nodes knew of it (PlanForce).
+// ofEarlierEpoch reports whether transaction gid began in an earlier epoch. Its outcome is then not decided by Paxos, but by the forced quorum, from
+// what the kept nodes knew of it (PlanForce).
 func (n *Node) ofEarlierEpoch(gid mtm.GID) bool {
 	return n.m != nil && mtm.Epoch(gid.Gen) < n.m.Epoch()
 }
 
-// driveForce advances an operator's order that a minority of the nodes continue without the lost ones. It commits or rolls back every transaction
-// that is unfinished here, and then makes the remaining nodes the cluster's new membership. It reports whether that last step is done.
+// driveForce advances a forced quorum on the source. It finishes every transaction that is unfinished here, and then starts the forced generation. It
+// reports whether that last step is done.
 func (n *Node) driveForce() bool {
 	if n.forcing == nil {
 		return false
@@ -88,9 +85,9 @@ func (n *Node) driveForce() bool {
 	return true
 }
 
-// endEarlierEpochs decides the transactions that were in doubt when an operator forced a minority to continue without the lost nodes. One commits
-// if this node has its changes, and either the operator's plan (commit) lists it or a majority has accepted it. A commit whose changes this node
-// lacks becomes an abort, since the remaining nodes catch up from this one, and no node is left to supply them.
+// endEarlierEpochs decides the transactions that are in doubt at a forced quorum. One commits if it is held here, and either the plan (commit) lists
+// it or a majority has accepted it. A commit that is not held here becomes an abort, since the kept nodes recover from this one, and no node is left
+// to supply its changes.
 func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return n.ofEarlierEpoch(t.gid) }) {
 		if t.local == localMissed {
@@ -104,7 +101,7 @@ func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 }
 
 // held reports whether this node has t's changes, and so could commit t if all other nodes were lost. Either t is journaled and prepared here; or t
-// cannot be prepared, ran in a client's session here, and this node has accepted its outcome in Paxos.
+// is open here, and this node has accepted its outcome in Paxos.
 func (t *txn) held() bool {
 	return t.journaled && t.local == localPrepared || t.open && !t.accepted.IsZero()
 }
@@ -113,9 +110,9 @@ func (t *txn) held() bool {
 // transactions that the lost node can have run without this node's knowledge.
 const retiredSeqs = 1_000_000_000_000
 
-// retireLostOrigins runs when an operator gives up all nodes but those in kept. It marks all GID sequence numbers that the lost nodes may have used as
-// finished, so a new node with one of their IDs reuses no GID. A later copy of this node then also counts their transactions as done, and is not sent
-// any that this node has journaled but never applied, which would make the two differ.
+// retireLostOrigins runs in a forced quorum. It marks all GID sequence numbers that the lost nodes may have used as finished, so a new node with one
+// of their IDs reuses no GID. A later copy of this node then also counts their transactions as done, and is not sent any that this node has journaled
+// but never applied, which would make the two differ.
 func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	for _, id := range allOrigins {
 		if !kept.Has(id) && (n.gen.Configured.Has(id) || n.seen[id] != nil) {
@@ -124,9 +121,8 @@ func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	}
 }
 
-// receiveAcrossEpochs filters messages after an operator has forced a minority to continue without the lost nodes. That operation, not Paxos,
-// decides the earlier transactions, so messages about them must not reach the commit protocol. Nor may any message while this node waits for the
-// new membership to start, or was left out of it. The result is true if m was consumed here.
+// receiveAcrossEpochs filters messages after a forced quorum. Paxos does not decide the transactions of earlier epochs, so messages about them must
+// not reach the commit protocol. Nor may any message while this node is detached. The result is true if m was consumed here.
 func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	if n.m == nil || n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
 		return false
@@ -137,8 +133,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		// An operator has ordered a minority to continue as the cluster, and this node has not switched to that membership yet. Another node may
-		// switch first and begin to commit, so buffer its transaction instead of dropping it: large transactions are not retransmitted.
+		// While this node is sealed, another kept node may enter the forced generation first and begin to commit. Buffer its transaction instead of
+		// dropping it: large transactions are not retransmitted.
 		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
 		if !ahead || !n.keep(b) {
 			n.drop(b.Payload)
@@ -146,9 +142,9 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
-		// This transaction dates from before an operator forced a minority to continue. Ignore its commit if this node lacks it, because catching up
-		// delivers commits in the right order. Accept its abort: if its client's session here was lost, this node may still be trying to apply it
-		// again (txn.returns), and cannot catch up meanwhile.
+		// This transaction is of an earlier epoch. Ignore its commit if this node lacks it, because recovery delivers commits in the right order.
+		// Accept its abort: if its client's session here was lost, this node may still be trying to apply it again (txn.returns), and cannot recover
+		// meanwhile.
 		trusted := !n.m.Detached() && n.m.OnlinePeers().Has(m.From)
 		if trusted && (!b.Commit || n.finished(gid) || n.isForgotten(gid)) {
 			n.onDecided(m.From, b)
@@ -186,8 +182,8 @@ func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 	return mtm.GID{}, false
 }
 
-// answerEarlierEpoch sends a peer the outcome of a transaction from before an operator forced a minority to continue, which ended all such
-// transactions (rule F4). This node must be online, and so have all commits: a transaction that it does not know was therefore aborted.
+// answerEarlierEpoch sends a peer the outcome of a transaction of an earlier epoch. The forced quorum ended all of those (F4). This node must be
+// online, and so have all commits: a transaction that it does not know was therefore aborted.
 func (n *Node) answerEarlierEpoch(to mtm.NodeID, gid mtm.GID) {
 	if n.isForgotten(gid) || n.inBase(gid) {
 		n.tellForgotten(to, gid)

@@ -8,28 +8,27 @@ import (
 	"mtm"
 )
 
-// This file plans a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. From the kept nodes' reports
-// it picks the new generation and the outcomes of in-doubt transactions. It changes nothing.
+// This file plans a forced quorum. From the kept nodes' reports it picks the forced generation and the outcomes of in-doubt transactions. It changes
+// nothing.
 
-// Survivor is the state that a surviving node reports when an operator wants a minority of the nodes to continue without the lost ones. PlanForce
-// uses the reports to choose the new membership, and to decide the transactions in doubt.
+// Survivor is the state that a kept node reports for a forced quorum. PlanForce uses the reports to choose the forced generation, and to decide the
+// transactions in doubt.
 type Survivor struct {
 	ID        mtm.NodeID
 	State     mtm.RecGeneration
 	Connected mtm.NodeSet // Connected are the nodes that the node is connected to, including itself.
 	// Serves is true if the node may answer reads, and all members are online. mtmctl force-quorum waits for that before it returns.
 	Serves bool
-	// Forcing is true while the node commits or rolls back its in-doubt transactions, because an operator has ordered a minority of the nodes to
-	// continue as the cluster without the lost ones.
+	// Forcing is true while the node finishes its in-doubt transactions as the source of a forced quorum.
 	Forcing bool
 	Dropped bool
 	Leaving bool // Leaving is true if an operator has taken the node out of service (mtmctl drain), or the node is shutting down.
 	// Truncated is true if the node needs a fresh copy, because the other nodes' journals no longer have what it lacks.
 	Truncated bool
 	Missed    int       // Missed counts the commits that the node has heard of but does not have. It may lack more.
-	Held      []HeldTxn // Held lists, by GID, the transactions that the node holds prepared without an outcome, which the survivors must decide.
+	Held      []HeldTxn // Held lists, by GID, the transactions that the node holds prepared without an outcome, which the kept nodes must decide.
 	// Evidence is what the node knows of the outcomes of its own in-doubt transactions, and of those that the caller of Node.Survivor has listed
-	// because they are in doubt on other surviving nodes.
+	// because they are in doubt on other kept nodes.
 	Evidence map[mtm.GID]Evidence
 }
 
@@ -38,7 +37,7 @@ type HeldTxn struct {
 	GID mtm.GID
 	// ReadBy is a committed transaction that may have seen this one's changes, or zero. The operator is told of it if this one is aborted.
 	ReadBy mtm.GID
-	Parts  mtm.Parts // Parts names the clients' transactions that this one commits together, if it is a group of several.
+	Parts  mtm.Parts // Parts names the transaction's parts, if it is a group.
 }
 
 // Evidence is what a node knows of a transaction's outcome.
@@ -52,13 +51,11 @@ type Evidence struct {
 	AcceptedCommit bool
 }
 
-// Sealed reports whether the node has agreed to an operator's order that a minority continue without the lost nodes, but has not switched to that
-// new membership yet. Meanwhile it takes no part in commits or elections.
+// Sealed reports whether the node has voted for a forced generation, and has not entered it yet. Meanwhile it takes no part in commits or elections.
 func (s Survivor) Sealed() bool { return mtm.Epoch(s.State.Vote.Num) > mtm.Epoch(s.State.Gen.Num) }
 
-// Survivor returns what an operator's tool needs from this node to let a minority continue without the lost nodes, including what this node knows
-// of the outcomes of the transactions in ask. The result may be relied on only after the node's pending journal records are durable. The node must
-// have Config.Elections, and be started.
+// Survivor returns this node's report for a forced quorum, with its evidence on the transactions in ask. The result may be relied on only after the
+// node's pending journal records are durable. The node must have Config.Elections, and be started.
 func (n *Node) Survivor(ask []mtm.GID) Survivor {
 	s := Survivor{
 		ID: n.cfg.ID, State: n.m.State(), Connected: n.up(), Forcing: n.forcing != nil, Dropped: n.dropped(), Leaving: n.leaving,
@@ -84,9 +81,8 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
-		// Report the acceptances that a one-round-trip commit leaves implicit, since the survivors decide t by them. A member's yes vote accepts
-		// commit at Paxos ballot 0. If the node that ran t has accepted nothing yet, it cannot have decided to commit, which counts as accepting
-		// abort.
+		// Report the acceptances that a one-trip commit leaves implicit, since the kept nodes decide t by them. A member's yes vote accepts commit at
+		// ballot 0. If the origin has accepted nothing yet, it cannot have decided to commit, which counts as accepting abort.
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) {
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
@@ -99,20 +95,20 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	return e
 }
 
-// boundToCommit reports whether this node has learned that t is committed, but is still preparing t, or waits for earlier transactions whose
-// changes t may have seen. t will commit here even if an operator meanwhile forces this node to continue without the majority.
+// boundToCommit reports whether this node has learned that t is committed, but is still preparing t, or waits for t's Deps. t will commit here even
+// if a forced quorum comes first.
 func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
-// superseded reports whether g, a batch of transactions that commit as one, must have been aborted. That is so if one of them has since moved to a
-// later batch, is tracked on its own, or has finished, because a transaction leaves its batch only after an abort (rule R2).
+// superseded reports whether group g must have been aborted. That is so if one of its parts has since moved to a later group, is tracked on its own,
+// or has finished, because a part leaves its group only after an abort (R2).
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
 		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
 	})
 }
 
-// HeldBy lists, in ascending order, the transactions that are in doubt on any of the nodes that remain in a forced quorum. To decide them, PlanForce
-// needs to be told what each node knows of each.
+// HeldBy lists, in ascending order, the transactions that are in doubt on any kept node. To decide them, PlanForce needs each node's evidence on
+// each.
 func HeldBy(kept []Survivor) (gids []mtm.GID) {
 	for _, s := range kept {
 		for _, h := range s.Held {
@@ -125,14 +121,14 @@ func HeldBy(kept []Survivor) (gids []mtm.GID) {
 
 // ForcePlan is the plan for a forced quorum: the new generation, its source node, and the outcomes of the transactions in doubt.
 type ForcePlan struct {
-	Last mtm.Generation // Last is the newest cluster membership that any of the surviving nodes knows of, before the plan is carried out.
-	// Done is true if an earlier run of mtmctl force-quorum has already made exactly the surviving nodes the whole cluster, so that nothing is left
-	// to do. Gen, Source and Verdicts are then not set.
+	Last mtm.Generation // Last is the newest generation that any kept node knows of, before the plan is carried out.
+	// Done is true if an earlier run of mtmctl force-quorum has already made exactly the kept nodes the whole cluster, so that nothing is left to do.
+	// Gen, Source and Verdicts are then not set.
 	Done bool
-	// Gen is the new generation that the operator forces, which consists of only the remaining nodes. The Seal and Force events carry it.
+	// Gen is the forced generation, which consists of only the kept nodes. The Seal and Force events carry it.
 	Gen mtm.Generation
-	// Source is the surviving node that has every commit of the other survivors. It ends the in-doubt transactions, and is the first to adopt the
-	// new membership without the lost nodes. The other survivors catch up from it.
+	// Source is the kept node that has every commit of the others. It ends the in-doubt transactions, and is the first to enter Gen. The other kept
+	// nodes recover from it.
 	Source   mtm.NodeID
 	Verdicts []Verdict
 }
@@ -147,22 +143,21 @@ type Verdict struct {
 // Reason names the evidence on which a Verdict commits or aborts a transaction.
 type Reason string
 
-// These are the reasons for committing or aborting an in-doubt transaction when an operator lets a minority of the nodes continue, because the
-// majority is lost. Only ReasonKnown and ReasonNeverAgreed guarantee that the outcome matches any decision that the lost nodes made.
+// These are the reasons for a Verdict. Only ReasonKnown and ReasonNeverAgreed guarantee that the outcome matches any decision that the lost nodes
+// made.
 const (
-	// ReasonKnown means that an in-doubt transaction is committed or aborted, after the loss of a majority, because a surviving node knows its outcome.
+	// ReasonKnown means that a kept node knows the transaction's outcome.
 	ReasonKnown Reason = "known"
-	// ReasonNeverAgreed means that an in-doubt transaction is aborted because the failed majority cannot have committed it. Either the most
-	// up-to-date surviving node never prepared it, or the node that ran it survives and never proposed its commit.
+	// ReasonNeverAgreed means that the transaction is aborted because the lost nodes cannot have committed it. Either the source never prepared it,
+	// or its origin is kept and never proposed its commit.
 	ReasonNeverAgreed Reason = "never_agreed"
-	// ReasonAccepted means that an in-doubt transaction gets the outcome that a surviving node accepted at the highest Paxos ballot.
+	// ReasonAccepted means that the transaction gets the outcome that a kept node accepted at the highest ballot.
 	ReasonAccepted Reason = "accepted"
-	// ReasonNotAccepted means that a forced quorum aborts the transaction, because no remaining node has accepted an outcome for it in Paxos.
+	// ReasonNotAccepted means that the transaction is aborted because no kept node has accepted an outcome for it.
 	ReasonNotAccepted Reason = "not_accepted"
 )
 
-// Force returns the event that carries out the plan on p.Source, the most up-to-date surviving node. It names the new membership (generation) without
-// the lost nodes, and the in-doubt transactions to commit.
+// Force returns the event that carries out the plan on p.Source. It names the forced generation, and the in-doubt transactions to commit.
 func (p ForcePlan) Force() Force {
 	f := Force{Gen: p.Gen}
 	for _, v := range p.Verdicts {
@@ -173,9 +168,9 @@ func (p ForcePlan) Force() Force {
 	return f
 }
 
-// PlanForce plans how the surviving nodes in kept, which must not be empty, continue without the lost majority, or returns why they may not. The
-// planned outcomes of in-doubt transactions are final only if kept was collected after all survivors had voted for the new membership, and so stopped
-// listening to the lost nodes (Seal). The caller must then use the membership that they voted for, not the plan's Gen, whose number is higher.
+// PlanForce plans a forced quorum of the nodes in kept, which must not be empty, or returns why there may be none. The verdicts are final only if
+// kept was collected after all those nodes were sealed, and so had stopped listening to the lost nodes. The caller must then use the generation that
+// they voted for, not the plan's Gen, whose number is higher.
 func PlanForce(kept []Survivor) (ForcePlan, error) {
 	var p ForcePlan
 	var keep mtm.NodeSet
@@ -227,8 +222,8 @@ func mayKeep(s Survivor, keep mtm.NodeSet, last mtm.Generation) error {
 	return nil
 }
 
-// needsForce returns an error if an operator must not force the nodes in keep to continue as the whole cluster: either an ordinary election can still
-// succeed, or a node outside keep is still connected. begun is true if a node has already voted in an earlier, unfinished attempt to force that.
+// needsForce returns an error if there must be no forced quorum of the nodes in keep: either an ordinary election can still succeed, or a node
+// outside keep is still connected. begun is true if an earlier, unfinished attempt has already sealed a node.
 func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bool) error {
 	electable := !begun && slices.ContainsFunc(kept, func(s Survivor) bool { return mtm.Epoch(s.State.LastOnline) == mtm.Epoch(last.Num) })
 	for _, s := range kept {
@@ -247,9 +242,9 @@ func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bo
 	return nil
 }
 
-// sourceOf picks, among the nodes that survive the loss of a majority (kept), the one that has every commit of the others. A node that took part in
-// commits under the newest membership (last) qualifies: it has all commits up to then, at least prepared, and no survivor can have later ones. If
-// there are several survivors and none qualifies, sourceOf fails, because each may have caught up on commits that the others lack.
+// sourceOf picks the source: the kept node that has every commit of the others. A node that was online in the newest generation (last) qualifies: it
+// has all commits up to then, at least prepared, and no kept node can have later ones. If several nodes are kept and none qualifies, sourceOf fails,
+// because each may have recovered commits that the others lack.
 func sourceOf(kept []Survivor, last mtm.Generation) (Survivor, error) {
 	best := slices.MaxFunc(kept, func(a, b Survivor) int {
 		return cmp.Or(cmp.Compare(a.State.LastOnline, b.State.LastOnline), cmp.Compare(b.ID, a.ID))

@@ -7,8 +7,8 @@ import (
 	"mtm"
 )
 
-// This file implements groups, which commit several clients' transactions (the "parts") of one origin as one. For every other node a group is one
-// ordinary transaction, with its own GID and Paxos instance. On the origin, PostgreSQL holds the parts, each prepared by its client.
+// This file implements groups. For every node but the origin, a group is one ordinary transaction, with its own GID and Paxos instance. On the
+// origin, PostgreSQL holds the parts, each prepared by its client.
 //
 //   - G1. The parts were prepared at the same time, so none has seen or locked anything of another, and one transaction can do what all did.
 //   - G2. Unless its group is aborted, a part has no outcome of its own. It is in Node.parts, not in Node.txns, and no message names it.
@@ -51,8 +51,8 @@ func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 // txnOrPart returns the transaction named gid, whether it commits on its own or as a part of a group, or nil if this node does not track it.
 func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
 
-// groupOf returns the batch (group) with which transaction gid commits or aborts, or nil. Each retry puts a transaction into a new batch, so groupOf
-// returns the newest: this node may not know yet that the earlier ones were aborted.
+// groupOf returns the group of which transaction gid is a part, or nil. Each attempt puts a transaction into a new group, so groupOf returns the
+// newest: this node may not know yet that the earlier ones were aborted.
 func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	for _, t := range n.txns {
 		if t.payload.Parts.Names(t.gid, gid) && t.outcome != aborted && (g == nil || t.gid.Seq > g.gid.Seq) {
@@ -62,8 +62,7 @@ func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	return g
 }
 
-// abortPart marks transaction p as failed with why, and tries to abort the group of transactions with which p commits as one. If the group
-// commits all the same, so does p.
+// abortPart marks part p as failed with why, and tries to abort its group. If the group commits all the same, so does p.
 func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	p.failure = cmp.Or(p.failure, why)
 	if g := p.coord.group; g.outcome == aborted {
@@ -73,8 +72,8 @@ func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	}
 }
 
-// finishGroup applies the outcome of g, a batch of this node's client transactions that the cluster has decided as one. If g is committed, each of
-// them is committed in PostgreSQL. If g is aborted, they stay prepared for now, since their commit may be retried.
+// finishGroup applies the outcome of this node's group g. If g is committed, each part is committed in PostgreSQL. If g is aborted, the parts stay
+// prepared for now, since they may be carried.
 func (n *Node) finishGroup(g *txn) {
 	if g.outcome == aborted || len(g.coord.parts) == 0 {
 		n.settled(g)
@@ -99,8 +98,7 @@ func (n *Node) finishedPart(p *txn) {
 	}
 }
 
-// haveParts records each client's transaction in a batch (group) of any node as committed in this node's PostgreSQL, so that catching up does not
-// apply it a second time.
+// haveParts records each part of a group, of any origin, as committed in this node's PostgreSQL, so that recovery does not apply it a second time.
 func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	for _, gid := range parts.Of(group) {
 		if gid.Seq > n.forgotten[gid.Origin] {
@@ -110,9 +108,9 @@ func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	}
 }
 
-// settleGroup follows up on g, a batch of this node's client transactions that has been committed or rolled back here. If g is aborted, each
-// transaction fails or is retried alone. If g is committed, each client is answered once no read on any member can miss the commit, or at once if
-// the client has chosen not to wait for other nodes. g is forgotten when all members have finished it.
+// settleGroup follows up on this node's group g, which is finished here. If g is aborted, each part fails or is carried alone. If g is committed,
+// each client is answered once no read on any member can miss the commit, or at once if the client has chosen not to wait for other nodes. g is
+// forgotten when all members have finished it.
 func (n *Node) settleGroup(g *txn) {
 	c := g.coord
 	over := c.done.Contains(n.holdersOf(g))
@@ -145,9 +143,8 @@ func (n *Node) settleGroup(g *txn) {
 	c.parts = nil
 }
 
-// takeApart splits g, an aborted batch of client transactions. A transaction fails if it has an error of its own or may wait no longer; otherwise
-// it is queued to be sent to the members again, alone (rule G3). over says that all members have rolled g back. Until then none is queued, because
-// g's locks would block it on those members.
+// takeApart splits the aborted group g. A part fails if it has an error of its own or may wait no longer; otherwise it is queued to be sent again,
+// alone (G3). over says that all members have rolled g back. Until then no part is queued, because g's locks would block it on those members.
 func (n *Node) takeApart(g *txn, over bool) {
 	obstacle := n.obstacle()
 	parts := g.coord.parts
@@ -179,25 +176,24 @@ func (t *txn) sharedFailure() *mtm.Error {
 	return errGroupRefused
 }
 
-// dropUnshared releases the file that holds the changes of a large transaction (p.Spill), unless it is still in use: a client's transaction shares the
-// file with the batch in which it is sent.
+// dropUnshared releases p's spill file, unless it is still in use: a part shares the file with its group.
 func (n *Node) dropUnshared(p mtm.Payload) {
 	if p.Spill != "" && !n.Spills()[p.Spill] {
 		n.drop(p)
 	}
 }
 
-// isOwnGroup reports whether t is a batch of this node's client transactions that PostgreSQL holds prepared one by one, so that each needs its own
-// COMMIT PREPARED. It is false if this node lost the batch in a crash before journaling it, and got it back from a peer as one transaction.
+// isOwnGroup reports whether t is a group of this node whose parts PostgreSQL holds prepared one by one, so that each needs its own COMMIT PREPARED.
+// It is false if this node lost the group in a crash before journaling it, and got it back from a peer as one transaction.
 func (n *Node) isOwnGroup(t *txn) bool {
 	return t.gid.Origin == n.cfg.ID && !t.payload.Parts.IsZero() && !t.recovered
 }
 
 var errRestarted = mtm.Conflict("The node was restarted.")
 
-// startGroup reconciles g, a batch of this node's client transactions that commit as one, with PostgreSQL after a restart. held has the GIDs that are
-// still prepared. If one of g's is missing and the journal has no outcome, it cannot have been rolled back, since an abort is journaled first. So it
-// was committed, and the rest must commit too.
+// startGroup reconciles this node's group g with PostgreSQL after a restart. held has the GIDs that are still prepared. If a part is missing and the
+// journal has no outcome, the part cannot have been rolled back, since an abort is journaled first. So it was committed, and the other parts must
+// commit too.
 func (n *Node) startGroup(g *txn, held map[mtm.GID]bool) {
 	g.local = localPrepared
 	g.veils = g.gid.Gen < n.gen.Num

@@ -6,7 +6,7 @@ import (
 )
 
 // This file connects the commit protocol to the manager of cluster-wide locks (package locks). It passes on the sessions' lock requests and the
-// peers' messages, and tells the manager when the membership changes and when a lock holder's transactions are finished on all nodes.
+// peers' messages, and tells the manager when the generation changes and when a lock holder's transactions are finished on all nodes.
 
 // AcquireLock is a session's request for a cluster-wide lock. A LockAnswered action follows, unless WithdrawLock comes first.
 type AcquireLock struct{ locks.Request }
@@ -36,8 +36,8 @@ type LockBatch []Event
 // LockAnswered is the action by which the state machine answers a session's request for a cluster-wide lock (AcquireLock). No event follows.
 type LockAnswered struct{ locks.Answer }
 
-// LocksLost lists the sessions whose cluster-wide locks were lost in a change of membership, so that other sessions may have held them. When the
-// node admits commits again (OpenGate), it must refuse those of the listed sessions. No event answers LocksLost.
+// LocksLost lists the sessions whose cluster-wide locks were lost in a change of generation, so that other sessions may have held them. When the gate
+// opens again (OpenGate), it must refuse the commits of the listed sessions. No event answers LocksLost.
 type LocksLost struct{ PIDs []uint32 }
 
 func (AcquireLock) event()   {}
@@ -96,8 +96,8 @@ func (n *Node) tellLocks(ev Event) {
 	}
 }
 
-// enterLocks tells the manager of cluster-wide locks that the membership has changed. If this node was excluded meanwhile, its sessions lose their
-// locks, since other nodes may have taken them. Those sessions are reported (LocksLost) before commits are admitted again.
+// enterLocks tells the lock manager that the generation has changed. If this node was excluded meanwhile, its sessions lose their locks, since other
+// nodes may have taken them. Those sessions are reported (LocksLost) before the gate opens again.
 func (n *Node) enterLocks() {
 	n.locks.Enter(n.gen, n.m == nil || n.m.IsDonor())
 	n.takeLocks()
@@ -116,9 +116,9 @@ func (n *Node) takeLocks() {
 	}
 }
 
-// hasEarlierWork reports whether a transaction from before the last change of membership can still commit here, or one from before this node's
-// restart on any member. Its session may have lost its cluster-wide locks, and their next holder must see its changes. So until none is left, this
-// node withholds the list of its locks, without which the lock master grants nothing (rule K3 of package locks).
+// hasEarlierWork reports whether a transaction of an earlier generation can still commit here, or one of an earlier incarnation of this node on any
+// member. Its session may have lost its cluster-wide locks, and their next holder must see its changes. So until none is left, this node withholds
+// its report, without which the lock master grants nothing (rule K3 of package locks).
 func (n *Node) hasEarlierWork() bool {
 	for _, t := range n.txns {
 		if t.coord != nil && !t.coord.permitted || t.gid.Gen < n.gen.Num && (t.holdsOrWill() || t.open) && !t.unsent() {

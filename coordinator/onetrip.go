@@ -6,9 +6,8 @@ import (
 	"mtm"
 )
 
-// This file implements commits in one round trip (Gray and Lamport, Consensus on Transaction Commit, 2006). The origin, the node that ran the
-// transaction, sends its own yes vote first (an Offer). Each member's vote then also counts as its Paxos acceptance of the commit. If the origin is
-// lost, another node (a resolver) decides the transaction by Paxos. docs/design.md has the safety argument.
+// This file implements one-trip commits (Gray and Lamport, Consensus on Transaction Commit, 2006). If the origin is lost, a resolver decides the
+// transaction. docs/design.md has the safety argument.
 //
 //   - T1. A member votes only after the origin's Offer, and only while it has promised no ballot. The vote is durable before it is sent.
 //   - T2. The commit is chosen when the origin has all votes and accepts. The origin's COMMIT PREPARED records that acceptance as well as a journal
@@ -26,17 +25,16 @@ func (n *Node) oneTripPossible() bool {
 	}
 	for _, t := range n.txns {
 		if t.open && (!t.accepted.IsZero() || t.coord != nil && t.coord.asked) {
-			// t cannot be prepared, so it stays open in its session while the cluster decides it. If that session is lost, t's row locks go with it,
-			// yet t may still commit, so this node must abort whoever takes those rows. It can do that on its own only in a two-round-trip commit, so
-			// all other transactions use that meanwhile.
+			// If the session of the open transaction t is lost, t's row locks go with it, yet t may still commit, so this node must abort whoever
+			// takes those rows. It can do that on its own only before an offer, so all other transactions take two round trips meanwhile.
 			return false
 		}
 	}
 	return true
 }
 
-// offer sends this node's vote to commit its transaction t to the members that have not voted yet, once t is durable in the journal. In a
-// one-round-trip commit they wait for it, because their votes may then commit t without this node, which must still have t after a crash.
+// offer sends the offer for this node's transaction t to the members that have not voted yet, once t is durable in the journal. They wait for it,
+// because their votes may then commit t without this node, which must still have t after a crash.
 func (n *Node) offer(t *txn) {
 	for _, id := range t.coord.members.Minus(t.coord.votes).Without(n.cfg.ID).IDs() {
 		n.sendSoon(n.cfg.Plant.OfferEarly, id, mtm.Offer{GID: t.gid, Acceptors: t.acceptors})
@@ -58,9 +56,8 @@ func (n *Node) onOffer(from mtm.NodeID, o mtm.Offer) {
 	}
 }
 
-// voteOneTrip votes on another node's transaction t, which is prepared here and commits in one round trip. It journals and sends a yes only after
-// that node's own vote (Offer) has arrived. It votes no if the membership has changed since t was sent, or if this node has promised a Paxos ballot
-// to a node that is deciding t in that node's place (rule T1, above).
+// voteOneTrip votes on another node's one-trip transaction t, which is prepared here. It journals and sends a yes only after the offer has arrived.
+// It votes no if the generation has changed since t was sent, or if this node has promised a ballot to a resolver (T1).
 func (n *Node) voteOneTrip(t *txn) {
 	switch {
 	case t.voted:
@@ -76,9 +73,8 @@ func (n *Node) voteOneTrip(t *txn) {
 	n.voteYes(t)
 }
 
-// allButOriginVoted serves a node that decides t by Paxos in place of the node that ran it (the origin). It reports whether, in the Paxos round at,
-// the origin has not answered and all other nodes have voted for t. Those votes are all that the origin needs, so it may have committed t just
-// before it was lost, and the outcome must be commit (rule T3).
+// allButOriginVoted serves a resolver of t. It reports whether, in the Paxos round at, the origin has not answered and all other nodes have voted for
+// t. Those votes are all that the origin needs, so it may have committed t just before it was lost, and the outcome must be commit (T3).
 func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	others := t.acceptors.Without(t.gid.Origin)
 	if n.cfg.Plant.OneTripOfMany {
@@ -87,15 +83,13 @@ func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	return !at.promises.Has(t.gid.Origin) && at.voted.Contains(others) && !n.cfg.Plant.VotesIgnored
 }
 
-// isOffered reports whether this node has sent its own transaction t for a commit in one round trip. A member's vote then says not only that t is
-// prepared there, but also that the member accepts the outcome "commit" in Paxos.
+// isOffered reports whether this node has sent its own transaction t for a one-trip commit.
 func (t *txn) isOffered() bool {
 	return t.coord != nil && t.journaled && t.payload.Has(mtm.PayloadOneTrip)
 }
 
-// withdraw starts to abort t after this node has sent its own vote for a one-round-trip commit. The members' votes could now commit t without this
-// node, so the abort must go through Paxos (T4). It needs no journal record: after a restart, this node never accepts a commit that it had not
-// accepted before.
+// withdraw starts to abort t after this node has offered it. The members' votes could now commit t without this node, so the abort must go through
+// Paxos (T4). It needs no journal record: after a restart, this node never accepts a commit that it had not accepted before.
 func (n *Node) withdraw(t *txn, why *mtm.Error) {
 	if !t.coord.withdrawn {
 		t.coord.withdrawn, t.failure = true, why

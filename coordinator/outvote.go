@@ -7,9 +7,9 @@ import (
 	"mtm"
 )
 
-// When a member fails to apply a transaction, this file lets the majority decide whether the transaction or the member is at fault. If a majority
-// has prepared the same rows, the member is at fault ("outvoted"). The node that ran the transaction then retries it (carry.go), and names that
-// member in its heartbeats until the others exclude it. So one broken node causes no errors for the other nodes' clients (guarantee S11).
+// When a member is unable to apply a transaction, this file lets the majority decide whether the transaction or the member is at fault. If a majority
+// has prepared the same rows, the member is outvoted. The origin then carries the transaction, and accuses the member: it asks in its heartbeats to
+// exclude the member, until the others do. So one broken node causes no errors for the other nodes' clients (guarantee S11).
 //
 // A member says that it is unable only after a check of its own that runs no user's code (logrep/internal/executor/unable.go).
 //
@@ -18,23 +18,22 @@ import (
 
 // Times are in milliseconds.
 const (
-	outvoteAfter = 1000 // outvoteAfter is how long a transaction is retried before the origin asks to exclude the member that cannot apply it.
-	// accusedFor is how long this node keeps asking to exclude a member after that member last failed to apply one of its transactions. It is
-	// longer than the nodes need to elect a membership without that member.
+	outvoteAfter = 1000 // outvoteAfter is how long a transaction is carried before the origin accuses the outvoted member.
+	// accusedFor is how long this node keeps accusing a member after that member was last unable to apply one of its transactions. It is longer than
+	// the nodes need to elect a generation without that member.
 	accusedFor = 3000
-	// returnLimit is how many milliseconds commits wait for a rejoined member to catch up before this node asks to exclude it again. It is
-	// chosen so that the wait and the exclusion together fit in 2 s.
+	// returnLimit is how many milliseconds commits wait for a rejoined member to recover before this node accuses it as overdue. It is chosen so that
+	// the wait and the exclusion together fit in 2 s.
 	returnLimit = 1200
-	// silenceLimit is how many milliseconds, at least, a member gets to vote on a transaction that a majority has prepared, before this node
-	// asks to exclude the member.
+	// silenceLimit is how many milliseconds, at least, a member gets to vote on a transaction that a majority has prepared, before this node accuses
+	// the member.
 	silenceLimit = 10_000
 	// refusalShown is how many milliseconds the node's status shows the error with which a member last failed to apply one of its transactions.
 	refusalShown = 20_000
 )
 
-// These constants extend the time that a member gets to vote on a transaction before this node asks to exclude it (silenceLimit). The member gets
-// silenceTimes the time that the majority needed. It also gets a millisecond for each silenceBytes of payload, because the other members may have
-// started to apply the transaction early.
+// These constants extend silenceLimit. The member gets silenceTimes the time that the majority needed. It also gets a millisecond for each
+// silenceBytes of payload, because the other members may have started to apply the transaction early.
 const (
 	silenceTimes = 4
 	silenceBytes = 100
@@ -42,7 +41,7 @@ const (
 
 // OutvotePlant holds bugs that the simulator can inject into the exclusion of members that block commits, to check that it finds them.
 type OutvotePlant struct {
-	// NoMajority is an injected bug: the first member that cannot apply a transaction is treated as faulty, however the others vote.
+	// NoMajority is an injected bug: the first unable member is outvoted, however the others vote.
 	NoMajority bool
 	Unready    bool // Unready is an injected bug: a node asks to rejoin however far behind it is, and commits wait for it to catch up.
 }
@@ -55,8 +54,8 @@ type Refusal struct {
 	Err *mtm.Error
 }
 
-// refuser records one member's failures to apply this node's transactions. The node's status shows the last error until the time shownEnd, and this
-// node asks to exclude the member until the time accusedEnd.
+// refuser records one member's failures to apply this node's transactions. The node's status shows the last error until shownEnd, and this node
+// accuses the member until accusedEnd.
 type refuser struct {
 	Refusal
 	shownEnd   uint64
@@ -69,8 +68,8 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.sawConflict()
 	t.refusedBy(member, why, n.now)
 	c := t.coord
-	// Record the member's failure to apply t, which the status shows and which may get the member excluded, only if t is a single client's
-	// transaction. A batch of several is split and retried, and only a failure of those retries counts.
+	// Record the refusal, which the status shows and which may get the member outvoted, only if t is a single client's transaction. A group of
+	// several parts is split and carried, and only a failure of those attempts counts.
 	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 {
 		r := &n.refusers[member]
 		r.Node, r.Err, r.shownEnd = member, why, n.now+refusalShown
@@ -84,7 +83,7 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.countRefusals(t)
 }
 
-// mayOutvote reports whether members that cannot apply t may be excluded for that. It is false for DDL: a node that lacks an extension or a
+// mayOutvote reports whether the members that are unable to apply t may be outvoted. It is false for DDL: a node that lacks an extension or a
 // tablespace could never replay the DDL in recovery.
 func (n *Node) mayOutvote(t *txn) bool {
 	others := t.coord.members.Minus(t.coord.unable)
@@ -100,9 +99,9 @@ func (n *Node) voted(t *txn, member mtm.NodeID) {
 	n.countRefusals(t)
 }
 
-// countRefusals aborts this attempt to commit t, which some members were unable to apply, as soon as the other votes show who is at fault. If a
-// majority has prepared t and can go on without those members, they are to be excluded, and t is retried, since a commit needs every member.
-// Otherwise the client gets the first member's error.
+// countRefusals aborts the attempt t, which some members were unable to apply, as soon as the other votes show who is at fault. If a majority has
+// prepared t and can go on without those members, they are outvoted, and t is carried, since a commit needs every member. Otherwise the client gets
+// the first member's error.
 func (n *Node) countRefusals(t *txn) {
 	c, all := t.coord, n.gen.Configured
 	switch {
@@ -121,9 +120,9 @@ func (n *Node) countRefusals(t *txn) {
 	}
 }
 
-// outvote aborts t, an attempt to commit that a majority has prepared but some members cannot apply. The client's transaction stays prepared, and is
-// retried. Once the retries have failed for outvoteAfter, this node asks to exclude those members. If t was sent under the client's own GID, its abort
-// is final, so this node asks at once, for the client's own retry to succeed.
+// outvote aborts t, an attempt that a majority has prepared but some members are unable to apply. The client's transaction is carried. Once its
+// attempts have failed for outvoteAfter, this node accuses those members. If t was sent under the client's own GID, its abort is final, so this node
+// accuses them at once, for the client's own retry to succeed.
 func (n *Node) outvote(t *txn) {
 	c, lasts := t.coord, true
 	for _, p := range c.parts {
@@ -139,8 +138,8 @@ func (n *Node) outvote(t *txn) {
 	n.abort(t, mtm.Interrupted(fmt.Sprintf("Nodes %v cannot apply it, and are to be excluded: %v", c.unable, c.refusal)))
 }
 
-// outvoted returns the members that this node asks to exclude, because they refuse or do not answer transactions that a majority has prepared.
-// Heartbeats carry the result as mtm.Pace.Outvoted.
+// outvoted returns the members that this node accuses of refusing or not answering transactions that a majority has prepared. Heartbeats carry the
+// result as mtm.Pace.Outvoted.
 func (n *Node) outvoted() (nodes mtm.NodeSet) {
 	for _, id := range n.gen.Members.IDs() {
 		if n.now < n.refusers[id].accusedEnd {
@@ -178,8 +177,8 @@ func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	return c.members.Minus(c.votes).Without(n.cfg.ID)
 }
 
-// overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they catch up. This
-// node's heartbeats ask to exclude them again (mtm.Pace.Overdue).
+// overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they recover. This
+// node's heartbeats accuse them (mtm.Pace.Overdue).
 func (n *Node) overdue() (nodes mtm.NodeSet) {
 	returning := n.m.Arriving().Minus(n.m.State().Donors)
 	if returning == 0 || n.now < n.pace.switchedAt+returnLimit+4*n.reach() || n.cfg.Plant.Outvote.Unready {
@@ -191,8 +190,7 @@ func (n *Node) overdue() (nodes mtm.NodeSet) {
 	return nodes.Intersect(returning)
 }
 
-// clearRefusals is called when node id rejoins the cluster. This node's status then no longer shows the error with which id last failed to apply a
-// transaction, and this node stops asking to exclude id.
+// clearRefusals is called when node id rejoins. This node then stops accusing id, and its status no longer shows the error of id's last refusal.
 func (n *Node) clearRefusals(id mtm.NodeID) {
 	n.refusers[id].shownEnd, n.refusers[id].accusedEnd = 0, 0
 }

@@ -12,21 +12,19 @@ import (
 //
 // Delays are sampled by the clock, not by the commit: a node that stalls completes few commits, but takes most of the time.
 
-// Probe asks the code that does the state machine's I/O for a small durable write in PostgreSQL, to measure this node's latency. The
-// request is delivered after a sync of the journal, so that the journal's disk is measured too. The answers are Probing at once, and Probed
-// when the write has ended.
+// Probe asks a driver for a probe's write in PostgreSQL. The request is delivered after a journal sync, so that the journal's disk is measured too.
+// The answers are Probing at once, and Probed when the write has ended.
 type Probe struct{}
 
-// Probing reports that the first step of this node's latency test, a journal sync, has ended, and that the second, a write in PostgreSQL, begins.
+// Probing reports that a probe's journal sync has ended, and that its write in PostgreSQL begins.
 type Probing struct{}
 
-// Probed reports that the small test write in PostgreSQL, by which this node measures its latency (see Probe), has ended, successfully or not. Its
-// fields are what was observed in PostgreSQL at the time.
+// Probed reports that a probe's write has ended, successfully or not. Its fields are what was observed in PostgreSQL at the time.
 type Probed struct {
 	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate. The node may then be slower before it is excluded.
 	Blocked bool // Blocked is true if another node's transaction waits for a lock here. Late votes then do not get this node excluded as slow.
 	Frozen  bool // Frozen is true if the backend of an apply worker has stopped running, and keeps its locks.
-	Failed  bool // Failed is true if the small write in PostgreSQL by which the node measures its latency has failed.
+	Failed  bool // Failed is true if the probe's write has failed.
 	Busy    bool // Busy is true if a client's statement is running. A busy node may be slower before it is excluded.
 	// UserCode is true if another node's transaction has spent time in a user's code here since the last probe. That excuses late votes as Blocked does.
 	UserCode bool
@@ -54,9 +52,8 @@ const (
 	// late. It is lower than the percentage for a node's own latency (usualShare), because the first SlowAfter of each wait is not counted.
 	lateShare = 25
 	peakShare = 15
-	// loadedShare is the percentage of the time with heavy work (long DDL, a large transaction, much WAL) from which a node is allowed a higher
-	// latency before it is excluded as slow. It is below the percentage of delayed answers at which peers call a node slow (lateShare): the node
-	// may notice the work later than the peer that sent it, and the allowance must apply first.
+	// loadedShare is the percentage of loaded samples from which a node is allowed a higher latency before it is excluded as slow. It is below
+	// lateShare: the node may notice heavy work later than the peer that sent it, and the allowance must apply first.
 	loadedShare = 20
 	// lagShare is the percentage of the time for which a peer's heartbeat answers must be overdue for the link to count as lagging. It is low, so
 	// that a bad link is noticed well before the node at either end counts as slow.
@@ -78,17 +75,14 @@ const (
 	windowSilences = 4
 
 	probeEvery = 250
-	// probeIdle is the interval, in milliseconds, between the test writes that measure this node's latency while nothing
-	// commits and nothing is slow.
+	// probeIdle is the interval, in milliseconds, between probes while nothing commits and nothing is slow.
 	probeIdle = 5000
-	// briefDDL is how many milliseconds a step in the commit of DDL, such as applying it, must take to count as heavy work. During heavy work, a node
-	// is allowed a higher latency before it is excluded as slow.
+	// briefDDL is how many milliseconds a step in the commit of DDL, such as applying it, must take to make the node loaded.
 	briefDDL = 500
-	// loadedAfter is how many milliseconds heavy work (long DDL, a large transaction, much WAL) still counts as running after it was last seen.
-	// During heavy work, a node is allowed a higher latency before it is excluded as slow.
+	// loadedAfter is how many milliseconds a node stays loaded after heavy work was last seen.
 	loadedAfter = 1000
-	// backlogLimit is how many milliseconds a node that has just rejoined may spend applying the commits that it missed, while the others wait.
-	// After that it counts as slow, and may be excluded again.
+	// backlogLimit is how many milliseconds a node that has just rejoined may spend on recovery while the others wait. After that it counts as slow,
+	// and may be excluded again.
 	backlogLimit = 15_000
 	// refusalsGap applies to a node that fails to apply other nodes' transactions through its own fault, such as a full disk. Failures less than this
 	// many milliseconds apart form one period, whose length counts as latency, and can get the node excluded as slow.
@@ -110,16 +104,14 @@ type pace struct {
 	loadedEnd  uint64
 	blockedEnd uint64
 	codeEnd    uint64
-	// busyEnd is the time until which this node makes the test writes that measure its disk latency several times a second (probeEvery) rather than
-	// every few seconds (probeIdle), because it recently had commits or was slow.
+	// busyEnd is the time until which this node probes at the interval probeEvery rather than probeIdle, because it recently had commits or was slow.
 	busyEnd uint64
-	// electedAt is since when this node has been a member that is still catching up, while a majority is ready to commit. Every commit needs every
+	// electedAt is since when this node has been a member that is not online yet, while a majority is ready to commit. Every commit needs every
 	// member, so the time since then counts as this node's latency when slow nodes are sought. At other times, electedAt follows the clock.
 	electedAt uint64
-	// frozenAt is since when every latency probe has found an apply worker whose PostgreSQL backend has stopped running, or 0 if
-	// the last probe found none.
+	// frozenAt is since when every probe has found a frozen apply worker (Probed.Frozen), or 0 if the last one found none.
 	frozenAt uint64
-	failedAt uint64 // failedAt is since when every test write in PostgreSQL (latency probe) has failed, or 0 if the last one succeeded.
+	failedAt uint64 // failedAt is since when every probe has failed, or 0 if the last one succeeded.
 	busy     bool   // busy is true if the last probe found a client's statement running.
 	// othersAt is when another node last sent a transaction here, or 0. Clients' load excuses slowness only on a node that is the sole writer.
 	othersAt   uint64
@@ -133,11 +125,11 @@ type peerDelays struct{ commits, beats delays }
 type probe struct {
 	running bool
 	step    mtm.Symptom
-	// at is when the current step (journal sync or PostgreSQL write) of the running latency probe began, or when the last probe ended.
+	// at is when the current step of the running probe began, or when the last probe ended.
 	at uint64
-	// took is the slowest step so far of the test in progress, by which this node times a journal sync and a PostgreSQL write to see if it is slow.
+	// took is the slowest step so far of the running probe.
 	took delay
-	// last is the result of the last completed latency probe: the duration of its journal sync or of its PostgreSQL write, whichever was slower.
+	// last is the slower step of the last completed probe.
 	last delay
 }
 
@@ -180,7 +172,7 @@ func (n *Node) tickPace(gap uint64) {
 	n.abortStuckInUserCode()
 }
 
-// startProbe starts a latency probe (a journal sync, then a write in PostgreSQL), if one is due.
+// startProbe starts a probe, if one is due.
 func (n *Node) startProbe() {
 	p := &n.pace
 	if n.cfg.SlowAfter == 0 {
@@ -201,7 +193,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	// This node is excluded. While it was catching up after its last return, commits waited for it, and that wait was sampled as its latency
+	// This node is excluded. While it was recovering after its last return, commits waited for it, and that wait was sampled as its latency
 	// (SlowElected). Drop those samples, or they would get it excluded as slow again as soon as it returns.
 	if !n.gen.Members.Has(n.cfg.ID) {
 		p.own.drop(mtm.SlowElected)
@@ -235,8 +227,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			n.noteDelay(waited)
 		}
 		awaited := n.awaitedBy(t)
-		// Count t's wait, less the network's travel time, as lateness of the members that have not answered. Skip one that has rejoined and is still
-		// catching up, since it reports that delay itself.
+		// Count t's wait, less the network's travel time, as lateness of the members that have not answered. Skip an arriving member, since it
+		// reports that delay itself.
 		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() {
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
@@ -248,8 +240,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	return own, late
 }
 
-// stallOf returns how long t's commit has waited for its current step, such as the votes, and for which nodes, so that the status can show stuck
-// commits. If a member keeps refusing t through a fault of its own, all retries count as one wait, because the client has waited throughout.
+// stallOf returns the Stall of t's commit. If a member keeps refusing t through a fault of its own, all attempts count as one wait, because the
+// client has waited throughout.
 func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 	if c := t.coord; c != nil {
 		if len(c.parts) > 0 {
@@ -329,8 +321,7 @@ func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
 // pause returns the milliseconds until the next probe. The value is jittered, so that probes do not fall in step with a periodic stall.
 func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
 
-// delay returns the latency by which this node is judged slow: the longest journal sync or PostgreSQL write of its last periodic test (probe), and of
-// the one in progress.
+// delay returns the latency by which this node is judged slow: the slowest step of its last probe and of the running one.
 func (p *probe) delay(now uint64) delay {
 	d := p.last
 	if p.running {
@@ -340,8 +331,7 @@ func (p *probe) delay(now uint64) delay {
 	return d
 }
 
-// next ends a step of the test by which a node measures its latency: a journal sync, and then a small write in PostgreSQL. It records the step's
-// duration, and starts timing the write.
+// next ends a step of the probe. It records the step's duration, and starts timing the write in PostgreSQL.
 func (p *probe) next(now uint64) {
 	p.took.atLeast(now-p.at, p.step)
 	p.step, p.at = mtm.SlowPostgres, now
@@ -391,8 +381,8 @@ func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	}
 }
 
-// enterPace is called before the cluster's membership changes to g. For each node that rejoins, it discards the latency samples and the recorded
-// failures to apply transactions, so that old evidence does not get the node excluded again.
+// enterPace is called before this node enters generation g. For each node that rejoins, it discards the latency samples and the recorded refusals, so
+// that old evidence does not get the node excluded again.
 func (n *Node) enterPace(g mtm.Generation) {
 	n.pace.switchedAt = n.now
 	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
@@ -403,8 +393,8 @@ func (n *Node) enterPace(g mtm.Generation) {
 	}
 }
 
-// holdElections suspends or resumes changes of the cluster's membership, for mtmctl pause and resume. Resuming discards all latency samples: a node
-// that was down meanwhile stayed a member, so its absence was sampled as a delay.
+// holdElections suspends or resumes elections, for mtmctl pause and resume. Resuming discards all latency samples: a node that was down meanwhile
+// stayed a member, so its absence was sampled as a delay.
 func (n *Node) holdElections(on bool) {
 	if n.m == nil {
 		return

@@ -6,9 +6,9 @@ import (
 	"mtm"
 )
 
-// This file decides how a node sends its client's decoded transaction to the other members. It goes at once, or in a batch (a group) with others
-// that were decoded while the previous one was in flight. It commits in two round trips, or in one, for which this node sends its own vote along
-// (PayloadOneTrip). A lone transaction is sent without delay.
+// This file decides how a node sends its client's captured transaction to the other members. It goes at once, or in a group with others that were
+// captured while the previous one was in flight. It commits in two round trips, or in one, with an offer (PayloadOneTrip). A lone transaction is sent
+// without delay.
 
 // Joiner merges the payloads of several transactions into the payload of one group. Its methods must have no side effects.
 type Joiner interface {
@@ -18,17 +18,16 @@ type Joiner interface {
 	Join(parts []mtm.Payload) mtm.Payload
 }
 
-// AskNumber is the state machine's request for a GID for a batch of transactions that commit as one. The part of mtmd that allocates all GIDs answers
-// with the event Numbered. Unlike a client's commit, the batch does not count against the limit on commits in progress.
+// AskNumber requests a GID for a group. The gate answers with the event Numbered. Unlike a client's commit, the group does not count against the
+// limit on commits in progress.
 type AskNumber struct {
-	// Gen is the number of the cluster membership (generation) for which the batch needs a GID. If this node last admitted commits under Gen, it gets
-	// one even while new commits are paused, since those already admitted must still be sent in batches.
+	// Gen is the number of the generation for which the group needs a GID. If the gate was last open in Gen, the group gets one even while the gate
+	// is closed, since the commits that it has admitted must still be sent in groups.
 	Gen uint64
 }
 
-// Numbered delivers the GID that was requested (AskNumber) for a batch of transactions that commit as one. The state machine must get all GIDs, of
-// batches and of clients' commits (Permitted), in ascending order. The GID is zero if the membership has changed since the request, or the reserved
-// sequence numbers are used up.
+// Numbered delivers the GID that AskNumber requested. The state machine must get all GIDs, of groups and of clients' commits (Permitted), in
+// ascending order. The GID is zero if the generation has changed since the request, or the reserved sequence numbers are used up.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -36,7 +35,7 @@ type Numbered struct {
 func (AskNumber) action() {}
 func (Numbered) event()   {}
 
-// groupBytes bounds the total size of the changes of the transactions that are combined into one group, to be sent and committed as one.
+// groupBytes bounds the total size of the payloads of a group's parts.
 const groupBytes = 256 << 10
 
 // abilities holds, for each optional protocol feature, the peers that supported it when they were last connected.
@@ -57,25 +56,23 @@ func (a *abilities) note(ev PeerUp) {
 	set(&a.outvotes, ev.Outvotes)
 }
 
-// queue holds this node's transactions from their decoding until they are journaled and sent to the members.
+// queue holds this node's transactions from their capture until they are journaled and sent to the members.
 type queue struct {
-	txns []*txn // txns are the transactions that wait to be sent to the other members, in the order in which they were decoded from the WAL.
-	// under is the transaction, or batch of transactions, that was last sent to the members. Until they have voted on it, and sometimes until they
-	// have committed it, later transactions wait briefly, so that they can be sent together.
+	txns []*txn // txns are the transactions that wait to be sent, in the order of their capture.
+	// under is the transaction or group that was sent last. Until the members have voted on it, and sometimes until they have committed it, later
+	// transactions wait briefly, so that they can form a group.
 	under *txn
-	// left is when this node last sent a transaction, or a batch of them, to the members. Later transactions wait for a limited time from then, so
-	// that several can be sent as one batch.
+	// left is when under was sent. Later transactions wait for a limited time from then.
 	left uint64
 	// next is the client's transaction that most recently began to commit. The queue may wait for it, so that it can join the next group.
 	next *txn
-	// asked is true while this node waits for the GID under which it will send its next batch of transactions. The part of mtmd that numbers all
-	// commits allocates it (AskNumber).
+	// asked is true while this node waits for the GID of its next group (AskNumber).
 	asked bool
-	// starved is true if this node was refused a GID for a batch of transactions while new commits are paused, as during a change of membership. It
-	// then sends no batch, and does not ask again, until commits are admitted again.
+	// starved is true if the closed gate has refused this node a GID for a group, as during a change of generation. The node then sends no group, and
+	// does not ask again, until the gate opens.
 	starved bool
-	// wary is how many more transactions are sent singly and committed in two round trips, after a recent conflict between nodes. Another conflict
-	// is then likely, and a batch or a one-round-trip commit takes longer to abort, with its rows locked.
+	// wary is how many more transactions are sent singly and committed in two round trips, after a recent conflict between nodes. Another conflict is
+	// then likely, and a group or a one-trip commit takes longer to abort, with its rows locked.
 	wary int
 }
 
@@ -85,9 +82,9 @@ func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
 
-// enqueue adds a client's decoded transaction t to the send queue, and reports whether it did; if not, the caller sends t at once. t is queued if it
-// may be batched, committed in one round trip, or retried after a node failure. A restart must then find t prepared in PostgreSQL, so the queue waits
-// for t's PREPARE TRANSACTION to return, which decoding can outrun. flags are t's payload flags.
+// enqueue adds a client's captured transaction t to the queue, and reports whether it did; if not, the caller sends t at once. t is queued if it may
+// be grouped, offered or carried. A restart must then find t prepared in PostgreSQL, so the queue waits for t's PREPARE TRANSACTION to return, which
+// capture can outrun. flags are t's payload flags.
 func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	q, c := &n.queue, t.coord
 	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
@@ -101,7 +98,7 @@ func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 }
 
 // sawConflict makes the next Config.Wary transactions commit singly and in two round trips, after a conflict between nodes. Aborting a group or a
-// one-round-trip commit costs an extra round trip, during which the rows stay locked.
+// one-trip commit costs an extra round trip, during which the rows stay locked.
 func (n *Node) sawConflict() { n.queue.wary = n.cfg.Wary }
 
 // driveQueue sends the queued transactions that are ready, and fails those that may wait no longer. No transaction is sent before its PREPARE
@@ -122,8 +119,8 @@ func (n *Node) driveQueue() {
 		switch {
 		case unit == nil, q.starved && n.carryPossible():
 			return
-		// Request a GID for a batch of transactions. If commits can be retried after a node failure, even a lone transaction is sent as a batch: the
-		// other nodes then abort only the batch's GID, while the transaction stays prepared here for the next attempt (rule R1 in carry.go).
+		// Request a GID for a group. If transactions can be carried, even a lone one is sent in a group: the other nodes then abort only the group's
+		// GID, while the transaction stays prepared here for the next attempt (rule R1 in carry.go).
 		case n.carryPossible() || len(unit) > 1 && !q.starved:
 			q.asked = true
 			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
@@ -158,13 +155,13 @@ func (q *queue) removeSentAndEnded() {
 	q.txns = slices.DeleteFunc(q.txns, func(t *txn) bool { return t.outcome != undecided || t.journaled || t.coord.group != nil })
 }
 
-// maxLingers bounds how long ready transactions wait to be sent in one batch with another that is already being prepared or decoded. Its unit is
+// maxLingers bounds how long ready transactions wait to form a group with another that is already being prepared or captured. Its unit is
 // Config.Linger, the limit when no other is expected, which is 10 ms by default.
 const maxLingers = 3
 
-// waitsForPrevious reports whether the queued transactions should wait for the batch that was sent last, so that more can be sent together. They
-// wait for the votes on that batch. They also wait for its commit on the members, but only while another transaction is about to be queued, which
-// makes the longer wait worthwhile. Both waits are bounded, because that batch may be blocked.
+// waitsForPrevious reports whether the queued transactions should wait for the group that was sent last, so that more can be sent together. They wait
+// for the votes on that group. They also wait for its commit on the members, but only while another transaction is about to be queued, which makes
+// the longer wait worthwhile. Both waits are bounded, because that group may be blocked.
 func (n *Node) waitsForPrevious() bool {
 	q := &n.queue
 	t := q.under
@@ -177,15 +174,15 @@ func (n *Node) waitsForPrevious() bool {
 	return q.awaitsAnother() && !t.coord.done.With(n.cfg.ID).Contains(t.coord.members) && n.now < q.left+maxLingers*n.cfg.Linger
 }
 
-// awaitsAnother reports whether the client's transaction that began to commit last has yet to be prepared or decoded. The transactions that are
-// ready may then wait, in order to be sent in one batch with it. Earlier transactions are ignored, so that a slow one does not delay the others.
+// awaitsAnother reports whether the client's transaction that began to commit last has yet to be prepared or captured. The transactions that are
+// ready may then wait, to form a group with it. Earlier transactions are ignored, so that a slow one does not delay the others.
 func (q *queue) awaitsAnother() bool {
 	t := q.next
 	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
-// sendUnit sends t, which is the transaction first or a batch that begins with it, to the members. Later transactions normally pile up until the votes
-// on t arrive, and form the next batch. If more is true, they follow at once, because they only did not fit into t.
+// sendUnit sends t, which is the transaction first or a group that begins with it, to the members. Later transactions normally pile up until the
+// votes on t arrive, and form the next group. If more is true, they follow at once, because they only did not fit into t.
 func (n *Node) sendUnit(t, first *txn, more bool) {
 	if q := &n.queue; more {
 		q.under = nil
@@ -195,14 +192,14 @@ func (n *Node) sendUnit(t, first *txn, more bool) {
 	n.sendOut(t, first.coord.offerable && n.oneTripPossible())
 }
 
-// numbered handles the answer to AskNumber: it sends the queued, prepared transactions to the members as one batch named gid. If none can be sent now,
-// it marks gid as decided, or this node would track the unused number as an undecided transaction.
+// numbered handles the answer to AskNumber: it sends the queued, prepared transactions to the members as the group gid. If none can be sent now, it
+// marks gid as decided, or this node would track the unused number as an undecided transaction.
 func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
 	if gid.IsZero() {
 		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
-			// The request for a batch's GID was refused because it overtook this node's own action to resume commits (OpenGate), which waits for a
-			// journal sync. Ask again, queued behind that action.
+			// The request was refused because it overtook this node's own OpenGate, which waits for a journal sync. Ask again, queued behind that
+			// action.
 			n.do(AskNumber{Gen: n.gen.Num})
 		}
 		return
@@ -225,8 +222,8 @@ func (n *Node) mayJoin(a, b *txn) bool {
 	return (a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup) && (a.gid.Gen == b.gid.Gen || n.cfg.Plant.Carry.MixedGens)
 }
 
-// selectParts picks the transactions for one batch, which commits as one, from those in ready for which joins is true. Their changes must fit into
-// groupBytes. Their sequence numbers must lie within mtm.MaxParts of each other, because the batch names them by a bit mask.
+// selectParts picks the parts of one group from the transactions in ready for which joins is true. Their payloads must fit into groupBytes. Their
+// sequence numbers must lie within mtm.MaxParts of each other, because the group names them by a bit mask.
 func selectParts(ready []*txn, joins func(*txn) bool) (parts []*txn) {
 	first := ready[0].gid.Seq
 	for _, t := range ready {

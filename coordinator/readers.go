@@ -7,8 +7,8 @@ import (
 )
 
 // Every read must see all acknowledged commits (S7). So either the committing client waits for each member's COMMIT PREPARED, or that member's
-// readers, the requests of its own clients, wait for it. This file implements the second way. docs/design.md shows why it is safe. The origin is
-// the node that ran the transaction.
+// readers wait for it. This file implements the second way, by pledges. A member recalls a pledge by asking the origin to release it. docs/design.md
+// shows why that is safe.
 //
 //   - W1. A member without readers may add a pledge to its vote on a transaction: it admits no reader until it has committed the transaction in its
 //     PostgreSQL, or the transaction is aborted.
@@ -16,54 +16,46 @@ import (
 //   - W3. Only the origin releases a member from a pledge, and only before the decision. The origin then ignores that pledge.
 //   - W4. Pledges are not journaled. A restart assumes one for every prepared transaction that could have had one.
 
-// ReaderWaits reports that a client's request is blocked until this node has committed another node's transaction. This node promised that
-// node to block such requests, so that the commit could be acknowledged early without stale reads here (Node.Pledged). The event is
-// repeated while the request waits.
+// ReaderWaits reports that a pledge of this node blocks a reader (Node.Pledged). The event is repeated while the reader waits.
 type ReaderWaits struct{}
 
 func (ReaderWaits) event() {}
 
-// PledgePlant holds bugs that the simulator can inject, to check that it finds them. They break the rules for a pledge: a member's promise to block
-// reads until it has committed another node's transaction, so that the commit can be acknowledged sooner.
+// PledgePlant holds bugs that the simulator can inject into the rules for pledges, to check that it finds them.
 type PledgePlant struct {
-	// Forgotten is an injected bug: a restarted node admits readers although it may have promised to block them for a
-	// prepared transaction (breaks W4).
+	// Forgotten is an injected bug: a restarted node admits readers although it may have pledged for a prepared transaction (breaks W4).
 	Forgotten bool
-	// KeptCount is an injected bug: a node lets a member resume reads before that member has committed a transaction, but still counts on those reads
-	// being blocked, and acknowledges the commit early. Reads there can be stale (breaks rule W3).
+	// KeptCount is an injected bug: the origin releases a member from its pledge, but still counts that pledge, and acknowledges the commit early.
+	// Reads on that member can be stale (breaks W3).
 	KeptCount bool
-	// Unaccepted is an injected bug: a node acknowledges a commit because a member has promised to block reads until it has committed too, although
-	// that member has not durably accepted the outcome. The commit can be lost if only that member survives (breaks rule W2).
+	// Unaccepted is an injected bug: the origin counts the pledge of a member that has not durably accepted the outcome. The commit can be lost if
+	// only that member survives (breaks W2).
 	Unaccepted bool
 }
 
-// pledges records which members have promised to block reads until they have committed one transaction of this node. Its client can be answered
-// without waiting for their COMMIT PREPARED.
+// pledges records which members have pledged for one transaction of this node.
 type pledges struct {
 	given mtm.NodeSet
-	// freed are the members that had promised to block their clients' reads until they commit the transaction, and that this node has released from
-	// that promise. This node must wait for their commit before it answers its client. None is ever removed from the set, because the vote that
-	// carries the promise may arrive after the release.
+	// freed are the members that this node has released from their pledges. It must wait for their commit before it answers its client. None is ever
+	// removed from the set, because the vote that carries the pledge may arrive after the release.
 	freed mtm.NodeSet
 }
 
-// Pledged reports whether this node has promised to block readers for an unfinished transaction, whose commit the origin may already have
-// acknowledged. No reader may begin while Pledged is true. It becomes true only in Start, and by an Applied event with NoReaders.
+// Pledged reports whether this node has pledged for an unfinished transaction, whose commit the origin may already have acknowledged. No reader may
+// begin while Pledged is true. It becomes true only in Start, and by an Applied event with NoReaders.
 func (n *Node) Pledged() bool {
 	maps.DeleteFunc(n.pledged, func(gid mtm.GID, t *txn) bool { return n.txns[gid] != t || t.outcome == aborted })
 	return len(n.pledged) > 0
 }
 
-// pledgeable reports whether this node may promise to block its clients' reads until it has committed t, so that the node that ran t can answer its
-// client without waiting for that commit. t must be of another node, and only change or lock rows. DDL, for example, also affects logins, which
-// blocking reads would not keep up to date.
+// pledgeable reports whether this node may pledge for t. t must be of another origin, and only change or lock rows. DDL, for example, also affects
+// logins, which a pledge would not keep up to date.
 func (n *Node) pledgeable(t *txn) bool {
 	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
 
-// pledge promises to block this node's reads until t, which has just been prepared here, has ended here, so that t's client can be answered sooner
-// (rule W1). It promises nothing if t may have seen a transaction that this node has neither decided nor accepted in Paxos. If an operator let this
-// node continue alone, it would abort that one, and yet commit the acknowledged t.
+// pledge gives a pledge for t, which has just been prepared here (W1). It gives none if t may have seen a transaction that this node has neither
+// decided nor accepted. If a forced quorum kept only this node, it would abort that one, and yet commit the acknowledged t.
 func (n *Node) pledge(t *txn) {
 	for gid := range t.waitsFor {
 		if u := n.txns[gid]; u != nil && u.outcome == undecided && !u.voted && !u.acceptVal {
@@ -75,9 +67,8 @@ func (n *Node) pledge(t *txn) {
 	}
 }
 
-// assumePledges blocks clients' reads after a restart until the other nodes' prepared transactions have ended here. Their commits may already be
-// acknowledged, on the earlier process's promise to block reads (a pledge), which is not journaled (rule W4). Only transactions that merely change or
-// lock rows count, since no others get a pledge.
+// assumePledges assumes, after a restart, a pledge for each prepared transaction that is pledgeable. Its commit may already be acknowledged on a
+// pledge of an earlier incarnation, which is not journaled (W4).
 func (n *Node) assumePledges(prepared []mtm.GID) {
 	for _, gid := range prepared {
 		if t := n.txns[gid]; t != nil && n.pledgeable(t) && !n.cfg.Plant.Pledge.Forgotten {
@@ -86,19 +77,17 @@ func (n *Node) assumePledges(prepared []mtm.GID) {
 	}
 }
 
-// voteYes tells the origin that t is prepared here, and whether this node blocks readers until t is finished.
+// voteYes tells the origin that t is prepared here, and whether this node has pledged for t.
 func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPatience applies when this node blocks a read, as it promised, until another node's undecided transaction has ended here. It is how long this
-// node waits for that node to waive the promise or send the outcome, in multiples of Config.ResolveAfter. This node then starts to decide the
-// transaction by Paxos itself.
+// recallPatience is how long this node waits, after it has recalled a pledge, for the origin to release it or send the outcome, in multiples of
+// Config.ResolveAfter. This node then becomes the transaction's resolver.
 const recallPatience = 5
 
-// recallPledges runs while a read is blocked by this node's promises to commit other nodes' transactions first, which let those nodes acknowledge them
-// early. An undecided one may take long, so this node asks the node that ran it to give up the early acknowledgement; the read may then run. If no
-// answer comes in time, this node starts to decide the transaction by Paxos.
+// recallPledges runs while pledges block a reader. An undecided transaction may take long, so this node recalls its pledge for each. If no answer
+// comes in time, this node becomes the transaction's resolver.
 func (n *Node) recallPledges() {
 	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
@@ -110,15 +99,16 @@ func (n *Node) recallPledges() {
 	}
 }
 
-// mayFollow guesses whether another node's transaction t comes from the client that has just committed gid: gid may be acknowledged though it is only
-// prepared here, and t is no batch of several. t should then be applied after gid's commit, or it would often not find a row that gid wrote.
+// mayFollow guesses whether another node's transaction t comes from the client that has just committed gid: gid may be acknowledged on this node's
+// pledge though it is only prepared here, and t is no group of several parts. t should then be applied after gid's commit, or it would often not find
+// a row that gid wrote.
 func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
 	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
-// onRecall handles a member's request to resume reads, which it has blocked so that this node could acknowledge its undecided transaction early. This
-// node agrees, and will wait for that member's commit before it answers the client (rule W3). That needs no journal record, since a restart leaves no
-// client to answer. It refuses for a transaction from before a restart, whose client may already have been answered.
+// onRecall handles a member's recall of its pledge for an undecided transaction of this node. This node releases the member, and will wait for its
+// commit before it answers the client (W3). That needs no journal record, since a restart leaves no client to answer. It refuses for a transaction
+// from before a restart, whose client may already have been answered.
 func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	t := n.txns[r.GID]
 	if t == nil || t.coord == nil || !t.coord.permitted || t.outcome != undecided {
@@ -136,13 +126,12 @@ func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
 	}
 }
 
-// showing returns the nodes that t's client need not wait for, because no read there can miss the outcome of t. They either have ended t in
-// PostgreSQL, or block reads until then and have durably accepted its commit in Paxos (rule W2). Without that acceptance, such a node would abort t if
-// an operator let it continue alone.
+// showing returns the nodes that t's client need not wait for, because no read there can miss the outcome of t. They either have finished t, or have
+// pledged and durably accepted its commit (W2). Without that acceptance, such a node would abort t if a forced quorum kept it alone.
 func (n *Node) showing(t *txn) mtm.NodeSet {
 	c := t.coord
-	// Count only the nodes that have ended t in PostgreSQL. A node that merely blocks reads must also have accepted t's commit in Paxos, and if this
-	// node has proposed to abort t (withdrawn), its acceptance may be of that abort.
+	// Count only the nodes that have finished t. A node that has merely pledged must also have accepted t's commit, and if this node has withdrawn
+	// its offer, that node's acceptance may be of the abort.
 	if t.outcome != committed || c.withdrawn {
 		return c.done
 	}

@@ -16,8 +16,8 @@ const (
 	// StandingClosed means that the journal cannot tell whether this node has committed the prepared transaction or rolled it back, for example
 	// because the transaction is long finished. Startup then cannot check whether somebody ended it by hand.
 	StandingClosed Standing = iota
-	// StandingUnheard means that the transaction is newer than any that this node's journal has from the node that ran it. mtmd has therefore
-	// committed none of its changes here, so a commit of them in the WAL was made by hand.
+	// StandingUnheard means that the transaction is newer than any that this node's journal has from its origin. mtmd has therefore committed none of
+	// its changes here, so a commit of them in the WAL was made by hand.
 	StandingUnheard
 	// StandingUndecided means that the journal has no outcome for the prepared transaction, so a commit in the WAL was made by hand. A rollback may be
 	// mtmd's own, which need not be journaled first unless this node's vote is.
@@ -55,8 +55,8 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	return StandingUndecided
 }
 
-// onlyInAbortedGroups reports whether gid, an unfinished transaction of this node, counts as aborted at startup because all attempts to commit it
-// were. Each attempt is a batch (group) with a GID and an outcome of its own.
+// onlyInAbortedGroups reports whether gid, an unfinished transaction of this node, counts as aborted at startup because all its attempts were. Each
+// attempt is a group with an outcome of its own.
 func (n *Node) onlyInAbortedGroups(gid mtm.GID) bool {
 	names := func(t *txn) bool { return n.isOwnGroup(t) && t.payload.Parts.Names(t.gid, gid) }
 	return !n.finished(gid) && !n.isForgotten(gid) && n.groupOf(gid) == nil && len(sortedIf(n.txns, names)) > 0
@@ -82,8 +82,8 @@ func (n *Node) highest(origin mtm.NodeID) uint64 {
 }
 
 // Presumed lists the transactions that Start will treat as committed although the journal has no decision, given those that PostgreSQL still holds
-// prepared. They are no longer prepared, and an abort would have been journaled before the rollback. A batch of this node's transactions counts as
-// prepared only while all of them are. Call Presumed between Replay and Start.
+// prepared. They are no longer prepared, and an abort would have been journaled before the rollback. A group of this node counts as prepared only
+// while all its parts are. Call Presumed between Replay and Start.
 func (n *Node) Presumed(prepared []mtm.GID) (gids []mtm.GID) {
 	ended := func(gid mtm.GID) bool { return !slices.Contains(prepared, gid) }
 	for _, t := range sorted(n.txns) {

@@ -2,21 +2,20 @@ package generations
 
 import "mtm"
 
-// A node is normally excluded from commits as slow by its latency samples. This file handles two special cases. A member that cannot apply rows, or is
-// too slow to catch up after rejoining, is excluded as soon as one member whose commits it holds up reports it. A member under heavy load gets a
-// higher threshold for slowness.
+// A node is normally excluded as slow by its latency samples. This file handles two special cases. An accused member is excluded on the report of one
+// member whose commits it holds up. A loaded or busy member gets a higher floor.
 
 const (
-	// busyMemory is how many milliseconds the cluster remembers that it excluded a node that was slow under its clients' load. Meanwhile the next
-	// such node takes part in commits until it is far slower than that one was, since the load has probably just moved there.
+	// busyMemory is how many milliseconds the cluster remembers that it excluded a busy node as slow. Meanwhile the next busy node stays a member
+	// until it is far slower than that one was, since the load has probably just moved there.
 	busyMemory = 600_000
-	// accusedMillis is the nominal latency of a member that another reports as unable to apply rows, or as late to catch up after rejoining. Such a
-	// member is excluded like a slow one, but has no measured latency to show or rank it by. Commits have waited for it at least this long.
+	// accusedMillis is the nominal latency of an accused member, which is excluded like a slow one, but has no measured latency to show or rank it
+	// by. Commits have waited for it at least this long.
 	accusedMillis = 1000
 )
 
-// addAccusedMembers marks for exclusion each member that another reports as unable to apply rows (outvoted), or as late to apply the commits that it
-// missed (overdue). It skips one whose exclusion would leave no majority. All nodes go by ascending node ID, so they agree on who stays.
+// addAccusedMembers marks each accused member for exclusion. It skips one whose exclusion would leave no majority. All nodes go by ascending node ID,
+// so they agree on who stays.
 func (m *Machine) addAccusedMembers() {
 	var outvoted, overdue mtm.NodeSet
 	for _, id := range m.st.Gen.Members.IDs() {
@@ -35,9 +34,8 @@ func (m *Machine) addAccusedMembers() {
 	}
 }
 
-// floorOf returns the latency, in milliseconds, from which the node with measurements p may be excluded as slow. The threshold is higher while that
-// node runs or applies long DDL or large transactions. It is also higher if the node is the only one that runs clients' writes, since excluding it
-// would only move the load to the next node. If such a busy node was excluded recently, the next must be far slower than that one was.
+// floorOf returns the floor, in milliseconds, of the node with pace p. A loaded node has a higher floor. So has a busy one, since excluding it would
+// only move the load to the next node. If a busy node was excluded recently, the next must be far slower than that one was.
 func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	switch {
 	case p.Busy && m.now < m.busyOut.until:
@@ -48,12 +46,12 @@ func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	return m.cfg.SlowAfter
 }
 
-// busyOut remembers the last node that was excluded from commits for being slow while busy with clients: its latency in milliseconds, and until
-// when that is remembered. Its load has probably moved to another node, which must be far slower to be excluded too.
+// busyOut remembers the last busy node that was excluded as slow: its latency in milliseconds, and until when that is remembered. Its load has
+// probably moved to another node, which must be far slower to be excluded too.
 type busyOut struct{ millis, until uint64 }
 
-// Overloaded returns this node's latency and its cause, for a warning to the operator, if the node would be excluded as slow were it not busy with
-// clients. Otherwise the result's Node is 0.
+// Overloaded returns this node's latency and its symptom, for a warning to the operator, if the node would be excluded as slow were it not busy.
+// Otherwise the result's Node is 0.
 func (m *Machine) Overloaded() mtm.Slowness {
 	p := m.pace
 	if !p.Busy || p.Loaded || !p.Measured || m.slowNodes().Has(m.cfg.ID) {

@@ -2,8 +2,7 @@ package generations
 
 import "mtm"
 
-// This file adapts read leases and deadlines to nodes that are far apart. A node may serve reads while a majority grants it a lease: a promise not
-// to vote for its exclusion from the cluster for some time. Each heartbeat asks for a lease that suits the measured round trip, and its
+// This file adapts leases and deadlines to nodes that are far apart. Each heartbeat asks for a lease that suits the measured round trip, and its
 // acknowledgement grants one.
 //
 //   - L2: the holder of a lease counts the length that was granted, not the one it asked for. An acknowledgement that names no length grants the
@@ -12,17 +11,17 @@ import "mtm"
 //   - L4: a shorter grant does not end the promise of an earlier, longer one.
 
 const (
-	// MaxLease is the longest read lease that a node grants, in milliseconds. It suits round trips of up to 430 ms.
+	// MaxLease is the longest lease that a node grants, in milliseconds. It suits round trips of up to 430 ms.
 	MaxLease = 1000
 
-	// nearTrip is the longest round trip, in milliseconds, that counts as a local network. For peers that are further away, read leases and the
-	// timeouts of commits and elections are lengthened, so that they do not expire while an answer is on its way.
+	// nearTrip is the longest round trip, in milliseconds, that counts as a local network. For peers that are further away, leases and the timeouts
+	// of commits and elections are lengthened, so that they do not expire while an answer is on its way.
 	nearTrip = 30
-	// leaseStep is the unit, in milliseconds, to which the lengths of read leases are rounded up. The longest granted length is persisted, and
-	// rounding keeps jitter from changing it often.
+	// leaseStep is the unit, in milliseconds, to which the lengths of leases are rounded up. The longest granted length is persisted, and rounding
+	// keeps jitter from changing it often.
 	leaseStep = 100
-	// longestKept is how many milliseconds a node remembers the longest read lease that it has granted (State.LongestLease), counted from its last
-	// grant of more than the default length. A restarted node must wait out that lease before it votes.
+	// longestKept is how many milliseconds a node keeps State.LongestLease, counted from its last grant of more than the default length. A restarted
+	// node must wait out that lease before it votes.
 	longestKept = 10_000
 
 	// tripSamples is how many round trips to a peer are measured, at least, before a new measuring period begins. The network latency is estimated
@@ -33,10 +32,10 @@ const (
 
 // LeasePlant holds bugs that tests can inject into the rules for lease lengths, to check that they find them.
 type LeasePlant struct {
-	AsAsked bool // AsAsked is an injected bug: a node relies on a read lease for the length that it asked for, not the granted one (breaks L2).
-	// Forgotten is an injected bug: a restarted node votes without waiting out the longest read lease that it has granted (breaks L3).
+	AsAsked bool // AsAsked is an injected bug: a node relies on a lease for the length that it asked for, not the granted one (breaks L2).
+	// Forgotten is an injected bug: a restarted node votes without waiting out the longest lease that it has granted (breaks L3).
 	Forgotten bool
-	Shortened bool // Shortened is an injected bug: granting a shorter read lease cuts short a longer one that is still running (breaks L4).
+	Shortened bool // Shortened is an injected bug: granting a shorter lease cuts short a longer one that is still running (breaks L4).
 }
 
 // promiseOf returns how long the granting node honors a lease of the given length: a tenth longer, to allow for clock drift.
@@ -103,8 +102,7 @@ func leaseFor(trip uint64) uint64 {
 	return min((Lease+2*trip+leaseStep-1)/leaseStep*leaseStep, MaxLease)
 }
 
-// grant gives peer p a read lease of the length asked, up to MaxLease: this node promises not to vote for p's exclusion meanwhile. With a majority
-// of such promises, p can miss no commit, and may serve reads. grant returns the length for HeartbeatAck.Lease, where 0 means the default.
+// grant gives peer p a lease of the length asked, up to MaxLease. It returns the length for HeartbeatAck.Lease, where 0 means the default.
 func (m *Machine) grant(p *peer, asked uint64) (granted uint64) {
 	if asked > Lease {
 		granted, m.grantedAt = min(asked, MaxLease), m.now
@@ -126,14 +124,13 @@ func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
 		a.Lease = leaseFor(p.distance.trip())
 	}
 	if at, ok := m.sentAt(a.Sent); ok {
-		// Extend this node's permission to serve reads (its lease) by the length that the peer granted. That may be less than was requested, and
-		// the peer is bound by no more (rule L2).
+		// Extend this node's lease by the length that the peer granted. That may be less than was requested, and the peer is bound by no more (L2).
 		p.leased = max(p.leased, at+max(min(a.Lease, MaxLease), Lease))
 	}
 }
 
-// forgetLongest resets the persisted length of the longest read lease that this node has granted, once no distant peer has needed a long one for a
-// while. A restarted node must wait that long before it votes to exclude anyone, since the holder may still be serving reads.
+// forgetLongest resets State.LongestLease once no distant peer has needed a long lease for a while. A restarted node must wait that long before it
+// votes to exclude anyone, since the holder may still be serving reads.
 func (m *Machine) forgetLongest() {
 	if m.st.LongestLease != 0 && m.now > m.grantedAt+longestKept {
 		m.st.LongestLease = 0
@@ -141,8 +138,8 @@ func (m *Machine) forgetLongest() {
 	}
 }
 
-// voteTime returns how many milliseconds a vote on a new membership may take, including a round trip. Before it votes to exclude a node, the voter
-// waits out the read lease that it has granted to that node, so that the excluded node serves no stale reads.
+// voteTime returns how many milliseconds a vote on a generation may take, including a round trip. Before it votes to exclude a node, the voter waits
+// out the lease that it has granted to that node, so that the excluded node serves no stale reads.
 func (m *Machine) voteTime() uint64 {
 	reach := m.Reach()
 	return promiseOf(max(Lease, m.st.LongestLease, leaseFor(reach))) + reach

@@ -2,44 +2,40 @@ package generations
 
 import "mtm"
 
-// This file implements the lull, a pause in commits before a planned generation change: a node leaves, returns, is added or is
-// dropped. The node that plans the change puts a lull ID in its heartbeats. The members then begin no commit, and each echoes the
-// ID once it has no commit that a switch would abort. A lull that is not granted in time is withdrawn, so that one long commit does
-// not stall all others, and is requested again later.
+// This file implements the lull, which precedes a planned change: a node leaves, returns, is added or is dropped. The node that plans the change asks
+// for a lull by an ID in its heartbeats. The members then begin no commit, and each echoes the ID once it is quiet: it has no commit that is still
+// collecting votes, which the change would abort. The lull is granted when all members are quiet. A lull that is not granted in time is withdrawn, so
+// that one long commit does not stall all others, and is requested again later.
 //
 // No safety rule depends on lulls: a change without one only aborts more transactions.
 
-// lull is this node's state in requesting and granting a pause in commits before a planned generation change.
+// lull is this node's state in asking for lulls and granting them.
 type lull struct {
-	ask     uint64 // ask is the ID of this node's request that all members pause their commits (a lull), or 0 if it has no such request.
-	until   uint64 // until is when this node withdraws its request that all members pause their commits.
-	granted bool   // granted is true once all members have confirmed that their commits are paused.
-	// nextAt is the earliest time at which this node may again ask the members to pause their commits for a planned change of membership. Its last
-	// request timed out, as when a long commit did not end, and the commits that it held up get time to run.
+	ask     uint64 // ask is the ID of the lull that this node asks for, or 0.
+	until   uint64 // until is when this node withdraws its request.
+	granted bool   // granted is true once all members have confirmed that they are quiet.
+	// nextAt is the earliest time at which this node may ask again after a request timed out. The commits that it held up get time to run.
 	nextAt uint64
-	tries  uint // tries counts this node's requests for a pause in commits that timed out and were withdrawn, in the current generation.
-	// spent is the milliseconds taken by this node's timed-out requests for a pause in commits, and by the backoff after each. Beyond a limit, the
-	// node changes the generation without a pause.
+	tries  uint // tries counts the requests that timed out in this generation.
+	// spent is the milliseconds taken by the requests that timed out, and by the backoff after each. Beyond a limit (lullPatience), the node changes
+	// the generation without a lull.
 	spent uint64
-	// quiet is true if this node has paused new commits and has none still collecting votes, so that a peer's planned membership change aborts none.
+	// quiet is true if this node is quiet (SetQuiet).
 	quiet bool
 }
 
 const (
-	// lullDoublings is how many times the allowed length of a pause in commits doubles, from a node's first request until it reaches
-	// the maximum, Config.Lull. A node asks for a pause before a planned membership change, and doubles it whenever running commits outlast it.
+	// lullDoublings is how many times the allowed length of a lull doubles, from a node's first request until it reaches Config.Lull. It doubles
+	// whenever running commits outlast it.
 	lullDoublings = 3
-	// lullRest is a backoff. Before a planned change of membership, a node has all members hold back new commits, and gives up if the running ones
-	// do not end in time. Commits then run freely for lullRest times as long as they were held back, before the node tries again.
+	// lullRest is the backoff after a lull that timed out. Commits run freely for lullRest times its length before the node asks again.
 	lullRest = 2
-	// lullPatience is how long a node tries to get all members to pause their commits before it starts a planned election anyway, in multiples of
-	// the longest pause (Config.Lull).
+	// lullPatience is how long a node tries to get a lull before it starts a planned election anyway, in multiples of Config.Lull.
 	lullPatience = 15
 )
 
-// Lulled prepares a planned change of membership: it asks the members to pause their commits, so that the change aborts none. After such a request
-// has timed out, it does not ask again for a while. It reports whether the change may go ahead: either all members have paused, or waiting is
-// useless because a member is disconnected or does not support such pauses.
+// Lulled asks for a lull, unless a request has recently timed out. It reports whether the planned change may go ahead: either the lull is granted, or
+// waiting is useless because a member is disconnected or does not offer lulls.
 func (m *Machine) Lulled() bool {
 	others := m.st.Gen.Members.Without(m.cfg.ID)
 	if !m.offersLull() || !m.Connected().Contains(others) {
@@ -56,7 +52,7 @@ func (m *Machine) Lulled() bool {
 	}
 	switch {
 	case quiet && !l.granted:
-		// All members have paused their commits. Keep them paused long enough to elect the new membership, even if the first try fails.
+		// Keep the lull long enough to elect the new generation, even if the first campaign fails.
 		l.granted, l.until = true, max(l.until, m.now+patience+4*m.Reach())
 	case l.ask == 0 && m.now >= l.nextAt:
 		l.ask, l.until = m.stamp(), m.now+m.lullLength()
@@ -65,12 +61,11 @@ func (m *Machine) Lulled() bool {
 	return quiet
 }
 
-// mayChange reports whether this node may call the vote on a planned change of membership, such as its rejoining. It first asks the members to pause
-// their commits, so that none is aborted, and waits until they have (Lulled), unless it has tried for too long.
+// mayChange reports whether this node may campaign for a planned change, such as its rejoining. It first waits for a lull (Lulled), unless it has
+// tried for too long.
 func (m *Machine) mayChange() bool { return m.lull.spent >= lullPatience*m.cfg.Lull || m.Lulled() }
 
-// LullAskers returns the nodes, possibly including this one, that ask for a pause in commits. While there are any, this node must
-// begin no commit.
+// LullAskers returns the nodes, possibly including this one, that ask for a lull. While there are any, this node must begin no commit.
 func (m *Machine) LullAskers() (s mtm.NodeSet) {
 	if m.lull.ask != 0 {
 		s = s.With(m.cfg.ID)
@@ -83,8 +78,8 @@ func (m *Machine) LullAskers() (s mtm.NodeSet) {
 	return s
 }
 
-// SetQuiet records whether this node has paused new commits, and has none still collecting votes, which a change of membership would abort. The node
-// that plans such a change waits until every member's heartbeats confirm that.
+// SetQuiet records whether this node is quiet: it admits no commit, and has none still collecting votes. Its heartbeats confirm that to the nodes
+// that ask for a lull.
 func (m *Machine) SetQuiet(yes bool) {
 	was := m.lull.quiet
 	if m.lull.quiet = yes; yes && !was {
@@ -98,8 +93,8 @@ func (m *Machine) asksLull(p *peer) bool {
 	return p.beat.Lull.Ask != 0 && p.up && p.hasBeaten && p.beat.Gen.Num == m.st.Gen.Num && m.now-p.heard < m.cfg.Silence && m.offersLull()
 }
 
-// asks returns the ID of peer p's request to pause commits for a planned change of membership, or 0 if p has none, given its heartbeat b. Every
-// heartbeat repeats the request, so one without it withdraws it, unless that heartbeat was sent before the request and arrives late.
+// asks returns the ID of the lull that peer p asks for, or 0, given its heartbeat b. Every heartbeat repeats the request, so one without it withdraws
+// it, unless that heartbeat was sent before the request and arrives late.
 func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	if ask := p.beat.Lull.Ask; p.hasBeaten && b.Sent <= ask && b.Sent>>lifeShift == ask>>lifeShift {
 		return ask
@@ -107,8 +102,7 @@ func (p *peer) asks(b mtm.Heartbeat) uint64 {
 	return b.Lull.Ask
 }
 
-// lullFor returns what a heartbeat to peer p says about pausing commits, so that a planned change of membership aborts none. It has this node's own
-// request for a pause and, if p has requested one and this node's commits have stopped, the confirmation that they have.
+// lullFor returns what a heartbeat to peer p says about lulls: this node's own request and, if this node is quiet, the echo of p's.
 func (m *Machine) lullFor(p *peer) mtm.Lull {
 	l := mtm.Lull{Offered: m.offersLull(), Ask: m.lull.ask}
 	if m.lull.quiet && m.asksLull(p) {
@@ -121,16 +115,15 @@ func (m *Machine) lullLength() uint64 {
 	return min(m.cfg.Lull>>(lullDoublings-min(m.lull.tries, lullDoublings))+3*m.Reach(), m.cfg.Lull)
 }
 
-// releaseLull is called when this node has failed to get a planned new membership elected, for which the members have paused their commits. It lets
-// commits resume if the next try is further away than the longest allowed pause (Config.Lull).
+// releaseLull is called when this node's campaign for a planned change has failed. It ends the lull if the next try is further away than Config.Lull.
 func (m *Machine) releaseLull() {
 	if m.retryAt > m.now+m.cfg.Lull {
 		m.lull.until = m.now
 	}
 }
 
-// expireLull withdraws this node's request that the members pause their commits for a planned change of membership, once its time is up, and sets
-// when the node may ask again. It does nothing while this node is collecting votes for the new membership.
+// expireLull withdraws this node's request for a lull once its time is up, and sets when the node may ask again. It does nothing during this node's
+// campaign.
 func (m *Machine) expireLull() {
 	l := &m.lull
 	if l.ask == 0 || m.now < l.until || m.campaign != nil {

@@ -2,50 +2,48 @@ package generations
 
 import "mtm"
 
-// This file keeps a flapping node from disturbing the others again and again. Each member counts how often it has lost a node, and its heartbeats
-// tell that node how long to wait before rejoining. No safety rule depends on this state, and none of it is persisted.
+// This file keeps a flapping node from disturbing the others again and again. Each member counts a peer's losses: the times that the peer has dropped
+// out of the generation. Its heartbeats tell an excluded peer how long it is kept out, that is, must wait before rejoining. No safety rule depends on
+// this state, and none of it is persisted.
 
 const (
-	// maxLosses caps the count of how often a node has dropped out of the cluster, and so its wait before rejoining. After the second time it waits
-	// for Config.Rejoin, and each further time doubles that.
+	// maxLosses caps a node's losses, and so the time for which it is kept out. That is Config.Rejoin after the second loss, and doubles with each
+	// further one.
 	maxLosses = 7
-	// slowLosses is how many failures a node is charged with, at least, when it is excluded for slowness. The count sets its wait before rejoining.
-	// Slowness is penalized more than a crash because it takes seconds to detect.
+	// slowLosses is how many losses a node is charged with, at least, when it is excluded as slow. Slowness is penalized more than a crash because it
+	// takes seconds to detect.
 	slowLosses = 4
-	// forgiveEvery is how many milliseconds a node must stay a member for one of its past failures to be forgiven, which shortens its
-	// next wait before rejoining.
+	// forgiveEvery is how many milliseconds a node must stay a member for one of its losses to be forgiven.
 	forgiveEvery = 30_000
 	shakyFor     = 3000 // shakyFor is for how many milliseconds after a peer's link has failed, or nearly failed, elections prefer other nodes.
-	// turnRejoins is how long a node that was excluded as slow must stay out after another slow node has left or rejoined, in multiples of
+	// turnRejoins is how long a node that was excluded as slow is kept out after another slow node has left or rejoined, in multiples of
 	// Config.Rejoin. It is shorter than the wait of a node that is excluded as slow again, so that two slow nodes take turns.
 	turnRejoins = 6
 )
 
-// probation is a member's record of how often it has lost a peer, and of when that peer may rejoin.
+// probation is a member's record of a peer's losses, and of when that peer may rejoin.
 type probation struct {
 	losses uint64
-	joined uint64 // joined is when the peer last became a member. The longer it stays one, the more of its past failures are forgiven.
+	joined uint64 // joined is when the peer last became a member. The longer it stays one, the more of its losses are forgiven.
 	needs  uint64 // needs is how many milliseconds the peer must be stable before it may rejoin.
 	// stable is since when the excluded peer has been connected to all members, responsive and not slow. Its wait before rejoining counts from then.
 	stable uint64
 	slow   mtm.Slowness // slow is the measurement for which the peer was excluded, or zero if it is not out for slowness.
-	// turnAt is the time before which this peer, excluded as slow, may not take part in commits again, because another slow node has just left or
-	// returned. Each such return may stall commits for seconds, so slow nodes return one at a time.
+	// turnAt is the time until which this peer, excluded as slow, is kept out because another slow node has just left or returned. Each such return
+	// may stall commits for seconds, so slow nodes return one at a time.
 	turnAt uint64
-	// planned is true if the peer's last heartbeat announced that it is leaving on purpose. Its exclusion then does not lengthen
-	// its wait before rejoining.
+	// planned is true if the peer's last heartbeat announced that it is leaving on purpose. Its exclusion is then no loss.
 	planned  bool
 	shakyEnd uint64
 }
 
 // shaky reports whether the peer counts as unstable, so that elections prefer other nodes: its link has just failed, or it has just rejoined after
-// dropping out several times.
+// several losses.
 func (b probation) shaky(now uint64) bool {
 	return now < b.shakyEnd || b.losses > 1 && now < b.joined+b.losses*shakyFor
 }
 
-// countLosses updates how often each peer has dropped out of the cluster, and how long it must therefore wait before rejoining, as this node moves
-// from its generation to g.
+// countLosses updates each peer's losses, and how long it is kept out, as this node moves from its generation to g.
 func (m *Machine) countLosses(g mtm.Generation) {
 	was, wereOutAsSlow := m.st.Gen.Members, m.outAsSlow()
 	for id, p := range m.peers {
@@ -72,8 +70,8 @@ func (m *Machine) countLosses(g mtm.Generation) {
 	m.staggerReturns(wereOutAsSlow)
 }
 
-// lostAsSlow records that peer p was excluded for slowness, and lengthens its wait before rejoining as if it had failed at least slowLosses times. A
-// peer that was only late to catch up after rejoining counts as an ordinary failure, because that is detected at once.
+// lostAsSlow records that peer p was excluded as slow, and charges it with at least slowLosses. A peer that was only overdue gets an ordinary loss,
+// because that is detected at once.
 func (m *Machine) lostAsSlow(p *peer) {
 	b := &p.probation
 	if b.slow = p.slow; p.slow.Symptom != mtm.SlowOverdue {
@@ -105,8 +103,8 @@ func (m *Machine) staggerReturns(wereOut mtm.NodeSet) {
 	}
 }
 
-// watchAbsent watches the peers that were excluded from commits, and must be stable for some time before they may take part again. It restarts that
-// time for a peer that lacks a link to a member, still reports a latency far above the members', or has not been heard recently.
+// watchAbsent watches the peers that are kept out until they have been stable for some time. It restarts that time for a peer that lacks a link to a
+// member, still reports a latency far above the members', or has not been heard recently.
 func (m *Machine) watchAbsent() {
 	for id, p := range m.peers {
 		if b := &p.probation; b.needs != 0 && (!m.linksAll(id) || m.stillSlow(id) || m.now-p.heard > m.cfg.Silence/2) {
@@ -129,7 +127,7 @@ func (m *Machine) linksAll(id mtm.NodeID) bool {
 	return m.Connected().Contains(all) && m.allSeeEachOther(all.With(m.cfg.ID))
 }
 
-// stayOut returns how many more milliseconds the excluded peer id must wait before it asks to rejoin (Heartbeat.StayOut), or 0 if it need not.
+// stayOut returns for how many more milliseconds this node keeps the excluded peer id out (Heartbeat.StayOut), or 0 if it does not.
 func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 	g, b := m.st.Gen, m.peers[id].probation
 	until := max(b.stable+b.needs, b.turnAt)
@@ -146,7 +144,7 @@ func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 	return until - m.now
 }
 
-// keptOut returns how many more milliseconds this node must wait before it asks to rejoin, by the members' latest heartbeats.
+// keptOut returns for how many more milliseconds this node is kept out, by the members' latest heartbeats.
 func (m *Machine) keptOut() (millis uint64) {
 	for _, id := range m.Connected().Intersect(m.st.Gen.Members).Without(m.cfg.ID).IDs() {
 		if p := m.peers[id]; p.hasBeaten {
@@ -156,8 +154,8 @@ func (m *Machine) keptOut() (millis uint64) {
 	return millis
 }
 
-// displaces reports whether the membership that this excluded node would propose in order to rejoin omits a current member to which the other
-// members are still connected. That happens if only this node cannot reach that member. It must then not push that member out.
+// displaces reports whether the generation that this excluded node would propose in order to rejoin omits a current member to which the other members
+// are still connected. That happens if only this node cannot reach that member. It must then not push that member out.
 func (m *Machine) displaces(members mtm.NodeSet) bool {
 	g := m.st.Gen
 	stay := members.Without(m.cfg.ID)
@@ -185,8 +183,8 @@ func (m *Machine) Absent() (list []mtm.Absence) {
 	return list
 }
 
-// steadiest picks the nodes to propose as the cluster's members: a largest set that links shows as mutually connected. It drops no member in favor of
-// a non-member, and no stable node in favor of one whose link has just failed. It modifies links.
+// steadiest picks the nodes to propose as members: a largest clique in links. It drops no member in favor of a non-member, and no stable node in
+// favor of a shaky one. It modifies links.
 func (m *Machine) steadiest(links map[mtm.NodeID]mtm.NodeSet) mtm.NodeSet {
 	if members := m.st.Gen.Members; members.Has(m.cfg.ID) && m.linksAll(m.cfg.ID) {
 		for id := range links {

@@ -6,18 +6,18 @@ import (
 	"mtm"
 )
 
-// This file detects members that answer, but slowly. Each node's heartbeats carry its latency, and the members that it suspects of being slow. When
-// all healthy members suspect one, they elect a membership (generation) without it, though it stays connected. No safety rule depends on this.
+// This file detects members that answer, but slowly. Each node's heartbeats carry its pace, with its suspects: the members that it finds slow. When
+// all healthy members suspect one, they elect a generation without it, though it stays connected. No safety rule depends on this.
 
 // SlowPolicy says when a slow member is excluded.
 type SlowPolicy uint8
 
-// These values choose whether the cluster excludes a member that delays commits. In a cluster of two nodes, the remaining one is no majority, and
-// needs the permission of a third process, the referee, to go on alone.
+// These values choose whether the cluster excludes a slow member. In a cluster of two nodes, the remaining one is no majority, and needs the
+// referee's grant.
 const (
 	ExcludeByMajority SlowPolicy = iota // ExcludeByMajority excludes a slow member if the remaining members are a majority.
 	ExcludeNever
-	// ExcludeAlways excludes a slow member even in a cluster of two nodes, where the remaining node needs the referee's permission to go on alone.
+	// ExcludeAlways excludes a slow member even in a cluster of two nodes, with the referee's grant.
 	ExcludeAlways
 )
 
@@ -26,16 +26,16 @@ const (
 	// over time, while the node itself is measured by its 60th. Comparing equal percentiles would not do: when all nodes slow down together, the first
 	// one to show it would be excluded.
 	slowMultiple = 4
-	loadedFloor  = 10 // loadedFloor multiplies the latency at which a node is excluded (Config.SlowAfter) under heavy work, such as long DDL.
+	loadedFloor  = 10 // loadedFloor multiplies the floor (Config.SlowAfter) of a loaded or busy node.
 	// badLinks is how many members must report overdue heartbeat answers from one node for that node to be blamed. With a single report, either end
 	// of the connection could be at fault.
 	badLinks = 2
-	// suspectFor is how many milliseconds this node keeps suspecting a member of being slow, so that it still votes yes when another node then
-	// proposes to exclude that member.
+	// suspectFor is how many milliseconds a member stays this node's suspect, so that this node still votes yes when another then proposes to exclude
+	// that member.
 	suspectFor = 1000
 )
 
-// SetPace stores this node's latency measurements, and re-evaluates which members are slow.
+// SetPace stores this node's pace, and re-evaluates which members are slow.
 func (m *Machine) SetPace(own mtm.Pace) {
 	m.pace, m.slow = own, nil
 	members := m.st.Gen.Members
@@ -100,7 +100,7 @@ func (m *Machine) Unanswered(id mtm.NodeID) uint64 {
 	return 0
 }
 
-// Pace returns the latency measurements that this node sends in its heartbeats.
+// Pace returns the pace that this node sends in its heartbeats.
 func (m *Machine) Pace() mtm.Pace { return m.pace }
 
 // Slow lists the members that are slow now, whether or not they can be excluded. The caller must not change it.
@@ -113,8 +113,8 @@ func (m *Machine) slowNodes() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// paceOf returns the latency measurements that node id last sent in a heartbeat. If its heartbeats have stopped, all values are cleared but
-// Measured. Otherwise a stale flag for heavy work, such as long DDL, would keep protecting the node from exclusion as slow.
+// paceOf returns the pace that node id last sent. If its heartbeats have stopped, all values are cleared but Measured. Otherwise a stale Loaded would
+// keep protecting the node from exclusion as slow.
 func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 	switch p := m.peers[id]; {
 	case id == m.cfg.ID:
@@ -132,8 +132,7 @@ func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 // but still answers those of others.
 func (m *Machine) heartbeatsStopped(p *peer) bool { return m.now > p.beatAt+2*m.cfg.Silence }
 
-// Arriving returns the members that are alive, but whose recent heartbeats say that they cannot commit under the current membership yet, for
-// example because they are still applying the commits that they missed.
+// Arriving returns the members that are alive, but by their recent heartbeats not online yet, for example because they are still recovering.
 func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 	for _, id := range m.st.Gen.Members.Minus(m.OnlinePeers()).IDs() {
 		if p := m.peers[id]; p != nil && !m.heartbeatsStopped(p) {
@@ -143,8 +142,8 @@ func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// beyond reports whether a latency of delay milliseconds makes node id slow enough to be excluded. It must reach the configured threshold, which is
-// raised under heavy load (floorOf), and also slowMultiple times the other members' peak latency, which is returned as others.
+// beyond reports whether a latency of delay milliseconds makes node id slow enough to be excluded. It must reach the node's floor, and also
+// slowMultiple times the other members' peak latency, which is returned as others.
 func (m *Machine) beyond(id mtm.NodeID, delay uint64) (others uint64, yes bool) {
 	return m.beyondFloor(id, delay, m.floorOf(m.paceOf(id)))
 }
@@ -173,8 +172,8 @@ func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool)
 	return others, delay/slowMultiple >= others
 }
 
-// MayExclude reports whether nodes may be excluded from commits for slowness. The policy must allow it, no operator may have suspended changes of
-// membership (mtmctl pause), and the remaining members that are up to date and not slow must be able to go on without them.
+// MayExclude reports whether nodes may be excluded as slow. The policy must allow it, elections must not be held (mtmctl pause), and the remaining
+// members that are online or donors, and not slow, must be able to go on without them.
 func (m *Machine) MayExclude(nodes mtm.NodeSet) bool {
 	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Minus(nodes)
 	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
@@ -185,9 +184,9 @@ func (m *Machine) suspects(nodes mtm.NodeSet) bool {
 	return !slices.ContainsFunc(nodes.IDs(), func(id mtm.NodeID) bool { return m.peers[id] == nil || m.now >= m.peers[id].suspected })
 }
 
-// convicted returns the nodes that this node should propose to exclude, among those that all healthy members' heartbeats report as slow. Normally that
-// is only the slowest, and only the healthy member with the lowest ID proposes it. If this node's last proposal of a membership has failed, it is all
-// of them, since one may be too slow to vote.
+// convicted returns the nodes that this node should propose to exclude, among those that all healthy members suspect. Normally that is only the
+// slowest, and only the healthy member with the lowest ID proposes it. If this node's last campaign has failed, it is all of them, since one may be
+// too slow to vote.
 func (m *Machine) convicted(members mtm.NodeSet) (all mtm.NodeSet) {
 	if m.pace.Suspects == 0 {
 		return 0

@@ -15,4 +15,11 @@
 // from transaction R leaves it from one that was decided after R, and no cycle passes through two nodes.
 //
 // Transactions that write nothing are not replicated. Package internal/node/reports checks them.
+//
+// # Terms
+//
+//   - A local transaction is a SERIALIZABLE transaction of this node, and a remote one is a SERIALIZABLE transaction of another node.
+//   - A victim is a local transaction that must abort, because it has lost a conflict against a remote one.
+//   - An announcement is the transaction that replicates a user's PREPARE TRANSACTION. Its GID names the user's transaction here.
+//   - A user's prepared transaction is pending for a snapshot that shows it as unfinished.
 package certify

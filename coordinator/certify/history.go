@@ -19,8 +19,8 @@ type Transaction struct {
 	Age    uint64
 	Access mtm.Access
 
-	// Pending lists the users' two-phase transactions (PREPARE TRANSACTION) that are unfinished in this transaction's snapshot, and so may conflict
-	// with it. Each is named by the GID under which its PREPARE was replicated. Only the check of a local transaction (Register) uses the list.
+	// Pending lists the announcements of the transactions that are pending in this one's snapshot, and so may conflict with it. Only Register uses
+	// the list.
 	Pending []mtm.GID
 }
 
@@ -37,31 +37,30 @@ func (t Transaction) olderThan(u Transaction) bool {
 
 // Conflict says why a transaction must abort.
 type Conflict struct {
-	With  mtm.GID       // With is the transaction that wins the conflict, or zero if it is among the missed commits that this node applied to catch up.
+	With  mtm.GID       // With is the transaction that wins the conflict, or zero if it is among the commits that this node has recovered.
 	Table mtm.TableName // Table is the table that one transaction reads and the other writes, or zero if that is not known.
-	// Pending is true if the winner is a user's two-phase transaction (PREPARE TRANSACTION) that was unfinished in the loser's snapshot. The loser's
-	// error message then says so.
+	// Pending is true if the winner was pending in the loser's snapshot. The loser's error message then says so.
 	Pending bool
 }
 
-// Victim is a SERIALIZABLE transaction of this node that must abort, because it has lost a read-write conflict against another node's.
+// Victim is a local transaction that must abort, and the conflict that it has lost.
 type Victim struct {
 	GID mtm.GID
 	Conflict
 }
 
-// local is a SERIALIZABLE transaction of this node that has passed its conflict check (Register), and is still committing.
+// local is a local transaction that has passed Register, and is still committing.
 type local struct {
 	Transaction
 	own summary
-	// overtaken holds the tables read and written by other nodes' transactions that committed here while this local one was committing. Until it is
-	// visible too, those still count as concurrent with every new transaction, which aborts if it conflicts with them. Otherwise transactions on two
-	// nodes could see the commits in opposite orders.
+	// overtaken holds the tables read and written by remote transactions that committed here while this local one was committing. Until it is visible
+	// too, those still count as concurrent with every new transaction, which aborts if it conflicts with them. Otherwise transactions on two nodes
+	// could see the commits in opposite orders.
 	overtaken summary
 	decided   bool // decided is true once the cluster has decided to commit the transaction. Remote ones are then no longer checked against it.
 }
 
-// remote is a SERIALIZABLE transaction of another node that has passed this node's conflict check (Arrive), and has not ended here yet.
+// remote is a remote transaction that has passed Arrive, and is not finished here yet.
 type remote struct {
 	own     summary
 	decided bool // decided is true once the cluster has decided to commit the transaction. This entry then stays until the commit is visible here.
@@ -72,8 +71,8 @@ type remote struct {
 // not safe for concurrent use.
 type History struct {
 	now Mark
-	// committed holds, for each table, the last committed transactions of other nodes that read and wrote it, and when they became visible here. A
-	// local transaction with an older snapshot is checked against them.
+	// committed holds, for each table, the last committed remote transactions that read and wrote it, and when they became visible here. A local
+	// transaction with an older snapshot is checked against them.
 	committed summary
 	locals    map[mtm.GID]*local
 	remotes   map[mtm.GID]*remote
@@ -84,9 +83,9 @@ type History struct {
 // transactions that the snapshot may have missed.
 func (h *History) Mark() Mark { return h.now }
 
-// Register checks this node's SERIALIZABLE transaction t for read-write conflicts with concurrent transactions of other nodes. since is the result
-// of Mark from before t's snapshot. Call Register before this node proposes to commit t. If it reports a conflict, t must abort. Otherwise the
-// caller must later pass t's outcome to Decided.
+// Register checks the local transaction t for read-write conflicts with concurrent remote ones. since is the result of Mark from before t's snapshot.
+// Call Register before this node proposes to commit t. If it reports a conflict, t must abort. Otherwise the caller must later pass t's outcome to
+// Decided.
 func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	if c, found := h.pendingConflict(t); found {
 		return c, true
@@ -111,13 +110,13 @@ func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	return Conflict{}, false
 }
 
-// Arrive checks a remote transaction for read-write conflicts with local ones before this node votes on it; the older wins. If refusal is not nil, the
-// vote must be no. Otherwise the caller must abort the local losers (victims) before the vote, except those whose commit it has already proposed, and
-// call Decided later. Arrive may be called again for the same transaction.
+// Arrive checks a remote transaction for read-write conflicts with local ones before this node votes on it; the older wins. If refusal is not nil,
+// the vote must be no. Otherwise the caller must abort the victims before the vote, except those whose commit it has already proposed, and call
+// Decided later. Arrive may be called again for the same transaction.
 func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	for gid, l := range h.locals {
-		// Skip a local transaction l that is decided to commit. A commit needs every node's vote, so the node that ran the remote transaction t has
-		// prepared l, and has already checked the two for conflicts.
+		// Skip a local transaction l that is decided to commit. A commit needs every node's vote, so t's origin has prepared l, and has already
+		// checked the two for conflicts.
 		if l.decided {
 			continue
 		}
@@ -173,8 +172,8 @@ func (h *History) Finished(gid mtm.GID) {
 	}
 }
 
-// Recovered records that this node has applied commits that it missed while it was away. They were not checked for conflicts, so they count as
-// reading and writing every table.
+// Recovered records that this node has applied commits by recovery. They were not checked for conflicts, so they count as reading and writing every
+// table.
 func (h *History) Recovered() { h.commit(summarize(mtm.GID{}, everything)) }
 
 func (h *History) commit(s summary) {
@@ -185,8 +184,8 @@ func (h *History) commit(s summary) {
 	}
 }
 
-// Renamed records that DDL may have renamed tables. Serialization conflicts are found by comparing table names, so the other nodes' transactions
-// that were recorded under the old names now count as using every table.
+// Renamed records that DDL may have renamed tables. Serialization conflicts are found by comparing table names, so the remote transactions that were
+// recorded under the old names now count as using every table.
 func (h *History) Renamed() {
 	h.committed.forgetNames()
 	for _, l := range h.locals {

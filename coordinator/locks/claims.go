@@ -8,9 +8,8 @@ import (
 	"mtm"
 )
 
-// MaxClaims bounds the locks that the sessions of one node hold or wait for, so that a full report to the lock master fits in a message. An
-// advisory lock counts as one, and a table lock as one more for each claimBytes of the table's name. Row locks are counted in the same way,
-// against a separate limit of the same size.
+// MaxClaims bounds the claims of one node, so that a full report fits in a message. An advisory lock counts as one, and a table lock as one more for
+// each claimBytes of the table's name. Row locks are counted in the same way, against a separate limit of the same size.
 const MaxClaims = 1 << 15
 
 // claimBytes is the maximum encoded size of one lock claim in a message, without the table's name.
@@ -19,11 +18,11 @@ const claimBytes = 48
 type claimState uint8
 
 const (
-	// A deferred lock request is not sent to the lock master until the session's earlier lock on the same key is released.
+	// A deferred claim is not reported until the session's earlier lock on the same key is released.
 	deferred claimState = iota
-	// A waiting lock request has been reported to the lock master, the node that grants locks, which has not answered yet.
+	// A waiting claim has been reported to the master, which has not answered yet.
 	waiting
-	held // A held lock has been granted to the session by the lock master, the node that grants cluster-wide locks.
+	held // A held claim has been granted by the master.
 	// The session has released the lock, but the node keeps it until the session's commits are visible on all members, for the next holder (K5).
 	releasing
 )
@@ -52,12 +51,12 @@ func room(key mtm.LockKey) int {
 	return 0
 }
 
-// claims holds the cluster-wide locks that this node's sessions have requested or hold, indexed by request and by session.
+// claims holds this node's claims, indexed by ticket and by session.
 type claims struct {
 	byTicket  map[mtm.LockTicket]*claim
 	bySession map[uint32]map[mtm.LockKey][]*claim
 	newest    mtm.LockTicket
-	// bytes is the size that this node's locks take in a report to the lock master: [1] for row locks, [0] for all others. Each has its own limit.
+	// bytes is the size that the claims take in a report: [1] for row locks, [0] for all others. Each has its own limit.
 	bytes [2]int
 	// releasing lists the locks that sessions have released, in that order, but that the node keeps until all members have finished
 	// those sessions' transactions.
@@ -94,11 +93,10 @@ func (s *claims) remove(c *claim) {
 	s.bytes[room(c.Key)] -= sizeOf(c.Key)
 }
 
-// on lists the locks that session pid holds or has requested on key. The list is a copy, so the caller may add and remove locks while it reads it.
+// on lists the claims of session pid on key. The list is a copy, so the caller may add and remove claims while it reads it.
 func (s *claims) on(pid uint32, key mtm.LockKey) []*claim { return slices.Clone(s.bySession[pid][key]) }
 
-// of lists the locks that session pid holds or has requested. It sorts them in request order (by ticket), so that the state
-// machine is deterministic.
+// of lists the claims of session pid, sorted by ticket so that the state machine is deterministic.
 func (s *claims) of(pid uint32) []*claim {
 	list := slices.Concat(slices.Collect(maps.Values(s.bySession[pid]))...)
 	slices.SortFunc(list, byTicket)
@@ -114,7 +112,7 @@ func (s *claims) isReleasing(pid uint32, key mtm.LockKey) bool {
 	return slices.ContainsFunc(s.bySession[pid][key], func(c *claim) bool { return c.state == releasing })
 }
 
-// waitsSince reports whether the lock request numbered ticket, or an earlier one, still waits for the lock master's answer.
+// waitsSince reports whether the claim with this ticket, or an earlier one, still waits for the master's answer.
 func (s *claims) waitsSince(ticket mtm.LockTicket) bool {
 	for _, c := range s.byTicket {
 		if c.state == waiting && c.Ticket <= ticket {

@@ -1,9 +1,13 @@
 // Package locks is the cluster's lock manager. It does no I/O, like package coordinator, which owns a Manager and drives it. It persists nothing:
 // a lock belongs to a session, and no session outlives its daemon.
 //
-// The lowest member of the generation is the master, which keeps a queue per key. Each member, the master included, reports its
-// sessions' claims to it: in full at first and after any gap, and otherwise as numbered changes. So messages may be lost, repeated
-// and reordered.
+// The lowest member of the generation is the master, which grants the locks and keeps a queue per key. A claim is a lock that a session holds or
+// waits for, and its ticket numbers it in request order. Each member, the master included, reports its sessions' claims to the master: in full at
+// first and after any gap, and otherwise as numbered changes. So messages may be lost, repeated and reordered. A member is settled once K3 lets it
+// report.
+//
+// A try is a request that does not wait. Before the master denies a blocked try, it probes the nodes in the way: it asks them to report again, since
+// a release may be on its way (K6).
 //
 // # Rules, each kept by the line that names it
 //

@@ -20,10 +20,10 @@ type Config struct {
 type Plant struct {
 	// SurvivesExclusion is an injected bug: a node that was excluded keeps its locks, although other nodes may have held them meanwhile (breaks K4).
 	SurvivesExclusion bool
-	// GrantsEarly is an injected bug: the lock master grants locks before all members have reported the locks that they hold (breaks K1).
+	// GrantsEarly is an injected bug: the master grants locks before all members have reported (breaks K1).
 	GrantsEarly bool
-	// ReportsEarly is an injected bug: a node lets the lock master resume granting before it has finished the transactions from before a change of
-	// membership. A lock's new holder may then miss what the previous holder, on a failed node, has committed (breaks rule K3 in doc.go).
+	// ReportsEarly is an injected bug: a member reports before it has finished the transactions of earlier generations. A lock's new holder may then
+	// miss what the previous holder, on a failed node, has committed (breaks K3).
 	ReportsEarly bool
 	// ReleasesEarly is an injected bug: a lock is released before its holder's transaction is finished on all members (breaks K5).
 	ReleasesEarly bool
@@ -38,16 +38,16 @@ type Request struct {
 	Try    bool
 }
 
-// Answer is the result of a Request that was not withdrawn. If Granted is false and Err is nil, the request was a try-lock, and
-// conflicts with another session.
+// Answer is the result of a Request that was not withdrawn. If Granted is false and Err is nil, the request was a try, and conflicts with another
+// session.
 type Answer struct {
 	Ticket  mtm.LockTicket
 	Granted bool
 	Err     *mtm.Error
 }
 
-// Ready is the output of a Manager. A grant or a release may rest on commits and membership changes that the node has just written to its protocol
-// log (the journal). So the caller must not deliver Send and Answers until those records are durable.
+// Ready is the output of a Manager. A grant or a release may rest on commits and generation changes that the node has just journaled. So the caller
+// must not deliver Send and Answers until those records are durable.
 type Ready struct {
 	Send    []mtm.Message
 	Answers []Answer
@@ -63,7 +63,7 @@ type Manager struct {
 	own     claims
 	link    masterLink
 	master  *master // master is the lock master's state, or nil if this node is not the lock master.
-	// local queues the lock reports and replies that this node sends to itself when it is the lock master, since it also has sessions of its own.
+	// local queues the reports and replies that this node sends to itself when it is the master, since it also has sessions of its own.
 	local []mtm.Body
 	ready Ready
 }
@@ -86,12 +86,11 @@ func (m *Manager) Ready() Ready {
 	return r
 }
 
-// Enter tells the manager the cluster's new membership, gen. donor says that this node has every transaction committed before gen. A node that is
-// not a member, or may have missed commits, loses its locks, because other nodes may have held them in its absence (rule K4 in doc.go).
+// Enter tells the manager the new generation, and whether this node is one of its donors. A node that is no member or no donor loses its locks,
+// because other nodes may have held them in its absence (K4).
 func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	m.gen, m.link, m.master = gen, masterLink{}, nil
-	// A node that is excluded, or may have missed commits, loses its locks, since other nodes may have held them meanwhile (K4). The sessions that
-	// held them can commit nothing more.
+	// A node that is excluded, or is no donor, loses its locks (K4). The sessions that held them can commit nothing more.
 	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion {
 		m.loseAll()
 	}
@@ -102,13 +101,12 @@ func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	}
 }
 
-// Settling reports whether this node, after a change of membership, still withholds the list of its locks from the lock master, which grants
-// nothing without it. The node must first catch up and finish the earlier transactions, so that a lock's next holder sees them. The caller
-// signals that with Settle.
+// Settling reports whether this member still withholds its report in a new generation, so that the master grants nothing (K1, K3). The caller ends
+// that with Settle.
 func (m *Manager) Settling() bool { return !m.link.settled && m.gen.Members.Has(m.cfg.ID) }
 
-// Settle lets this node send the list of its locks to the lock master, which grants nothing until it has every member's list. Call it once the node is
-// online, and the transactions from before the last change of membership or restart are finished, so that a lock's next holder sees them (rule K3).
+// Settle lets this node report to the master. Call it once the node is online, and the transactions of earlier generations and incarnations are
+// finished, so that a lock's next holder sees them (K3).
 func (m *Manager) Settle() { m.link.settled, m.link.due = true, reportFull }
 
 // PeerUp records that a peer is connected. capable says whether the peer has a lock manager; if not, it is sent no messages.
@@ -128,13 +126,12 @@ func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
 	}
 }
 
-// PeerDown records that the link to a peer is lost, so that it is sent no messages. Its locks stay until it is excluded, or sends a new list of them.
+// PeerDown records that the link to a peer is lost, so that it is sent no messages. Its claims stay until it is excluded, or reports anew.
 func (m *Manager) PeerDown(id mtm.NodeID) {
 	m.capable, m.older = m.capable.Without(id), m.older.Without(id)
 }
 
-// Tick advances the clock, and repeats what has not been answered in time: this node's list of its locks, sent to the node that grants them (the
-// lock master), and, on the lock master, its requests to the members for such lists.
+// Tick advances the clock, and repeats what has not been answered in time: this node's report and, on the master, its requests for reports.
 func (m *Manager) Tick(now uint64) {
 	if l := &m.link; now >= l.retryAt {
 		l.retryAt = now + m.cfg.Retransmit
@@ -156,7 +153,7 @@ func (m *Manager) Receive(from mtm.NodeID, body mtm.Body) bool {
 			m.master.onReport(from, b)
 		}
 	case mtm.LockReply:
-		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // Only the node that grants locks under the current membership is heeded (K2).
+		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // Only the current generation's master is heeded (K2).
 			m.onReply(b)
 		}
 	default:

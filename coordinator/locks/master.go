@@ -7,26 +7,24 @@ import (
 	"mtm"
 )
 
-// master is the state of the lock master, the one node that grants cluster-wide locks during a generation. It knows only the locks and requests that
-// the members report to it.
+// master is the master's state during one generation. It knows only the claims that the members report.
 type master struct {
 	m        *Manager
 	members  [mtm.MaxNodes + 1]reporter
 	reported mtm.NodeSet
 	queues   map[mtm.LockKey]queue
-	// tries are the try-lock requests that conflict with another session's lock. Each is denied only after the holders' nodes have confirmed their
-	// locks to this lock master, since a release may still be on its way here (rule K6 in doc.go).
+	// tries are the blocked tries, which are denied only after their probes are answered (K6).
 	tries  []*entry
 	probes uint64
 
-	// touched lists the lock keys for which the member's report that is being processed has added or removed a request. Their queues are then
-	// checked for requests that can be granted.
+	// touched lists the keys on which the report that is being processed has added or removed a claim. Their queues are then checked for claims that
+	// can be granted.
 	touched []mtm.LockKey
-	// replies collects, by node, the grants and denials that result from one member's message of lock requests and releases. They are sent together.
+	// replies collects, by node, the grants and denials that result from one report. They are sent together.
 	replies [mtm.MaxNodes + 1]*mtm.LockReply
 }
 
-// reporter is the lock master's record of one member: the locks that its sessions hold or wait for, and the number of its latest report.
+// reporter is the master's record of one member: its claims, and the number of its latest report.
 type reporter struct {
 	incarnation uint64
 	seq         uint64
@@ -71,14 +69,13 @@ func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
 	s.sendReplies()
 }
 
-// open reports whether the lock master may grant locks. It must first have from every member the full list of the locks that its sessions hold, or
-// it might grant a lock that is already held (rule K1 in doc.go).
+// open reports whether the master may grant locks. It must first have every member's full report, or it might grant a lock that is already held (K1).
 func (s *master) open() bool {
 	return s.reported.Contains(s.m.gen.Members) || s.m.cfg.Plant.GrantsEarly
 }
 
-// take adds a lock or request that member from has reported to the lock master's queue for its key. If the lock is already granted and the member
-// does not know that, take repeats the grant.
+// take adds a claim that member from has reported to the queue for its key. If the claim is already granted and the member does not know that, take
+// repeats the grant.
 func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
 	if e := s.members[from].entries[c.Ticket]; e != nil {
 		if e.Held && !c.Held {
@@ -112,7 +109,7 @@ func (s *master) dropExcept(id mtm.NodeID, keep []mtm.LockClaim) {
 	}
 }
 
-// entriesOf lists the locks that the sessions of member id hold or wait for, in request order, so that the state machine is deterministic.
+// entriesOf lists the claims of member id, sorted by ticket so that the state machine is deterministic.
 func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
 	entries := s.members[id].entries
 	for _, ticket := range slices.Sorted(maps.Keys(entries)) {
@@ -121,7 +118,7 @@ func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
 	return list
 }
 
-// keys lists the lock keys for which a session of any member has a request that is not granted yet.
+// keys lists the keys on which any member has a claim that is not granted yet.
 func (s *master) keys() (keys []mtm.LockKey) {
 	for _, id := range s.reported.IDs() {
 		for _, e := range s.entriesOf(id) {
@@ -133,8 +130,8 @@ func (s *master) keys() (keys []mtm.LockKey) {
 	return keys
 }
 
-// grant grants the lock requests that nothing blocks any more, on the keys whose queues have changed. A blocked try-lock is not denied at once, since
-// the holder's release may still be on its way here: grant asks the holders' nodes to confirm their locks, and denies the request once they have.
+// grant grants the claims that nothing blocks any more, on the touched keys. For a blocked try it starts a probe, and it denies the try once that is
+// answered (K6).
 func (s *master) grant() {
 	touched := s.touched
 	if s.touched = nil; !s.open() {
@@ -159,11 +156,11 @@ func (s *master) grant() {
 		}
 	}
 	s.tries = slices.DeleteFunc(s.tries, s.endTry)
-	s.touched = nil // Removing a denied try-lock unblocks no request, since none queues behind a try-lock.
+	s.touched = nil // Removing a denied try unblocks no claim, since none queues behind a try.
 }
 
-// probe asks the nodes that block the try-lock e to report again, in case they have released the lock (K6). It skips the node of e, which has
-// just reported, and the master, whose own reports arrive at once.
+// probe asks the nodes that block the try e to report again (K6). It skips the node of e, which has just reported, and the master, whose own reports
+// arrive at once.
 func (s *master) probe(q queue, e *entry) {
 	s.probes++
 	e.probe = s.probes
@@ -177,8 +174,7 @@ func (s *master) probe(q queue, e *entry) {
 	s.tries = append(s.tries, e)
 }
 
-// unanswered returns the nodes that have yet to confirm that they still hold the locks that block the try-lock e. The denial of e waits for them,
-// since a release may be on its way.
+// unanswered returns the nodes that have yet to answer the probe for the try e.
 func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	for _, id := range e.probed.IDs() {
 		if s.members[id].probe < e.probe {
@@ -188,8 +184,7 @@ func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// endTry denies the blocked try-lock e once the blocking nodes have confirmed that they still hold their locks, so that no release is on its way. It
-// returns false while e still waits for such a confirmation.
+// endTry denies the blocked try e once all probed nodes have answered. It returns false while e still waits for an answer.
 func (s *master) endTry(e *entry) bool {
 	if e.Held || s.members[e.node].entries[e.Ticket] != e {
 		return true
@@ -225,15 +220,15 @@ func (s *master) sendReplies() {
 	}
 }
 
-// poll asks member id to send the lock master a full list of the locks that its sessions hold or wait for.
+// poll asks member id for a full report.
 func (s *master) poll(id mtm.NodeID) {
 	r := s.replyTo(id)
 	r.Poll, r.Probe = true, s.probes
 	s.sendReplies()
 }
 
-// repeat asks again for the list of locks of each member whose answer is missing. Either it has sent no list yet, so that nothing can be granted; or
-// its lock blocks a try-lock, which is not denied while a release may be on its way.
+// repeat polls each member whose answer is missing: either it has not reported yet, so that nothing can be granted, or it has not answered a probe,
+// so that a try cannot be denied.
 func (s *master) repeat() {
 	late := s.m.gen.Members.Minus(s.reported)
 	for _, e := range s.tries {

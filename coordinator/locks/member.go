@@ -17,29 +17,26 @@ const (
 	reportFull
 )
 
-// masterLink is the state of this node's reports to the lock master, the node that grants cluster-wide locks: what was sent, what was acknowledged,
-// and what is due. It is reset in each generation.
+// masterLink is the state of this node's reports to the master: what was sent, what was acknowledged, and what is due. It is reset in each
+// generation.
 type masterLink struct {
-	// settled is true once this node may list its locks to the lock master, which grants nothing without that list. The transactions from before
-	// the last change of membership or restart of mtmd must be finished first, so that a lock's next holder sees them (rule K3).
+	// settled is true once this node may report (K3, Settle).
 	settled bool
-	// master is the incarnation (process run number) of the node that grants the locks, or 0 if that is not known yet. Replies from earlier
-	// incarnations are ignored.
+	// master is the master's incarnation, or 0 if that is not known yet. Replies from earlier incarnations are ignored.
 	master uint64
-	seq    uint64 // seq is the sequence number of the last report of this node's locks that was sent to the lock master.
+	seq    uint64 // seq is the sequence number of the last report that was sent.
 	acked  uint64
 	probe  uint64
 
 	due     reportKind
-	added   []mtm.LockClaim // added lists the sessions' new lock requests, which have yet to be sent to the node that grants locks (the lock master).
+	added   []mtm.LockClaim // added lists the new claims, which have yet to be reported.
 	dropped []mtm.LockTicket
 
 	retryAt uint64
-	// overdue is the sequence number of the lock report that the lock master should have acknowledged by the time retryAt. If it has not, this node
-	// reports all its locks again.
+	// overdue is the sequence number of the report that the master should have acknowledged by retryAt. If it has not, this node reports in full.
 	overdue uint64
-	// overdueTicket is the newest lock request that the lock master should have answered by the time retryAt. If it or an earlier one still waits
-	// then, the answer may be lost, so this node reports all its locks again.
+	// overdueTicket is the newest claim that the master should have answered by retryAt. If it or an earlier one still waits then, the answer may be
+	// lost, so this node reports in full.
 	overdueTicket mtm.LockTicket
 }
 
@@ -70,9 +67,8 @@ func (m *Manager) Acquire(r Request) {
 	m.ask(c)
 }
 
-// ask queues a session's unsent lock request c for the next message to the node that grants locks (the lock master). c stays unsent while the
-// session's earlier lock on the key is still being released, because the master would treat the session as a holder, and let it skip the queue. The
-// same goes for a new session with the same process ID.
+// ask queues the deferred claim c for the next report. c stays deferred while the session's earlier claim on the key is releasing, because the master
+// would treat the session as a holder, and let it skip the queue. The same goes for a new session with the same process ID.
 func (m *Manager) ask(c *claim) {
 	if c.state == deferred && !m.own.isReleasing(c.PID, c.Key) {
 		c.state = waiting
@@ -183,8 +179,7 @@ func (m *Manager) loseAll() {
 	m.ready.Lost = append(m.ready.Lost, slices.Compact(lost)...)
 }
 
-// flush drops the released locks whose transactions all members have now finished, and reports this node's locks, or their changes, to the lock
-// master if a report is due.
+// flush drops the releasing claims whose transactions all members have now finished, and sends a report if one is due.
 func (m *Manager) flush() {
 	m.finishReleases()
 	l := &m.link
@@ -196,8 +191,8 @@ func (m *Manager) flush() {
 		Full:  l.due == reportFull, Probe: l.probe, Claims: l.added, Dropped: l.dropped,
 	}
 	l.due, l.added, l.dropped = reportNothing, nil, nil
-	// Do not list this node's locks to the lock master until the transactions from before the last change of membership are finished. The master
-	// grants nothing meanwhile, so a lock's next holder sees those transactions (rule K3). Settle then has the full list sent.
+	// Do not report until this node is settled. The master grants nothing meanwhile, so a lock's next holder sees the transactions of earlier
+	// generations (K3). Settle then has a full report sent.
 	if !l.settled {
 		return
 	}
@@ -216,8 +211,8 @@ func (m *Manager) flush() {
 
 func (m *Manager) onReply(r mtm.LockReply) {
 	l := &m.link
-	// Ignore a reply that the node that grants locks sent before its last restart: its new process does not know those grants (rule K2 in doc.go). The
-	// requests stay pending, and the new process answers them.
+	// Ignore a reply from an earlier incarnation of the master: the new one does not know those grants (K2). The claims keep waiting, and the new
+	// incarnation answers them.
 	if r.Epoch.Master < l.master {
 		return
 	}
@@ -231,7 +226,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		l.probe, l.due = r.Probe, max(l.due, reportChanges)
 	}
 	if r.Epoch.Member != m.cfg.Incarnation {
-		return // The reply is for another run of this node's process, so the request numbers (tickets) that it grants or denies mean nothing here.
+		return // The reply is for another incarnation of this node, so the tickets that it grants or denies mean nothing here.
 	}
 	l.acked = max(l.acked, r.Seq)
 	for _, ticket := range r.Granted {
@@ -242,8 +237,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 	}
 	for _, ticket := range r.Denied {
 		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
-			// Fail the denied try-lock, and also tell the lock master to drop the request: the master may since have granted a
-			// retransmitted copy of it.
+			// Fail the denied try, and also tell the master to drop the claim: the master may since have granted a retransmitted copy of it.
 			m.fail(c, nil)
 		}
 	}

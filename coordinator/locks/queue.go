@@ -7,15 +7,13 @@ import (
 	"mtm"
 )
 
-// entry is the lock master's record of one lock that a session holds or requests.
+// entry is the master's record of one claim.
 type entry struct {
 	mtm.LockClaim
 	node mtm.NodeID
-	// probe is set for a non-waiting lock request that could not be granted at once, and is 0 otherwise. It numbers the lock master's request to the
-	// blocking nodes to report their locks again, in case they have released this one (K6).
+	// probe numbers the probe for a try that could not be granted at once (K6), and is 0 otherwise.
 	probe uint64
-	// probed are the nodes whose locks block this try-lock. The lock master has asked them whether they still hold those locks, since a release may be
-	// on its way, and denies the try-lock only after all have answered.
+	// probed are the nodes that block this try, and must all answer the probe before the try is denied.
 	probed mtm.NodeSet
 }
 

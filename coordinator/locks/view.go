@@ -17,7 +17,7 @@ type Wait struct {
 	Ticket          mtm.LockTicket // Ticket identifies the waiter's request.
 }
 
-// Claims lists the cluster-wide locks that this node's sessions hold or wait for, the oldest request first.
+// Claims lists this node's claims, the oldest first.
 func (m *Manager) Claims() (list []Claim) {
 	for _, c := range m.own.all() {
 		list = append(list, Claim{Request: c.Request, Granted: c.granted()})
