@@ -19,6 +19,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/generations"
+	"mtm/internal/base/markdown"
 	"mtm/internal/base/units"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
@@ -74,72 +75,19 @@ type Commits struct {
 	ApplyAhead     time.Duration
 }
 
-// setting describes one key: its default and what it means. The type of the default is the type of the flag.
-type setting struct {
-	key  string
-	def  any
-	help string
-}
-
-var settings = []setting{
-	{"node_id", 0, "this node's number in the cluster, 1 to 16"},
-	{"cluster", "mtm", "name of the cluster, the same on every node and in its certificates"},
-	{"data_dir", "", "directory of the journal; used only by mtmd, on a disk that honours fsync"},
-	{"postgres", "", "connection string of a superuser to the replicated database on the local PostgreSQL"},
-	{"listen", "127.0.0.1:5433", "address for clients (the gateway)"},
-	{"leader_listen", "", "further address for clients, whose sessions run on the leader; empty: none"},
-	{"peer_listen", "127.0.0.1:7433", "address for the other nodes and for mtmctl (mutual TLS)"},
-	{"peer_advertise", "", "address that the other nodes dial; default: peer_listen"},
-	{"http_listen", "127.0.0.1:8433", "address for /metrics, /status and /healthz; empty: none"},
-	{"health_listen", "", "address for /livez, /healthz, /primary and /replica alone, for load balancers and probes; empty: none"},
-	{"tls_ca", "", "certificate of the cluster's authority"},
-	{"tls_cert", "", "certificate of this node, made by mtmctl cert issue"},
-	{"tls_key", "", "its private key"},
-	{"client_tls_cert", "", "certificate shown to clients; empty: no TLS to clients"},
-	{"client_tls_key", "", "its private key"},
-	{"client_tls_ca", "", "certificates of the authorities that sign clients' certificates; empty: clients are not asked for one"},
-	{"client_tls_channel_binding", false, "offer SCRAM channel binding to clients, as channel_binding=require needs"},
-	{"hba_file", "", "the gateway's rules for clients, in the syntax of pg_hba.conf; empty: only PostgreSQL's own rules apply"},
-	{"proxy_from", "", "addresses or networks of load balancers, with commas; their connections must use the PROXY protocol"},
-	{"max_client_connections", 0, "maximum number of clients of the gateway, besides 3 operators; 0: no limit"},
-	{"max_pending_connections", 0, "maximum number of connections that are not authenticated yet; a further one displaces an old one; 0: no limit"},
-	{"authentication_timeout", time.Minute, "how long a client may take to connect and authenticate"},
-	{"referee", "", "host:port of the referee of a two-node cluster; true: run as the referee, without PostgreSQL"},
-	{"log_level", "info", "debug, info, warn or error"},
-	{"log_format", "text", "text or json"},
-	{"log_min_commit_duration", time.Second, "log a commit that takes at least this long, with the cause of the delay; 0s: disabled"},
-	{"trust_remote", false, "accept remote clients even if pg_hba.conf requires no authentication from the gateway"},
-	{"heartbeat_send_timeout", 50 * time.Millisecond, "time between two heartbeats"},
-	{"heartbeat_recv_timeout", 700 * time.Millisecond, "time without heartbeats after which a peer is considered unreachable"},
-	{"exclude_slow_nodes", "majority", "when a slow node is excluded: majority (if the others are one), always (also one of two, with a referee) or never"},
-	{"slow_node_threshold", 50 * time.Millisecond, "the delay below which no node counts as slow"},
-	{"rejoin_delay", 2 * time.Second, "how long a node that was lost twice must be stable before it returns; it doubles with each further loss; 0s: it returns at once"},
-	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
-	{"outage_grace", 5 * time.Second, "how long sessions stay open on a node that does not serve clients; 0s: without limit"},
-	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
-	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
-	{"readers_wait", true, "while nobody reads on this node, let other nodes answer a commit before it is finished here, and the next reader wait instead"},
-	{"one_round_trip", true, "with two or three nodes, decide commits after one round trip; false: after two, but a node that is cut off can abort more of them by itself"},
-	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
-	{"apply_ahead_timeout", 30 * time.Second, "how long the other nodes keep what they have applied of a large transaction that writes nothing more; 0s: apply only at commit"},
-	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
-	{"journal_retention_time", 24 * time.Hour, "how long the journal is kept for offline nodes"},
-	{"retry_autocommit", 5, "maximum number of retries of an autocommit statement aborted by a conflict"},
-}
-
 // AddFlags declares a flag for each setting.
 func AddFlags(fs *pflag.FlagSet) {
 	for _, s := range settings {
-		name := strings.ReplaceAll(s.key, "_", "-")
+		name, help := strings.ReplaceAll(s.key, "_", "-"), markdown.Plain(s.help)
 		switch def := s.def.(type) {
 		case int:
-			fs.Int(name, def, s.help)
+			fs.Int(name, def, help)
 		case bool:
-			fs.Bool(name, def, s.help)
+			fs.Bool(name, def, help)
 		case time.Duration:
-			fs.Duration(name, def, s.help)
+			fs.Duration(name, def, help)
 		case string:
-			fs.String(name, def, s.help)
+			fs.String(name, def, help)
 		}
 	}
 	fs.Lookup("referee").NoOptDefVal = beReferee
@@ -185,7 +133,7 @@ func checkKeys(v *viper.Viper, file configFile) error {
 	}
 	var bad []string
 	for _, k := range v.AllKeys() {
-		if !known[k] && !strings.HasPrefix(k, "peers.") {
+		if !known[k] && !strings.HasPrefix(k, peersTable.key+".") {
 			bad = append(bad, k)
 		}
 	}
@@ -231,7 +179,7 @@ func readConfig(v *viper.Viper) (Config, error) {
 	if c.PeerAdvertise == "" {
 		c.PeerAdvertise = c.PeerListen
 	}
-	for key, addr := range v.GetStringMapString("peers") {
+	for key, addr := range v.GetStringMapString(peersTable.key) {
 		id, err := strconv.Atoi(key)
 		if err != nil || !mtm.NodeID(id).Valid() {
 			return c, fmt.Errorf("setting peers: %q is not a node number (1 to %d)", key, mtm.MaxNodes)
