@@ -96,12 +96,13 @@ func monitorTheCluster(t *testing.T, c *testcluster.Cluster) {
 	m.tryNext() // on a busy machine the generation may just be changing
 	m.awaitOutput(m.blocks[0], 0, `^MTM OK - 3 of 3 nodes serve \| serving=3;3:;1:;0;3 generation=\d+ lag=0B;;;0 in_doubt=0;0;;0\n$`)
 	metrics := m.next()
-	manual, err := os.ReadFile("../../docs/monitoring.md")
+	manual, err := os.ReadFile("../../docs/metrics.md")
 	require.NoError(t, err)
-	for _, row := range regexp.MustCompile("(?m)^\\| `(mtm_\\w+)`(?:, `(\\w+)`)? \\|").FindAllStringSubmatch(string(manual), -1) {
+	rows := regexp.MustCompile("(?m)^\\| `(mtm_\\w+)` \\|").FindAllStringSubmatch(string(manual), -1)
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
 		if row[1] != "mtm_problem" && row[1] != "mtm_referee_reachable" {
 			require.Contains(t, metrics, "\n"+row[1])
-			require.Contains(t, metrics, "\n"+row[2])
 		}
 	}
 	m.sh("mtmctl pause")

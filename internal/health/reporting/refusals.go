@@ -4,15 +4,16 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/node/logkey"
+	"mtm/internal/node/metrics"
 	"mtm/internal/operator/overview"
 )
 
-var refusedCommits = describe("mtm_refused_commits_total", "Attempts to commit on this node that that node was unable to apply, for another reason than a conflict.", "node")
+var refusedCommits = metrics.DeclareCounter("mtm_refused_commits_total",
+	"Attempts to commit on this node that the labelled node [could not apply](troubleshooting.md#broken-nodes), for a reason other than a "+
+		"conflict, such as a missing file.", "node").Sampled()
 
 // refusalProblems names the members that have lately been unable to apply this node's commits.
 func refusalProblems(s coordinator.Status) (all []overview.Warning) {
@@ -41,7 +42,7 @@ func (rep *Reporter) logRefusals(logged map[mtm.NodeID]string) {
 	}
 }
 
-func countRefusals(s *coordinator.Status, counter func(*prometheus.Desc, float64, ...string)) {
+func countRefusals(s *coordinator.Status, counter sampleFunc) {
 	if s == nil {
 		return
 	}

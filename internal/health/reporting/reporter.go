@@ -10,6 +10,7 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
+	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
 	"mtm/logrep"
@@ -72,22 +73,36 @@ func New(cfg Config) *Reporter {
 // AnswerFunc answers a question that a session asks in SQL; "" is NULL.
 type AnswerFunc func(context.Context, schema.Question) (string, *mtm.Error)
 
+var (
+	onlineGauge = metrics.DeclareGauge("mtm_online",
+		"1 while this node serves clients, otherwise 0.")
+	connectedGauge = metrics.DeclareGauge("mtm_nodes_connected",
+		"The nodes that this node is connected to, itself included. It is below `mtm_nodes_configured` while a node or a link is down.")
+	configuredGauge = metrics.DeclareGauge("mtm_nodes_configured",
+		"The number of [configured nodes](glossary.md#configured-nodes).")
+	inDoubtGauge = metrics.DeclareGauge("mtm_in_doubt",
+		"Transactions that are [in doubt](troubleshooting.md#transactions-in-doubt) because their [origin](glossary.md#origin) failed during "+
+			"the commit. They keep their locks until a majority decides.")
+	behindGauge = metrics.DeclareGauge("mtm_bytes_behind",
+		"The bytes of missed commits that this node has yet to apply during its [recovery](glossary.md#recovery).")
+)
+
 // gauges tell of the node what its status does, for alerts.
 func (rep *Reporter) gauges() []prometheus.Collector {
-	gauge := func(name, help string, value func(Report) float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(rep.Report()) })
+	gauge := func(g metrics.Gauge, value func(Report) float64) prometheus.Collector {
+		return g.NewFunc(func() float64 { return value(rep.Report()) })
 	}
 	return []prometheus.Collector{
 		causeGauges{rep},
-		gauge("mtm_online", "1 when the node serves, else 0.", func(r Report) float64 {
+		gauge(onlineGauge, func(r Report) float64 {
 			if rep.serves(r) {
 				return 1
 			}
 			return 0
 		}),
-		gauge("mtm_nodes_connected", "Nodes that this one is connected to, itself included.", func(r Report) float64 { return float64(len(r.Connected)) }),
-		gauge("mtm_nodes_configured", "Nodes of the cluster.", func(r Report) float64 { return float64(len(r.GenConfigured)) }),
-		gauge("mtm_in_doubt", "Transactions whose origin is lost, and that wait for a majority.", func(r Report) float64 { return float64(r.InDoubt) }),
-		gauge("mtm_bytes_behind", "Bytes that the node has left to catch up.", func(r Report) float64 { return float64(r.Behind) }),
+		gauge(connectedGauge, func(r Report) float64 { return float64(len(r.Connected)) }),
+		gauge(configuredGauge, func(r Report) float64 { return float64(len(r.GenConfigured)) }),
+		gauge(inDoubtGauge, func(r Report) float64 { return float64(r.InDoubt) }),
+		gauge(behindGauge, func(r Report) float64 { return float64(r.Behind) }),
 	}
 }

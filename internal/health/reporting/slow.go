@@ -5,18 +5,22 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"mtm/coordinator"
 	"mtm/internal/node/engine"
+	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
 )
 
 var (
-	nodeSlow   = describe("mtm_node_slow_seconds", "The delay by which that node counts as slow, or for which it is kept out; else 0.", "node", "symptom")
-	nodeOut    = describe("mtm_node_kept_out_seconds", "Time until that node may return, if it is stable from now on; 0: it is not kept out.", "node")
-	commitHang = describe("mtm_commit_hang_seconds", "How long commits that hang on this node have waited for that node; else 0.", "node")
+	nodeSlow = metrics.DeclareGauge("mtm_node_slow_seconds",
+		"The measured delay of the labelled node, if it is [slow](troubleshooting.md#slow-nodes) or is kept out for having been slow; otherwise "+
+			"0. The symptom names the slow operation.", "node", "symptom").Sampled()
+	nodeOut = metrics.DeclareGauge("mtm_node_kept_out_seconds",
+		"How much longer the labelled node must be stable before it may rejoin; 0 unless it is [kept out](glossary.md#kept-out).", "node").Sampled()
+	commitHang = metrics.DeclareGauge("mtm_commit_hang_seconds",
+		"How long this node's commits have been waiting for the labelled node, once that is [long enough for a "+
+			"warning](monitoring.md#slow-commits); otherwise 0.", "node").Sampled()
 )
 
 // addPace adds to d the nodes that are slow or kept out, and the commits that hang.
@@ -60,7 +64,7 @@ func (h *lingeringHang) keep(now time.Time, problems []overview.Warning) []overv
 }
 
 // paceGauges exports what r says of the node id.
-func paceGauges(r Report, id int, gauge func(*prometheus.Desc, float64, ...string)) {
+func paceGauges(r Report, id int, gauge sampleFunc) {
 	var slow overview.Slowness
 	var left, waited float64
 	if at := slices.IndexFunc(r.Slow, func(s overview.Slowness) bool { return s.Node == id }); at >= 0 {

@@ -10,7 +10,16 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/dmq"
+	"mtm/internal/node/metrics"
 	"mtm/logrep/apply"
+)
+
+var (
+	aheadOpen = metrics.DeclareGauge("mtm_apply_ahead_open",
+		"[Early starts](glossary.md#early-start) in progress: large transactions that this node applies while they still run on a "+
+			"[peer](glossary.md#peer).")
+	aheadOutcomes = metrics.DeclareCounter("mtm_apply_ahead_total",
+		"Early starts that have ended. With `adopted`, the commit used the work; any other outcome says why it was discarded.", "outcome")
 )
 
 // Core is the node's state machine, with its applier.
@@ -37,15 +46,7 @@ type Ahead struct {
 
 // NewAhead makes an Ahead, and registers its metrics. It starts no goroutine.
 func NewAhead(cfg Config) *Ahead {
-	svc := &Ahead{
-		cfg: cfg,
-		open: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "mtm_apply_ahead_open", Help: "Large transactions of other nodes that this node has begun to apply before their commit.",
-		}),
-		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "mtm_apply_ahead_total", Help: "Early starts on large transactions of other nodes, by outcome: adopted, or why the work was discarded.",
-		}, []string{"outcome"}),
-	}
+	svc := &Ahead{cfg: cfg, open: aheadOpen.New(), outcomes: aheadOutcomes.NewVec()}
 	for _, outcome := range apply.AheadOutcomes() { // so that they are listed from the start
 		svc.outcomes.WithLabelValues(string(outcome))
 	}

@@ -19,6 +19,19 @@ const (
 	WaitRetry       LockWait = "retry"       // the end of long work that its statement lost against
 )
 
+var (
+	lockWaits = DeclareHistogram("mtm_lock_wait_seconds",
+		"The waits of this node's sessions for other nodes, with any result. `advisory`, `row` and `table`: for a cluster-wide lock, not "+
+			"counting attempts that do not wait. `reservation`: for peers to lock a table. `index`: for a concurrent index build or drop. `retry`: "+
+			"after a lost conflict, for the winner (such as a migration) to end, so that the statement can run again.", "kind")
+	lockWaiters = DeclareGauge("mtm_lock_waiters",
+		"Sessions of this node that are waiting for a lock across nodes, with the kinds of `mtm_lock_wait_seconds`.", "kind")
+	deadlocks = DeclareCounter("mtm_deadlocks_total",
+		"Deadlocks across nodes in which a session of this node was aborted.")
+	lockSessionsLost = DeclareCounter("mtm_lock_sessions_lost_total",
+		"Sessions that this node ended because it had lost their cluster-wide locks.")
+)
+
 // Locks are the metrics of cluster-wide locks.
 type Locks struct {
 	waits     *prometheus.HistogramVec
@@ -29,19 +42,10 @@ type Locks struct {
 
 func newLocks(r *prometheus.Registry) *Locks {
 	l := &Locks{
-		waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "mtm_lock_wait_seconds", Help: "Time that sessions of this node waited for locks across nodes, with any outcome.",
-			Buckets: prometheus.ExponentialBuckets(250e-6, 4, 11),
-		}, []string{"kind"}),
-		waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "mtm_lock_waiters", Help: "Sessions of this node that are waiting for a lock across nodes.",
-		}, []string{"kind"}),
-		Deadlocks: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_deadlocks_total", Help: "Deadlocks across nodes whose victim was a session of this node.",
-		}),
-		Lost: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_lock_sessions_lost_total", Help: "Sessions that were ended because this node lost their cluster-wide locks.",
-		}),
+		waits:     lockWaits.NewVec(prometheus.ExponentialBuckets(250e-6, 4, 11)),
+		waiting:   lockWaiters.NewVec(),
+		Deadlocks: deadlocks.New(),
+		Lost:      lockSessionsLost.New(),
 	}
 	for _, kind := range []LockWait{WaitAdvisory, WaitTable, WaitRow, WaitReservation, WaitIndex, WaitRetry} { // so that they are listed from the start
 		l.waits.WithLabelValues(string(kind))

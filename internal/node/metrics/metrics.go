@@ -11,6 +11,29 @@ import (
 	"mtm/internal/base/public"
 )
 
+var (
+	commitPhases = DeclareHistogram("mtm_commit_phase_seconds",
+		"The time that this node's commits spend in each [phase](monitoring.md#slow-commits), and in `total`. The phase `apply` times its work "+
+			"on peers' transactions, and `journal` the syncs of its [journal](glossary.md#journal).", "phase")
+	commits = DeclareCounter("mtm_commits_total",
+		"Commits that began on this node, by the SQLSTATE that the client received: `00000` for success, and `other` for all that PostgreSQL "+
+			"does not define.", "sqlstate")
+	incidents = DeclareCounter("mtm_incidents_total",
+		"[Incidents](glossary.md#incident): signs that this node's data may differ from its peers'. **It must stay 0.** If it rises, [repair "+
+			"the rows](troubleshooting.md#repair-rows-that-differ).")
+	lostNotifications = DeclareCounter("mtm_notifications_lost_total",
+		"`NOTIFY` messages that may not have reached the listeners on every node.")
+	pledges = DeclareCounter("mtm_pledges_total",
+		"[Pledges](glossary.md#pledge): how often this node, while no client read on it, let a peer acknowledge a commit before it was finished "+
+			"here.")
+	failedProbes = DeclareCounter("mtm_failed_probes_total",
+		"Failed [probes](glossary.md#probe): the small writes by which `mtmd` regularly measures its PostgreSQL's delay.")
+	readerWaits = DeclareCounter("mtm_reader_waits_total",
+		"Client requests that waited because of a pledge, until this node had finished the commit.")
+	certificateExpiry = DeclareGauge("mtm_certificate_expiry_timestamp_seconds",
+		"The Unix time at which the certificate expires that this node or referee shows to the nodes.")
+)
+
 // Metrics are what Prometheus reads at /metrics.
 type Metrics struct {
 	Registry *prometheus.Registry
@@ -29,29 +52,14 @@ type Metrics struct {
 // New registers the metrics in a new registry.
 func New() *Metrics {
 	m := &Metrics{
-		Registry: prometheus.NewRegistry(),
-		phases: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "mtm_commit_phase_seconds", Help: "Time spent in each phase of commits that began on this node, and of journal writes.",
-			Buckets: prometheus.ExponentialBuckets(50e-6, 1.6, 24),
-		}, []string{"phase"}),
-		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "mtm_commits_total", Help: "Commits that began on this node, by SQLSTATE of the answer (00000: committed).",
-		}, []string{"sqlstate"}),
-		Incident: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_incidents_total", Help: "Writes that PostgreSQL committed without the cluster.",
-		}),
-		Unheard: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_notifications_lost_total", Help: "Notifications that may not have reached another node's listeners.",
-		}),
-		Pledges: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_pledges_total", Help: "Votes of this node that let the writer go on without waiting for the commit here.",
-		}),
-		FailedProbes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_failed_probes_total", Help: "Test writes in this node's PostgreSQL that failed.",
-		}),
-		ReaderWaits: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_reader_waits_total", Help: "Requests that waited until this node had finished such commits.",
-		}),
+		Registry:     prometheus.NewRegistry(),
+		phases:       commitPhases.NewVec(prometheus.ExponentialBuckets(50e-6, 1.6, 24)),
+		outcomes:     commits.NewVec(),
+		Incident:     incidents.New(),
+		Unheard:      lostNotifications.New(),
+		Pledges:      pledges.New(),
+		FailedProbes: failedProbes.New(),
+		ReaderWaits:  readerWaits.New(),
 	}
 	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, m.Pledges, m.ReaderWaits, m.FailedProbes, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -81,7 +89,5 @@ func (m *Metrics) Committed(database mtm.DatabaseID, began time.Time, err *mtm.E
 
 // ExpiryGauge is for alerts, on nodes and referees.
 func ExpiryGauge(w *cert.Watch) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "mtm_certificate_expiry_timestamp_seconds", Help: "When the certificate that this node shows to the others expires, in Unix time.",
-	}, func() float64 { return float64(w.Expiry().Unix()) })
+	return certificateExpiry.NewFunc(func() float64 { return float64(w.Expiry().Unix()) })
 }
