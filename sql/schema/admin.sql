@@ -55,12 +55,17 @@ BEGIN
     RETURN mtm.carry_out(beginning);
 END $$;
 
--- Adds the node whose waiting mtmd is at node, 'id=host:port', as mtmctl add-node does, and returns its number when it is a member.
+--- Copies the cluster's data to a new node, whose `mtmd` must be running, and returns the node's number when it has joined. Notices report
+--- the progress. Only superusers and members of `mtm_admin` may call it, on any existing node.
+---
+--- The DETAIL of a refusal gives its reason. If the statement is cancelled or its session is lost, `mtmd` undoes the work after 10 s.
 CREATE OR REPLACE FUNCTION mtm.add_node(node text) RETURNS int
 LANGUAGE sql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT mtm.carry_out('a', node)::int $$;
 
--- Takes a node, dead or alive, out of the cluster for ever, as mtmctl drop-node does.
+--- Removes a node permanently, whether it is running or not. A majority must be online. Only superusers and members of `mtm_admin` may call
+--- it, on any node that stays. A dropped node refuses clients, and can return only with a [fresh
+--- copy](troubleshooting.md#give-a-node-a-fresh-copy).
 CREATE OR REPLACE FUNCTION mtm.drop_node(node_id int) RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -72,8 +77,12 @@ BEGIN
     END IF;
 END $$;
 
--- Runs a query on all nodes, for one state of the data, and tells whether it gives the same rows, in whatever order. If not, a WARNING
--- tells of one that differs. Superusers only: it runs as its user, on all nodes.
+-- The query runs as its user on all nodes, which is why it is not granted.
+--- Runs a query on all nodes, and returns whether they produce the same rows, in any order. A `WARNING` shows a row that differs, or names
+--- the unreachable nodes. Only superusers may call it. `mtmctl verify` compares whole databases.
+---
+--- If it finds a difference, all nodes pause their commits for a few milliseconds and compare again, so that transactions in progress do
+--- not count. It fails with `55000` if there is never a moment at which no node is committing.
 CREATE OR REPLACE FUNCTION mtm.check_query(query_text text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE STRICT AS $$
 DECLARE

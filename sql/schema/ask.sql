@@ -78,7 +78,17 @@ BEGIN
     RETURN CASE WHEN answer LIKE '=%' THEN substr(answer, 2) END;
 END $$;
 
--- What became of a transaction: 'committed' or 'aborted', for ever; 'in progress'; or NULL, if no node in reach knows it.
+--- Reports whether a transaction has committed. After a commit has failed with [`08007`](transactions.md#unknown-outcomes), pass it the
+--- [GID](glossary.md#gid) from the error's message. It works on any node, at any isolation level, and in a read-only transaction.
+---
+--- | result | meaning |
+--- |---|---|
+--- | `committed` | The transaction has committed. This is final. |
+--- | `aborted` | It has not committed and never will, so you can run it again. |
+--- | `in progress` | The cluster has not decided yet. Ask again. |
+--- | NULL | No reachable node knows the transaction. It may still have committed, so do not simply run it again. |
+--- | error `55000` | This node's `mtmd` is not running or has not answered within 5 s, or the server is a standby. Ask another node. |
+--- | error `22023` | The argument is not a GID. |
 CREATE OR REPLACE FUNCTION mtm.outcome(gid text) RETURNS text
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -90,8 +100,8 @@ BEGIN
     RETURN mtm.ask('o' || gid);
 END $$;
 
--- The name of this session's last transaction that was committed in the whole cluster; NULL if there is none, or the session does
--- not come through the gateway.
+--- Returns the GID of your session's last transaction that committed on all nodes. It returns NULL if there is none, and on a direct
+--- connection.
 CREATE OR REPLACE FUNCTION mtm.last_gid() RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC

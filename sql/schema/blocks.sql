@@ -314,8 +314,11 @@ BEGIN
     RETURN drawn;
 END $$;
 
--- Has this node draw n numbers of a sequence now, for who needs many at once, in COPY or in one transaction. They are drawn when it returns,
--- whatever becomes of the transaction that asks; what the node had left of its numbers may be lost by that.
+--- Allocates `n` values of a sequence in [block mode](sequences.md#block-mode) to this node. Call it before a bulk load, because a `COPY`
+--- or a transaction block fails with `40001` when the node runs out of values. The caller needs `USAGE` on the sequence.
+---
+--- A rollback does not undo the call, and the rest of the node's previous allocation may be skipped. The call fails with `22023` unless `n`
+--- is between 2 and 1,000,000,000, and with `55000` if the sequence is not in block mode.
 CREATE OR REPLACE FUNCTION mtm.reserve_numbers(seq regclass, n bigint) RETURNS void
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -20,5 +20,15 @@ BEGIN
     END IF;
 END $$;
 
+--- Lists this node's last 1,000 events, such as restarts, elections and operators' actions. A new event appears within a second. [`mtmctl
+--- events`](commands.md#mtmctl-events) shows those of all nodes.
+---
+--- @seq The event's position in this node's history.
+--- @event_time When it happened, by this node's clock.
+--- @node The node that recorded it.
+--- @kind `mtmd`, `status`, `generation`, `membership`, `link`, `postgres`, `referee`, `pause`, `warning`, `incident`, `repair`, `drain`,
+---   `force_quorum` or `reinit`.
+--- @severity `notice`, `warning` or `critical`.
+--- @message A description.
 CREATE OR REPLACE VIEW mtm.events AS SELECT * FROM mtm.list_events();
 GRANT SELECT ON mtm.events TO public;

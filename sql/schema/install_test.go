@@ -123,7 +123,7 @@ func TestReplicaRoleHidesNothing(t *testing.T) {
 
 // TestTablesHaveAVersion: who changes what only Install runs writes a migration, raises SchemaVersion, and puts the new digest here.
 func TestTablesHaveAVersion(t *testing.T) {
-	sum := sha256.Sum256([]byte(roleSQL + tablesSQL + setupSQL))
+	sum := sha256.Sum256([]byte(withoutDocComments(roleSQL + tablesSQL + setupSQL)))
 	require.Equal(t, "8 29916677", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
 }
 

@@ -61,8 +61,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- From the commit of this on, what is written to a table stays on the node where it is written, on every node. The rows that it has then
--- stay, everywhere. For the owner of the table, or a superuser.
+-- The rows that the table has at that commit stay, on every node.
+--- Makes a [local table](tables.md#local-tables): from the commit of the call on, each write stays on its node. The table's owner or a
+--- superuser calls it once, through any node. Only `DROP TABLE` undoes it.
 CREATE OR REPLACE FUNCTION mtm.make_table_local(rel regclass) RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

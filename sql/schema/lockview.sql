@@ -38,6 +38,25 @@ BEGIN
     LEFT JOIN pg_roles r ON r.rolname = l.usename;
 END $$;
 
+--- Shows who holds and who awaits a lock, on all nodes. It lists every wait, all advisory locks, the locks on users' tables, and any other
+--- lock that somebody waits for. As in `pg_locks`, a row lock appears only when a session waits for it.
+---
+--- @node, @pid The node and the process that holds or awaits the lock. `pid` is NULL for a prepared transaction.
+--- @gid The GID of the prepared transaction that holds the lock. The origin usually shows a different one than its peers.
+--- @scope `cluster` for a lock that mtm manages for all nodes, `node` for one in a single PostgreSQL.
+--- @locktype As in `pg_locks`, or `retry` for a statement that has lost a conflict and waits to run again.
+--- @object A table's name, an advisory key, a transaction ID, or, for a cluster-wide row lock, a hash of the row's key.
+--- @mode, @granted As in `pg_locks`.
+--- @waited How long the request has been waiting.
+--- @blocking_nodes, @blocking_pids Parallel arrays with the sessions that block the request, 64 at most. Process 0 is a prepared
+---   transaction.
+--- @owner_node, @owner_pid The session on another node for which the process holds table locks or builds an index, if any.
+--- @usename, @application_name, @query As in `pg_stat_activity`. `query` is cut to 256 characters, and is `<insufficient privilege>` where
+---   that view would hide it.
+--- @database The database of the process or prepared transaction.
+---
+--- Each read asks all nodes, which answer at slightly different instants. If a node does not answer within 1 s or has more than 10,000
+--- rows, the result is incomplete, and a `WARNING` names the node.
 CREATE OR REPLACE VIEW mtm.locks AS SELECT * FROM mtm.read_locks();
 GRANT SELECT ON mtm.locks TO public;
 

@@ -60,8 +60,13 @@ BEGIN
     END IF;
 END $$;
 
--- Orders what becomes of a prepared transaction. It is done when the transaction that calls this is committed: the row is the order, so one
--- that is rolled back to a savepoint is none.
+-- The row that this writes is the order, so one that is rolled back to a savepoint is none.
+--- Ends a transaction of [`PREPARE TRANSACTION`](transactions.md#two-phase-commit), with a commit if `commits` is true, and otherwise with a
+--- rollback. Unlike `COMMIT PREPARED`, it can run in a transaction block, and takes effect when the block commits. The caller must be a
+--- superuser or the role that prepared the transaction.
+---
+--- It fails with `42704` if no prepared transaction has the name. It fails with `0A000` in a function, in a transaction that is itself
+--- being prepared, and in one that uses something that PostgreSQL cannot prepare, such as a temporary table.
 CREATE OR REPLACE FUNCTION mtm.finish_prepared(name text, commits boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$

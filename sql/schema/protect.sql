@@ -31,8 +31,9 @@ BEGIN
     END IF;
 END $$;
 
--- Users' objects in schema mtm, as "table mtm.orders". An older release let them in; their rows are not replicated. Sequences of columns
--- and members of extensions move with their owners, and are not listed.
+-- Sequences of columns and members of extensions move with their owners, and are not listed.
+--- Lists users' objects in schema `mtm`, in the form `table mtm.orders`. Release 0.1.0 allowed them. The rows of such tables are not
+--- replicated, so [move them to another schema](upgrade.md#user-objects-in-schema-mtm).
 CREATE OR REPLACE FUNCTION mtm.user_objects() RETURNS SETOF text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT o.type || ' ' || o.identity

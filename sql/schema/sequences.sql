@@ -214,8 +214,12 @@ BEGIN
     PERFORM mtm.pass_rows(m.seqid) FROM mtm.sequences m WHERE (m.mode = 'monotonic' OR m.mode = 'ascending' AND NOT keep) AND m.stepped;
 END $$;
 
--- Brings all sequences to this session's mtm.sequence_mode. None becomes dense that has a mode:
--- it is not known here how far the other nodes have counted.
+-- None becomes dense that has a mode: it is not known here how far the other nodes have counted.
+--- Converts the current database's sequences to the session's `mtm.sequence_mode`. It acts on one node, so call it on each. Only superusers
+--- and members of `mtm_admin` may call it.
+---
+--- It skips sequences in `block` mode, and converts none to `dense`. If the setting is `block`, it fails with `0A000`, because an absent
+--- node may have issued values that the others do not know of.
 CREATE OR REPLACE FUNCTION mtm.alter_sequences() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -36,6 +36,19 @@ BEGIN
         ON pg_has_role(reader, 'pg_read_all_stats', 'USAGE') OR pg_has_role(reader, a.usesysid, 'USAGE');
 END $$;
 
+--- Lists this node's clients, in all databases, with their real address and TLS state. `pg_stat_activity` and `pg_stat_ssl` describe only
+--- the connection from `mtmd` to PostgreSQL.
+---
+--- @pid, @datname, @usename, @application_name As in `pg_stat_activity`.
+--- @client_addr, @client_port The client's address and port.
+--- @via_node The node to which the client connected, if that node relays the session to this one, the [leader](one-writer.md). Otherwise
+---   NULL.
+--- @ssl, @ssl_version, @ssl_cipher Whether the client uses TLS, and its version and cipher.
+--- @client_dn The subject of the client's certificate, if an authority in `client_tls_ca` has signed it.
+--- @hba_line The line of `mtmd`'s `hba_file` that admitted the client. NULL if there were no rules then.
+---
+--- Every role sees all rows, but the columns from `client_addr` on are NULL without the privileges of the session's role or of
+--- `pg_read_all_stats`.
 CREATE OR REPLACE VIEW mtm.sessions AS SELECT * FROM mtm.list_sessions();
 GRANT SELECT ON mtm.sessions TO public;
 

@@ -1,5 +1,9 @@
--- Settings of the whole cluster. Only mtmd changes them, each in a replicated transaction. A missing row is the setting's default. The
--- table is empty until every node runs a release that has it.
+-- mtmd changes each setting in a replicated transaction. The table is empty until every node runs a release that has it.
+--- Has the settings of the whole cluster. Query it in the [main database](glossary.md#main-database). Only `mtmd` writes it: change the
+--- settings with `mtmctl`.
+---
+--- @name A setting, such as [`cluster_locks`](locks.md#the-setting-cluster_locks) or `route`.
+--- @value Its value. A setting without a row has its default: `off` for `cluster_locks`, `local` for `route`.
 CREATE TABLE IF NOT EXISTS mtm.cluster_settings (
     name text PRIMARY KEY,
     value text NOT NULL

@@ -101,6 +101,11 @@ CREATE OR REPLACE FUNCTION mtm.is_block(seq oid) RETURNS boolean LANGUAGE sql ST
 AS $$ SELECT EXISTS (SELECT FROM mtm.blocks WHERE seqid OPERATOR(pg_catalog.=) seq) $$;
 
 -- setval() as clients call it, through the gateway. Functions in SQL, which PostgreSQL puts in place of the call: errors look as ever.
+--- Sets a sequence like `setval`, but keeps this node on values that no other node uses. The other nodes [move beyond the
+--- value](sequences.md#setval) at the commit. The caller needs `UPDATE` on the sequence.
+---
+--- Use it in functions, triggers and `DO` blocks, where a plain `setval` can make concurrent transactions fail with `40001`. In a top-level
+--- statement, the [gateway](glossary.md#gateway) turns `setval` into `mtm.setval`.
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint, called boolean) RETURNS bigint LANGUAGE sql VOLATILE AS $$
     SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, called),
         coalesce((mtm.setval_target(seq, v, called)).value, v), coalesce(NOT (mtm.setval_target(seq, v, called)).fits, called)) END)

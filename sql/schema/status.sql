@@ -31,8 +31,27 @@ END;
 CREATE OR REPLACE FUNCTION mtm.live_state() RETURNS SETOF mtm.node_state LANGUAGE sql STABLE
 AS 'SELECT s.* FROM mtm.node_rows() s JOIN mtm.daemon_rows() ds USING (pid), mtm.daemon() d WHERE d.alive';
 
--- While the daemon is down nobody is connected or online, whatever it wrote last; of the generation the last
--- known is told, and NULL if nothing is known.
+--- Returns one row, with the state of the node that serves your session. It works even on a node that refuses other queries.
+---
+--- @my_node_id This node's number.
+--- @status One of the states below.
+--- @connected The nodes to which this node has a working connection, including itself.
+--- @gen_num The number of the current [generation](glossary.md#generation).
+--- @gen_members Its [members](glossary.md#member).
+--- @gen_members_online The members that are up to date.
+--- @gen_configured All [configured nodes](glossary.md#configured-nodes).
+---
+--- | `status` | meaning |
+--- |---|---|
+--- | `online` | The node is up to date and serves clients. |
+--- | `isolated` | The node is up to date, but cannot reach some members. |
+--- | `catchup` | The node is not a member, and is fetching the transactions that it missed. |
+--- | `recovery` | The node is a member again, and is applying the last of them. |
+--- | `disabled` | The node serves no clients, for example because `mtmd` is not running. `mtmctl status` prints the reason. |
+--- | `standby` | The server is not a node, but a streaming standby of the node in `my_node_id`. |
+---
+--- On a [direct connection](glossary.md#direct-connection) while `mtmd` is not running, `connected` and `gen_members_online` are empty, and
+--- `gen_num` and `gen_members` have the last known values, or NULL.
 CREATE OR REPLACE FUNCTION mtm.status(OUT my_node_id int, OUT status text, OUT connected int[], OUT gen_num int8,
     OUT gen_members int[], OUT gen_members_online int[], OUT gen_configured int[])
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -49,7 +68,14 @@ BEGIN ATOMIC
     CROSS JOIN LATERAL (SELECT count(*) > 0 FROM mtm.live_state()) AS live(yes);
 END;
 
--- While a node is brought up to date: from whom, how much is still to come, how fast it comes nearer, and for how long it will; NULL: not known.
+--- Returns one row, with the progress of this node's [recovery](glossary.md#recovery). It works even while the node refuses other queries.
+--- All columns are NULL if the node is not catching up, and an estimate is NULL until it is known.
+---
+--- @donor The [donor](glossary.md#donor).
+--- @bytes_behind The bytes still to be fetched.
+--- @rows_behind An estimate of the rows still to be applied.
+--- @bytes_per_second How fast the backlog shrinks.
+--- @time_left An estimate of the time until the node has caught up.
 CREATE OR REPLACE FUNCTION mtm.recovery(OUT donor int, OUT bytes_behind int8, OUT rows_behind int8, OUT bytes_per_second int8, OUT time_left interval)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
@@ -58,6 +84,16 @@ BEGIN ATOMIC
     LEFT JOIN mtm.live_state() s ON s.donor IS NOT NULL;
 END;
 
+--- Returns one row for each node, as this node sees it. It works even on a node that refuses other queries.
+---
+--- @id The listed node's number.
+--- @conninfo The address at which clients reach it, without a password.
+--- @is_self Whether it is this node.
+--- @enabled Whether it is a member.
+--- @connected Whether this node has a working connection to it.
+--- @sender_pid, @receiver_pid, @n_workers Always NULL, NULL and 0, for compatibility with Postgres Pro multimaster.
+--- @receiver_mode `recovery` if this node is catching up from it; `normal` if this node is up to date and connected to it; otherwise
+---   `disabled`.
 CREATE OR REPLACE FUNCTION mtm.nodes(OUT id int, OUT conninfo text, OUT is_self boolean, OUT enabled boolean,
     OUT connected boolean, OUT sender_pid int, OUT receiver_pid int, OUT n_workers int, OUT receiver_mode text)
 RETURNS SETOF record
@@ -93,5 +129,18 @@ BEGIN ATOMIC
     ORDER BY 1;
 END;
 
+--- Lists the transactions that are [in doubt](glossary.md#in-doubt) because their [origin](glossary.md#origin) was lost during the commit.
+--- It is normally empty, since a majority decides them within moments. A row that stays means that [no majority is
+--- reachable](troubleshooting.md#transactions-in-doubt), and the transaction keeps its locks meanwhile.
+---
+--- @gid The GID. It usually names a [group](glossary.md#group), and so differs from the one that a client saw in error `08007`.
+--- @origin The origin.
+--- @age How old the transaction is, or NULL if this node does not know.
+--- @prepared Whether it is prepared in this node's PostgreSQL.
+--- @votes The nodes that have answered this node's current attempt to decide it.
+--- @waits_for The nodes that have not. Bring back enough of them to form a majority with `votes`.
+---
+--- While `mtmd` is not running, the view lists the cluster's transactions that are prepared in the current database, with NULL in `votes`
+--- and `waits_for`.
 CREATE OR REPLACE VIEW mtm.in_doubt AS SELECT * FROM mtm.doubts();
 GRANT SELECT ON mtm.in_doubt TO public;

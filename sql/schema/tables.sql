@@ -26,6 +26,12 @@ CREATE TABLE mtm.peers (
 );
 
 -- Sequences that were looked at; sequences.sql explains the columns.
+--- Shows the [mode](sequences.md#modes) of each sequence. A sequence in mode `off` has no row.
+---
+--- @seqid The sequence.
+--- @mode `ascending`, `dense`, `step`, `monotonic` or `block`.
+--- @stepped, @anchor, @grain, @user_increment, @user_start, @user_min, @user_max internal
+--- @set_increment, @set_start, @set_min, @set_max internal
 CREATE TABLE mtm.sequences (
     seqid oid PRIMARY KEY,
     stepped boolean NOT NULL,
@@ -46,6 +52,13 @@ CREATE INDEX sequences_bounded ON mtm.sequences (seqid) WHERE set_min <> user_mi
 CREATE INDEX sequences_monotonic ON mtm.sequences (seqid) WHERE mode = 'monotonic';
 
 -- Sequences of mode block; blocks.sql.
+--- Has one row for each sequence in block mode.
+---
+--- @seqid The sequence.
+--- @next The first value that no node has allocated. It is the same on all nodes.
+--- @size The number of values in this node's last allocation.
+--- @first, @last The range that this node has allocated in advance, to use after its current one. NULL if there is none.
+--- @drawn, @open, @since internal
 CREATE TABLE mtm.blocks (
     seqid oid PRIMARY KEY,
     next numeric NOT NULL,          -- the first value that nobody has drawn: the same on all nodes, the rest is this node's own
@@ -63,6 +76,9 @@ CREATE TABLE mtm.full_identity (
 );
 
 -- Tables that are not replicated; local.sql. regclass, so that capture reads the name of the table from the WAL.
+--- Lists the tables that `mtm.make_table_local()` has made local.
+---
+--- @relid The table.
 CREATE TABLE mtm.local_tables (
     relid regclass PRIMARY KEY
 );
