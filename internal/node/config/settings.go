@@ -27,7 +27,8 @@ var settings = []setting{
 	{key: "http_listen", def: "127.0.0.1:8433",
 		help: "the address for `/metrics`, `/status`, the health checks and `/debug/pprof`, without authentication; empty: none"},
 	{key: "health_listen", def: "",
-		help: "a second HTTP address with only the [health checks](balancers.md#health-checks), which you can open to load balancers"},
+		help: "a second HTTP address with only the [health checks](balancers.md#health-checks) `/livez`, `/healthz`, `/primary` and `/replica`, " +
+			"which you can open to load balancers"},
 	{key: "tls_ca", def: "", help: "the certificate of the cluster's authority, for connections between nodes"},
 	{key: "tls_cert", def: "", help: "this node's certificate, made by `mtmctl cert issue`"},
 	{key: "tls_key", def: "", help: "the private key of `tls_cert`"},
