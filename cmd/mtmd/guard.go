@@ -9,13 +9,17 @@ import (
 	"mtm/sql/schema"
 )
 
+var kindJobEnded = overview.Declare(overview.Declaration{
+	Section: overview.OfCommits, Code: "job_ended", Page: "troubleshooting.md#internal-errors",
+	Meaning: "An internal error has ended the named background job. Commits go on.",
+	Remedy:  "Report the stack in the node's log. Restart `mtmd` to run the job again.",
+})
+
 // endedJobs warns of each background job that a panic has ended.
 func (d *daemon) endedJobs() (all []overview.Warning) {
 	for _, name := range d.guard.Ended() {
-		all = append(all, overview.Warning{
-			Severity: overview.Warn, Code: overview.CodeJobEnded, Message: "an internal error has ended " + name + "; commits go on",
-			Hint: "Report the stack that this node's log has under \"a panic has ended a background job\". Restart mtmd to run the job again.",
-		})
+		all = append(all, kindJobEnded.New("an internal error has ended "+name+"; commits go on",
+			"Report the stack that this node's log has under \"a panic has ended a background job\". Restart mtmd to run the job again."))
 	}
 	return all
 }

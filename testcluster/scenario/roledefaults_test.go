@@ -45,6 +45,8 @@ func databaseLimitCountsMtmd(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, db, "ALTER DATABASE postgres CONNECTION LIMIT 100000", "ALTER DATABASE postgres CONNECTION LIMIT 15", "ALTER DATABASE postgres RESET work_mem")
 	require.Equal(t, []string{`mtmd's own sessions count against the connection limit of database "postgres"`}, warnings)
 	awaitCheck(t, c, "use up the connection limit of database postgres, which is 15")
+	status, _ := mtmctl(t, "status", "--output", "json", "--dev", c.Dev().Dir())
+	require.Regexp(t, `"code": ?"configuration",\s*"cause": ?"connection_limit"`, status)
 	execSQL(t, db, "ALTER DATABASE postgres CONNECTION LIMIT -1")
 	await(t, c, "the end of the warning", func() error {
 		if checkMatches(t, c, "connection limit") == nil {

@@ -51,22 +51,38 @@ type advisor struct {
 }
 
 // findings are the warnings that one look has found when it last succeeded.
-type findings struct{ found atomic.Pointer[[]string] }
+type findings struct {
+	found atomic.Pointer[[]overview.Warning]
+}
 
-func (f *findings) list() []string {
+func (f *findings) list() []overview.Warning {
 	if found := f.found.Load(); found != nil {
 		return *found
 	}
 	return nil
 }
 
-func (f *findings) note(found []string, log *slog.Logger) {
+func (f *findings) note(found []overview.Warning, log *slog.Logger) {
 	for _, warning := range found {
 		if !slices.Contains(f.list(), warning) {
-			log.Warn(warning)
+			log.Warn(warning.Message)
 		}
 	}
 	f.found.Store(&found)
+}
+
+// raise makes a warning of each message, which has its remedy in it.
+func raise(kind overview.WarningKind, messages []string) (all []overview.Warning) {
+	for _, message := range messages {
+		all = append(all, kind.New(message, ""))
+	}
+	return all
+}
+
+// Warnings lists what an operator must correct in PostgreSQL although the node runs.
+func (mon *Monitor) Warnings() []overview.Warning {
+	a := &mon.advisor
+	return slices.Concat(a.ofSettings.list(), a.ofServer.list(), a.ofSubscriptions.list(), a.ofPublications.list(), a.ofClients.list(), a.ofLimits.list())
 }
 
 // look is one of the things that the advisor does in turn. One that fails changes nothing, and keeps no other from its turn.
@@ -133,8 +149,7 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	var warnings []string
-	var notices []overview.Warning
+	var warnings, notices []overview.Warning
 	excluded := mon.cfg.Excluded()
 	replicated, err := mon.cfg.Replicated(ctx)
 	if err != nil {
@@ -146,11 +161,17 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	}
 	server.Databases = slices.DeleteFunc(server.Databases, func(name string) bool { return slices.Contains(excluded, name) })
 	for _, f := range server.Findings(mon.cfg.Gateway()) {
-		if f.Name == movein.CheckDatabases {
-			notices = append(notices, overview.Warning{Severity: overview.Notice, Code: overview.CodeLocalDatabases, Message: f.Detail, Hint: f.Fix})
-		} else {
-			warnings = append(warnings, f.Detail+". "+f.Fix)
+		kind := overview.KindConfiguration
+		switch f.Name {
+		case movein.CheckDatabases:
+			notices = append(notices, kindLocalDatabases.New(f.Detail, f.Fix))
+			continue
+		case movein.CheckRules:
+			kind = causeNoRules
+		case movein.CheckMD5:
+			kind = causeMD5
 		}
+		warnings = append(warnings, kind.New(f.Detail+". "+f.Fix, ""))
 	}
 	mon.advisor.ofClients.note(warnings, mon.cfg.Log)
 	mon.advisor.notices.Store(&notices)
@@ -178,7 +199,7 @@ func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	found, err := schema.PublicationWarnings(ctx, conn)
+	publications, err := schema.PublicationWarnings(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -186,9 +207,9 @@ func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	found = append(found, filters...)
+	found := append(raise(causePublication, publications), raise(causeOriginFilter, filters)...)
 	if len(objects) > 0 {
-		found = append(found, "user objects in schema mtm are not replicated or dumped: "+strings.Join(objects, ", ")+". "+schema.UserObjectsFix)
+		found = append(found, causeUserObjects.New("user objects in schema mtm are not replicated or dumped: "+strings.Join(objects, ", ")+". "+schema.UserObjectsFix, ""))
 	}
 	mon.advisor.ofServer.note(found, mon.cfg.Log)
 	return nil

@@ -84,7 +84,7 @@ func (mon *Monitor) Collations() []overview.Warning {
 	if found == nil || len(found.warning) == 0 {
 		return nil
 	}
-	return []overview.Warning{{Severity: overview.Warn, Code: overview.CodeConfiguration, Message: (&misorderedError{found.warning}).Error(), Hint: collationsHint}}
+	return []overview.Warning{causeCollation.New((&misorderedError{found.warning}).Error(), collationsHint)}
 }
 
 // lookAtCollations is the advisor's look. A server takes a new library only when it starts, but it may read new locales at any time.

@@ -55,36 +55,36 @@ type horizons struct {
 const heldHint = "End the oldest open or prepared transaction on any node; see pg_stat_activity and pg_prepared_xacts."
 
 func (h horizons) warnings() (all []overview.Warning) {
-	add := func(critical bool, code overview.Code, message, hint string) {
-		w := overview.Warning{Severity: overview.Warn, Code: code, Message: message, Hint: hint}
+	add := func(critical bool, kind overview.WarningKind, message, hint string) {
+		w := kind.New(message, hint)
 		if critical {
 			w.Severity = overview.Critical
 		}
 		all = append(all, w)
 	}
 	if h.PreparedFor >= preparedWarn {
-		add(false, overview.CodeOldPrepared,
+		add(false, kindOldPrepared,
 			fmt.Sprintf("a transaction has been prepared for %s in database %q, and holds back WAL and vacuum", overview.Span(h.PreparedFor), h.PreparedIn),
 			fmt.Sprintf("Find it in pg_prepared_xacts, and end it with COMMIT PREPARED or ROLLBACK PREPARED. On a direct connection its name is %q.", h.Prepared))
 	}
 	kept := "its replication slot keeps " + ctl.Size(h.Kept) + " of WAL"
 	switch {
 	case h.KeepLimit >= 0 && h.Kept > h.KeepLimit/2:
-		add(h.Kept > h.KeepLimit/10*9, overview.CodeWALHeld,
+		add(h.Kept > h.KeepLimit/10*9, kindWALHeld,
 			kept+"; beyond max_slot_wal_keep_size, "+ctl.Size(h.KeepLimit)+", the slot is lost and writes stop", heldHint)
 	case h.Kept > max(walWarnBytes, walWarnSizes*h.WALSize):
-		add(false, overview.CodeWALHeld, kept, heldHint)
+		add(false, kindWALHeld, kept, heldHint)
 	}
 	if h.UnarchivedFor >= archiveWarn {
-		add(h.UnarchivedFor >= archiveCritical, overview.CodeArchiveBehind,
+		add(h.UnarchivedFor >= archiveCritical, kindArchiveBehind,
 			fmt.Sprintf("its WAL has not been archived for %s; backups lack the commits since then, and the disk fills", overview.Span(h.UnarchivedFor)),
 			"PostgreSQL's log on this node says why archive_command fails.")
 	}
 	if h.SlotAge > vacuumWarn {
-		add(false, overview.CodeVacuumHeld, fmt.Sprintf("its replication slot holds back the vacuum of catalogs by %d million transactions", h.SlotAge/1e6), heldHint)
+		add(false, kindVacuumHeld, fmt.Sprintf("its replication slot holds back the vacuum of catalogs by %d million transactions", h.SlotAge/1e6), heldHint)
 	}
 	if h.DatabaseAge > wraparoundWarn {
-		add(h.DatabaseAge > wraparoundCritical, overview.CodeWraparound,
+		add(h.DatabaseAge > wraparoundCritical, kindWraparound,
 			fmt.Sprintf("database %q is %d million transactions old; PostgreSQL stops writes at 2100 million", h.Database, h.DatabaseAge/1e6),
 			heldHint+" Then run VACUUM in that database on this node.")
 	}

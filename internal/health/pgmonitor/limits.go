@@ -37,7 +37,7 @@ func (mon *Monitor) lookAtLimits(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	})
 	if err == nil {
-		mon.advisor.ofLimits.note(found, mon.cfg.Log)
+		mon.advisor.ofLimits.note(raise(causeConnectionLimit, found), mon.cfg.Log)
 	}
 	return err
 }

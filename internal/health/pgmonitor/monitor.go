@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -142,12 +141,6 @@ func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context)
 		watch.Run, look.Run, guard.Job("the test of logins", mon.tryLogins),
 		guard.Job(AdvisorJob, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }),
 	}
-}
-
-// Warnings lists what an operator must correct in PostgreSQL although the node runs.
-func (mon *Monitor) Warnings() []string {
-	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofSubscriptions.list(), mon.advisor.ofPublications.list(), mon.advisor.ofClients.list(),
-		mon.advisor.ofLimits.list())
 }
 
 // stopLimit bounds NoteEnd.

@@ -52,6 +52,6 @@ func (mon *Monitor) lookAtPublications(ctx context.Context, home *pgx.Conn) erro
 		}
 	}
 	last.databases, last.at = all, time.Now()
-	last.note(found, mon.cfg.Log)
+	last.note(raise(causePublication, found), mon.cfg.Log)
 	return nil
 }

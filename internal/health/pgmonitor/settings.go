@@ -72,7 +72,7 @@ func (mon *Monitor) lookAtSettings(ctx context.Context, conn *pgx.Conn) (err err
 			found = append(found, "a prerequisite will not be met after a restart: "+r.Detail+". "+r.Fix)
 		}
 	}
-	mon.advisor.ofSettings.note(found, mon.cfg.Log)
+	mon.advisor.ofSettings.note(raise(causePrerequisite, found), mon.cfg.Log)
 	look.checked = time.Now() // only this goroutine uses it
 	return nil
 }
@@ -92,8 +92,6 @@ func (mon *Monitor) PendingRestart() []overview.Warning {
 	if look == nil || len(look.pending) == 0 {
 		return nil
 	}
-	return []overview.Warning{{
-		Severity: overview.Notice, Code: overview.CodePendingRestart, Message: "PostgreSQL waits for a restart to change " + strings.Join(look.pending, ", "),
-		Hint: "Drain and restart one node after the other.",
-	}}
+	return []overview.Warning{kindPendingRestart.New("PostgreSQL waits for a restart to change "+strings.Join(look.pending, ", "),
+		"Drain and restart one node after the other.")}
 }

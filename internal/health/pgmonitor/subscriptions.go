@@ -17,6 +17,6 @@ func (mon *Monitor) lookAtSubscriptions(ctx context.Context, conn *pgx.Conn) err
 	if len(names) > 0 {
 		found = []string{schema.SubscriptionsProblem + ": " + schema.ListNames(names) + ". " + schema.SubscriptionsFix}
 	}
-	mon.advisor.ofSubscriptions.note(found, mon.cfg.Log)
+	mon.advisor.ofSubscriptions.note(raise(causeSubscription, found), mon.cfg.Log)
 	return nil
 }

@@ -157,6 +157,12 @@ func (in *Incidents) Once(end mtm.LSN, report func()) {
 	}
 }
 
+var kindIncidents = overview.Declare(overview.Declaration{
+	Section: overview.OfCluster, Code: overview.CodeIncidents, Severity: overview.Critical, Page: "troubleshooting.md#repair-rows-that-differ",
+	Meaning: "The node has an incident: a write on a direct connection was not replicated, or the scrub has found a difference.",
+	Remedy:  "Run `mtmctl repair`.",
+})
+
 // Problems returns the warning of a node with incidents that were not cleared.
 func (in *Incidents) Problems() []overview.Warning {
 	r := in.now.Load()
@@ -168,17 +174,16 @@ func (in *Incidents) Problems() []overview.Warning {
 		if earlier := r.Total - r.Cleared - 1; earlier > 0 {
 			message += fmt.Sprintf("; mtmctl events lists %d more", earlier)
 		}
-		return []overview.Warning{{Severity: overview.Critical, Code: overview.CodeIncidents, Message: message, Hint: r.Repair}}
+		return []overview.Warning{kindIncidents.New(message, r.Repair)}
 	}
 	count := "a write"
 	if n := r.Total - r.Cleared; n > 1 {
 		count = fmt.Sprintf("at least %d writes", n)
 	}
-	return []overview.Warning{{
-		Severity: overview.Critical, Code: overview.CodeIncidents,
-		Message: fmt.Sprintf("%s bypassed the gateway, so the nodes may differ; last incident, at %s: %s", count, r.At.UTC().Format(time.RFC3339), r.Last),
-		Hint:    "Run mtmctl repair, which undoes such writes. To keep them instead, run mtmctl verify --force --repair-from with the ID of this node.",
-	}}
+	return []overview.Warning{kindIncidents.New(
+		fmt.Sprintf("%s bypassed the gateway, so the nodes may differ; last incident, at %s: %s", count, r.At.UTC().Format(time.RFC3339), r.Last),
+		"Run mtmctl repair, which undoes such writes. To keep them instead, run mtmctl verify --force --repair-from with the ID of this node.",
+	)}
 }
 
 // settled returns the record, once the writes that were muted by its last incident are in the past.

@@ -12,14 +12,14 @@ func backupProblems(dataDir string, now time.Time) (all []overview.Warning) {
 	const hint = "The log of this node's container has pgBackRest's error, and pgbackrest info lists the backups."
 	state, err := backups.Read(dataDir)
 	if err != nil {
-		return []overview.Warning{warn(overview.CodeBackupFailed, "the state of its base backups cannot be read",
+		return []overview.Warning{kindBackupFailed.New("the state of its base backups cannot be read",
 			"Delete "+backups.File+" in mtmd's data_dir, and restart the container.")}
 	}
 	if state != nil && state.Failed {
-		all = append(all, warn(overview.CodeBackupFailed, "its last attempt at a base backup has failed", hint))
+		all = append(all, kindBackupFailed.New("its last attempt at a base backup has failed", hint))
 	}
 	if state != nil && state.Overdue(now) {
-		all = append(all, warn(overview.CodeBackupOld, "it has had no full backup for "+overview.Span(now.Sub(state.Since)), hint))
+		all = append(all, kindBackupOld.New("it has had no full backup for "+overview.Span(now.Sub(state.Since)), hint))
 	}
 	return all
 }

@@ -29,13 +29,13 @@ func TestWarningsOfBackups(t *testing.T) {
 	}{
 		"one is running":           {day, day + time.Hour, false, nil},
 		"longer than its interval": {time.Minute, time.Hour, false, nil},
-		"failed":                   {day, day, true, []overview.Code{overview.CodeBackupFailed}},
-		"hung":                     {day, 2*day + time.Second, false, []overview.Code{overview.CodeBackupOld}},
-		"failing for long":         {time.Minute, 2 * time.Hour, true, []overview.Code{overview.CodeBackupFailed, overview.CodeBackupOld}},
+		"failed":                   {day, day, true, []overview.Code{"backup_failed"}},
+		"hung":                     {day, 2*day + time.Second, false, []overview.Code{"backup_old"}},
+		"failing for long":         {time.Minute, 2 * time.Hour, true, []overview.Code{"backup_failed", "backup_old"}},
 	} {
 		require.NoError(t, backups.State{Every: c.every, Since: now.Add(-c.age), Failed: c.failed}.Write(dir))
 		require.Equal(t, c.want, codes(), name)
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(dir, backups.File), []byte("{"), 0o600))
-	require.Equal(t, []overview.Code{overview.CodeBackupFailed}, codes())
+	require.Equal(t, []overview.Code{"backup_failed"}, codes())
 }

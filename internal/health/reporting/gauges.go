@@ -8,7 +8,6 @@ import (
 
 	"mtm"
 	"mtm/internal/node/metrics"
-	"mtm/internal/operator/overview"
 )
 
 var (
@@ -73,9 +72,9 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 	sample(paused, flag[r.Paused])
 	sample(generation, float64(r.GenNum))
 	sample(members, float64(len(r.GenMembers)))
-	exported := map[overview.Warning]bool{}
+	exported := map[[2]string]bool{}
 	for _, w := range r.Problems {
-		if series := (overview.Warning{Code: w.Code, Severity: w.Severity}); !exported[series] {
+		if series := [2]string{string(w.Code), string(w.Severity)}; !exported[series] {
 			exported[series] = true
 			sample(problem, 1, string(w.Code), string(w.Severity))
 		}

@@ -9,6 +9,7 @@ import (
 
 	"mtm"
 	"mtm/internal/node/engine"
+	"mtm/internal/operator/overview"
 )
 
 func TestHealthPortHasOnlyChecks(t *testing.T) {
@@ -28,7 +29,7 @@ func TestHealthPortHasOnlyChecks(t *testing.T) {
 	requireCodes("starting", map[string]int{"/healthz": 503, "/primary": 503})
 
 	core := &isolated{Engine: engine.New(engine.Config{NodeID: 1})}
-	rep = New(Config{NodeID: 1, Core: core, Warnings: func() []string { return nil }, ClusterLocks: func() bool { return false },
+	rep = New(Config{NodeID: 1, Core: core, Warnings: func() []overview.Warning { return nil }, ClusterLocks: func() bool { return false },
 		Leader: func() mtm.NodeID { return 1 }, Primary: func() bool { return true }})
 	requireCodes("alive", map[string]int{"/livez": 200})
 	requireCodes("isolated", map[string]int{"/healthz": 503, "/primary": 503, "/replica": 503})

@@ -14,12 +14,13 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/node/engine"
+	"mtm/internal/operator/overview"
 )
 
 // TestIsolatedNodeWithALeaseServes reads: so it is during mtmctl pause, while a node is restarted.
 func TestIsolatedNodeWithALeaseServes(t *testing.T) {
 	core := &isolated{Engine: engine.New(engine.Config{NodeID: 1})}
-	rep := New(Config{NodeID: 1, Core: core, Registry: prometheus.NewRegistry(), Warnings: func() []string { return nil },
+	rep := New(Config{NodeID: 1, Core: core, Registry: prometheus.NewRegistry(), Warnings: func() []overview.Warning { return nil },
 		ClusterLocks: func() bool { return false }, Leader: func() mtm.NodeID { return 0 }})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

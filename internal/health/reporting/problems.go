@@ -29,24 +29,20 @@ const (
 
 const aloneDetail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
 
-func warn(code overview.Code, message, hint string) overview.Warning {
-	return overview.Warning{Severity: overview.Warn, Code: code, Message: message, Hint: hint}
-}
-
 // problems is what the node knows to be wrong with itself. The cause that keeps it from serving comes first.
 func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if err := rep.outage(); err != nil {
-		all = append(all, warn(overview.CodePostgresDown, "PostgreSQL is unavailable: "+public.Text(err), withLogHint(outageHint(err), err)))
+		all = append(all, kindPostgresDown.New("PostgreSQL is unavailable: "+public.Text(err), withLogHint(outageHint(err), err)))
 	}
 	if state := rep.drain(); state != "" {
-		all = append(all, warn(overview.CodeDraining, "it is "+state+", and turns new sessions away",
+		all = append(all, kindDraining.New("it is "+state+", and turns new sessions away",
 			fmt.Sprintf("To serve again, run mtmctl drain %d --undo, or restart mtmd.", rep.cfg.NodeID)))
 	}
 	for _, check := range rep.cfg.Checks {
 		all = append(all, check()...)
 	}
 	if rep.damage() == overview.Quarantined {
-		all = append(all, warn(overview.CodeQuarantined, "it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair))
+		all = append(all, kindQuarantined.New("it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair))
 	}
 	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
 		all = append(all, rep.whyNotServing(s)...)
@@ -58,14 +54,12 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if s != nil {
 		all = append(all, refusalProblems(*s)...)
 		if s.Held {
-			all = append(all, warn(overview.CodePaused, "elections are paused", "Run mtmctl resume when the work is done."))
+			all = append(all, overview.KindPaused.New("elections are paused", "Run mtmctl resume when the work is done."))
 		}
 		if s.Generation.Sole() && s.Generation.Members.Has(rep.cfg.NodeID) && s.Status == mtm.StatusOnline && rep.outage() == nil {
-			all = append(all, warn(overview.CodeAlone, aloneDetail, ""))
+			all = append(all, kindAlone.New(aloneDetail, ""))
 		}
-		for _, text := range rep.cfg.Warnings() {
-			all = append(all, warn(overview.CodeConfiguration, text, ""))
-		}
+		all = append(all, rep.cfg.Warnings()...)
 	}
 	if w := rep.seen.certificate.Load(); w != nil {
 		all = append(all, certificateProblems(w.End(), time.Now())...)
@@ -107,25 +101,25 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 	}
 	switch {
 	case s == nil && told != "" && len(rep.storedNodes()) == 0:
-		return []overview.Warning{warn(overview.CodeNotInCluster, told, "")}
+		return []overview.Warning{kindNotInCluster.New(told, "")}
 	case s == nil && told != "":
-		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
+		return []overview.Warning{overview.KindNotServing.New(told, "")}
 	case s == nil:
 	case s.Superseded:
-		return []overview.Warning{warn(overview.CodeDropped, engine.SupersededDetail, fmt.Sprintf("mtmctl reinit %d gives it a fresh copy.", s.ID))}
+		return []overview.Warning{overview.KindDropped.New(engine.SupersededDetail, fmt.Sprintf("mtmctl reinit %d gives it a fresh copy.", s.ID))}
 	case s.Sealed:
-		return []overview.Warning{warn(overview.CodeNotServing, engine.SealedDetail, "")}
+		return []overview.Warning{overview.KindNotServing.New(engine.SealedDetail, "")}
 	case s.Dropped:
-		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES. Or bring it back with mtmctl reinit.")}
+		return []overview.Warning{overview.KindDropped.New(engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES. Or bring it back with mtmctl reinit.")}
 	case s.Truncated:
-		return []overview.Warning{warn(overview.CodeTooFarBehind, engine.TruncatedDetail, "")}
+		return []overview.Warning{kindTooFarBehind.New(engine.TruncatedDetail, "")}
 	case engine.KeptOut(*s) != "":
-		return []overview.Warning{warn(overview.CodeKeptOut, engine.KeptOut(*s), "")}
+		return []overview.Warning{overview.KindKeptOut.New(engine.KeptOut(*s), "")}
 	case s.NoSlot:
-		return []overview.Warning{warn(overview.CodeNoSlot, "its replication slot is being created, which requires all open and prepared transactions to end",
+		return []overview.Warning{kindNoSlot.New("its replication slot is being created, which requires all open and prepared transactions to end",
 			"Until then it serves only reads, COMMIT PREPARED and ROLLBACK PREPARED. If this lasts, see pg_prepared_xacts and the log of its mtmd.")}
 	case s.Status != mtm.StatusOnline && s.Status != mtm.StatusIsolated && s.Donor == 0 && s.Behind == 0 && told != "": // as during an upgrade of schema mtm
-		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
+		return []overview.Warning{overview.KindNotServing.New(told, "")}
 	}
 	return nil
 }
@@ -165,7 +159,7 @@ func (rep *Reporter) measureDisks() {
 }
 
 func (d disk) problems() []overview.Warning {
-	w := warn(overview.CodeDiskSpace, "", "Free some space. A node whose disk is full leaves the cluster.")
+	w := kindDiskSpace.New("", "Free some space. A node whose disk is full leaves the cluster.")
 	switch {
 	case d.free < diskFull:
 		w.Severity, w.Message = overview.Critical, fmt.Sprintf("the disk of %s is full: %s are free", d.path, ctl.Size(d.free))

@@ -35,7 +35,7 @@ func reporterOf(t *testing.T, s coordinator.Status) *Reporter {
 	log := events.Open(t.TempDir(), 1, slog.New(slog.DiscardHandler))
 	t.Cleanup(log.Close)
 	return New(Config{
-		NodeID: 1, Version: "1.0", Core: fixedCore{engine.New(engine.Config{NodeID: 1}), s}, Warnings: func() []string { return nil },
+		NodeID: 1, Version: "1.0", Core: fixedCore{engine.New(engine.Config{NodeID: 1}), s}, Warnings: func() []overview.Warning { return nil },
 		ClusterLocks: func() bool { return false }, Leader: func() mtm.NodeID { return 0 }, Monitoring: Monitoring{Events: log},
 	})
 }
@@ -49,6 +49,14 @@ func TestDetailNamesTheCauseAndNotTheLostLinks(t *testing.T) {
 	require.Contains(t, rep.Report().Detail, "it is drained")
 	rep.cfg.Monitoring.Outage = func() error { return errors.New("failed:\n\tconnection refused") }
 	require.Equal(t, "PostgreSQL is unavailable: failed: connection refused", rep.Report().Detail)
+}
+
+func TestAWarningOfTheConfigurationIsReportedAsProblemAndAsText(t *testing.T) {
+	rep := reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1, 2, 3), mtm.Nodes(1, 2, 3)))
+	found := []overview.Warning{{Severity: overview.Warn, Code: overview.CodeConfiguration, Cause: "publication", Message: "text"}}
+	rep.cfg.Warnings = func() []overview.Warning { return found }
+	require.Equal(t, found, rep.Report().Problems)
+	require.Equal(t, []string{"text"}, rep.Report().Warnings)
 }
 
 func TestSoleNodeWithoutPostgresDoesNotServe(t *testing.T) {
@@ -85,7 +93,7 @@ func TestChangesOfStatusBecomeEvents(t *testing.T) {
 	h.note(statusOf(mtm.StatusRecovery, 2, two, all))
 	h.note(statusOf(mtm.StatusOnline, 2, two, all))
 	rep.newStatusHistory().note(statusOf(mtm.StatusDisabled, 3, mtm.Nodes(1), two)) // after a restart
-	full := []overview.Warning{warn(overview.CodeDiskSpace, "full", "")}
+	full := []overview.Warning{kindDiskSpace.New("full", "")}
 	rep.noteProblems(nil, full)
 	rep.noteProblems(full, full)
 	rep.noteProblems(full, nil)
@@ -129,7 +137,7 @@ func TestAStuckTaskQuotesNoValue(t *testing.T) {
 		now = now.Add(retry.Patience)
 		retry.Task{Failure: "it fails", Hint: "Mend it."}.Failed(log, &pgconn.PgError{Code: "22012", Message: "secret"})
 	}
-	require.Equal(t, []overview.Warning{warn(overview.CodeRetrying, "it fails, for 0 s: division_by_zero (SQLSTATE 22012)",
+	require.Equal(t, []overview.Warning{kindRetrying.New("it fails, for 0 s: division_by_zero (SQLSTATE 22012)",
 		"Mend it. The log of this node's mtmd has the full error.")}, rep.retryProblems())
 }
 

@@ -270,7 +270,10 @@ func (rep *Reporter) coreReport(s *coordinator.Status) Report {
 		r.Joining = err == nil && c != nil && c.Seed != nil
 		return r
 	}
-	r.Warnings, r.ClusterLocks, r.Leader = rep.cfg.Warnings(), rep.cfg.ClusterLocks(), int(rep.cfg.Leader())
+	for _, w := range rep.cfg.Warnings() {
+		r.Warnings = append(r.Warnings, w.Message)
+	}
+	r.ClusterLocks, r.Leader = rep.cfg.ClusterLocks(), int(rep.cfg.Leader())
 	r.Status, r.Detail = string(s.Status), engine.KeptOut(*s)
 	if s.Dropped {
 		r.Detail = engine.DroppedDetail

@@ -19,7 +19,7 @@ var refusedCommits = metrics.DeclareCounter("mtm_refused_commits_total",
 func refusalProblems(s coordinator.Status) (all []overview.Warning) {
 	for _, r := range s.Refusals {
 		if r.Err != nil {
-			all = append(all, warn(overview.CodeRefused, fmt.Sprintf("node %d could not apply its commits%sthis cause: %s", r.Node, failingFor, shortText(r.Err)),
+			all = append(all, kindRefused.New(fmt.Sprintf("node %d could not apply its commits%sthis cause: %s", r.Node, failingFor, shortText(r.Err)),
 				withLogHint(fmt.Sprintf("Remove the cause on node %d. If its rows differ, use mtmctl verify, repair or reinit.", r.Node), r.Err)))
 		}
 	}

@@ -35,7 +35,7 @@ type Config struct {
 	Version  string
 	Conninfo string // where clients find this node
 	Core     Core
-	Warnings func() []string
+	Warnings func() []overview.Warning // their messages are also in Report.Warnings
 	Store    *store.Store
 	Registry *prometheus.Registry
 	Connect  localpg.ConnectFunc

@@ -30,7 +30,7 @@ func (rep *Reporter) retryProblems() (all []overview.Warning) {
 		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
 			s.Hint = localpg.LoginHint
 		}
-		all = append(all, warn(overview.CodeRetrying, message, withLogHint(s.Hint, s.Err)))
+		all = append(all, kindRetrying.New(message, withLogHint(s.Hint, s.Err)))
 	}
 	return all
 }

@@ -28,11 +28,11 @@ func (rep *Reporter) addPace(d *overview.Details, s coordinator.Status) {
 	for _, m := range s.Slow {
 		slow := engine.SlownessOf(m)
 		if d.Slow = append(d.Slow, slow); m.Node == s.ID {
-			d.Problems = append(d.Problems, warn(overview.CodeSlow, slow.Message(), ""))
+			d.Problems = append(d.Problems, overview.KindSlow.New(slow.Message(), ""))
 		}
 	}
 	if s.Overloaded.Node != 0 {
-		d.Problems = append(d.Problems, warn(overview.CodeOverloaded, "its clients keep it so busy that it is slow: "+s.Overloaded.String(),
+		d.Problems = append(d.Problems, kindOverloaded.New("its clients keep it so busy that it is slow: "+s.Overloaded.String(),
 			"It stays a member, since the load would only follow to the next node. Lower the load, spread it, or add processors."))
 	}
 	for _, a := range s.Absent {

@@ -105,6 +105,6 @@ func (s *StorageErrors) Problems() []overview.Warning {
 	if !s.Recent() {
 		return nil
 	}
-	return []overview.Warning{warn(overview.CodeStorage, "statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",
+	return []overview.Warning{kindStorage.New("statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",
 		"See the log of its PostgreSQL, and remove the cause. If the file is damaged, run mtmctl repair")}
 }

@@ -110,17 +110,23 @@ func (x *xids) pass(ctx context.Context, limit uint64) error {
 	return err
 }
 
+var causeXIDsBehind = overview.DeclareCause(overview.Declaration{
+	Cause: "xids_behind", Page: "maintenance.md#catch-up-with-the-leaders-transaction-ids",
+	Excerpt: `"its transaction IDs are far behind the leader's"`,
+	Meaning: "If this node became the leader, the failover would take 20 s, and transaction IDs would go backwards.",
+	Remedy:  "Wait, or advance its transaction IDs.",
+})
+
 // Problems warns while this node is far behind the leader. It never blocks.
 func (r *Router) Problems() []overview.Warning {
 	limit := r.farFrom.Load()
 	if limit == 0 {
 		return nil
 	}
-	return []overview.Warning{{
-		Severity: overview.Warn, Code: overview.CodeConfiguration,
-		Message: fmt.Sprintf("its transaction IDs are far behind the leader's: a failover to it takes %v, and they go back", orderLimit),
-		Hint:    fmt.Sprintf("It passes some ten thousand a second, and has %d to go. To be faster: %s", limit-min(limit, r.nextXID.Load()), xidskip.Hint(limit)),
-	}}
+	return []overview.Warning{causeXIDsBehind.New(
+		fmt.Sprintf("its transaction IDs are far behind the leader's: a failover to it takes %v, and they go back", orderLimit),
+		fmt.Sprintf("It passes some ten thousand a second, and has %d to go. To be faster: %s", limit-min(limit, r.nextXID.Load()), xidskip.Hint(limit)),
+	)}
 }
 
 func errBehind(node mtm.NodeID, by uint64) error {

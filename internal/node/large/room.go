@@ -84,11 +84,10 @@ func (g *Guard) Problems() []overview.Warning {
 	if cause == nil {
 		return nil
 	}
-	return []overview.Warning{{
-		Severity: overview.Critical, Code: overview.CodeNotServing,
-		Message: "it stays out of the cluster, because it cannot store large transactions: " + public.Text(*cause),
-		Hint:    "Free space on the disk of data_dir, enough for the largest transaction. The node then rejoins by itself.",
-	}}
+	w := overview.KindNotServing.New("it stays out of the cluster, because it cannot store large transactions: "+public.Text(*cause),
+		"Free space on the disk of data_dir, enough for the largest transaction. The node then rejoins by itself.")
+	w.Severity = overview.Critical
+	return []overview.Warning{w}
 }
 
 // note returns err, the result of storing something.

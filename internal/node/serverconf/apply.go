@@ -18,6 +18,13 @@ import (
 	"mtm/sql/schema"
 )
 
+var causeNotApplied = overview.DeclareCause(overview.Declaration{
+	Cause: "setting_not_applied", Page: "maintenance.md#change-postgresqls-settings",
+	Excerpt: `"is not as mtmctl config has set it"`,
+	Meaning: "A PostgreSQL setting differs from the cluster's value, for example after `ALTER SYSTEM`.",
+	Remedy:  "See the reason in `mtmctl config show`, and set or reset the value.",
+})
+
 // converge applies the entries that the server has not got yet, and notes the problems.
 func (k *Keeper) converge(ctx context.Context) (err error) {
 	k.working.Lock()
@@ -56,10 +63,8 @@ func (k *Keeper) converge(ctx context.Context) (err error) {
 	var problems []overview.Warning
 	for _, name := range names {
 		if k.problem(server[name], wanted[name]) != "" {
-			problems = append(problems, overview.Warning{
-				Severity: overview.Warn, Code: overview.CodeConfiguration, Message: "the setting " + name + " is not as mtmctl config has set it",
-				Hint: "mtmctl config show says why. Set it again, or reset it.",
-			})
+			problems = append(problems, causeNotApplied.New("the setting "+name+" is not as mtmctl config has set it",
+				"mtmctl config show says why. Set it again, or reset it."))
 		}
 	}
 	k.problems.Store(&problems)

@@ -30,7 +30,7 @@ func (c *cluster) warnings(o Overview) []Warning {
 
 // whyNoWrites explains a cluster in which no node serves.
 func (c *cluster) whyNoWrites(o Overview) Warning {
-	w := Warning{Severity: Critical, Code: CodeNoWrites, Message: "no node accepts writes"}
+	w := noWrites.New("no node accepts writes", "")
 	if c.current == nil {
 		w.Message = "no node answers"
 		return w
@@ -73,12 +73,12 @@ func (c *cluster) whyNoWrites(o Overview) Warning {
 
 // whySilent explains a node that did not answer.
 func (c *cluster) whySilent(s source) Warning {
-	w := Warning{Severity: Warn, Code: CodeUnreachable, Node: s.ID}
 	if c.foreign(s.ID) {
-		w.Severity, w.Code, w.Message = Notice, CodeDropped, "it does not answer, and is not one of the cluster's nodes"
-		w.Hint = "If it was dropped, remove it from --node and MTM_NODES."
+		w := KindDropped.About(s.ID, "it does not answer, and is not one of the cluster's nodes", "If it was dropped, remove it from --node and MTM_NODES.")
+		w.Severity = Notice
 		return w
 	}
+	w := unreachable.About(s.ID, "", "")
 	failure := ""
 	if s.err != nil {
 		failure = s.err.Error()
@@ -105,10 +105,9 @@ func (c *cluster) whySilent(s source) Warning {
 		w.Message = Cause(failure)
 		w = refusedCertificate(w, failure)
 	case exit != nil && exit.Error != "":
-		w.Code, w.Message = CodeMtmdFailed, fmt.Sprintf("mtmd exited %s ago: %s", seconds(exit.Age), exit.Error)
-		w.Hint = "Remove the cause, and start mtmd."
+		w = mtmdFailed.About(s.ID, fmt.Sprintf("mtmd exited %s ago: %s", seconds(exit.Age), exit.Error), "Remove the cause, and start mtmd.")
 	case exit != nil:
-		w.Code, w.Message, w.Hint = CodeMtmdStopped, fmt.Sprintf("mtmd was stopped %s ago", seconds(exit.Age)), "Start mtmd."
+		w = mtmdStopped.About(s.ID, fmt.Sprintf("mtmd was stopped %s ago", seconds(exit.Age)), "Start mtmd.")
 	default:
 		w.Message, w.Hint = cmp.Or(Cause(failure), "it is not connected to any node that answered"), "See the machine, and the log of its mtmd."
 	}
@@ -120,43 +119,42 @@ func (c *cluster) whySilent(s source) Warning {
 
 // aboutNode lists what a node that answered knows about itself.
 func (c *cluster) aboutNode(r *report) (all []Warning) {
-	add := func(severity Severity, code Code, message, hint string) {
-		all = append(all, Warning{Severity: severity, Code: code, Node: r.ID, Message: message, Hint: hint})
-	}
+	add := func(kind WarningKind, message, hint string) { all = append(all, kind.About(r.ID, message, hint)) }
 	if r.Cluster != c.current.Cluster {
-		add(Warn, CodeOtherCluster, fmt.Sprintf("it belongs to cluster %q, not to %q", r.Cluster, c.current.Cluster), "Check --node and MTM_NODES.")
+		add(otherCluster, fmt.Sprintf("it belongs to cluster %q, not to %q", r.Cluster, c.current.Cluster), "Check --node and MTM_NODES.")
 	}
 	for _, w := range r.Problems {
 		if w.Code != CodePaused && w.Code != CodeSlow && w.Code != CodeKeptOut { // said once, for the cluster
-			add(w.Severity, w.Code, w.Message, w.Hint)
+			w.Node = r.ID
+			all = append(all, w)
 		}
 	}
 	if r.Postgres == nil { // an older release, which has no Problems
 		if r.Detail != "" {
-			add(Warn, CodeOlderNode, r.Detail, "")
+			add(olderNode, r.Detail, "")
 		}
 		for _, text := range r.Warnings {
-			add(Warn, CodeConfiguration, text, "")
+			add(KindConfiguration, text, "")
 		}
 	}
 	switch {
 	case r.stopped() || r.online() && !c.foreign(r.ID):
 	case c.absence(r.ID) != nil: // it follows a donor meanwhile, but that is not what it waits for
 	case r.Donor != 0:
-		add(Warn, CodeRecovering, fmt.Sprintf("it is catching up from node %d, and serves no client until it is done", r.Donor), "")
+		add(recovering, fmt.Sprintf("it is catching up from node %d, and serves no client until it is done", r.Donor), "")
 	case c.foreign(r.ID) && r.Joining:
-		add(Warn, CodeRecovering, "it has its copy, and is joining the cluster", "")
+		add(recovering, "it has its copy, and is joining the cluster", "")
 	case c.foreign(r.ID):
-		add(Warn, CodeDropped, "it is not one of the cluster's nodes", "If it was dropped, stop its mtmd.")
+		add(KindDropped, "it is not one of the cluster's nodes", "If it was dropped, stop its mtmd.")
 	case c.current.online():
-		add(Warn, CodeNotServing, "it does not serve: its status is "+r.Status, "")
+		add(KindNotServing, "it does not serve: its status is "+r.Status, "")
 	}
 	if len(r.Doubts) > 0 {
-		severity := Warn
+		w := inDoubt.About(r.ID, fmt.Sprintf("transactions in doubt, which keep their locks: %d", max(r.InDoubt, len(r.Doubts))), "Bring back a majority of the nodes.")
 		if slices.ContainsFunc(r.Doubts, func(d Doubt) bool { return d.Age >= doubtCritical }) {
-			severity = Critical
+			w.Severity = Critical
 		}
-		add(severity, CodeInDoubt, fmt.Sprintf("transactions in doubt, which keep their locks: %d", max(r.InDoubt, len(r.Doubts))), "Bring back a majority of the nodes.")
+		all = append(all, w)
 	}
 	return all
 }
@@ -176,12 +174,12 @@ func (c *cluster) aboutLinks() (all []Warning) {
 			if !able(a) || !able(b) || !there && !back {
 				continue
 			}
-			w := Warning{Severity: Warn, Code: CodeLinkDown, Hint: "See mtmctl crosscheck."}
+			w := linkDown.New(fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID), "See mtmctl crosscheck.")
 			why := cmp.Or(whyThere, whyBack)
 			if isTLS(whyBack) {
 				why = whyBack
 			}
-			if w.Message = fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID); why != "" {
+			if why != "" {
 				w.Message += ": " + why
 			}
 			all = append(all, refusedCertificate(w, why))
@@ -204,17 +202,15 @@ func (c *cluster) aboutReferee(ref *Referee) (all []Warning) {
 	}
 	const hint = "Until it does, the loss of a node stops the cluster."
 	if ref.Status == "failed" {
-		return []Warning{{Severity: Warn, Code: CodeRefereeDown, Message: "the referee's disk has failed", Hint: "See the log of its mtmd."}}
+		return []Warning{refereeDown.New("the referee's disk has failed", "See the log of its mtmd.")}
 	}
 	if s := c.referee; s != nil && s.report == nil && len(ref.ReachedBy) == 0 {
-		return []Warning{{Severity: Warn, Code: CodeRefereeDown, Hint: hint,
-			Message: fmt.Sprintf("the referee at %s does not answer: %s", ref.Address, Cause(s.err.Error()))}}
+		return []Warning{refereeDown.New(fmt.Sprintf("the referee at %s does not answer: %s", ref.Address, Cause(s.err.Error())), hint)}
 	}
 	for _, r := range c.reports() {
 		// Only an online node asks the referee.
 		if asks := r.online() || r.Status == string(mtm.StatusIsolated) && !r.stopped(); asks && r.Referee != nil && !r.Referee.Reachable {
-			all = append(all, Warning{Severity: Warn, Code: CodeRefereeDown, Node: r.ID, Hint: hint,
-				Message: fmt.Sprintf("the referee at %s does not answer", r.Referee.Address)})
+			all = append(all, refereeDown.About(r.ID, fmt.Sprintf("the referee at %s does not answer", r.Referee.Address), hint))
 		}
 	}
 	return all
@@ -230,8 +226,8 @@ func aboutPause(o Overview) []Warning {
 	if len(paused) == 0 {
 		return nil
 	}
-	return []Warning{{Severity: Warn, Code: CodePaused, Hint: "Run mtmctl resume when the work is done.",
-		Message: fmt.Sprintf("elections are paused on %s: the loss of a member stops all writes", NodeList(paused))}}
+	return []Warning{KindPaused.New(fmt.Sprintf("elections are paused on %s: the loss of a member stops all writes", NodeList(paused)),
+		"Run mtmctl resume when the work is done.")}
 }
 
 func aboutVersions(o Overview) []Warning {
@@ -244,7 +240,7 @@ func aboutVersions(o Overview) []Warning {
 	if len(versions) < 2 {
 		return nil
 	}
-	return []Warning{{Severity: Notice, Code: CodeVersions, Message: "the nodes run different versions of mtmd: " + strings.Join(versions, ", ")}}
+	return []Warning{mixedVersions.New("the nodes run different versions of mtmd: "+strings.Join(versions, ", "), "")}
 }
 
 func seconds(s float64) string { return Span(time.Duration(s * float64(time.Second))) }

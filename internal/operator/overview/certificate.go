@@ -20,7 +20,7 @@ func (c Certificate) Warnings(now time.Time) []Warning {
 	if c.End.IsZero() || left >= certificateWarn {
 		return nil
 	}
-	w := Warning{Severity: Warn, Code: CodeCertificate, Message: c.What + " expires in " + Span(left), Hint: c.Hint}
+	w := certificateExpiry.New(c.What+" expires in "+Span(left), c.Hint)
 	if left < certificateCritical {
 		w.Severity = Critical
 	}

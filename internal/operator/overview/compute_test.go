@@ -104,6 +104,15 @@ func TestWarningsNameTheCause(t *testing.T) {
 	}
 }
 
+func TestTheCauseOfAWarningIsPassedOnIfTheNodeSendsOne(t *testing.T) {
+	const problem = `"problems": [{"severity": "warning", "code": "configuration", "message": "m"%s}]`
+	o := Compute([]Answer{says(1, fmt.Sprintf(problem, `, "cause": "of_a_later_release"`)), says(2, fmt.Sprintf(problem, "")), says(3, "")}, time.Now())
+	text, err := json.Marshal(o.Warnings)
+	require.NoError(t, err)
+	require.JSONEq(t, `[{"severity": "warning", "code": "configuration", "cause": "of_a_later_release", "node": 1, "message": "m"},
+		{"severity": "warning", "code": "configuration", "node": 2, "message": "m"}]`, string(text))
+}
+
 func TestLastSeenIsTheLatestOfAllNodes(t *testing.T) {
 	now := time.Now()
 	view := func(seconds int) string {

@@ -61,7 +61,7 @@ func (c *cluster) aboutDrift() (all []Warning) {
 		}
 		if len(sides) > 1 {
 			message := fmt.Sprintf("the nodes differ in %s: %s", thing, strings.Join(sides, " against "))
-			all = append(all, Warning{Severity: Warn, Code: CodeDrift, Message: message, Hint: driftHint(thing)})
+			all = append(all, drift.New(message, driftHint(thing)))
 		}
 	}
 	return all

@@ -18,7 +18,7 @@ func refusedCertificate(w Warning, failure string) Warning {
 	if !isTLS(failure) {
 		return w
 	}
-	w.Severity, w.Code, w.Hint = Warn, CodeTLSRefused, certificateHint
+	w = tlsRefused.About(w.Node, w.Message, certificateHint)
 	if strings.Contains(failure, "expired") {
 		w.Severity = Critical // as it was just before
 	}

@@ -100,7 +100,7 @@ func (a Answer) report() (*report, error) {
 		return nil, err
 	}
 	if r.Postgres == nil && r.Status == string(mtm.StatusDisabled) && r.Gen == 0 && r.Detail != "" { // an mtmd that runs no member, and says why in words only
-		r.Problems, r.Detail = []Warning{{Severity: Warn, Code: CodeNotServing, Message: r.Detail}}, ""
+		r.Problems, r.Detail = []Warning{KindNotServing.New(r.Detail, "")}, ""
 	}
 	return &r, nil
 }

@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// CodeScrub says that the scrub could not compare something, or has found a fault that all nodes share.
-const CodeScrub Code = "scrub_skipped"
-
 // ScrubState says whether the cluster is comparing its nodes.
 type ScrubState string
 
@@ -52,10 +49,8 @@ func (s *Scrub) warnings() []Warning {
 	if s == nil || len(s.Skipped) == 0 {
 		return nil
 	}
-	return []Warning{{
-		Severity: Warn, Code: CodeScrub, Message: "the scrub could not vouch for " + strings.Join(s.Skipped, ", "),
-		Hint: "Run mtmctl repair, which checks that and mends it, or names the cause. mtmctl scrub start tries again.",
-	}}
+	return []Warning{scrubSkipped.New("the scrub could not vouch for "+strings.Join(s.Skipped, ", "),
+		"Run mtmctl repair, which checks that and mends it, or names the cause. mtmctl scrub start tries again.")}
 }
 
 // ShellWord quotes a user's text for a command that an operator may paste into a shell.

@@ -9,9 +9,6 @@ import (
 	"mtm/internal/pgconf"
 )
 
-// CodePendingRestart says that a changed setting of PostgreSQL takes effect only then.
-const CodePendingRestart Code = "pending_restart"
-
 // aboutSettings names each setting that changes results and differs. It takes that out of things, where one is for older releases.
 func aboutSettings(telling []*report, things map[string]string) (all []Warning) {
 	var ids []int
@@ -24,7 +21,7 @@ func aboutSettings(telling []*report, things map[string]string) (all []Warning) 
 	for _, d := range pgconf.Compare(servers) {
 		delete(things, "the setting "+d.Name)
 		message := fmt.Sprintf("the nodes differ in the setting %s: %s", d.Name, sidesOf(d, ids))
-		all = append(all, Warning{Severity: Warn, Code: CodeDrift, Message: message, Hint: d.Fix()})
+		all = append(all, drift.New(message, d.Fix()))
 	}
 	return all
 }
@@ -38,7 +35,7 @@ func aboutSurroundings(telling []*report) (all []Warning) {
 	}
 	for _, d := range pgconf.CompareSurroundings(servers) {
 		message := fmt.Sprintf("the nodes differ in %s: %s", d.Name, sidesOf(d, ids))
-		all = append(all, Warning{Severity: Warn, Code: CodeDrift, Message: message, Hint: pgconf.FixSurroundings(d.Name)})
+		all = append(all, drift.New(message, pgconf.FixSurroundings(d.Name)))
 	}
 	return all
 }

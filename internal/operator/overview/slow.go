@@ -71,7 +71,7 @@ type Hang struct {
 
 // Warning is what the node reports of it.
 func (h Hang) Warning() Warning {
-	w := Warning{Severity: Warn, Code: CodeCommitsHang, Hint: "See mtm.locks, and the disks and load of " + NodeList(h.WaitsFor) + "."}
+	w := commitsHang.New("", "See mtm.locks, and the disks and load of "+NodeList(h.WaitsFor)+".")
 	subject := "commits hang: they have"
 	if h.Large {
 		subject, w.Hint = "a commit has", "DDL or a large transaction may need that long. "+w.Hint
@@ -129,11 +129,9 @@ func (c *cluster) absence(id int) (all *Absence) {
 func aboutSlowNodes(o Overview) (all []Warning) {
 	for _, n := range o.Nodes {
 		if n.KeptOut != nil {
-			all = append(all, Warning{Severity: Warn, Code: CodeKeptOut, Node: n.ID, Message: n.KeptOut.Message(),
-				Hint: "Check its disks, load and network. It returns by itself."})
+			all = append(all, KindKeptOut.About(n.ID, n.KeptOut.Message(), "Check its disks, load and network. It returns by itself."))
 		} else if n.Slow != nil {
-			all = append(all, Warning{Severity: Warn, Code: CodeSlow, Node: n.ID, Message: n.Slow.Message(),
-				Hint: "Check its disks, load and network. " + whyNotExcluded(o)})
+			all = append(all, KindSlow.About(n.ID, n.Slow.Message(), "Check its disks, load and network. "+whyNotExcluded(o)))
 		}
 	}
 	return all

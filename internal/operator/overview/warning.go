@@ -21,81 +21,55 @@ func (s Severity) rank() int {
 	return 1 // also a severity of a later release
 }
 
-// Code names the cause of a warning, for scripts and alerts.
+// Code names a kind of warning, for scripts and alerts. docs/warnings.md explains each.
 type Code string
 
-// Causes that keep the node that reports them from serving.
+// The codes that are released as Go names, or that code compares. Any other is only in its Declaration.
 const (
-	CodePostgresDown Code = "postgres_down"
-	CodeNoSlot       Code = "no_slot"
-	CodeTooFarBehind Code = "too_far_behind"
-	CodeDropped      Code = "dropped"
-	CodeDraining     Code = "draining"
-	CodeNotServing   Code = "not_serving" // for the reason in the message
-	CodeNotInCluster Code = "not_in_cluster"
-)
-
-// Causes that Compute finds.
-const (
-	CodeRecovering   Code = "recovering"
-	CodeMtmdStopped  Code = "mtmd_stopped"
-	CodeMtmdFailed   Code = "mtmd_failed" // it exited with an error, such as a full disk or a restored copy
-	CodeUnreachable  Code = "unreachable"
-	CodeTLSRefused   Code = "tls_refused"
-	CodeNoWrites     Code = "no_writes" // of the whole cluster
-	CodeOtherCluster Code = "other_cluster"
-	CodeLinkDown     Code = "link_down"
-	CodeRefereeDown  Code = "referee_down"
-	CodeDrift        Code = "drift" // roles or settings differ between nodes
-)
-
-// Causes that a serving node may report.
-const (
-	CodeIncidents     Code = "incidents"
-	CodeQuarantined   Code = "quarantined"
-	CodeRetrying      Code = "retrying"  // mtmd keeps failing at something that it must do
-	CodeJobEnded      Code = "job_ended" // by a panic
-	CodeDiskSpace     Code = "disk_space"
+	CodeAlone         Code = "alone"
 	CodeCertificate   Code = "certificate_expiry"
-	CodePaused        Code = "paused"
-	CodeAlone         Code = "alone" // under the referee's grant
-	CodeInDoubt       Code = "in_doubt"
+	CodeCommitsHang   Code = "commits_hang"
 	CodeConfiguration Code = "configuration"
-	CodeOlderNode     Code = "older_node" // a node of an older release has named a cause in words only
+	CodeDiskSpace     Code = "disk_space"
+	CodeDraining      Code = "draining"
+	CodeDrift         Code = "drift"
+	CodeDropped       Code = "dropped"
+	CodeInDoubt       Code = "in_doubt"
+	CodeIncidents     Code = "incidents"
+	CodeKeptOut       Code = "kept_out"
+	CodeLinkDown      Code = "link_down"
+	CodeMtmdFailed    Code = "mtmd_failed"
+	CodeMtmdStopped   Code = "mtmd_stopped"
+	CodeNoSlot        Code = "no_slot"
+	CodeNoWrites      Code = "no_writes"
+	CodeNotInCluster  Code = "not_in_cluster"
+	CodeNotServing    Code = "not_serving"
+	CodeOlderNode     Code = "older_node"
+	CodeOtherCluster  Code = "other_cluster"
+	CodePaused        Code = "paused"
+	CodePostgresDown  Code = "postgres_down"
+	CodeRecovering    Code = "recovering"
+	CodeRefereeDown   Code = "referee_down"
+	CodeRefused       Code = "commits_refused"
+	CodeRetrying      Code = "retrying"
+	CodeSlow          Code = "slow"
+	CodeTLSRefused    Code = "tls_refused"
+	CodeTooFarBehind  Code = "too_far_behind"
+	CodeUnreachable   Code = "unreachable"
 	CodeVersions      Code = "mixed_versions"
-
-	CodeLocalDatabases Code = "local_databases" // the server has databases that are not replicated
 )
 
-// Causes of writes that fail, or are about to.
-const (
-	CodeRefused     Code = "commits_refused" // another node cannot apply them
-	CodeStorage     Code = "storage_errors"
-	CodeOldPrepared Code = "old_prepared"
-	CodeWALHeld     Code = "wal_held"
-	CodeVacuumHeld  Code = "vacuum_held"
-	CodeWraparound  Code = "wraparound"
+// CauseName tells apart the warnings that share CodeConfiguration.
+type CauseName string
 
-	CodeArchiveBehind Code = "archive_behind"
-	CodeBackupFailed  Code = "backup_failed"
-	CodeBackupOld     Code = "backup_old"
-)
-
-// Causes that have to do with slow nodes.
-const (
-	CodeSlow        Code = "slow"     // a member
-	CodeKeptOut     Code = "kept_out" // an excluded node that may not return yet
-	CodeCommitsHang Code = "commits_hang"
-	CodeOverloaded  Code = "overloaded" // a member that is slow because of its clients, and stays
-)
-
-// Warning is something that an operator should know.
+// Warning is something that an operator should know. A WarningKind raises it.
 type Warning struct {
-	Severity Severity `json:"severity"`
-	Code     Code     `json:"code"`
-	Node     int      `json:"node,omitempty"` // 0: about the cluster or the referee
-	Message  string   `json:"message"`        // without the node's number
-	Hint     string   `json:"hint,omitempty"` // what to do
+	Severity Severity  `json:"severity"`
+	Code     Code      `json:"code"`
+	Cause    CauseName `json:"cause,omitempty"` // empty with other codes, and from a node of an older release
+	Node     int       `json:"node,omitempty"`  // 0: about the cluster or the referee
+	Message  string    `json:"message"`         // without the node's number
+	Hint     string    `json:"hint,omitempty"`  // what to do
 }
 
 // StopsNode reports whether the warning explains why its node does not serve.
