@@ -37,6 +37,7 @@ var layers = []struct {
 	{"logrep", 3, "logrep"},
 	{"sql", 3, "sql"},
 	{"referee", 3, "referee"},
+	{"internal/cluster", 4, "cluster"},
 	{"internal/operator", 4, "operator"},
 	{"internal/node", 4, "node"},
 	{"internal/locking", 4, "locking"},
@@ -58,16 +59,17 @@ const module = "mtm"
 
 // mayImport lists, by owner, which other folders of layer 4 each one may import.
 var mayImport = map[string][]string{
-	"operator":    {},
-	"node":        {"operator"},
-	"locking":     {"operator", "node"},
-	"health":      {"operator", "node"},
-	"members":     {"operator", "node", "health"},
-	"jobs":        {"operator", "node", "members"},
-	"admin":       {"operator", "node", "health", "members", "jobs"},
-	"mtmd":        {"operator", "node", "locking", "health", "members", "jobs", "admin"},
-	"mtmctl":      {"operator", "testcluster"},
-	"testcluster": {"operator", "mtmctl"},
+	"cluster":     {},
+	"operator":    {"cluster"},
+	"node":        {"cluster"},
+	"locking":     {"cluster", "node"},
+	"health":      {"cluster", "node"},
+	"members":     {"cluster", "node", "health"},
+	"jobs":        {"cluster", "node", "members"},
+	"admin":       {"cluster", "node", "health", "members", "jobs"},
+	"mtmd":        {"cluster", "node", "locking", "health", "members", "jobs", "admin"},
+	"mtmctl":      {"cluster", "operator", "testcluster"},
+	"testcluster": {"cluster", "operator", "mtmctl"},
 }
 
 func TestImportsFollowTheLayers(t *testing.T) {
@@ -118,20 +120,25 @@ func TestPartsOfLogrepImportOnlyLowerLevels(t *testing.T) {
 
 func TestProgramsLinkOnlyWhatIsTheirs(t *testing.T) {
 	all := importsOfModule(t)
-	for program, foreign := range map[string]string{"cmd/mtmd": "cmd/mtmctl", "cmd/mtmd/mtm-referee": "internal/node/engine"} {
-		require.Contains(t, all, foreign)
+	for program, foreign := range map[string][]string{
+		"cmd/mtmd":             {"cmd/mtmctl", "internal/operator"},
+		"cmd/mtmd/mtm-referee": {"internal/node/engine", "internal/operator"},
+	} {
+		for _, dir := range foreign {
+			require.Contains(t, all, dir)
+		}
 		linked := []string{program}
 		for i := 0; i < len(linked); i++ {
 			for _, imp := range all[linked[i]] {
 				switch to, inside := insideModule(imp); {
-				case inside && within(to, foreign):
+				case inside && slices.ContainsFunc(foreign, func(dir string) bool { return within(to, dir) }):
 					t.Errorf("%s, a part of %s, imports %s", linked[i], program, imp)
 				case inside && !slices.Contains(linked, to):
 					linked = append(linked, to)
 				}
 			}
 		}
-		require.Contains(t, linked, "internal/operator/overview")
+		require.Contains(t, linked, "internal/cluster/overview")
 	}
 }
 

@@ -75,7 +75,7 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 		"internal/base/indexprobe/probe.go":      typed,
 		"internal/base/indexprobe/subjects.sql":  typed,
 		"internal/base/seqcolumn/seqcolumn.go":   compared,
-		"internal/operator/verify/catalog.sql":   compared,
+		"internal/cluster/verify/catalog.sql":    compared,
 		"logrep/internal/executor/apply_fill.go": compared,
 		"sql/schema/derive.sql":                  compared,
 		"sql/schema/describe.sql":                replayed,
@@ -100,7 +100,7 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 }
 
 func TestGoroutinesOfTheScrubPassTheirPanicsOn(t *testing.T) {
-	for _, dir := range []string{"internal/health/scrub", "internal/operator/verify"} {
+	for _, dir := range []string{"internal/health/scrub", "internal/cluster/verify"} {
 		t.Run(dir, func(t *testing.T) {
 			t.Chdir(dir)
 			forbid(t, `errgroup\.|sync\.WaitGroup`, "", "use contain.Group")

@@ -117,7 +117,7 @@ func sortedSet(names []string) []string {
 func TestScriptsAreASCII(t *testing.T) {
 	names, err := filepath.Glob("sql/schema/*.sql")
 	require.NoError(t, err)
-	for _, name := range append(names, "internal/operator/verify/catalog.sql") {
+	for _, name := range append(names, "internal/cluster/verify/catalog.sql") {
 		require.Empty(t, regexp.MustCompile(`.*[^[:ascii:]].*`).FindString(readDoc(t, name)), name)
 	}
 }

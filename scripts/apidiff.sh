@@ -2,8 +2,9 @@
 # Fails if the exported API of an importable package is incompatible with that of a release. The version of apidiff is pinned in
 # scripts/apidiff.mod.
 #
-# Four packages of cmd/mtmctl are aliases of those in internal/operator, and apidiff does not look behind an alias. So three checks cover them:
-#   - the types and functions behind them are compared in internal/operator, to which the release's own are moved first;
+# Four packages of cmd/mtmctl are aliases of internal ones, and apidiff does not look behind an alias. So three checks cover them:
+#   - the types and functions behind them are compared in internal/operator/NAME. apidiff cannot follow a name into another package, so
+#     they are gathered there first, in a copy of the release and in a copy of today's tree;
 #   - the aliases are compared with those of 0.3.0 and later, which have every released name;
 #   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. Later ones do not import the aliases.
 set -euo pipefail
@@ -12,6 +13,8 @@ releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56 0.4.0=60ebeeb6 0.5.0=366f82
 importers=" 0.1.0 0.2.0 "
 aliased=(admin overview uninstall verify)
 unaliased=(overview.Database overview.Shared verify.Run verify.RunAll verify.ErrConnect) # released as the types of fields, or wrapped
+# The folders of internal that are behind each package of aliases, beside operator/NAME. Those of one NAME must not declare a name twice.
+behind=(cluster/admin=admin cluster/lifecycle=admin operator/procedure=admin cluster/overview=overview cluster/teardown=uninstall cluster/verify=verify)
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
@@ -20,29 +23,58 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/mtm/apidiff
 key=$(go env GOVERSION | cut -d ' ' -f 1)-$(cat scripts/apidiff.sh scripts/apidiff.mod | sha256sum | cut -c 1-12)
 mkdir -p "$cache"
 
-# export_release COMMIT FILE writes the API of a release, with the packages behind the aliases where they are today.
-export_release() {
-	local source tree=$dir/$1 name from
-	source=$(scripts/release-source.sh "$1")
-	cp -r "$source" "$tree"
-	rm -r "$tree/cmd/mtmd" # nothing of it can be imported
-	mkdir -p "$tree/internal/operator"
-	for name in "${aliased[@]}"; do
-		[ ! -d "$tree/internal/operator/$name" ] || continue
-		from=cmd/internal/$name
-		[ -d "$tree/$from" ] || from=cmd/mtmctl/$name
-		[ -d "$tree/$from" ] || continue
-		mv "$tree/$from" "$tree/internal/operator/"
-		grep -rlZ --include='*.go' "\"mtm/$from\"" "$tree" | xargs -0 sed -i "s|\"mtm/$from\"|\"mtm/internal/operator/$name\"|"
+# merge FOLDER NAME makes package internal/FOLDER of the current directory a part of internal/operator/NAME.
+merge() {
+	local from=internal/$1 to=internal/operator/$2 package=${1##*/} file
+	mkdir -p "$to"
+	for file in "$from"/*.go; do mv "$file" "$to/$package-${file##*/}"; done
+	find "$from" -mindepth 1 -maxdepth 1 -exec mv -t "$to" {} + # what they embed
+	grep -rlZ --include='*.go' "\"mtm/$from\"" . | xargs -0 sed -Ei "s#^(\t|import )\"mtm/$from\"#\1$package \"mtm/$to\"#; s#\"mtm/$from\"#\"mtm/$to\"#"
+	for file in "$to"/*.go; do
+		for package in $(sed -En "s#^(\t|import )(\w+) \"mtm/$to\"#\2#p" "$file"); do sed -Ei "s/\b$package\.([A-Z])/\1/g" "$file"; done
 	done
-	(cd "$tree" && GOFLAGS="$(go env GOFLAGS) -trimpath" "$apidiff" -m -w "$2.$$" mtm)
+	sed -Ei "\#\"mtm/$to\"#d; s/^package \w+/package $2/" "$to"/*.go
+}
+
+# export_tree TREE FILE writes the API of a copy of the source, after it has gathered the packages behind the aliases.
+export_tree() (
+	cd "$1"
+	rm -r cmd/mtmd # nothing of it can be imported
+	mkdir -p internal/operator
+	for entry in "${behind[@]}"; do
+		[ ! -d "internal/${entry%=*}" ] || merge "${entry%=*}" "${entry#*=}"
+	done
+	for name in "${aliased[@]}"; do # older releases have them in cmd
+		[ ! -d "internal/operator/$name" ] || continue
+		from=cmd/internal/$name
+		[ -d "$from" ] || from=cmd/mtmctl/$name
+		[ -d "$from" ] || continue
+		mv "$from" internal/operator/
+		grep -rlZ --include='*.go' "\"mtm/$from\"" . | xargs -0 sed -i "s|\"mtm/$from\"|\"mtm/internal/operator/$name\"|"
+	done
+	GOFLAGS="$(go env GOFLAGS) -trimpath" "$apidiff" -m -w "$2.$$" mtm
 	mv "$2.$$" "$2"
+)
+
+# export_release COMMIT FILE writes the API of a release.
+export_release() {
+	local source
+	source=$(scripts/release-source.sh "$1")
+	cp -r "$source" "$dir/$1"
+	export_tree "$dir/$1" "$2"
+}
+
+# export_today FILE writes the API of the working tree.
+export_today() {
+	mkdir "$dir/today"
+	git ls-files -z --cached --others --exclude-standard | tar -c --null -T - --ignore-failed-read --warning=no-failed-read | tar -x -C "$dir/today"
+	export_tree "$dir/today" "$1"
 }
 
 # released drops the changes of internal packages, but for those of names that an alias has released.
 released() {
 	local name names=("${unaliased[@]}")
-	for name in "${aliased[@]}"; do names+=($(sed -n 's/^\t.* = //p' "cmd/mtmctl/$name/released.go")); done
+	for name in "${aliased[@]}"; do names+=($(sed -n "s/^\t.* = [a-z]*\./$name./p" "cmd/mtmctl/$name/released.go")); done
 	awk -v names="${names[*]}" '
 		BEGIN { gsub(/ /, "|", names); kept = "/internal/operator/(" names ")([^A-Za-z0-9_]|$)" }
 		/^(! second, different message|  first: |  second: )/ { next } # the tool remarks on a change, which it also lists
@@ -61,7 +93,7 @@ compile_mtmctl() {
 	go list -overlay "$dir/overlay" -export ./cmd/released >/dev/null 2>"$dir/errors" || { echo "- its mtmctl does not compile:" && cat "$dir/errors"; }
 }
 
-"$apidiff" -m -w "$dir/new" mtm
+export_today "$dir/new"
 code=0
 for release in "${releases[@]}"; do
 	version=${release%=*} commit=${release#*=}

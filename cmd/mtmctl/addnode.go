@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
 )
 
 // addResult is what add-node prints.
@@ -24,7 +25,7 @@ type addResult struct {
 
 func newAddNode() *cobra.Command {
 	t := target{}
-	var o admin.AddOptions
+	var o lifecycle.AddOptions
 	var c change
 	var wait time.Duration
 	var skipRehearsal bool
@@ -68,10 +69,10 @@ Exit codes:
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("timed out after --wait %v", wait))
 			defer cancel()
 			o.Progress = addProgress(cmd)
-			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && c.dryRun && !skipRehearsal {
-				checks = admin.WithRehearsal(ctx, r.Nodes, fresh, nodes, o)
+			if r.Nodes, checks = lifecycle.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && c.dryRun && !skipRehearsal {
+				checks = lifecycle.WithRehearsal(ctx, r.Nodes, fresh, nodes, o)
 			} else if checks == nil && !c.dryRun {
-				if err = admin.Add(ctx, fresh, nodes, o); err == nil {
+				if err = lifecycle.Add(ctx, fresh, nodes, o); err == nil {
 					r.Added = fresh.ID
 				}
 			}

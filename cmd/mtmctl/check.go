@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/internal/base/terminal"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // pluginState is the result of a Nagios plugin, and its exit code.

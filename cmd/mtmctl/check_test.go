@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/terminal"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // absentCluster makes MTM_NODES a node that refuses connections.

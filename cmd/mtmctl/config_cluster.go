@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/proto/mtmpb"
 )
 

@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 	"mtm/proto/mtmpb"
 )
 

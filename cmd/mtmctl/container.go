@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/internal/container"
-	"mtm/internal/operator/variables"
+	"mtm/internal/cluster/variables"
 )
 
 // newContainer is the entry point of the image. As in the official image of PostgreSQL, its arguments are the server's options, or another

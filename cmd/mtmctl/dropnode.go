@@ -10,7 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/operator/procedure"
 )
 
 func newDropNode() *cobra.Command {
@@ -59,8 +61,8 @@ Exit codes:
 			if err := c.confirmOnTerminal(cmd, fmt.Sprintf("Drop node %d? It can return only with a fresh copy.", id)); err != nil {
 				return err
 			}
-			r, err := admin.DropWithProgress(cmd.Context(), nodes, id, func(line string) { reportProgress(cmd, line) })
-			if errors.Is(err, admin.ErrDropsItself) {
+			r, err := lifecycle.DropWithProgress(cmd.Context(), nodes, id, func(line string) { reportProgress(cmd, line) })
+			if errors.Is(err, lifecycle.ErrDropsItself) {
 				return usageError{err}
 			}
 			if err != nil {
@@ -84,12 +86,12 @@ Exit codes:
 type dropDryRun struct {
 	Node   int  `json:"node"`
 	DryRun bool `json:"dry_run"`
-	admin.DropPlan
+	procedure.DropPlan
 }
 
 func showDropPlan(cmd *cobra.Command, nodes []admin.Node, id int) error {
-	plan, err := admin.PrecheckDrop(cmd.Context(), nodes, id)
-	if errors.Is(err, admin.ErrDropsItself) {
+	plan, err := procedure.PrecheckDrop(cmd.Context(), nodes, id)
+	if errors.Is(err, lifecycle.ErrDropsItself) {
 		return usageError{err}
 	}
 	if plan.Checks == nil {

@@ -6,7 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/operator/procedure"
 	"mtm/sql/schema"
 )
 
@@ -38,17 +40,17 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 				return err
 			}
 			defer t.close()
-			precheck := admin.Precheck
+			precheck := lifecycle.Precheck
 			if allDatabases {
-				precheck = admin.PrecheckAll
+				precheck = lifecycle.PrecheckAll
 			}
 			var checks error
 			if r.Nodes, checks = precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
-				err = admin.InitRouted(cmd.Context(), r.Cluster, nodes, route)
+				err = lifecycle.InitRouted(cmd.Context(), r.Cluster, nodes, route)
 				if r.Done = err == nil; r.Done && allDatabases {
-					var plan []admin.LocalDatabase
-					if plan, err = admin.PlanAll(cmd.Context(), nodes); err == nil {
+					var plan []procedure.LocalDatabase
+					if plan, err = procedure.PlanAll(cmd.Context(), nodes); err == nil {
 						err = replicateAll(cmd, nodes, plan)
 					}
 					if err != nil {

@@ -16,9 +16,9 @@ import (
 	"mtm/cmd/mtmctl/advise"
 	"mtm/internal/base/terminal"
 	"mtm/internal/base/units"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/variables"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/variables"
+	"mtm/internal/cluster/verify"
 )
 
 // The exit codes; they are part of the interface.

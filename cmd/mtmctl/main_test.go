@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 func mtmctl(t *testing.T, args ...string) (code int, out, errOut string) {

@@ -14,7 +14,7 @@ import (
 
 	"mtm/internal/base/remote"
 	"mtm/internal/base/sqltoken"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/verify"
 	"mtm/logrep/conninfo"
 )
 

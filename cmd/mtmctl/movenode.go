@@ -8,12 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/operator/procedure"
 )
 
 // moveResult is what move-node prints.
 type moveResult struct {
-	admin.Move
+	procedure.Move
 	DryRun bool `json:"dry_run"`
 }
 
@@ -40,7 +41,7 @@ A host name whose IP address changes needs no command.`,
 			if err != nil {
 				return err
 			}
-			plan, err := admin.PlanMove(cmd.Context(), moved, func(a admin.Address) (admin.Caller, error) { return t.dial(a.Peer, a.ID) })
+			plan, err := procedure.PlanMove(cmd.Context(), moved, func(a procedure.Address) (admin.Caller, error) { return t.dial(a.Peer, a.ID) })
 			if err == nil && !c.dryRun {
 				err = plan.Apply(cmd.Context())
 			}

@@ -11,9 +11,11 @@ import (
 
 	"mtm"
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/cluster/overview"
+	"mtm/internal/cluster/verify"
+	"mtm/internal/operator/procedure"
 )
 
 // stuckWait is how long repair waits for a node to come online, or to say that it cannot.
@@ -127,13 +129,13 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 			others = append(others, r.nodes[other])
 		}
 	}
-	o := admin.ReinitOptions{
-		AddOptions: admin.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
+	o := procedure.ReinitOptions{
+		AddOptions: lifecycle.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
 		Report:     func(line string) { r.options.Progress("%s", line) }, DiscardLocalData: r.discardData,
 	}
-	plan, err := admin.PlanReinit(ctx, r.nodes[id], others, o)
+	plan, err := procedure.PlanReinit(ctx, r.nodes[id], others, o)
 	if errors.Is(err, admin.ErrPrecheck) {
-		return fmt.Errorf("%w:\n%s", err, admin.Failed(plan.Nodes))
+		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(plan.Nodes))
 	} else if err != nil {
 		return err
 	}
@@ -141,7 +143,7 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 	if err := r.ask(nil, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
 		return err
 	}
-	if err := admin.Reinit(ctx, r.nodes[id], plan, o); err != nil {
+	if err := procedure.Reinit(ctx, r.nodes[id], plan, o); err != nil {
 		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d", err, id, r.result.donor)
 	}
 	_ = r.conn(id, mtm.HomeDatabase).RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 )
 
 const repairFromHelp = `With --repair-from N, verify is mtmctl repair with node N in place of the majority: it makes the rows and roles of all

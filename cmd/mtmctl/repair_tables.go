@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 )
 
 // tableName is a table of any replicated database.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 )
 
 // repairResult is the last comparison, and what was changed before and after it. With DryRun, nothing was.

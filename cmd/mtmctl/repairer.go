@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 )
 
 // repairer is one run of repair, or of a verify that may change something.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
 )
 

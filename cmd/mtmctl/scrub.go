@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/proto/mtmpb"
 )
 

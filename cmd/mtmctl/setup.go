@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/setup"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/testcluster/devcluster"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/internal/base/xidskip"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/testcluster/devcluster"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 )
 
 const askWait = 10 * time.Second

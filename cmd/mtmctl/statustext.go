@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm/internal/base/terminal"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 )
 
 // textTable aligns columns. It escapes each cell first, so that a cell's width is known and a tab in it begins no column.

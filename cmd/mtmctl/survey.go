@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm/cert"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/referee"
 )
 

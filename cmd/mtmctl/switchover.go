@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mtm/cert"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/testcluster/devcluster"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"

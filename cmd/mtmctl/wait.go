@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/internal/base/pgpool"
-	"mtm/internal/operator/movein"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/movein"
+	"mtm/internal/cluster/overview"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )

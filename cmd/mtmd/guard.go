@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"mtm"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/health/reporting"
-	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 )
 

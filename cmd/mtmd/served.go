@@ -5,6 +5,7 @@ import (
 
 	"mtm"
 	"mtm/internal/admin"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
 	"mtm/internal/jobs/analyze"
@@ -16,7 +17,6 @@ import (
 	"mtm/internal/node/demand"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )

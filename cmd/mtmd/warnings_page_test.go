@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // The page is generated here, because mtmd links every package that declares a warning.

@@ -13,9 +13,9 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"mtm"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
@@ -26,7 +26,7 @@ import (
 type adminServer struct {
 	mtmpb.UnimplementedAdminServer
 	svc       *Service
-	wantedXID atomic.Uint64 // see ctl.WantXID
+	wantedXID atomic.Uint64 // see lifecycle.WantXID
 }
 
 // Register adds the gRPC services Admin and Operator to s.

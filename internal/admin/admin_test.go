@@ -12,10 +12,10 @@ import (
 
 	"mtm"
 	"mtm/coordinator/journal"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

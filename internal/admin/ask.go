@@ -9,9 +9,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/logkey"
-	ctl "mtm/internal/operator/admin"
 	"mtm/sql/schema"
 )
 

@@ -21,9 +21,9 @@ import (
 	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
-	ctl "mtm/internal/operator/admin"
 	"mtm/sql/statement"
 )
 

@@ -6,8 +6,9 @@ import (
 	"slices"
 
 	"mtm"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 )
 
 // This file is mtm.init_cluster(): mtmctl init-cluster, by this node. It implements gateway.Founder.
@@ -34,9 +35,9 @@ func (svc *Service) InitCluster(ctx context.Context, self string, peers []string
 		}
 		conns, nodes[i].Admin = append(conns, conn), conn
 	}
-	checks, err := ctl.Precheck(ctx, svc.cfg.Cluster, nodes)
+	checks, err := lifecycle.Precheck(ctx, svc.cfg.Cluster, nodes)
 	if err == nil {
-		err = ctl.Init(ctx, svc.cfg.Cluster, nodes)
+		err = lifecycle.Init(ctx, svc.cfg.Cluster, nodes)
 	}
 	if err == nil {
 		return nil

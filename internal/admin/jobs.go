@@ -16,8 +16,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/contain"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -261,7 +262,7 @@ func (j *jobs) beginDrop(pid int32, number string) *mtm.Error {
 		}
 		defer done()
 		tell(fmt.Sprintf("dropping node %d", id))
-		r, err := ctl.Drop(ctx, nodes, id)
+		r, err := lifecycle.Drop(ctx, nodes, id)
 		if err != nil || len(r.NeededBy) == 0 {
 			return "", err
 		}
@@ -298,11 +299,11 @@ func (svc *Service) addNode(ctx context.Context, fresh ctl.Node, tell func(strin
 	}
 	defer conn.Close() //nolint:errcheck // nothing is lost
 	fresh.Admin = conn
-	checks, err := ctl.PrecheckAdd(ctx, svc.cfg.Cluster, fresh, nodes)
+	checks, err := lifecycle.PrecheckAdd(ctx, svc.cfg.Cluster, fresh, nodes)
 	if err != nil {
 		return &mtm.Error{Code: "55000", Msg: fmt.Sprintf("node %d cannot be added: %v", fresh.ID, err), Detail: failedChecks(checks), Err: err}
 	}
-	err = ctl.Add(ctx, fresh, nodes, ctl.AddOptions{Cluster: svc.cfg.Cluster, Progress: func(p ctl.AddProgress) { tell(ctl.ProgressLine(p)) }})
+	err = lifecycle.Add(ctx, fresh, nodes, lifecycle.AddOptions{Cluster: svc.cfg.Cluster, Progress: func(p ctl.AddProgress) { tell(ctl.ProgressLine(p)) }})
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return fmt.Errorf("%w: %w", err, cause)
 	}

@@ -15,9 +15,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	ctl "mtm/internal/operator/admin"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"
 )

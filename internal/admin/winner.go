@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	ctl "mtm/internal/operator/admin"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

@@ -1,3 +1,3 @@
-// Package operator is the folder of what mtmctl and mtmd both run for an operator: the calls to the nodes, the overview of a cluster,
-// moving in and uninstalling. It knows a node only by its services; [mtm/internal/admin] and the parts of mtmd answer them.
+// Package operator is the folder of the operator's procedures, which mtmctl runs and mtmd never imports. What both programs need is in
+// [mtm/internal/cluster].
 package operator

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/proto/mtmpb"
 	"mtm/testcluster/devcluster"
 )

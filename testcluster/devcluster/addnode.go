@@ -19,7 +19,7 @@ import (
 type AddOptions struct {
 	PgBin    string // directory of PostgreSQL's programs; empty: that of the others
 	NoJoin   bool   // start PostgreSQL and mtmd, and leave the rest to the caller (Join)
-	Donor    int    // see admin.AddOptions
+	Donor    int    // see lifecycle.AddOptions
 	Progress func(admin.AddProgress)
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/xidskip"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/lifecycle"
 	"mtm/sql/schema"
 )
 
@@ -101,7 +101,7 @@ func (c *Cluster) initWithCopy(ctx context.Context) error {
 		return fmt.Errorf("create the tables of schema aged: %w", err)
 	}
 	c.opts.Progress("copying node 1 to node %d", nodes[last].ID)
-	return c.st.Nodes[last].explain(admin.Add(ctx, nodes[last], nodes[:last], admin.AddOptions{Cluster: c.st.Name, Donor: 1}))
+	return c.st.Nodes[last].explain(lifecycle.Add(ctx, nodes[last], nodes[:last], lifecycle.AddOptions{Cluster: c.st.Name, Donor: 1}))
 }
 
 // skipXIDs lets the stopped server of n start at the transaction IDs of the running ones, if those are far ahead.

@@ -10,7 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/operator/procedure"
 )
 
 // An image is a whole aged cluster, stopped, which is kept with the results of initdb. To start a copy of it and move that to new
@@ -101,7 +102,7 @@ func (c *Cluster) resumeImage(ctx context.Context) error {
 		return err
 	}
 	return c.withAdmin(func(nodes []admin.Node) error {
-		move, err := admin.PlanMove(ctx, nodes, func(a admin.Address) (admin.Caller, error) {
+		move, err := procedure.PlanMove(ctx, nodes, func(a procedure.Address) (admin.Caller, error) {
 			return nil, fmt.Errorf("the template has a node %d", a.ID)
 		})
 		if err != nil {

@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 
 	"mtm/cert"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/operator/procedure"
 )
 
 func (c *Cluster) certDir() string { return filepath.Join(c.dir, "certs") }
@@ -68,10 +70,10 @@ func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if err := c.waitAdmin(ctx); err != nil {
 		return err
 	}
-	if all, err := admin.Precheck(ctx, c.st.Name, nodes); err != nil {
-		return fmt.Errorf("%w:\n%s", err, admin.Failed(all))
+	if all, err := lifecycle.Precheck(ctx, c.st.Name, nodes); err != nil {
+		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(all))
 	}
-	if err := admin.InitRouted(ctx, c.st.Name, nodes, c.st.Route); err != nil {
+	if err := lifecycle.InitRouted(ctx, c.st.Name, nodes, c.st.Route); err != nil {
 		for _, n := range c.st.Nodes {
 			err = errors.Join(err, fmt.Errorf("--- %s:\n%s", n.MtmdLog, tail(n.MtmdLog, 15)))
 		}
@@ -80,8 +82,8 @@ func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if !c.st.AllDatabases {
 		return nil
 	}
-	plan := []admin.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
-	return admin.ReplicateAll(ctx, nodes[0], plan, func(string) {})
+	plan := []procedure.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
+	return procedure.ReplicateAll(ctx, nodes[0], plan, func(string) {})
 }
 
 // waitAdmin waits until every mtmd listens where it serves mtmctl, which is a moment after it answers /status.

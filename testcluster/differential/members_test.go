@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/testcluster/devcluster"
 )

@@ -20,7 +20,7 @@ import (
 
 	"mtm/internal/base/retry"
 	"mtm/internal/base/testsize"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 	"mtm/testcluster"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 	"mtm/testcluster"
 )
 

@@ -1,11 +1,16 @@
-// Package admin keeps the released names of mtm/internal/operator/admin, where they are documented. It adds nothing.
+// Package admin keeps the released names of mtm/internal/cluster/admin, mtm/internal/cluster/lifecycle and
+// mtm/internal/operator/procedure, where they are documented. It adds nothing.
 package admin
 
-import "mtm/internal/operator/admin"
+import (
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/operator/procedure"
+)
 
 // The released types.
 type (
-	AddOptions     = admin.AddOptions
+	AddOptions     = lifecycle.AddOptions
 	AddProgress    = admin.AddProgress
 	Caller         = admin.Caller
 	Check          = admin.Check
@@ -15,9 +20,9 @@ type (
 	CopyRequest    = admin.CopyRequest
 	CopyState      = admin.CopyState
 	DiscardRequest = admin.DiscardRequest
-	DropPlan       = admin.DropPlan
-	Dropped        = admin.Dropped
-	ForcedQuorum   = admin.ForcedQuorum
+	DropPlan       = procedure.DropPlan
+	Dropped        = lifecycle.Dropped
+	ForcedQuorum   = procedure.ForcedQuorum
 	Incidents      = admin.Incidents
 	InspectRequest = admin.InspectRequest
 	Installation   = admin.Installation
@@ -26,9 +31,9 @@ type (
 	NodeChecks     = admin.NodeChecks
 	Operator       = admin.Operator
 	Quorum         = admin.Quorum
-	QuorumPlan     = admin.QuorumPlan
-	ReinitOptions  = admin.ReinitOptions
-	ReinitPlan     = admin.ReinitPlan
+	QuorumPlan     = procedure.QuorumPlan
+	ReinitOptions  = procedure.ReinitOptions
+	ReinitPlan     = procedure.ReinitPlan
 	Reiniter       = admin.Reiniter
 	RepairRequest  = admin.RepairRequest
 	RepairedRows   = admin.RepairedRows
@@ -54,7 +59,7 @@ const (
 // The released errors.
 var (
 	ErrAdding       = admin.ErrAdding
-	ErrDropsItself  = admin.ErrDropsItself
+	ErrDropsItself  = lifecycle.ErrDropsItself
 	ErrMember       = admin.ErrMember
 	ErrNotReachable = admin.ErrNotReachable
 	ErrPrecheck     = admin.ErrPrecheck
@@ -63,29 +68,29 @@ var (
 
 // The released functions.
 var (
-	Add               = admin.Add
+	Add               = lifecycle.Add
 	Alive             = admin.Alive
 	Dial              = admin.Dial
 	DialReferee       = admin.DialReferee
-	Drop              = admin.Drop
-	DropWithProgress  = admin.DropWithProgress
+	Drop              = lifecycle.Drop
+	DropWithProgress  = lifecycle.DropWithProgress
 	EncodeEvent       = admin.EncodeEvent
-	Failed            = admin.Failed
-	Init              = admin.Init
-	InitRouted        = admin.InitRouted
+	Failed            = lifecycle.Failed
+	Init              = lifecycle.Init
+	InitRouted        = lifecycle.InitRouted
 	LocaleOf          = admin.LocaleOf
 	ParseNode         = admin.ParseNode
-	PlanReinit        = admin.PlanReinit
-	Precheck          = admin.Precheck
-	PrecheckAdd       = admin.PrecheckAdd
-	PrecheckAddWith   = admin.PrecheckAddWith
-	PrecheckDrop      = admin.PrecheckDrop
+	PlanReinit        = procedure.PlanReinit
+	Precheck          = lifecycle.Precheck
+	PrecheckAdd       = lifecycle.PrecheckAdd
+	PrecheckAddWith   = lifecycle.PrecheckAddWith
+	PrecheckDrop      = procedure.PrecheckDrop
 	ProgressLine      = admin.ProgressLine
 	Refusal           = admin.Refusal
 	RegisterOperator  = admin.RegisterOperator
 	RegisterQuorum    = admin.RegisterQuorum
 	RegisterReinit    = admin.RegisterReinit
 	RegisterUninstall = admin.RegisterUninstall
-	Reinit            = admin.Reinit
+	Reinit            = procedure.Reinit
 	Size              = admin.Size
 )

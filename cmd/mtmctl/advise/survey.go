@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // objects is a set of names, in the order in which they were found.

@@ -1,7 +1,7 @@
-// Package overview keeps the released names of mtm/internal/operator/overview, where they are documented. It adds nothing.
+// Package overview keeps the released names of mtm/internal/cluster/overview, where they are documented. It adds nothing.
 package overview
 
-import "mtm/internal/operator/overview"
+import "mtm/internal/cluster/overview"
 
 // The released types.
 type (

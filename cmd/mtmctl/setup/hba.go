@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/operator/movein"
+	"mtm/internal/cluster/movein"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/operator/movein"
+	"mtm/internal/cluster/movein"
 	"mtm/sql/schema"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/operator/movein"
+	"mtm/internal/cluster/movein"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )

@@ -1,10 +1,10 @@
-// Package verify keeps the released names of mtm/internal/operator/verify, where they are documented. It adds nothing.
+// Package verify keeps the released names of mtm/internal/cluster/verify, where they are documented. It adds nothing.
 package verify
 
 import (
 	"context"
 
-	"mtm/internal/operator/verify"
+	"mtm/internal/cluster/verify"
 )
 
 // The released types.

@@ -21,7 +21,7 @@ import (
 // no commit depends on what they keep in memory. An entry that ends with a slash stands for all below it.
 var safe = []string{
 	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/sql/schema", "mtm/logrep/rowsync",
-	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/operator/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
+	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
 	"mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
 }
 

@@ -16,9 +16,9 @@ import (
 	"mtm"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/movein"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/movein"
-	"mtm/internal/operator/overview"
 	"mtm/internal/pgconf"
 	"mtm/sql/schema"
 )

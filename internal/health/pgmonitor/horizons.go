@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	ctl "mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 )
 
 // This file warns of what grows until it stops all writes: WAL that mtm's slot keeps or that is not archived, and the age of transaction IDs.

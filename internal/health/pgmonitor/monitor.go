@@ -15,10 +15,10 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/movein"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/movein"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

@@ -11,11 +11,11 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 )
 

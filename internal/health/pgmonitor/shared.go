@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/pgconf"
 	"mtm/sql/schema"
 )

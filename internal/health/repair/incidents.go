@@ -19,11 +19,11 @@ import (
 	"mtm"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
+	"mtm/internal/cluster/verify"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
-	"mtm/internal/operator/verify"
 	"mtm/proto/mtmpb"
 )
 

@@ -11,8 +11,8 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/proto/mtmpb"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )

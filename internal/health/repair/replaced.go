@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm/internal/base/durable"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	"mtm/internal/operator/overview"
 	"mtm/logrep/pgoutput"
 )
 

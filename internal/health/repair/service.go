@@ -10,10 +10,10 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/proto"

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"mtm/internal/base/backups"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // backupProblems warns of the base backups that a container takes of the node with that data_dir.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/backups"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 func TestWarningsOfBackups(t *testing.T) {

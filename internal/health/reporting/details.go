@@ -12,10 +12,10 @@ import (
 	"mtm/coordinator"
 	"mtm/dmq"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 )
 

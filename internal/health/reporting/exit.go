@@ -10,9 +10,9 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/internal/base/public"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 )
 
 // TellFailedStart is Reporter.Exiting for an mtmd that could not open its journal. peers overrides the stored addresses.

@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/http"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // checks are the routes for load balancers. Each answers 200 if the node serves, is not quarantined, and its function agrees, else 503.

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/overview"
 )
 
 func TestHealthPortHasOnlyChecks(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"mtm/cert"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 )
 
 // watchEvery is how often disks, warnings and the referee are looked at.

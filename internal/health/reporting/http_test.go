@@ -13,8 +13,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/overview"
 )
 
 // TestIsolatedNodeWithALeaseServes reads: so it is during mtmctl pause, while a node is restarted.

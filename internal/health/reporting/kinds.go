@@ -1,6 +1,6 @@
 package reporting
 
-import "mtm/internal/operator/overview"
+import "mtm/internal/cluster/overview"
 
 // The warnings that this package raises.
 var (

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"mtm/internal/base/public"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // publicOf takes the errors out of another node's status and events, unless the status says that they are public already.

@@ -11,7 +11,7 @@ import (
 	"net/http"
 	"sync"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // This file renders the cluster's overview as a read-only HTML page.

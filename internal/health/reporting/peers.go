@@ -11,10 +11,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/public"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 )
 
 const (

@@ -13,11 +13,11 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
+	"mtm/internal/cluster/verify"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
-	ctl "mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
-	"mtm/internal/operator/verify"
 )
 
 const (

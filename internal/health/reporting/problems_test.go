@@ -13,9 +13,9 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
-	"mtm/internal/operator/overview"
 )
 
 // fixedCore is a state machine with a given status.

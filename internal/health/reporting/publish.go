@@ -15,11 +15,11 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

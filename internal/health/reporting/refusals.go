@@ -6,9 +6,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
-	"mtm/internal/operator/overview"
 )
 
 var refusedCommits = metrics.DeclareCounter("mtm_refused_commits_total",

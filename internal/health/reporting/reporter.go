@@ -8,11 +8,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

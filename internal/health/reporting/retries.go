@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/internal/base/public"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/overview"
 )
 
 // maxRetryError is how many bytes of a task's error are shown.

@@ -16,9 +16,9 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/internal/base/public"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	ctl "mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
 )
 

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
 )
 
 var (

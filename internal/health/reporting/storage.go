@@ -11,8 +11,8 @@ import (
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/selfcheck"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/overview"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 )
 
 // view is what the template reads.

@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/internal/cluster/overview"
+	"mtm/internal/cluster/verify"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/overview"
-	"mtm/internal/operator/verify"
 )
 
 // maxDrifts bounds the incidents of one step.

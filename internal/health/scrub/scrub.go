@@ -14,10 +14,10 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/health/repair"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -14,8 +14,8 @@ import (
 	"mtm"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/remote"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/health/repair"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 

@@ -14,9 +14,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/verify"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/verify"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -11,8 +11,8 @@ import (
 
 	"mtm"
 	"mtm/internal/base/hidden"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
 	"mtm/proto"
 	"mtm/sql/schema"
 )

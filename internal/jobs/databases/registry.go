@@ -18,10 +18,10 @@ import (
 	"mtm"
 	"mtm/internal/base/hidden"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/admin"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 // Services are the gRPC services of one database, by name. It implements grpc.ServiceRegistrar.

@@ -13,8 +13,8 @@ import (
 	"mtm"
 	"mtm/internal/base/hidden"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

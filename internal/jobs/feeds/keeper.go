@@ -16,9 +16,9 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 var (

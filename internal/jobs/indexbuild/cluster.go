@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/logkey"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"

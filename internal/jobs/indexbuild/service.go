@@ -17,8 +17,8 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 

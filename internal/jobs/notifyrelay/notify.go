@@ -14,10 +14,10 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 	"mtm/sql/notify"
 )
 

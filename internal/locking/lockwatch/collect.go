@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 

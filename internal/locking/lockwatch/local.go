@@ -13,8 +13,8 @@ import (
 	"mtm"
 	"mtm/coordinator/locks"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 

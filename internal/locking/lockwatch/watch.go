@@ -14,11 +14,11 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

@@ -7,7 +7,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/logrep/apply"
 	"mtm/proto/mtmpb"
 )

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

@@ -18,8 +18,8 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

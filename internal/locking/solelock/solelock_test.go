@@ -12,7 +12,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/sql/gateway"
 )
 

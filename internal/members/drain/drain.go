@@ -11,11 +11,11 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
 )
 

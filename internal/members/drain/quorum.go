@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 )
 

@@ -18,11 +18,11 @@ import (
 
 	"mtm"
 	"mtm/dmq"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

@@ -2,7 +2,7 @@ package membership
 
 import (
 	"mtm"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 // Dial prepares to call another node of the running cluster as this one.

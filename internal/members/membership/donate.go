@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

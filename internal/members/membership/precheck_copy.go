@@ -8,9 +8,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

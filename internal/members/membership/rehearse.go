@@ -16,9 +16,9 @@ import (
 	"mtm"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 )
 

@@ -12,9 +12,9 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
 )
 
 // This file keeps the list of nodes: who they are and where they are reached. It is no matter of votes (generations say who

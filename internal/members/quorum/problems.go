@@ -3,8 +3,8 @@ package quorum
 import (
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
-	"mtm/internal/operator/overview"
 )
 
 var (

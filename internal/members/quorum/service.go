@@ -11,13 +11,13 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/referee"
 )
 

@@ -8,7 +8,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/referee"
 )
 

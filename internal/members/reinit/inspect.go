@@ -9,7 +9,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
-	ctl "mtm/internal/operator/admin"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
-	ctl "mtm/internal/operator/admin"
 	"mtm/logrep/conninfo"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

@@ -13,9 +13,9 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/coordinator"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 )
 

@@ -17,7 +17,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/dmq"
-	ctl "mtm/internal/operator/admin"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 )
 

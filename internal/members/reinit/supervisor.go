@@ -15,6 +15,7 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
+	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
 	"mtm/internal/members/membership"
@@ -22,7 +23,6 @@ import (
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	ctl "mtm/internal/operator/admin"
 	"mtm/logrep/initcopy"
 )
 

@@ -15,10 +15,10 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
+	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/cluster/teardown"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	ctl "mtm/internal/operator/admin"
-	"mtm/internal/operator/uninstall"
 	"mtm/sql/schema"
 )
 
@@ -48,7 +48,7 @@ func Register(s *grpc.Server, cfg Config) {
 
 type service struct {
 	cfg    Config
-	direct uninstall.Direct
+	direct teardown.Direct
 
 	mu      sync.Mutex
 	release func() bool // of the latest hold; nil: there is none

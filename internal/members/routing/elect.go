@@ -11,9 +11,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

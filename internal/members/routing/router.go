@@ -16,9 +16,9 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/admin"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

@@ -14,7 +14,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/remote"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

@@ -10,10 +10,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/overview"
 )
 
 // Rows of unlogged tables stay on the leader that wrote them, and must not return when it leads again. So a node empties those tables

@@ -14,9 +14,9 @@ import (
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/xidskip"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/settings"
-	"mtm/internal/operator/overview"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

@@ -8,10 +8,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	"mtm/internal/operator/overview"
 	"mtm/logrep"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	"mtm/internal/operator/overview"
 )
 
 // slowLingers is how long the event log still treats a member as slow after the status last listed it as slow. A generation switch clears that list,

@@ -12,7 +12,7 @@ import (
 
 	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm/internal/base/public"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // Logger returns a logger that writes to the one given to Open, and also records each message that has the attribute Key.

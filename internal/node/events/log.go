@@ -9,7 +9,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 var taskStore = retry.Task{

@@ -11,9 +11,9 @@ import (
 	"mtm/dmq"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
-	"mtm/internal/operator/overview"
 )
 
 const (

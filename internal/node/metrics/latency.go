@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm/internal/operator/overview"
+	"mtm/internal/cluster/overview"
 )
 
 // latencyWindow is how often a Latency forgets: it covers between one and two of these.

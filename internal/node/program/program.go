@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mtm/internal/base/terminal"
+	"mtm/internal/cluster/variables"
 	"mtm/internal/node/config"
-	"mtm/internal/operator/variables"
 )
 
 // Program describes one of the two programs.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/cluster/variables"
 	"mtm/internal/node/config"
-	"mtm/internal/operator/variables"
 )
 
 func TestEverySettingIsAKnownVariable(t *testing.T) {

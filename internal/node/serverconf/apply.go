@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/overview"
 	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"

@@ -22,9 +22,9 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
 )
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
 	"mtm/internal/pgconf"
 	"mtm/proto/mtmpb"
 )

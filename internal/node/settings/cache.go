@@ -14,8 +14,8 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
 	"mtm/sql/schema"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/overview"
 	"mtm/sql/schema"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/hidden"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
 )
 

@@ -3,7 +3,7 @@ package settings
 import (
 	"context"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -8,7 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/teardown"
 	"mtm/sql/schema"
 )
 
@@ -72,7 +73,7 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 
 // inspectSteady gives an mtmd a moment to get where it is going, and PostgreSQL to end the sessions of one that has stopped.
 func inspectSteady(ctx context.Context, s Server) (in admin.Installation, err error) {
-	_, direct := s.Uninstaller.(Direct)
+	_, direct := s.Uninstaller.(teardown.Direct)
 	patience, cancel := context.WithTimeout(ctx, changeWait)
 	defer cancel()
 	_ = poll(patience, func() error { // the last inspection counts

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
 )
 

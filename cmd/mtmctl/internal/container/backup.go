@@ -21,7 +21,7 @@ import (
 	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/units"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 // pgBackRest keeps the backups and the WAL of one server under one name, a stanza. A node's server changes: a lost volume gives it a new one, and a

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/backups"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 func TestAStanzaEndsWhereTheWALHasAGap(t *testing.T) {

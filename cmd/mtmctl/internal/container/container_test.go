@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cert"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 )
 
 type environment map[string]string

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"mtm/cert"
-	"mtm/internal/operator/admin"
-	"mtm/internal/operator/variables"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/variables"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/schema"

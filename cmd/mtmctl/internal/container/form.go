@@ -12,7 +12,9 @@ import (
 	"mtm"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
+	"mtm/internal/operator/procedure"
 )
 
 const (
@@ -164,27 +166,27 @@ func (n *node) create(ctx context.Context, self admin.Node, others []admin.Node)
 		return err
 	}
 	alone := []admin.Node{self}
-	checks, err := admin.PrecheckAll(ctx, n.cluster, alone)
+	checks, err := lifecycle.PrecheckAll(ctx, n.cluster, alone)
 	for i := range checks { // it wants two nodes, and the second is about to come
 		checks[i].Checks = slices.DeleteFunc(checks[i].Checks, func(c admin.Check) bool { return c.Name == "referee" && len(others) == 1 })
 	}
-	if failed := admin.Failed(checks); failed != "" {
+	if failed := lifecycle.Failed(checks); failed != "" {
 		return fmt.Errorf("%w:\n%s", err, failed)
 	}
 	n.log.Info("creating the cluster", "cluster", n.cluster)
 	if err := durable.Replace(filepath.Join(n.data, foundingMark), nil); err != nil {
 		return err
 	}
-	if err := admin.InitRouted(ctx, n.cluster, alone, n.route); err != nil {
+	if err := lifecycle.InitRouted(ctx, n.cluster, alone, n.route); err != nil {
 		return err
 	}
 	return n.replicateAll(ctx, self)
 }
 
 func (n *node) replicateAll(ctx context.Context, self admin.Node) error {
-	plan, err := admin.PlanAll(ctx, []admin.Node{self})
+	plan, err := procedure.PlanAll(ctx, []admin.Node{self})
 	if err == nil {
-		err = admin.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
+		err = procedure.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
 	}
 	if err != nil {
 		return err
@@ -213,10 +215,10 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 			return fmt.Errorf("waiting for node %d: %w", fresh.ID, err)
 		}
 	}
-	plan, err := admin.PlanReinit(ctx, fresh, members, admin.ReinitOptions{})
+	plan, err := procedure.PlanReinit(ctx, fresh, members, procedure.ReinitOptions{})
 	switch {
 	case err != nil:
-		return fmt.Errorf("node %d cannot be added: %w\n%s", fresh.ID, err, admin.Failed(plan.Nodes))
+		return fmt.Errorf("node %d cannot be added: %w\n%s", fresh.ID, err, lifecycle.Failed(plan.Nodes))
 	case plan.Discard:
 		return fmt.Errorf("node %d has another locale or other data than the cluster: give it the same variables and an empty volume, or run mtmctl reinit", fresh.ID)
 	}
@@ -228,7 +230,7 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 }
 
 // add carries out a plan. It waits only joinWait for a node that has its copy: that joins by itself, unless it is lost, and others wait for theirs.
-func (n *node) add(ctx context.Context, fresh admin.Node, plan admin.ReinitPlan) error {
+func (n *node) add(ctx context.Context, fresh admin.Node, plan procedure.ReinitPlan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	limit, phase := time.AfterFunc(joinWait, cancel), ""
@@ -237,7 +239,7 @@ func (n *node) add(ctx context.Context, fresh admin.Node, plan admin.ReinitPlan)
 		n.log.Info("adding a node", "node", fresh.ID)
 		limit.Reset(copyWait)
 	}
-	options := admin.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
+	options := procedure.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
 	options.Progress = func(p admin.AddProgress) {
 		if p.Phase == phase {
 			return
@@ -249,5 +251,5 @@ func (n *node) add(ctx context.Context, fresh admin.Node, plan admin.ReinitPlan)
 			limit.Reset(copyWait)
 		}
 	}
-	return admin.Reinit(ctx, fresh, plan, options)
+	return procedure.Reinit(ctx, fresh, plan, options)
 }

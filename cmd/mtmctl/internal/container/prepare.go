@@ -20,7 +20,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmctl/setup"
 	"mtm/internal/base/durable"
-	"mtm/internal/operator/movein"
+	"mtm/internal/cluster/movein"
 )
 
 // A server that starts is tried after startPoll, and then ever less often, because it logs each try, and a restore may take hours.

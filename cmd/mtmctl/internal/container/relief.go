@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"mtm/internal/base/retry"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 )
 

@@ -6,7 +6,8 @@ import (
 	"fmt"
 
 	"mtm/internal/base/xidskip"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/lifecycle"
 )
 
 // A copy starts at the cluster's transaction IDs. A new node may not call the members, so the one that admits it leaves the ID with its
@@ -23,18 +24,18 @@ func (e behindError) Error() string {
 func askToSkip(ctx context.Context, fresh admin.Node, members []admin.Node) error {
 	var target uint64
 	for _, member := range members {
-		target = max(target, admin.NextXID(ctx, member))
+		target = max(target, lifecycle.NextXID(ctx, member))
 	}
-	if target <= xidskip.Far || !xidskip.IsFar(admin.NextXID(ctx, fresh), target) {
+	if target <= xidskip.Far || !xidskip.IsFar(lifecycle.NextXID(ctx, fresh), target) {
 		return nil
 	}
-	_, err := admin.WantXID(ctx, fresh, target)
+	_, err := lifecycle.WantXID(ctx, fresh, target)
 	return errors.Join(behindError{target}, err)
 }
 
 // skipTarget is the ID that this node was asked to skip to; 0: none, or it is not empty.
 func skipTarget(ctx context.Context, self admin.Node) uint64 {
-	target, err := admin.WantXID(ctx, self, 0)
+	target, err := lifecycle.WantXID(ctx, self, 0)
 	if err != nil || target == 0 {
 		return 0
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/testsize"
-	"mtm/internal/operator/admin"
+	"mtm/internal/cluster/lifecycle"
 	"mtm/testcluster"
 )
 
@@ -18,7 +18,7 @@ func TestOnlyAnEmptyNodeSkipsToTheClustersTransactionIDs(t *testing.T) {
 	require.NoError(t, err)
 	defer done()
 	for _, n := range nodes {
-		require.Eventually(t, func() bool { return admin.NextXID(t.Context(), n) != 0 }, time.Minute, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return lifecycle.NextXID(t.Context(), n) != 0 }, time.Minute, 50*time.Millisecond)
 	}
 	require.NoError(t, askToSkip(t.Context(), nodes[0], nodes[1:]), "it is ahead")
 	require.Zero(t, skipTarget(t.Context(), nodes[0]))
