@@ -2,6 +2,7 @@ package reporting
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -75,12 +76,14 @@ func (s monitoringServer) Probe(ctx context.Context, _ *mtmpb.ProbeRequest) (*mt
 	for _, result := range out.GetResults() {
 		probes.Go(func() {
 			began := time.Now()
-			conn, address, err := s.rep.dial(mtm.NodeID(result.GetNode()))
-			if err == nil {
-				_, err = conn.Status(ctx)
-				_ = conn.Close()
+			dial := func(id mtm.NodeID) (conn *ctl.Conn, err error) {
+				conn, result.Address, err = s.rep.dial(id)
+				return conn, err
 			}
-			if result.Address, result.Micros = address, time.Since(began).Microseconds(); err != nil {
+			_, err := ctl.Ask(ctx, dial, mtm.NodeID(result.GetNode()), ctl.NoLimit, func(ctx context.Context, conn *ctl.Conn) (json.RawMessage, error) {
+				return conn.Status(ctx)
+			})
+			if result.Micros = time.Since(began).Microseconds(); err != nil {
 				result.Error = strings.ToValidUTF8(err.Error(), "\uFFFD")
 			}
 		})
