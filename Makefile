@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff docs fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff docs reference fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -104,6 +104,9 @@ apidiff: ## fail if the exported Go API is incompatible with a release
 docs: ## build the manual as a site with search, into dist/manual (SERVE=1: show it on 127.0.0.1:8000)
 	@scripts/deps.sh docs
 	@PYTHONDONTWRITEBYTECODE=1 mkdocs $(if $(SERVE),serve,build --quiet) --config-file scripts/site/mkdocs.yml
+
+reference: deps ## update the lists of the manual that are generated from the code
+	$(GO) test ./internal/node/config ./cmd/mtmd ./sql/schema ./cmd/mtmctl -run 'Reference$$' -update
 
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,28 +12,16 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/testdoc"
 	"mtm/internal/base/testsize"
 )
-
-const (
-	referencePath    = "../../docs/commands.md"
-	referenceCommand = "go test ./cmd/mtmctl -run TestCommandReference -update"
-)
-
-var update = flag.Bool("update", false, "rewrite docs/commands.md")
 
 // TestCommandReference fails when docs/commands.md differs from the help of mtmctl and mtmd.
 func TestCommandReference(t *testing.T) {
 	testsize.Long(t)
 	t.Setenv("MTM_NODES", "") // both are defaults of flags
 	t.Setenv("MTM_CERT_DIR", "")
-	want := referencePage(newRoot(), mtmdHelp(t))
-	if *update {
-		require.NoError(t, os.WriteFile(referencePath, []byte(want), 0o644))
-	}
-	got, err := os.ReadFile(referencePath)
-	require.NoError(t, err)
-	require.Equal(t, want, string(got), "docs/commands.md is stale; run: %s", referenceCommand)
+	testdoc.CheckPage(t, "../../docs/commands.md", referencePage(newRoot(), mtmdHelp(t)))
 }
 
 // mtmdHelp runs mtmd, whose command is in a main package and cannot be imported.
@@ -64,7 +51,7 @@ func referencePage(root *cobra.Command, mtmd string) string {
 		sections = append(sections, commandSection(cmd, connection)...)
 	}
 	return strings.Join(slices.Concat(
-		[]string{"# Command reference", "<!-- Generated; do not edit. To update: " + referenceCommand + " -->"},
+		[]string{"# Command reference", "<!-- Generated; do not edit. To update: make reference -->"},
 		[]string{index + "| [mtmd](#mtmd) | Run a node or a referee |", "## mtmctl"},
 		paragraphs(root.Long),
 		[]string{"Every command accepts `--help` and:", flagTable(flagRows(root.PersistentFlags()))},

@@ -2,36 +2,19 @@ package main
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
+	"mtm/internal/base/testdoc"
 	"mtm/internal/cluster/overview"
 )
 
 // The page is generated here, because mtmd links every package that declares a warning.
-const (
-	warningsPath    = "../../docs/warnings.md"
-	warningsCommand = "go test ./cmd/mtmd -run TestWarningsPage -update"
-)
-
-var updateWarnings = flag.Bool("update", false, "rewrite docs/warnings.md")
-
-// TestWarningsPage fails when docs/warnings.md differs from the declarations.
-func TestWarningsPage(t *testing.T) {
-	want := warningsPage(overview.Declarations())
-	if *updateWarnings {
-		require.NoError(t, os.WriteFile(warningsPath, []byte(want), 0o644))
-	}
-	got, err := os.ReadFile(warningsPath)
-	require.NoError(t, err)
-	require.Equal(t, want, string(got), "docs/warnings.md is stale; run: %s", warningsCommand)
+func TestWarningsReference(t *testing.T) {
+	testdoc.CheckPage(t, "../../docs/warnings.md", warningsPage(overview.Declarations()))
 }
 
 const (
@@ -73,7 +56,7 @@ func warningsPage(all []overview.Declaration) string {
 	slices.SortFunc(all, func(a, b overview.Declaration) int {
 		return cmp.Or(cmp.Compare(a.Section, b.Section), cmp.Compare(a.Code, b.Code), cmp.Compare(a.Cause, b.Cause))
 	})
-	lines := []string{"# Warnings", "", "<!-- Generated; do not edit. To update: " + warningsCommand + " -->", "", warningsIntro}
+	lines := []string{"# Warnings", "", "<!-- Generated; do not edit. To update: make reference -->", "", warningsIntro}
 	for i, d := range all {
 		if i == 0 || all[i-1].Section != d.Section {
 			lines = append(lines, "", warningSections[d.Section])

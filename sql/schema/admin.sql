@@ -65,7 +65,7 @@ AS $$ SELECT mtm.carry_out('a', node)::int $$;
 
 --- Removes a node permanently, whether it is running or not. A majority must be online. Only superusers and members of `mtm_admin` may call
 --- it, on any node that stays. A dropped node refuses clients, and can return only with a [fresh
---- copy](troubleshooting.md#give-a-node-a-fresh-copy).
+--- copy](fresh-copy.md#give-a-node-a-fresh-copy).
 CREATE OR REPLACE FUNCTION mtm.drop_node(node_id int) RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$

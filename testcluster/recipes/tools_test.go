@@ -17,7 +17,7 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-// TestTools runs other people's programs as the manual says, on one cluster. docs/testing.md lists the tools that have tests elsewhere.
+// TestTools runs other people's programs as the manual says, on one cluster. docs/testing-clusters.md lists the tools that have tests elsewhere.
 func TestTools(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()

@@ -17,7 +17,7 @@ type requirement struct {
 	least int    // a number from this up is kept; 0: only value will do
 }
 
-// requirements are those of docs/install.md.
+// requirements are those of docs/setup.md.
 var requirements = []requirement{
 	{"wal_level", "logical", 0},
 	{"max_prepared_transactions", "300", 100},

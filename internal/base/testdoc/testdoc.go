@@ -33,13 +33,20 @@ func Check(t *testing.T, path string, regions Regions) {
 	require.NoError(t, err)
 	want, err := fill(string(page), regions)
 	require.NoError(t, err, path)
+	CheckPage(t, path, want)
+}
+
+// CheckPage is Check for a page that is generated whole.
+func CheckPage(t *testing.T, path, want string) {
+	t.Helper()
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
 		return
 	}
+	page, err := os.ReadFile(path)
+	require.NoError(t, err)
 	if want != string(page) {
-		t.Errorf("%s is stale. Edit the declarations, not the page. Then run in the folder of this test: go test -run %s -update\n%s",
-			path, t.Name(), firstDifference(string(page), want))
+		t.Errorf("%s is stale. Edit the declarations, not the page, and run make reference.\n%s", path, firstDifference(string(page), want))
 	}
 }
 

@@ -8,12 +8,12 @@ var (
 		Remedy:  "Run `mtmctl resume` after the maintenance.",
 	})
 	KindKeptOut = Declare(Declaration{
-		Section: OfService, Code: CodeKeptOut, Page: "troubleshooting.md#when-an-excluded-node-may-return",
+		Section: OfService, Code: CodeKeptOut, Page: "failing-nodes.md#when-an-excluded-node-may-return",
 		Meaning: "The node is kept out, because it was slow, could not apply a commit, or failed repeatedly. The message says how long it must run without faults.",
 		Remedy:  "Check its disks, load and network. It rejoins by itself.",
 	})
 	KindDropped = Declare(Declaration{
-		Section: OfService, Code: CodeDropped, Page: "troubleshooting.md#give-a-node-a-fresh-copy",
+		Section: OfService, Code: CodeDropped, Page: "fresh-copy.md#give-a-node-a-fresh-copy",
 		Grading: "warning; notice if the node does not answer",
 		Meaning: "`mtmctl drop-node` has removed the node, or `mtmctl force-quorum` has left it out.",
 		Remedy:  "Stop its `mtmd`, and remove it from `--node` and `MTM_NODES`. Or bring it back with a fresh copy.",
@@ -22,11 +22,11 @@ var (
 		Section: OfService, Code: CodeNotServing, Page: "troubleshooting.md#symptoms",
 		Grading: "warning; critical if the node cannot store large transactions",
 		Meaning: "The message gives a reason that has no code of its own, such as an interrupted `mtmctl force-quorum` or a full `data_dir`.",
-		Remedy: "Follow the message. Repeat an interrupted [`mtmctl force-quorum`](troubleshooting.md#recover-from-a-lost-majority). On a full disk, free space for the largest " +
+		Remedy: "Follow the message. Repeat an interrupted [`mtmctl force-quorum`](lost-majority.md#recover-from-a-lost-majority). On a full disk, free space for the largest " +
 			"transaction, after which the node rejoins by itself.",
 	})
 	KindSlow = Declare(Declaration{
-		Section: OfCommits, Code: CodeSlow, Page: "troubleshooting.md#slow-nodes",
+		Section: OfCommits, Code: CodeSlow, Page: "failing-nodes.md#slow-nodes",
 		Meaning: "A slow node delays all commits, which wait for every member. The cluster has not excluded it yet, or cannot or may not.",
 		Remedy:  "Check its disks, load and network. The message names the slow operation, and the hint says whether the node will be excluded.",
 	})
@@ -40,10 +40,10 @@ var (
 // The warnings that only this package raises.
 var (
 	noWrites = Declare(Declaration{
-		Section: OfCluster, Code: CodeNoWrites, Severity: Critical, Page: "troubleshooting.md#recover-from-a-lost-majority",
+		Section: OfCluster, Code: CodeNoWrites, Severity: Critical, Page: "lost-majority.md#recover-from-a-lost-majority",
 		Meaning: "No node accepts writes, or none answers `mtmctl`. Usually half of the nodes or more are down.",
 		Remedy: "Bring them back. If elections are paused, run `mtmctl resume`. If the nodes are lost for good, [force a " +
-			"quorum](troubleshooting.md#recover-from-a-lost-majority).",
+			"quorum](lost-majority.md#recover-from-a-lost-majority).",
 	})
 	inDoubt = Declare(Declaration{
 		Section: OfCluster, Code: CodeInDoubt, Page: "troubleshooting.md#transactions-in-doubt",
@@ -52,7 +52,7 @@ var (
 		Remedy:  "Bring back a majority. Never end the transaction by hand.",
 	})
 	scrubSkipped = Declare(Declaration{
-		Section: OfCluster, Code: "scrub_skipped", Page: "monitoring.md#the-scrub",
+		Section: OfCluster, Code: "scrub_skipped", Page: "scrub.md#the-scrub",
 		Meaning: "The scrub could not compare the named tables, indexes or databases, or has found a fault that is no incident.",
 		Remedy:  "Run `mtmctl repair`, which checks them or shows why it cannot. `mtmctl scrub start` begins another pass.",
 	})
@@ -79,13 +79,13 @@ var (
 		Remedy:  "Fix the network or firewall. `mtmctl crosscheck` shows which direction fails and why.",
 	})
 	tlsRefused = Declare(Declaration{
-		Section: OfReach, Code: CodeTLSRefused, Page: "install.md#renewing-a-certificate",
+		Section: OfReach, Code: CodeTLSRefused, Page: "credentials.md#renewing-a-certificate",
 		Grading: "warning; critical if a certificate has expired",
 		Meaning: "A node or `mtmctl` rejects the other side's TLS certificate.",
 		Remedy:  "Check both certificates, their authority and both clocks. Renew an expired certificate.",
 	})
 	refereeDown = Declare(Declaration{
-		Section: OfReach, Code: CodeRefereeDown, Page: "install.md#two-nodes-and-a-referee",
+		Section: OfReach, Code: CodeRefereeDown, Page: "referee.md#two-nodes-and-a-referee",
 		Meaning: "The referee does not answer, or its disk has failed. Meanwhile the loss of either node stops the cluster.",
 		Remedy:  "Start the referee, or fix the network. If its disk has failed, see its log.",
 	})
@@ -100,24 +100,24 @@ var (
 		Remedy:  "Wait, for example with `mtmctl wait online`. `LAG` in `mtmctl status` shows how much is left.",
 	})
 	commitsHang = Declare(Declaration{
-		Section: OfCommits, Code: CodeCommitsHang, Page: "monitoring.md#slow-commits",
+		Section: OfCommits, Code: CodeCommitsHang, Page: "alerts.md#slow-commits",
 		Grading: "warning; critical when small commits have waited a minute",
 		Meaning: "A commit has waited for the named nodes for over 1 s (DDL and large transactions: 5 s).",
 		Remedy:  "Look for blocking locks in `mtm.locks`, and check those nodes' disks and load. DDL or a large transaction may simply need that long.",
 	})
 	certificateExpiry = Declare(Declaration{
-		Section: OfConfiguration, Code: CodeCertificate, Page: "install.md#renewing-a-certificate",
+		Section: OfConfiguration, Code: CodeCertificate, Page: "credentials.md#renewing-a-certificate",
 		Grading: "warning with under 30 days left; critical with under 7",
 		Meaning: "A TLS certificate expires soon or has expired: that of a node, the referee, the operator or their authorities, or one in " +
 			"`client_tls_cert` or `client_tls_ca`.",
-		Remedy: "Renew the named certificate, or [replace the authority](install.md#replacing-the-certificate-authority).",
+		Remedy: "Renew the named certificate, or [replace the authority](credentials.md#replacing-the-certificate-authority).",
 	})
 	drift = Declare(Declaration{
-		Section: OfConfiguration, Code: CodeDrift, Page: "maintenance.md#settings-that-are-watched",
+		Section: OfConfiguration, Code: CodeDrift, Page: "postgresql-settings.md#settings-that-are-watched",
 		Meaning: "The nodes differ in roles, a PostgreSQL setting that changes query results, time zone rules, a collation version, an extension's " +
 			"files, the list of replicated databases, or whether the gateway admits all clients.",
-		Remedy: "Follow the hint. Make roles equal with [`mtmctl repair`](troubleshooting.md#repair-rows-that-differ), and settings with `mtmctl config " +
-			"set`. Give all nodes the same packages and [access rules](maintenance.md#restrict-who-may-connect).",
+		Remedy: "Follow the hint. Make roles equal with [`mtmctl repair`](repair.md#repair-rows-that-differ), and settings with `mtmctl config " +
+			"set`. Give all nodes the same packages and [access rules](access.md#restrict-who-may-connect).",
 	})
 	mixedVersions = Declare(Declaration{
 		Section: OfConfiguration, Code: CodeVersions, Severity: Notice, Page: "upgrade.md",

@@ -11,7 +11,7 @@ var (
 			"end one named `mtm-…`: see [Transactions in doubt](troubleshooting.md#transactions-in-doubt).",
 	})
 	kindWALHeld = overview.Declare(overview.Declaration{
-		Section: overview.OfSpace, Code: "wal_held", Page: "troubleshooting.md#a-node-without-a-slot",
+		Section: overview.OfSpace, Code: "wal_held", Page: "failing-nodes.md#a-node-without-a-slot",
 		Grading: "warning; critical above 90 % of `max_slot_wal_keep_size`",
 		Meaning: "mtm's slot retains more WAL than half of `max_slot_wal_keep_size`, or than both 2 GiB and four times `max_wal_size`. Beyond " +
 			"`max_slot_wal_keep_size`, the node loses the slot and refuses writes.",
@@ -49,31 +49,31 @@ var (
 // The causes of the warning "configuration" that it finds.
 var (
 	causePrerequisite = overview.DeclareCause(overview.Declaration{
-		Cause: "prerequisite", Page: "maintenance.md#settings-that-are-watched",
+		Cause: "prerequisite", Page: "postgresql-settings.md#settings-that-are-watched",
 		Excerpt: `"a prerequisite is no longer met" or "will not be met after a restart"`,
 		Meaning: "PostgreSQL does not meet a requirement of mtm, now or after a restart, usually because a setting has changed.",
 		Remedy:  "Follow the message before you restart PostgreSQL.",
 	})
 	causeCollation = overview.DeclareCause(overview.Declaration{
-		Cause: "collation_version", Page: "maintenance.md#upgrade-the-operating-system",
+		Cause: "collation_version", Page: "upgrade-postgresql.md#upgrade-the-operating-system",
 		Excerpt: `"its indexes may not find their rows"`,
 		Meaning: "A collation's version in the operating system is not the recorded one, so text indexes may be misordered.",
 		Remedy:  "Rebuild the indexes, and refresh the version.",
 	})
 	causeNoRules = overview.DeclareCause(overview.Declaration{
-		Cause: "no_access_rules", Page: "maintenance.md#restrict-who-may-connect",
+		Cause: "no_access_rules", Page: "access.md#restrict-who-may-connect",
 		Excerpt: `"hba_file is not set"`,
 		Meaning: "The gateway has no access rules, and admits clients that `pg_hba.conf` would refuse.",
 		Remedy:  "Write rules, or run `mtmctl setup` on that machine to derive them from `pg_hba.conf`.",
 	})
 	causeMD5 = overview.DeclareCause(overview.Declaration{
-		Cause: "md5_passwords", Page: "install.md#the-same-by-hand",
+		Cause: "md5_passwords", Page: "setup.md#the-same-by-hand",
 		Excerpt: `"these roles have MD5 passwords"`,
 		Meaning: "The roles cannot log in at the gateway, because `pg_hba.conf` requires `scram-sha-256` of its connections.",
 		Remedy:  "Set the passwords again, or use the method `md5` on that line.",
 	})
 	causeConnectionLimit = overview.DeclareCause(overview.Declaration{
-		Cause: "connection_limit", Page: "production.md#connections",
+		Cause: "connection_limit", Page: "sizing.md#connections",
 		Excerpt: `"use up the connection limit of database"`,
 		Meaning: "`mtmd`'s sessions count against the database's `CONNECTION LIMIT`, so clients are refused early.",
 		Remedy:  "Remove or raise the limit, and limit the clients' roles.",
@@ -85,7 +85,7 @@ var (
 		Remedy:  "Move them to another schema, or drop them.",
 	})
 	causeSubscription = overview.DeclareCause(overview.Declaration{
-		Cause: "subscription", Page: "troubleshooting.md#repair-rows-that-differ",
+		Cause: "subscription", Page: "repair.md#repair-rows-that-differ",
 		Excerpt: `"subscriptions fill replicated tables on this node only"`,
 		Meaning: "A subscription's rows do not reach the peers.",
 		Remedy:  "Run `DROP SUBSCRIPTION` on this node, and copy its rows with `mtmctl verify --repair-from`.",

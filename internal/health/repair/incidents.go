@@ -158,7 +158,7 @@ func (in *Incidents) Once(end mtm.LSN, report func()) {
 }
 
 var kindIncidents = overview.Declare(overview.Declaration{
-	Section: overview.OfCluster, Code: overview.CodeIncidents, Severity: overview.Critical, Page: "troubleshooting.md#repair-rows-that-differ",
+	Section: overview.OfCluster, Code: overview.CodeIncidents, Severity: overview.Critical, Page: "repair.md#repair-rows-that-differ",
 	Meaning: "The node has an incident: a write on a direct connection was not replicated, or the scrub has found a difference.",
 	Remedy:  "Run `mtmctl repair`.",
 })

@@ -12,7 +12,7 @@ import (
 )
 
 var refusedCommits = metrics.DeclareCounter("mtm_refused_commits_total",
-	"Attempts to commit on this node that the labelled node [could not apply](troubleshooting.md#broken-nodes), for a reason other than a "+
+	"Attempts to commit on this node that the labelled node [could not apply](failing-nodes.md#broken-nodes), for a reason other than a "+
 		"conflict, such as a missing file.", "node").Sampled()
 
 // refusalProblems names the members that have lately been unable to apply this node's commits.

@@ -14,13 +14,13 @@ import (
 
 var (
 	nodeSlow = metrics.DeclareGauge("mtm_node_slow_seconds",
-		"The measured delay of the labelled node, if it is [slow](troubleshooting.md#slow-nodes) or is kept out for having been slow; otherwise "+
+		"The measured delay of the labelled node, if it is [slow](failing-nodes.md#slow-nodes) or is kept out for having been slow; otherwise "+
 			"0. The symptom names the slow operation.", "node", "symptom").Sampled()
 	nodeOut = metrics.DeclareGauge("mtm_node_kept_out_seconds",
 		"How much longer the labelled node must be stable before it may rejoin; 0 unless it is [kept out](glossary.md#kept-out).", "node").Sampled()
 	commitHang = metrics.DeclareGauge("mtm_commit_hang_seconds",
 		"How long this node's commits have been waiting for the labelled node, once that is [long enough for a "+
-			"warning](monitoring.md#slow-commits); otherwise 0.", "node").Sampled()
+			"warning](alerts.md#slow-commits); otherwise 0.", "node").Sampled()
 )
 
 // addPace adds to d the nodes that are slow or kept out, and the commits that hang.

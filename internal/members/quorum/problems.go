@@ -9,13 +9,13 @@ import (
 
 var (
 	causeRefereeBehind = overview.DeclareCause(overview.Declaration{
-		Cause: "referee_behind", Page: "troubleshooting.md#recover-a-21-cluster-whose-winner-is-gone",
+		Cause: "referee_behind", Page: "lost-majority.md#recover-a-21-cluster-whose-winner-is-gone",
 		Excerpt: `"the referee has not recorded the forced quorum"`,
 		Meaning: "Despite `mtmctl force-quorum`, the referee could still let the lost node serve too.",
 		Remedy:  "Keep the lost node fenced, so that it cannot start. If this lasts, upgrade the referee.",
 	})
 	causeRefereeAhead = overview.DeclareCause(overview.Declaration{
-		Cause: "referee_ahead", Page: "troubleshooting.md#recover-a-21-cluster-whose-winner-is-gone",
+		Cause: "referee_ahead", Page: "lost-majority.md#recover-a-21-cluster-whose-winner-is-gone",
 		Excerpt: `"the referee remembers a forced quorum"`,
 		Meaning: "The referee has recorded a `mtmctl force-quorum` without this node, typically in an earlier cluster, and will give it no grant.",
 		Remedy:  "If this cluster is new, stop the referee, empty its `data_dir`, and start it.",

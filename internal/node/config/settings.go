@@ -35,27 +35,27 @@ var settings = []setting{
 	{key: "client_tls_cert", def: "", help: "the certificate shown to clients; without it, the gateway declines TLS"},
 	{key: "client_tls_key", def: "", help: "the private key of `client_tls_cert`"},
 	{key: "client_tls_ca", def: "",
-		help: "a PEM file with the authorities that sign [clients' certificates](security.md#client-certificates); without it, clients are not asked " +
+		help: "a PEM file with the authorities that sign [clients' certificates](access.md#client-certificates); without it, clients are not asked " +
 			"for one"},
 	{key: "client_tls_channel_binding", def: false,
-		help: "offer [SCRAM channel binding](security.md#scram-and-channel-binding) to clients, as `channel_binding=require` needs"},
+		help: "offer [SCRAM channel binding](access.md#scram-and-channel-binding) to clients, as `channel_binding=require` needs"},
 	{key: "hba_file", def: "",
-		help: "a file with the [gateway's rules for clients](security.md#rules-of-the-gateway), in the syntax of `pg_hba.conf`; without it, only " +
+		help: "a file with the [gateway's rules for clients](access.md#rules-of-the-gateway), in the syntax of `pg_hba.conf`; without it, only " +
 			"PostgreSQL's rules apply"},
 	{key: "proxy_from", def: "",
 		help: "the comma-separated addresses or networks of load balancers, whose connections must use the [PROXY " +
 			"protocol](balancers.md#the-proxy-protocol)"},
 	{key: "max_client_connections", def: 0,
-		help: "the [maximum number of clients](security.md#limits) of the gateway, besides three operators; 0: no limit"},
+		help: "the [maximum number of clients](access.md#limits) of the gateway, besides three operators; 0: no limit"},
 	{key: "max_pending_connections", def: 0,
 		help: "the maximum number of connections that are not authenticated yet; a further one displaces an old one; 0: no limit"},
 	{key: "authentication_timeout", def: time.Minute, help: "how long a client may take to connect and authenticate, from 1 s to 10 min"},
 	{key: "referee", def: "",
-		help: "the `host:port` of a two-node cluster's [referee](install.md#two-nodes-and-a-referee); `true`: run as the referee, without PostgreSQL",
+		help: "the `host:port` of a two-node cluster's [referee](referee.md#two-nodes-and-a-referee); `true`: run as the referee, without PostgreSQL",
 		more: "`mtmd --referee` means `true`, and `mtm-referee` is always a referee."},
 	{key: "log_level", def: "info", help: "the least severity that is logged: `debug`, `info`, `warn` or `error`"},
 	{key: "log_format", def: "text", help: "the format of the log on standard error: `text` or `json`"},
-	{key: "log_min_commit_duration", def: time.Second, help: "log each [commit](monitoring.md#slow-commits) that takes at least this long; `0s`: none"},
+	{key: "log_min_commit_duration", def: time.Second, help: "log each [commit](alerts.md#slow-commits) that takes at least this long; `0s`: none"},
 	{key: "trust_remote", def: false, help: "admit clients from other machines without a password if `pg_hba.conf` has `trust` for the gateway"},
 	{key: "heartbeat_send_timeout", def: 50 * time.Millisecond,
 		help: "the interval between heartbeats, at most 70 ms",
@@ -67,7 +67,7 @@ var settings = []setting{
 		help: "when a [slow node](glossary.md#slow-node) is excluded: `majority` (if the others are one), `always` (also one of two nodes with a " +
 			"referee) or `never`"},
 	{key: "slow_node_threshold", def: 50 * time.Millisecond,
-		help: "the delay below which no node counts as [slow](troubleshooting.md#slow-nodes), at least 20 ms"},
+		help: "the delay below which no node counts as [slow](failing-nodes.md#slow-nodes), at least 20 ms"},
 	{key: "rejoin_delay", def: 2 * time.Second,
 		help: "how long a node that was lost twice must be stable before it rejoins; `0s`: it rejoins at once",
 		more: "The delay doubles with each further loss, up to 32 times this value."},

@@ -13,14 +13,14 @@ import (
 
 var (
 	commitPhases = DeclareHistogram("mtm_commit_phase_seconds",
-		"The time that this node's commits spend in each [phase](monitoring.md#slow-commits), and in `total`. The phase `apply` times its work "+
+		"The time that this node's commits spend in each [phase](alerts.md#slow-commits), and in `total`. The phase `apply` times its work "+
 			"on peers' transactions, and `journal` the syncs of its [journal](glossary.md#journal).", "phase")
 	commits = DeclareCounter("mtm_commits_total",
 		"Commits that began on this node, by the SQLSTATE that the client received: `00000` for success, and `other` for all that PostgreSQL "+
 			"does not define.", "sqlstate")
 	incidents = DeclareCounter("mtm_incidents_total",
 		"[Incidents](glossary.md#incident): signs that this node's data may differ from its peers'. **It must stay 0.** If it rises, [repair "+
-			"the rows](troubleshooting.md#repair-rows-that-differ).")
+			"the rows](repair.md#repair-rows-that-differ).")
 	lostNotifications = DeclareCounter("mtm_notifications_lost_total",
 		"`NOTIFY` messages that may not have reached the listeners on every node.")
 	pledges = DeclareCounter("mtm_pledges_total",

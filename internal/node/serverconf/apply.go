@@ -19,7 +19,7 @@ import (
 )
 
 var causeNotApplied = overview.DeclareCause(overview.Declaration{
-	Cause: "setting_not_applied", Page: "maintenance.md#change-postgresqls-settings",
+	Cause: "setting_not_applied", Page: "postgresql-settings.md#change-postgresqls-settings",
 	Excerpt: `"is not as mtmctl config has set it"`,
 	Meaning: "A PostgreSQL setting differs from the cluster's value, for example after `ALTER SYSTEM`.",
 	Remedy:  "See the reason in `mtmctl config show`, and set or reset the value.",
