@@ -42,7 +42,7 @@ var (
 	noWrites = Declare(Declaration{
 		Section: OfCluster, Code: CodeNoWrites, Severity: Critical, Page: "lost-majority.md#recover-from-a-lost-majority",
 		Meaning: "No node accepts writes, or none answers `mtmctl`. Usually half of the nodes or more are down.",
-		Remedy: "Bring them back. If elections are paused, run `mtmctl resume`. If the nodes are lost for good, [force a " +
+		Remedy: "Bring the missing nodes back. If elections are paused, run `mtmctl resume`. If the nodes are lost for good, [force a " +
 			"quorum](lost-majority.md#recover-from-a-lost-majority).",
 	})
 	inDoubt = Declare(Declaration{

@@ -42,7 +42,7 @@ var (
 	kindLocalDatabases = overview.Declare(overview.Declaration{
 		Section: overview.OfConfiguration, Code: "local_databases", Severity: overview.Notice, Page: "databases.md",
 		Meaning: "The server has databases that are not replicated. Writes to them stay on one node, even through the gateway.",
-		Remedy:  "Replicate them with `mtmctl databases add`, or end the notice with `mtmctl databases exclude`.",
+		Remedy:  "Replicate them with `mtmctl databases add`. If they should stay on one node, end the notice with `mtmctl databases exclude`.",
 	})
 )
 
@@ -63,7 +63,7 @@ var (
 	causeNoRules = overview.DeclareCause(overview.Declaration{
 		Cause: "no_access_rules", Page: "access.md#restrict-who-may-connect",
 		Excerpt: `"hba_file is not set"`,
-		Meaning: "The gateway has no access rules, and admits clients that `pg_hba.conf` would refuse.",
+		Meaning: "The gateway has no access rules, and admits clients that `pg_hba.conf` would refuse on a direct connection.",
 		Remedy:  "Write rules, or run `mtmctl setup` on that machine to derive them from `pg_hba.conf`.",
 	})
 	causeMD5 = overview.DeclareCause(overview.Declaration{
@@ -75,7 +75,7 @@ var (
 	causeConnectionLimit = overview.DeclareCause(overview.Declaration{
 		Cause: "connection_limit", Page: "sizing.md#connections",
 		Excerpt: `"use up the connection limit of database"`,
-		Meaning: "`mtmd`'s sessions count against the database's `CONNECTION LIMIT`, so clients are refused early.",
+		Meaning: "`mtmd`'s sessions count against the database's `CONNECTION LIMIT`, so clients are refused earlier than on one server.",
 		Remedy:  "Remove or raise the limit, and limit the clients' roles.",
 	})
 	causeUserObjects = overview.DeclareCause(overview.Declaration{
@@ -88,14 +88,14 @@ var (
 		Cause: "subscription", Page: "repair.md#repair-rows-that-differ",
 		Excerpt: `"subscriptions fill replicated tables on this node only"`,
 		Meaning: "A subscription's rows do not reach the peers.",
-		Remedy:  "Run `DROP SUBSCRIPTION` on this node, and copy its rows with `mtmctl verify --repair-from`.",
+		Remedy:  "Run `DROP SUBSCRIPTION` on this node, and copy its rows to the peers with `mtmctl verify --repair-from`.",
 	})
 	causePublication = overview.DeclareCause(overview.Declaration{
 		Cause: "publication", Page: "change-feeds.md",
 		Excerpt: `"publication"`,
 		Meaning: "A publication would send the wrong changes. It includes mtm's tables; or it is `FOR ALL TABLES`, which mtm stores as a list of " +
-			"schemas, and lacks one; or it uses `publish_via_partition_root` with an unlogged or foreign partition, and so misses a peer's " +
-			"`TRUNCATE`.",
+			"schemas, and a schema is missing from that list; or it uses `publish_via_partition_root` with an unlogged or foreign partition, " +
+			"and so misses a peer's `TRUNCATE`.",
 		Remedy: "Follow the message.",
 	})
 	causeOriginFilter = overview.DeclareCause(overview.Declaration{

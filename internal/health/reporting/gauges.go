@@ -39,7 +39,7 @@ var (
 	scrubDone = metrics.DeclareGauge("mtm_scrub_done_ratio",
 		"The completed share of the scrub's current pass; 0 between passes.").Sampled()
 	scrubAge = metrics.DeclareGauge("mtm_scrub_age_seconds",
-		"The time since the [scrub](scrub.md#the-scrub) last ended a full pass, or for which it has ended none.").Sampled()
+		"The time since the [scrub](scrub.md#the-scrub) last ended a full pass or, before the first, since the cluster began to schedule passes.").Sampled()
 	databaseCommits = metrics.DeclareCounter("mtm_database_commits_total",
 		"Commits that began on this node, by replicated database; the outcome is `committed` or `failed`. A new database name appears within 5 "+
 			"s.", "database", "outcome").Sampled()

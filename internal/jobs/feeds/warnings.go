@@ -12,7 +12,7 @@ var (
 	kindSlotWAL = overview.Declare(overview.Declaration{
 		Section: overview.OfSlots, Code: "slot_wal", Page: "change-feeds.md",
 		Meaning: "A slot retains more WAL than `max_wal_size` or half of `max_slot_wal_keep_size`, because its consumer is stopped or lags.",
-		Remedy:  "Let the consumer catch up, or drop the slot on that node with `pg_drop_replication_slot`.",
+		Remedy:  "Let the consumer catch up. If you no longer need the slot, drop it on that node with `pg_drop_replication_slot`.",
 	})
 	kindSlotLost = overview.Declare(overview.Declaration{
 		Section: overview.OfSlots, Code: "slot_lost", Page: "change-feeds.md#move-a-feed",
@@ -22,8 +22,9 @@ var (
 	})
 	kindFeedRefused = overview.Declare(overview.Declaration{
 		Section: overview.OfSlots, Code: "feed_refused", Page: "change-feeds.md#move-a-feed",
-		Meaning: "mtm has terminated a consumer that came from another node. WAL positions differ between nodes, so it may have skipped rows.",
-		Remedy:  "Stop the consumer, and drop its slot on this node, which ends the warning. Then run `mtmctl feeds move`.",
+		Meaning: "mtm has terminated a logical consumer that had been reading from another node. WAL positions differ between nodes, so it " +
+			"may have skipped rows.",
+		Remedy: "Stop the consumer, and drop its slot on this node, which ends the warning. Then run `mtmctl feeds move`.",
 	})
 )
 

@@ -114,7 +114,7 @@ var causeXIDsBehind = overview.DeclareCause(overview.Declaration{
 	Cause: "xids_behind", Page: "maintenance.md#catch-up-with-the-leaders-transaction-ids",
 	Excerpt: `"its transaction IDs are far behind the leader's"`,
 	Meaning: "If this node became the leader, the failover would take 20 s, and transaction IDs would go backwards.",
-	Remedy:  "Wait, or advance its transaction IDs.",
+	Remedy:  "Wait for the node to catch up, or advance its transaction IDs.",
 })
 
 // Problems warns while this node is far behind the leader. It never blocks.

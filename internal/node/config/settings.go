@@ -25,7 +25,7 @@ var settings = []setting{
 	{key: "peer_listen", def: "127.0.0.1:7433", help: "the address for [peers](glossary.md#peer) and `mtmctl`, with mutual TLS"},
 	{key: "peer_advertise", def: "", help: "the address that peers dial, if it is not `peer_listen`"},
 	{key: "http_listen", def: "127.0.0.1:8433",
-		help: "the address for `/metrics`, `/status`, the health checks and `/debug/pprof`, without authentication; empty: none"},
+		help: "the HTTP address for `/metrics`, `/status`, the health checks and `/debug/pprof`, without authentication; empty: none"},
 	{key: "health_listen", def: "",
 		help: "a second HTTP address with only the [health checks](balancers.md#health-checks) `/livez`, `/healthz`, `/primary` and `/replica`, " +
 			"which you can open to load balancers"},
@@ -64,8 +64,8 @@ var settings = []setting{
 		help: "the time without a heartbeat after which a peer counts as unreachable",
 		more: "Use the same value on all nodes."},
 	{key: "exclude_slow_nodes", def: "majority",
-		help: "when a [slow node](glossary.md#slow-node) is excluded: `majority` (if the others are one), `always` (also one of two nodes with a " +
-			"referee) or `never`"},
+		help: "when a [slow node](glossary.md#slow-node) is excluded: `majority` (only if the other nodes are a majority), `always` (also one " +
+			"of two nodes with a referee) or `never`"},
 	{key: "slow_node_threshold", def: 50 * time.Millisecond,
 		help: "the delay below which no node counts as [slow](failing-nodes.md#slow-nodes), at least 20 ms"},
 	{key: "rejoin_delay", def: 2 * time.Second,
@@ -77,7 +77,7 @@ var settings = []setting{
 			"elected."},
 	{key: "outage_grace", def: 5 * time.Second,
 		help: "how long a node that does not serve clients keeps their sessions open; `0s`: without limit",
-		more: "It then [ends them](drivers.md#sessions-on-a-node-that-is-out), so that pools connect to another node."},
+		more: "After that time it [ends them](drivers.md#sessions-on-a-node-that-is-out), so that pools connect to another node."},
 	{key: "drain_on_stop", def: time.Duration(0),
 		help: "on `SIGTERM`, [drain](maintenance.md#restart-a-node) the node first, and give open transactions this long; `0s`: do not drain",
 		more: "`mtmd.service` passes `30s` as a flag, which overrides the file."},
@@ -93,18 +93,18 @@ var settings = []setting{
 		more: "The price: on a node that is cut off, commits in progress stay [in doubt](glossary.md#in-doubt) and may get `08007`. With `false`, " +
 			"that node can roll more of them back, with `40001`."},
 	{key: "max_workers", def: 100,
-		help: "the maximum number of connections that [apply](glossary.md#apply) peers' transactions",
+		help: "the maximum number of connections to the local PostgreSQL that [apply](glossary.md#apply) peers' transactions",
 		more: "See [slow work on other nodes](rare-cases.md#slow-work-on-other-nodes)."},
 	{key: "apply_ahead_timeout", def: 30 * time.Second,
 		help: "how long peers keep their [early start](glossary.md#early-start) on a transaction of 1 MiB or more that writes nothing further; `0s`: " +
-			"this node sends and applies only at commit",
-		more: "They then roll it back, and apply it again at its commit."},
+			"this node sends and applies large transactions only at commit",
+		more: "After that time, the peers roll back what they have applied, and apply it again at the commit."},
 	{key: "journal_retention", def: "16GB",
 		help: "how much of the journal is kept for absent nodes, in `kB`, `MB`, `GB` or `TB`",
 		more: "While the disk has less than 2 GB free, the journal is also limited to the size of the free space."},
 	{key: "journal_retention_time", def: 24 * time.Hour, help: "how long the journal is kept for absent nodes"},
 	{key: "retry_autocommit", def: 5,
-		help: "how often the gateway retries a [single statement](glossary.md#single-statement) after a conflict; 0: never",
+		help: "how many times the gateway retries a [single statement](glossary.md#single-statement) after a conflict with a peer; 0: never",
 		more: "A retry after a wait for [long work](locks.md#long-work) is not counted."},
 }
 
