@@ -52,6 +52,7 @@ func TestSeeWaitAndMonitor(t *testing.T) {
 
 func seeTheState(t *testing.T, c *testcluster.Cluster) {
 	m := openRecipe(t, c, "See the state of the cluster")
+	m.replace(" shop -c", " -c")
 	m.sh("mtmctl wait online")
 	m.next()
 	m.awaitOutput(m.blocks[0], 0, `(?m)^3 +online +\S+ +\d+ +1,2,3 +1,2,3 +\S+ +1\d\S* +0 +now$`)
