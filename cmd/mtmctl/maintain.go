@@ -50,7 +50,7 @@ It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other lib
 	f.addFlags(cmd)
 	f.flags.addFlags(cmd)
 	cmd.Flags().IntSliceVar(&f.on, "on", nil, "IDs of the nodes (default: all)")
-	cmd.Flags().StringVar(&f.database, "database", "", "database in which it runs (default: the home)")
+	cmd.Flags().StringVar(&f.database, "database", "", "database in which it runs (default: the main database)")
 	return withExitCodes(cmd, exitNotReachable)
 }
 

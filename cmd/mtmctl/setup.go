@@ -157,7 +157,7 @@ Exit codes: 0 done; 1 failure; 2 invalid usage; 4 the directory does not fit the
 	t.addFlags(cmd)
 	c.addFlags(cmd)
 	cmd.Flags().StringVar(&site.Cluster, "cluster", "", "name of the cluster (default: that of the certificate authority, or mtm)")
-	cmd.Flags().StringVar(&site.Database, "database", "", "the home database (default: the name of the cluster)")
+	cmd.Flags().StringVar(&site.Database, "database", "", "the main database (default: the name of the cluster)")
 	cmd.Flags().StringVar(&site.Referee, "referee", "", "host:port of the referee of a two-node cluster")
 	return cmd
 }

@@ -72,7 +72,7 @@ Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 a
 	f.addComparing(cmd)
 	fl := cmd.Flags()
 	fl.StringArrayVar(&f.urls, "url", nil, "connection string of a node's PostgreSQL; repeatable; replaces --node and --dev")
-	fl.StringVar(&f.database, "database", "", "database to compare (default: that of the connection strings, with all that it is the home of)")
+	fl.StringVar(&f.database, "database", "", "database to compare (default: that of the connection strings, and if that is a main database, all replicated ones)")
 	fl.BoolVar(&f.skipIndexes, "skip-indexes", false, "do not check indexes and partitions, which reads a table once more for each")
 	f.fix.addTo(cmd)
 	return cmd

@@ -66,7 +66,7 @@ func (n *node) leaveOldCluster(ctx context.Context, conn *pgx.Conn) error {
 	url := fmt.Sprintf("host=%s port=%s user=%s dbname=%s", socketDir, port, conninfo.Quote(n.user), conninfo.Quote(n.database))
 	finish := []string{"sh", "-c", `exec mtmctl finish-restore "$@" ` + n.restore.options, "mtmctl", "--yes", "--url", url}
 	if err := command(ctx, n.env, finish...).Run(); err != nil {
-		return fmt.Errorf("mtmctl finish-restore: %w. POSTGRES_DB must name the home of the old cluster, and MTM_RESTORE_OPTIONS gives further options", err)
+		return fmt.Errorf("mtmctl finish-restore: %w. POSTGRES_DB must name the main database of the old cluster, and MTM_RESTORE_OPTIONS gives further options", err)
 	}
 	n.log.Info("the backup is restored; this container now creates the cluster by itself")
 	for _, setting := range []string{"restore_command", "recovery_target_time", "recovery_target_action"} {
