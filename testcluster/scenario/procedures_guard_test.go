@@ -49,3 +49,15 @@ func textHidesNoCommit(t *testing.T, c *testcluster.Cluster) {
 	require.Error(t, err)
 	requireOnAll(t, c, "", doneRows)
 }
+
+// callUpdatesVirtualColumns has no key in its table, so that PostgreSQL 18 needs the gateway's workaround.
+func callUpdatesVirtualColumns(t *testing.T, c *testcluster.Cluster, db *batcher) {
+	t.Helper()
+	kind := one[string](t, db.Conn, "SELECT CASE WHEN current_setting('server_version_num')::int < 180000 THEN 'STORED' ELSE 'VIRTUAL' END")
+	execSQL(t, db.Conn, "CREATE TABLE doubled (a int, b int GENERATED ALWAYS AS (2 * a) "+kind+"); INSERT INTO doubled VALUES (1)")
+	execSQL(t, newBatcher(t, c.Node(2).URL()).Conn, "DO $$ BEGIN UPDATE doubled SET a = a + 1; COMMIT; UPDATE doubled SET a = a + 1; END $$")
+	requireOnAll(t, c, "6", "SELECT b::text FROM doubled")
+	for _, n := range c.Nodes() {
+		require.Zero(t, one[int](t, n.Connect(), "SELECT count(*) FROM mtm.events WHERE kind = 'incident'"), "node %d", n.ID)
+	}
+}

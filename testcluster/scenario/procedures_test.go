@@ -168,6 +168,7 @@ func TestProceduresCommit(t *testing.T) {
 	callTakesLocks(t, c, db)
 	locksFollowTransactions(t, c, db)
 	textHidesNoCommit(t, c)
+	callUpdatesVirtualColumns(t, c, db)
 	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^call_'"))
 	c.RequireEqual()
 }

@@ -87,8 +87,20 @@ func (c *calling) start(p *plan.Plan, text string) {
 			c.answered()
 			return
 		}
-		c.send(text)
+		c.unguard(p.Ahead, func() { c.send(text) })
 	})
+}
+
+// unguard turns the read-only default off, since each transaction of the procedure takes its mode from that. receiver.receive turns it on again.
+func (c *calling) unguard(ahead []plan.Step, next func()) {
+	s := c.s
+	s.ask(func() {
+		if s.result.err != nil || len(ahead) == 0 {
+			next()
+		} else {
+			s.ask(next, ahead...)
+		}
+	}, plan.GuardOff)
 }
 
 func (c *calling) prepare(next func(*mtm.Error)) {
@@ -121,33 +133,30 @@ func (c *calling) judge(next func()) {
 	})
 }
 
-// send turns the read-only default off, since each transaction of the procedure takes its mode from that. receiver.receive turns it on again.
 func (c *calling) send(text string) {
 	s, r := c.s, &c.s.request
-	s.ask(func() {
-		if e := s.result.err; e != nil || s.cancel.byClient {
-			s.tell(cmp.Or(plan.Bare(e), errCanceled))
-			c.answered()
-			return
+	if e := s.result.err; e != nil || s.cancel.byClient {
+		s.tell(cmp.Or(plan.Bare(e), errCanceled))
+		c.answered()
+		return
+	}
+	s.plan.Calls()
+	c.watch()
+	s.out.Hold(reply.None)
+	s.result, s.history.beganAt = result{}, s.env.Now()
+	text, position := patched(text, 0, len(text), []statement.Patch{c.call.Patch})
+	for i := range r.messages {
+		switch m := &r.messages[i]; m.typ {
+		case 'Q':
+			delete(s.names.statements, "")
+			s.pg.AddQuery(text, backend.Expect{Op: 'Q', Traits: sender{s}.runs(r.stmts), Position: position})
+		case 'B':
+			c.bind(m, text, position)
+		default:
+			sender{s}.send(m)
 		}
-		s.plan.Calls()
-		c.watch()
-		s.out.Hold(reply.None)
-		s.result, s.history.beganAt = result{}, s.env.Now()
-		text, position := patched(text, 0, len(text), []statement.Patch{c.call.Patch})
-		for i := range r.messages {
-			switch m := &r.messages[i]; m.typ {
-			case 'Q':
-				delete(s.names.statements, "")
-				s.pg.AddQuery(text, backend.Expect{Op: 'Q', Traits: sender{s}.runs(r.stmts), Position: position})
-			case 'B':
-				c.bind(m, text, position)
-			default:
-				sender{s}.send(m)
-			}
-		}
-		s.sync(backend.Exposed, c.answered)
-	}, plan.GuardOff)
+	}
+	s.sync(backend.Exposed, c.answered)
 }
 
 // bind sends the client's Bind for text, and not for its own statement.
