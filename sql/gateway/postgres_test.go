@@ -53,7 +53,6 @@ func setUp() error {
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
 		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
 		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
-		"create function mtm.refuse_write() returns void language plpgsql as 'begin raise read_only_sql_transaction; end'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
 		"create function mtm.ddl_settings(text default '') returns json language sql return '{}'::json",
 		"create function mtm.tuning_of(jsonb) returns jsonb language sql return null::jsonb",

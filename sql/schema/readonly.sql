@@ -58,10 +58,3 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
             WHERE own IS NOT NULL) END
     FROM (SELECT database = oid FROM pg_database WHERE datname = current_database()) d (here)
 $$;
-
--- Ends a transaction whose code has got past the guard during a Parse, Bind or Describe outside a transaction block.
-CREATE OR REPLACE FUNCTION mtm.refuse_write() RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    RAISE EXCEPTION 'a function has written while a statement was only parsed or bound' USING ERRCODE = 'read_only_sql_transaction',
-        HINT = 'Prepare the statement in a transaction block.';
-END $$;

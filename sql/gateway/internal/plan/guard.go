@@ -68,8 +68,10 @@ func (s *Settings) ReadsAs(then Lexing, text string) bool {
 	return then == s.Lexing() || !strings.ContainsFunc(text, func(r rune) bool { return r == '\\' || r >= utf8.RuneSelf })
 }
 
-// CheckNoWrite fails if the transaction has written.
-var CheckNoWrite = Declare("no_write", "SELECT mtm.refuse_write() WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL")
+// CheckNoWrite fails if the transaction has written. It uses nothing of schema mtm, since a client can parse before that is upgraded.
+var CheckNoWrite = Declare("no_write", "DO $$ BEGIN IF pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN "+
+	"RAISE 'a function has written while a statement was only parsed or bound' "+
+	"USING ERRCODE = '25006', HINT = 'Prepare the statement in a transaction block.'; END IF; END $$")
 
 // MayLiftGuard reports whether code that runs while st is parsed or bound outside a block, such as a domain's check, may write. PostgreSQL 15
 // lets that code make the transaction writable by RESET.
