@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 
@@ -31,8 +30,7 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 	long := strings.Repeat("n", 59)
 	longest := long + "." + long + long
 	execAll(t, writer, "CREATE SCHEMA "+long, "CREATE DOMAIN "+longest+" int")
-	// Newer servers lock what DDL depends on. There the other session would wait in these cases.
-	waits := regexp.MustCompile(`regclass DEFAULT|VIEW (raised|field)|typed ADD [degls] `)
+	// Newer servers lock what DDL depends on. There the other session may wait for a writer that has run DDL.
 	sendEach(t, writer, "BEGIN", "CREATE DOMAIN probe mood")
 	locks := one[bool](t, writer, "SELECT EXISTS (SELECT FROM pg_locks WHERE objid = 'mood'::regtype)")
 	execSQL(t, writer, "ROLLBACK")
@@ -96,11 +94,18 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},
 		{named + `; DROP TABLE "Log ä"`, "DROP ROLE named1, named2", true},
 	} {
-		if locks && waits.MatchString(tc.insert) {
-			continue
-		}
 		sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert)
-		execSQL(t, sessions[i%2], tc.ddl)
+		if locks && !tc.commits && strings.Contains(tc.insert, ";") {
+			if err := errOf(sessions[i%2].Exec(t.Context(), "SET LOCAL lock_timeout = 500; "+tc.ddl)); err != nil {
+				require.Contains(t, []string{"55P03", "40001"}, sqlState(err), "%s: %v", tc.ddl, err) // on the other node it loses
+				execSQL(t, writer, "ROLLBACK")
+				execSQL(t, sessions[i%2], tc.ddl)
+				sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert, "COMMIT")
+				continue
+			}
+		} else {
+			execSQL(t, sessions[i%2], tc.ddl)
+		}
 		if err := errOf(writer.Exec(t.Context(), "COMMIT")); tc.commits {
 			require.NoError(t, err, tc.ddl)
 		} else {

@@ -226,18 +226,19 @@ func repackFails(t *testing.T, c *testcluster.Cluster) {
 		requireRepackGone(t, c)
 	}
 
-	// The cleanup waits for a writer of another node.
+	// The cleanup meets a writer of another node. Depending on where the signal finds pg_repack, it waits for the writer or ends it.
 	run, resume := pausedRepack(t, c)
 	writer, watcher := c.Node(2).ConnectPg(), c.Node(1).ConnectPg()
 	execSQL(t, writer, "BEGIN; LOCK bloated IN ROW EXCLUSIVE MODE")
 	require.NoError(t, run.Process.Signal(os.Interrupt))
 	await(t, c, "the cleanup", func() error {
-		if !one[bool](t, watcher, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'pg_repack' AND wait_event_type = 'Lock')") {
-			return errors.New("it does not wait")
+		if !one[bool](t, watcher, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'pg_repack' AND wait_event_type = 'Lock')
+			OR NOT EXISTS (SELECT FROM pg_trigger WHERE tgname = 'repack_trigger')`) {
+			return errors.New("it neither waits nor is done")
 		}
 		return nil
 	})
-	execSQL(t, writer, "ROLLBACK")
+	require.NoError(t, writer.PgConn().Conn().Close())
 	failed(run, "")
 	resume()
 

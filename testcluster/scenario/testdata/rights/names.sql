@@ -10,7 +10,7 @@ BEGIN
         EXECUTE format($$
             CREATE FUNCTION probe.spell(v %1$s) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM probe.now(''cast''); RETURN concat(v); END';
             CREATE CAST (%1$s AS text) WITH FUNCTION probe.spell(%1$s) AS %3$s;
-            CREATE FUNCTION probe.to_json(v %1$s) RETURNS json IMMUTABLE LANGUAGE sql RETURN to_json(probe.spell(v));
+            CREATE FUNCTION probe.to_json(v %1$s) RETURNS json IMMUTABLE LANGUAGE sql AS 'SELECT pg_catalog.to_json(probe.spell(v))';
             CREATE CAST (%1$s AS json) WITH FUNCTION probe.to_json(%1$s);
             CREATE FUNCTION probe.%2$I(v text) RETURNS %1$s IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM probe.now(''cast''); RETURN v; END';
             CREATE CAST (text AS %1$s) WITH FUNCTION probe.%2$I$$, type, 'read ' || type,
