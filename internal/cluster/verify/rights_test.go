@@ -41,7 +41,9 @@ func TestPrintedDefinitionsAreParsedByTheirRole(t *testing.T) {
 		"a superuser's table": {superuser: taggedSQL},
 		"a closed schema":     {superuser: taggedSQL + "CREATE SCHEMA closed; ALTER TABLE t SET SCHEMA closed", want: "index closed.i: abc"},
 		"a function needs a path": {app: taggedSQL + `CREATE FUNCTION one() RETURNS int IMMUTABLE RETURN 1;
-			CREATE FUNCTION pathless() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN one(); END'; CREATE INDEX ON t ((id + pathless()))`},
+			CREATE FUNCTION pathless() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN -- from 17 on, an index is built without the path
+				IF current_setting('server_version_num')::int >= 170000 THEN RETURN public.one(); END IF; RETURN one(); END $$;
+			CREATE INDEX ON t ((id + pathless()))`},
 		"a whole row": {app: `CREATE TABLE t (id int); INSERT INTO t VALUES (1);
 			CREATE FUNCTION of_row(t) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.key($1.id); END'; CREATE INDEX i ON t (of_row(t))`},
 		"a partition": {app: `CREATE TABLE t (id int, tags tag[]) PARTITION BY RANGE (key(id), tags);
