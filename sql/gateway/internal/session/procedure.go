@@ -83,22 +83,34 @@ func (c *calling) start(p *plan.Plan, text string) {
 	}
 	c.prepare(func(e *mtm.Error) {
 		if e != nil {
-			c.s.tell(e)
-			c.answered()
-			return
+			c.refuse(e)
+		} else {
+			c.unguard(p.Ahead, func() { c.send(text) })
 		}
-		c.unguard(p.Ahead, func() { c.send(text) })
 	})
+}
+
+// refuse ends a call that has not been sent.
+func (c *calling) refuse(e *mtm.Error) {
+	c.s.tell(e)
+	c.answered()
 }
 
 // unguard turns the read-only default off, since each transaction of the procedure takes its mode from that. receiver.receive turns it on again.
 func (c *calling) unguard(ahead []plan.Step, next func()) {
 	s := c.s
+	done := func() {
+		if e := s.result.err; e != nil || s.cancel.byClient {
+			c.refuse(cmp.Or(plan.Bare(e), errCanceled))
+		} else {
+			next()
+		}
+	}
 	s.ask(func() {
 		if s.result.err != nil || len(ahead) == 0 {
-			next()
+			done()
 		} else {
-			s.ask(next, ahead...)
+			s.ask(done, ahead...)
 		}
 	}, plan.GuardOff)
 }
@@ -135,11 +147,6 @@ func (c *calling) judge(next func()) {
 
 func (c *calling) send(text string) {
 	s, r := c.s, &c.s.request
-	if e := s.result.err; e != nil || s.cancel.byClient {
-		s.tell(cmp.Or(plan.Bare(e), errCanceled))
-		c.answered()
-		return
-	}
 	s.plan.Calls()
 	c.watch()
 	s.out.Hold(reply.None)
