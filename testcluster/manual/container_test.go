@@ -47,8 +47,6 @@ func TestContainers(t *testing.T) {
 	require.Contains(t, string(readme), blocks[0])
 	e := startPodman(t)
 	e.run("%s", blocks[0])
-	// A bridge takes the lowest address of its ports, unless it is given one. When that container goes, the others lose DNS until ARP expires.
-	e.run("ip -brief link show type bridge | while read -r name _ mac _; do ip link set dev $name address $mac; done")
 	out := e.run("%s", blocks[1])
 	require.Contains(t, out, "hello")
 	require.NotContains(t, out, "warning")

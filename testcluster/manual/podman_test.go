@@ -39,7 +39,10 @@ network_config_dir = "@/networks"
 }
 
 // podmanBoot is process 1 of the engine's namespaces. It ends, and all containers with it, when its input does.
+// podman's bridge takes the lowest MAC address of its ports, which can change whenever a container comes or goes. arp_notify announces the
+// change. Otherwise the containers reach no DNS until their ARP entries expire.
 const podmanBoot = `mount -t proc proc /proc; mount -t tmpfs none /run; mount -t tmpfs none /dev/shm; ip link set lo up
+echo 1 >/proc/sys/net/ipv4/conf/default/arp_notify
 podman system service --time 0 "$DOCKER_HOST" &
 read -r _`
 
