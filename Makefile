@@ -44,7 +44,7 @@ test: deps ## in ten minutes: lint, unit tests, simulator, the main cluster test
 	@SEEDS=$(SEEDS) scripts/test.sh test
 	@$(if $(LONG),$(if $(STEP),,$(MAKE) test-long))
 
-test-ci: ## what CI runs after make test: changed tests, those that changed paths name, then the longest waiting (BUDGET=45 minutes; SINCE=commit)
+test-ci: ## what CI runs after make test: changed tests, those that changed paths name, then the longest waiting (BUDGET=42 minutes; SINCE=commit)
 	@export BEGAN=$${BEGAN:-$$(date +%s)}; scripts/deps.sh long && SEEDS=$(SEEDS) scripts/test.sh test-ci
 
 test-release: LONG = 1

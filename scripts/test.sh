@@ -6,7 +6,7 @@
 #   STEP="NAME..."  only these steps or jobs
 #   JOBS=5          at most so many jobs at once; by default one more than twice the processors, and in test-release one on each
 #   LONG=1          tests take their full size
-#   BUDGET=45       the minutes of test-ci, from BEGAN (seconds since 1970; by default now)
+#   BUDGET=42       the minutes of test-ci, from BEGAN (seconds since 1970; by default now)
 #   SINCE=COMMIT    test-ci takes what has changed since that commit
 set -uo pipefail
 cd "$(dirname "$0")/.."

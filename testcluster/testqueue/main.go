@@ -83,7 +83,7 @@ func parseOptions(args []string) (o options, err error) {
 	name := flags.String("target", "", "the target of make")
 	steps := flags.String("steps", "", "run only these steps or jobs, with spaces between their `names`")
 	began := flags.Int64("began", time.Now().Unix(), "when the budget of test-ci began, in `seconds` since 1970")
-	flags.DurationVar(&o.budget, "budget", 45*time.Minute, "the time of test-ci")
+	flags.DurationVar(&o.budget, "budget", 45*time.Minute-grace, "the time of test-ci")
 	flags.StringVar(&o.since, "since", "", "test-ci takes what has changed since this `commit`, instead of asking the record")
 	flags.StringVar(&o.variant, "variant", "", "test-release resumes a run only if the files and this `text`, such as a seed, are the same")
 	flags.StringVar(&o.dir, "dir", "", "the `directory` for output and results")
