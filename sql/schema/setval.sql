@@ -1,12 +1,22 @@
 -- Any setval() is found by its effect when its transaction commits (drawn.sql). One that a client's statement calls itself runs as
 -- mtm.setval(), which never takes the sequence out of its node's class.
 
--- Gives seq, and notes it if it is dense and is to go backwards. It precedes setval().
+-- Precedes setval(), and gives seq. If that is to go backwards, a dense one is noted, so that the other nodes follow. Any other gets a warning:
+-- there they stay ahead, or they would repeat the ids that they have given since the caller chose v.
 CREATE OR REPLACE FUNCTION mtm.note_set_back(seq regclass, v bigint, called boolean) RETURNS regclass
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    followed boolean;
+    cycles boolean;
+    back boolean;
 BEGIN
-    IF (SELECT seqcycle OR ((mtm.sequence_place(seq)).next - v - called::int * seqincrement) * seqincrement > 0
-        FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped AND mtm.may_use(seq, 'UPDATE')) THEN
+    SELECT mode = 'dense' AND NOT stepped, seqcycle,
+        ((mtm.sequence_place(seq)).next - coalesce(t.value, v) - coalesce(NOT t.fits, called)::int * seqincrement) * seqincrement > 0 INTO followed, cycles, back
+    FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid, mtm.setval_target(seq, v, called) t
+    WHERE seqid = seq AND mtm.may_use(seq, 'UPDATE') AND v BETWEEN user_min AND user_max;
+    IF back AND NOT followed THEN
+        RAISE WARNING 'setval sets sequence % back only on this node', seq USING HINT = 'To set it back on all nodes, use ALTER SEQUENCE ... RESTART.';
+    ELSIF followed AND (back OR cycles) THEN
         PERFORM mtm.refuse_dense(seq::text) WHERE current_setting('mtm.gateway', true) = 'on' AND current_setting('mtm.route', true) IS DISTINCT FROM 'leader';
         PERFORM mtm.append_setting('mtm.set_back', format('(%s)', seq::oid)) WHERE NOT mtm.is_noted('mtm.set_back', seq::oid::text);
     END IF;

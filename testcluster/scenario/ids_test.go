@@ -70,6 +70,7 @@ func TestIDsAscend(t *testing.T) {
 
 	smallSequence(t, sessions)
 	sequencesMoveByEffect(t, sessions)
+	setvalWarnsIfPeersStayAhead(t, c.Node(1), sessions[1])
 	idsByEveryWay(t, c)
 	idsOfTenants(t, c)
 	idsAfterChanges(t, c)

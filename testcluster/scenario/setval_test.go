@@ -7,7 +7,10 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
 )
 
 const (
@@ -67,6 +70,38 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 		execSQL(t, sessions[1], fmt.Sprintf("CREATE TABLE newer%d (id serial)", i))
 		sendEach(t, sessions[0], draw)
 		require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), "COMMIT")), "newer than the snapshot", draw)
+	}
+}
+
+// setvalWarnsIfPeersStayAhead resets a counter on node 1, and then follows the warning's hint. peer is a session on node 2.
+func setvalWarnsIfPeersStayAhead(t *testing.T, n *testcluster.Node, peer *pgx.Conn) {
+	t.Helper()
+	var warnings []string
+	db := connectAs(t, n, "app", nil, func(n *pgconn.Notice) { warnings = append(warnings, n.Severity+": "+n.Message) })
+	for _, mode := range []string{"ascending", "step", "monotonic", "block"} {
+		for _, sign := range []int{1, -1} {
+			warnings = nil
+			set := func(v int, called bool) { execSQL(t, db, fmt.Sprintf("SELECT setval('ticket', %d, %t)", sign*v, called)) }
+			nextOnPeer := func() int { return sign * one[int](t, peer, "SELECT nextval('ticket')") }
+			execAll(t, db, "SET mtm.sequence_mode = "+mode, fmt.Sprintf("CREATE SEQUENCE ticket INCREMENT %d", sign))
+			set(1, false)
+			set(1000, true)
+			set(1000, true)
+			set(sign*one[int](t, db, "SELECT nextval('ticket')"), true)
+			require.Equal(t, "22003", stateOf(t, db, "SELECT setval('ticket', 0)"))
+			require.Empty(t, warnings, "%s by %d: none of these goes back", mode, sign)
+
+			set(1, false)
+			if mode == "block" {
+				require.Empty(t, warnings)
+			} else {
+				require.Equal(t, []string{"WARNING: setval sets sequence public.ticket back only on this node"}, warnings, "%s by %d", mode, sign)
+				require.Greater(t, nextOnPeer(), 1000, mode)
+				execSQL(t, db, "ALTER SEQUENCE ticket RESTART")
+			}
+			require.Less(t, nextOnPeer(), 1000, "%s by %d", mode, sign)
+			repeated(t, func() error { return errOf(db.Exec(t.Context(), "DROP SEQUENCE ticket")) })
+		}
 	}
 }
 
