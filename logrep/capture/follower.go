@@ -12,7 +12,7 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-var errNoHome = errors.New("the slot of the home database is not being read yet")
+var errNoHome = errors.New("the slot of the main database is not being read yet")
 
 // Follower returns a Capture that decodes the transactions of database id, a replicated database other than the cluster's main (home) one. c must be
 // the main database's Capture. The result has no permanent slot to maintain: it reads a temporary copy of c's slot, made by
@@ -64,7 +64,7 @@ func (c *Capture) copySlot(ctx context.Context, conn *pgconn.PgConn) (string, er
 	res, err := conn.Exec(ctx, fmt.Sprintf("SELECT lsn FROM pg_copy_logical_replication_slot(%s, %s, true)",
 		mtm.QuoteLiteral(slotName(c.home.slotNow())), mtm.QuoteLiteral(name))).ReadAll()
 	if err != nil {
-		return "", fmt.Errorf("copy the slot of the home database: %w", err)
+		return "", fmt.Errorf("copy the slot of the main database: %w", err)
 	}
 	copied, err := postgres.ParseLSN(res[0].Rows[0][0])
 	if err != nil {

@@ -99,7 +99,7 @@ func TestDatabasesOutliveInterruptions(t *testing.T) {
 	m.ask("-h db3 -p 5432", "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots") // as in a physical backup
 	out, code := m.try("mtmctl finish-restore --url 'host=db3 port=5432 dbname=crm' --yes")
 	require.NotZero(t, code, out)
-	require.Contains(t, out, "the home of its cluster: name that one")
+	require.Contains(t, out, "its cluster's main database: name that one")
 	for host, plan := range map[string]string{"db2": `includes   database "crm"\n  roll back  mtm-1-`, "db3": `roll back  mtm-1-.* in database "crm"`} {
 		in := fmt.Sprintf("-h %s -p 5432 -d crm", host)
 		require.Equal(t, "1", m.ask(fmt.Sprintf("-h %s -p 5432", host), "SELECT count(*) FROM pg_prepared_xacts"))

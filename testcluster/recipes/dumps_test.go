@@ -146,7 +146,7 @@ func restoreKeepsWhatItCannotReplace(m *recipe) {
 	_, err := reader.Exec(m.t.Context(), "BEGIN; TABLE keyless")
 	require.NoError(m.t, err)
 	for command, want := range map[string]string{
-		"dropdb -h db1 -p 5433 shop":      "is the home of the cluster",
+		"dropdb -h db1 -p 5433 shop":      "is the cluster's main database",
 		"dropdb -h db1 -p 5433 template1": "template1 cannot be dropped",
 		"pg_restore --create --clean -f - shop.dump | psql -q -h db1 -p 5433 postgres":        "terminating the restore",
 		"pg_restore --create --clean -h db1 -p 5433 -d template1 --role pg_monitor shop.dump": "terminating the restore",

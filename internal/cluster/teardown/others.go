@@ -39,7 +39,7 @@ func isHome(ctx context.Context, conn *pgx.Conn) (bool, error) {
 		}
 	}
 	if labelled && home != "" {
-		return false, fmt.Errorf("this database is replicated with database %q, the home of its cluster: name that one", home)
+		return false, fmt.Errorf("this database is replicated with database %q, its cluster's main database: name that one", home)
 	}
 	return lists && home == "", nil
 }

@@ -120,7 +120,7 @@ var (
 		Code: mtm.CodeNotSupported, Msg: "the names and options of a database cannot be written with escapes here", Hint: "Write them plainly, or in double quotes.",
 	}
 	errLimit = &mtm.Error{
-		Code: "54000", Msg: fmt.Sprintf("a cluster replicates at most %d databases beside its home", Limit),
+		Code: "54000", Msg: fmt.Sprintf("a cluster replicates at most %d databases beside its main database", Limit),
 		Hint: "Drop one, or keep this one on its node with mtmctl databases exclude.",
 	}
 )
@@ -157,7 +157,7 @@ func (r *Registry) orderFor(ctx context.Context, conn *pgx.Conn, c gateway.Datab
 	case c.Verb == statement.RenameDatabase && s.Name == c.Current:
 		return nil, &mtm.Error{Code: mtm.CodeNotSupported, Msg: "current database cannot be renamed"}
 	case s.Home:
-		return nil, failure("55006", "database %s is the home of the cluster, and cannot be dropped, renamed or closed to connections", s.Name)
+		return nil, failure("55006", "database %s is the cluster's main database, and cannot be dropped, renamed or closed to connections", s.Name)
 	case c.Verb == statement.CloseDatabase:
 		return nil, failure("55006", "database %s is replicated, and cannot be closed to connections", s.Name)
 	case c.Verb == statement.DropDatabase && s.Template:
@@ -208,7 +208,7 @@ func (r *Registry) orderToCreate(ctx context.Context, conn *pgx.Conn, c gateway.
 	case !template.Template && !template.Owned:
 		return nil, failure("42501", "permission denied to copy database %s", template.Name)
 	case template.Home:
-		return nil, failure("55006", "source database %s is the home of the cluster, and cannot be a template", template.Name)
+		return nil, failure("55006", "source database %s is the cluster's main database, and cannot be a template", template.Name)
 	case template.ID != 0 && template.Name == c.Current:
 		return nil, failure("55006", "source database %s is replicated, and cannot be copied from one of its own sessions", template.Name)
 	case template.ID == 0 && !slices.Contains([]string{"template0", "template1"}, template.Name): // a node that is away may lack any other

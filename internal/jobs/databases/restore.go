@@ -197,11 +197,11 @@ func (s restore) emptyHome(ctx context.Context, home subject) error {
 	}
 	if err != nil {
 		e := *asError(err)
-		e.Msg = fmt.Sprintf("could not empty database %s, the home of the cluster: %s", quoted(home.Name), e.Msg)
+		e.Msg = fmt.Sprintf("could not empty database %s, the cluster's main database: %s", quoted(home.Name), e.Msg)
 		return &e
 	}
-	s.cfg.Log.Info("a restore has emptied the home", "database", home.Name, "role", s.Role)
-	return failure(mtm.CodeSuccess, "database %s is the home of the cluster, and was emptied instead", home.Name)
+	s.cfg.Log.Info("a restore has emptied the main database", "database", home.Name, "role", s.Role)
+	return failure(mtm.CodeSuccess, "database %s is the cluster's main database, and was emptied instead", home.Name)
 }
 
 // localeSQL describes what the database $1 cannot change.
@@ -229,7 +229,7 @@ func (s restore) reuseHome(ctx context.Context, home subject) error {
 	if err := cmp.Or(s.conn.QueryRow(ctx, localeSQL, home.Name).Scan(&has), s.conn.QueryRow(ctx, localeSQL, sample).Scan(&wants)); err != nil || has == wants {
 		return err
 	}
-	e := failure(codeWarning, "database %s is the home of the cluster, and keeps its encoding and locale", home.Name)
+	e := failure(codeWarning, "database %s is the cluster's main database, and keeps its encoding and locale", home.Name)
 	e.Detail, e.Hint = fmt.Sprintf("It has %s; the dump has %s.", has, wants), "If that matters, restore this database under another name."
 	return e
 }

@@ -33,7 +33,7 @@ type Protected struct {
 func errKeepDatabase(name string) *mtm.Error {
 	return &mtm.Error{
 		Code: "55006", Msg: "database \"" + name + "\" is replicated, and cannot be dropped, renamed or closed to connections",
-		Hint: "Run the statement by itself in another replicated database. To remove the cluster's home, run mtmctl uninstall first.",
+		Hint: "Run the statement by itself in another replicated database. To remove the cluster's main database, run mtmctl uninstall first.",
 	}
 }
 
