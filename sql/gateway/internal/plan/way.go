@@ -209,11 +209,10 @@ func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
 }
 
 // NeedsBlock reports whether the gateway must open a transaction block for the next statements of a pipeline, up to the next transaction control
-// statement. Only in such a block can a write be committed on all nodes. complete is true if no more messages follow. ended is true if an earlier
-// transaction of the pipeline may have turned default_transaction_read_only off, so that nearly any statement needs a block.
+// statement. Only in such a block can a write be committed on all nodes. complete is true if no more messages follow.
 //
 // Even a read needs a block, because it may turn out to write, and a pipeline that is sent statement by statement cannot be retried.
-func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
+func NeedsBlock(next iter.Seq2[Use, Statement], complete bool) bool {
 	// begun means that PostgreSQL has taken a snapshot, after which the client's BEGIN could not make the transaction READ WRITE; the gateway keeps
 	// the default read-only. bound means that a Bind has not been executed yet. Either may require opening a writable block beforehand.
 	begun, bound := false, false
@@ -232,7 +231,7 @@ func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 			return bound || read
 		case st.Controls():
 			return begun
-		case !Plain(st), !complete, ended && st.Kind != statement.Local:
+		case !Plain(st), !complete:
 			return true
 		default:
 			begun, read = true, read || st.Kind == statement.Read

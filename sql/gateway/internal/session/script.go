@@ -35,7 +35,7 @@ type script struct {
 	// fresh is true until a statement runs in the block that the gateway has opened for the request. A pipeline's first statement may still be one
 	// that PostgreSQL refuses in a block, such as CREATE INDEX CONCURRENTLY.
 	fresh bool
-	ended bool // a transaction has ended in this request, and may have turned default_transaction_read_only off
+	ended bool // a transaction has ended since restoreGuard, and may have turned default_transaction_read_only off
 	// unconfirmed is true if messages were pipelined to PostgreSQL whose success is not known yet, so that an error may still arrive.
 	unconfirmed bool
 }
@@ -67,6 +67,9 @@ func (sc *script) next() {
 		switch m := &r.messages[sc.at]; {
 		case sc.lagging != nil && m.mayRead():
 			sc.reject(sc.lagging, m.prepared != nil && m.prepared.EndsBlock())
+			return
+		case sc.where == plan.Outside && sc.ended && r.form == plan.Batch:
+			sc.restoreGuard()
 			return
 		case sc.where == plan.Outside && sc.needsBlock():
 			sc.confirm(false, sc.openBlock)
@@ -104,7 +107,22 @@ func (sc *script) needsBlock() bool {
 				return
 			}
 		}
-	}, r.end == atSync, sc.ended)
+	}, r.end == atSync)
+}
+
+// restoreGuard turns default_transaction_read_only on again if an earlier transaction of the pipeline has turned it off, which PostgreSQL reports
+// only at a Sync. Any message outside a block could write otherwise, even a Parse, which runs the checks of domains.
+func (sc *script) restoreGuard() {
+	s := sc.s
+	s.result = result{}
+	s.sync(backend.Exposed, func() {
+		if sc.ended, sc.unconfirmed, sc.failed = false, false, s.result.err != nil; sc.failed || !s.plan.Settings.GuardOff {
+			sc.next()
+			return
+		}
+		s.plan.EndTransaction()
+		s.askUntil(plan.GuardOn, func() bool { return !s.plan.Settings.GuardOff }, sc.next)
+	})
 }
 
 var uses = map[byte]plan.Use{'P': plan.Parse, 'B': plan.Bind, 'E': plan.Execute}

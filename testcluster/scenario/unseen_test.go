@@ -1,0 +1,79 @@
+package scenario
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// messages is what a client sends.
+type messages []pgproto3.FrontendMessage
+
+func (m messages) query(text string) messages { return append(m, &pgproto3.Query{String: text}) }
+func (m messages) sync() messages             { return append(m, &pgproto3.Sync{}) }
+
+func (m messages) parse(name, text string) messages {
+	return append(m, &pgproto3.Parse{Name: name, Query: text})
+}
+
+// run adds a Parse, Bind and Execute, with a parameter of value 1 for each type.
+func (m messages) run(text string, types ...uint32) messages {
+	bind := &pgproto3.Bind{}
+	for range types {
+		bind.Parameters = append(bind.Parameters, []byte("1"))
+	}
+	return append(m, &pgproto3.Parse{Query: text, ParameterOIDs: types}, bind, &pgproto3.Execute{})
+}
+
+// exchange waits for the answer to each Query and Sync, and returns the SQLSTATE of the first error.
+func (m messages) exchange(t *testing.T, client *pgproto3.Frontend) (code string) {
+	t.Helper()
+	for _, msg := range m {
+		client.Send(msg)
+		_, isQuery := msg.(*pgproto3.Query)
+		_, isSync := msg.(*pgproto3.Sync)
+		require.NoError(t, client.Flush())
+		for ready := !isQuery && !isSync; !ready; {
+			answer, err := client.Receive()
+			require.NoError(t, err)
+			if e, failed := answer.(*pgproto3.ErrorResponse); failed && code == "" {
+				code = e.Code
+			}
+			_, ready = answer.(*pgproto3.ReadyForQuery)
+		}
+	}
+	return code
+}
+
+// TestNothingCommitsUnseen sends requests that write where the gateway expects no write, or commit where it expects no COMMIT.
+func TestNothingCommitsUnseen(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	execSQL(t, c.Node(1).Connect(), batchRoles)
+	db := newBatcher(t, c.Node(1).URL())
+	execSQL(t, db.Conn, batchSchema)
+	execSQL(t, db.Conn, "CREATE DOMAIN noting AS int CHECK (note(VALUE) > 0)")
+	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
+
+	var send messages
+	unguarded := func() messages { return send.run("SET default_transaction_read_only = off").run("COMMIT") }
+	for name, test := range map[string]struct {
+		messages
+		code, rows string
+	}{
+		"Parse after COMMIT":  {unguarded().parse("", "SELECT '{1}'::noting[]").sync(), "25006", ""},
+		"Bind after COMMIT":   {unguarded().run("COMMIT", noting).sync(), "25006", ""},
+		"write after COMMIT":  {unguarded().run("SELECT note(1)").run("COMMIT").run("VACUUM done").sync(), "", "1"},
+		"error before COMMIT": {send.run("BEGIN").run("SELECT 1 / 0").run("ROLLBACK").run("SELECT note(1)").sync().query("ROLLBACK"), "22012", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			execSQL(t, db.Conn, "TRUNCATE done")
+			code := test.exchange(t, newBatcher(t, c.Node(1).URL()).PgConn().Frontend())
+			requireOnAll(t, c, test.rows, doneRows)
+			require.Equal(t, test.code, code)
+		})
+	}
+}
