@@ -56,6 +56,7 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	db := newBatcher(t, c.Node(1).URL())
 	execSQL(t, db.Conn, batchSchema)
 	execSQL(t, db.Conn, "CREATE DOMAIN noting AS int CHECK (note(VALUE) > 0)")
+	execSQL(t, db.Conn, "CREATE DOMAIN sjis AS int CHECK (set_config('client_encoding', 'SJIS', false) <> '')")
 	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
 
 	var send messages
@@ -64,10 +65,17 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		messages
 		code, rows string
 	}{
-		"Parse after COMMIT":  {unguarded().parse("", "SELECT '{1}'::noting[]").sync(), "25006", ""},
-		"Bind after COMMIT":   {unguarded().run("COMMIT", noting).sync(), "25006", ""},
-		"write after COMMIT":  {unguarded().run("SELECT note(1)").run("COMMIT").run("VACUUM done").sync(), "", "1"},
-		"error before COMMIT": {send.run("BEGIN").run("SELECT 1 / 0").run("ROLLBACK").run("SELECT note(1)").sync().query("ROLLBACK"), "22012", ""},
+		"Parse after COMMIT":                      {unguarded().parse("", "SELECT '{1}'::noting[]").sync(), "25006", ""},
+		"Bind after COMMIT":                       {unguarded().run("COMMIT", noting).sync(), "25006", ""},
+		"write after COMMIT":                      {unguarded().run("SELECT note(1)").run("COMMIT").run("VACUUM done").sync(), "", "1"},
+		"error before COMMIT":                     {send.run("BEGIN").run("SELECT 1 / 0").run("ROLLBACK").run("SELECT note(1)").sync().query("ROLLBACK"), "22012", ""},
+		"Bind of a statement that runs unguarded": {send.run("DROP SUBSCRIPTION IF EXISTS missing", noting).sync(), "", "1"},
+		"Parse beside a statement that runs unguarded": {
+			send.run("DROP SUBSCRIPTION IF EXISTS missing").parse("other", "SELECT '{1}'::noting[]").sync(), "", "1",
+		},
+		"Parse that changes the encoding of a DO": {
+			send.parse("other", "SELECT '{1}'::sjis[]").run("DO $$ BEGIN COMMIT; PERFORM note(1), E'\x83\\'; COMMIT; PERFORM 1 --'\n; END $$").sync(), "2D000", "",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			execSQL(t, db.Conn, "TRUNCATE done")

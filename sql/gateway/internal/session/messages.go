@@ -179,6 +179,24 @@ func (r *request) closesFrom() int {
 	return n
 }
 
+// analyzesOthers reports whether a request that executes one statement also has PostgreSQL analyze another, which may run the checks of domains.
+func (r *request) analyzesOthers() bool {
+	run := r.messages[slices.IndexFunc(r.messages, func(m message) bool { return m.to > m.from })].prepared
+	bind := slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'B' })
+	defined := !slices.ContainsFunc(r.messages, func(m message) bool { return m.typ == 'P' })
+	for _, m := range r.messages {
+		switch {
+		case m.prepared != nil && m.prepared != run:
+			return true
+		case m.typ == 'P':
+			defined = true
+		case m.typ == 'D' && m.traits&backend.OfStatement != 0 && (!defined || bind < 0 || m.name != r.messages[bind].source):
+			return true
+		}
+	}
+	return false
+}
+
 // repeatable reports whether the messages can be sent again.
 func (r *request) repeatable() bool {
 	return len(r.bytes)+r.size <= batchLimit && !r.messages[0].long && !r.replaces()

@@ -41,6 +41,9 @@ func (s receiver) mayCommitInside() bool {
 	if len(r.plans) != 1 || !r.plans[0].Alone || r.plans[0].Action != plan.Send || r.vetoes != nil || !s.plan.MayCommit(r.stmts[0]) || !r.repeatable() {
 		return false
 	}
+	if r.analyzesOthers() { // their code could change client_encoding, by which PostgreSQL then reads the code with hooks
+		return false
+	}
 	runs := slices.IndexFunc(r.messages, func(m message) bool { return m.to > m.from })
 	if p := r.messages[runs].prepared; p != nil && !s.plan.Settings.ReadsAs(p.Lexing, p.Source) { // the Bind parses its text again
 		return false

@@ -144,7 +144,7 @@ func (s receiver) route() {
 		way = s.plan.Way(r.form, r.plans, s.plan.Status == plan.Idle && len(r.plans) > 0 && r.repeatable())
 	}
 	switch {
-	case way == plan.Wrapped:
+	case way == plan.Wrapped, way == plan.Unguarded && (r.analyzesOthers() || len(r.stmts[0].Types) > 0): // a domain's check may write
 		startWrapped(s.Session)
 	case way != plan.Stepwise:
 		direct{s.Session, way}.start()
