@@ -21,7 +21,7 @@ func Control(text string) (bare string, control bool) {
 	if i := strings.IndexFunc(rest, func(r rune) bool { return r|0x20 < 'a' || r|0x20 > 'z' }); i >= 0 {
 		word = rest[:i]
 	}
-	if rest != "" && !controls[strings.ToLower(word)] {
+	if !controls[strings.ToLower(word)] && !isCut(rest) {
 		return "", false
 	}
 	if strings.ContainsAny(text, `'"$`) {
@@ -44,6 +44,16 @@ func Control(text string) (bare string, control bool) {
 // controls has the words with which transaction control begins.
 var controls = map[string]bool{
 	"begin": true, "start": true, "commit": true, "end": true, "rollback": true, "abort": true, "savepoint": true, "release": true, "prepare": true,
+}
+
+// isCut reports whether more text could make rest a comment or a word of transaction control. Of a long query, Control gets only the beginning.
+func isCut(rest string) bool {
+	for word := range controls {
+		if len(rest) < len(word) && strings.EqualFold(rest, word[:len(rest)]) {
+			return true
+		}
+	}
+	return rest == "-" || rest == "/"
 }
 
 // comment is the length, in bytes, of the comment with which text begins; 0: there is none.

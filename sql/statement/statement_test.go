@@ -403,6 +403,9 @@ func TestControl(t *testing.T) {
 		long:                                                " ",
 		"/* never ends ":                                    " ",
 		"BEGIN":                                             "BEGIN",
+		" Comm":                                             " Comm",
+		" -":                                                " -",
+		" /":                                                " /",
 	} {
 		bare, control := Control(text)
 		require.True(t, control, text)

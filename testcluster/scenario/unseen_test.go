@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -60,6 +61,7 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
 
 	var send messages
+	written := func() messages { return send.query("BEGIN").query("SELECT note(1)") }
 	unguarded := func() messages { return send.run("SET default_transaction_read_only = off").run("COMMIT") }
 	for name, test := range map[string]struct {
 		messages
@@ -76,11 +78,18 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"Parse that changes the encoding of a DO": {
 			send.parse("other", "SELECT '{1}'::sjis[]").run("DO $$ BEGIN COMMIT; PERFORM note(1), E'\x83\\'; COMMIT; PERFORM 1 --'\n; END $$").sync(), "2D000", "",
 		},
+		"COMMIT across the end of what is read of a long query": {
+			written().query(strings.Repeat(" ", 8<<10-8) + "COMMIT" + strings.Repeat(" ", 4<<20)), "0A000", "",
+		},
+		"PREPARE TRANSACTION that looks like two statements": {
+			written().run("SET standard_conforming_strings = off").run(`PREPARE TRANSACTION 'a\'; SELECT --'`).sync(), "0A000", "",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			execSQL(t, db.Conn, "TRUNCATE done")
 			code := test.exchange(t, newBatcher(t, c.Node(1).URL()).PgConn().Frontend())
 			requireOnAll(t, c, test.rows, doneRows)
+			requireOnAll(t, c, "0", "SELECT count(*)::text FROM pg_prepared_xacts")
 			require.Equal(t, test.code, code)
 		})
 	}

@@ -140,7 +140,9 @@ func prepare(text string, types []byte, pl *plan.Planner, split plan.Splitter) (
 	stmts, ok := pl.Read(one[:0], text, split)
 	st := stmts[0]
 	if len(stmts) > 1 { // PostgreSQL refuses several statements in one Parse
-		st = plan.Unread
+		if st = plan.Unread; stmts[0].Controls() {
+			st = plan.Unreadable // it may find only one, if an earlier statement of the pipeline has changed how it reads the text
+		}
 	}
 	if !ok || len(stmts) > 1 {
 		return &backend.Prepared{Statement: st}, text
