@@ -77,6 +77,9 @@ var asOnOneServer = []string{
 	"CALL forbidden()",
 	"DO $$ BEGIN CALL closed.p(); END $$",
 	"BEGIN; CALL batch(1); COMMIT",
+	`SELECT note(1), '\;'`,
+	`SELECT '\;', nothing`,
+	`DO $$ BEGIN RAISE NOTICE '\n'; PERFORM note(1); END $$`,
 }
 
 // unforeseen are attempts to commit without the hooks. Each must fail with the code, and leave only the first row.

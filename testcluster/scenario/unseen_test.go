@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -61,6 +62,9 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
 
 	var send messages
+	// EUC_JP has two codes for one character, so PostgreSQL ends each of these strings at the other tag.
+	const hidden = "$\xa2\xe2$ $\xad\xf0$; COMMIT; %s $\xad\xf0$ $\xa2\xe2$"
+	const eucJP = "SET client_encoding = EUC_JP"
 	written := func() messages { return send.query("BEGIN").query("SELECT note(1)") }
 	unguarded := func() messages { return send.run("SET default_transaction_read_only = off").run("COMMIT") }
 	for name, test := range map[string]struct {
@@ -84,6 +88,9 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"PREPARE TRANSACTION that looks like two statements": {
 			written().run("SET standard_conforming_strings = off").run(`PREPARE TRANSACTION 'a\'; SELECT --'`).sync(), "0A000", "",
 		},
+		"COMMIT in what looks like a string": {written().query(eucJP).query("SELECT " + fmt.Sprintf(hidden, "SELECT")), "42601", ""},
+		"the same in a second statement":     {written().query(eucJP).query("SELECT 1; SELECT " + fmt.Sprintf(hidden, "SELECT")), "42601", ""},
+		"semicolons in strings":              {send.query(`SELECT note(length(';\')); /* ; */ SELECT note(1) -- ;`).query(`SELECT note(3), ';\'`), "", "2 1 3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			execSQL(t, db.Conn, "TRUNCATE done")

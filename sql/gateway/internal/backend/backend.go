@@ -131,6 +131,17 @@ func (l *Line) AddQuery(text string, e Expect) {
 	l.push(e)
 }
 
+// AddSingle is like AddQuery, but uses the extended protocol, in which PostgreSQL refuses a text with several statements. A Sync must follow.
+func (l *Line) AddSingle(text string, e Expect) {
+	hidden := Expect{Op: 'P', Owner: Exposed, Flags: plan.UsersCode, Traits: e.Traits & Brief, Position: e.Position}
+	l.Add(wire.AppendParse(nil, "", text), hidden)
+	hidden.Op = 'B'
+	l.Add(wire.AppendBind(nil, "", ""), hidden)
+	l.Add(wire.AppendDescribe(nil, 'P', ""), Expect{Op: 'D', Owner: e.Owner, Traits: OfQuery | hidden.Traits})
+	e.Op = 'E'
+	l.Add(wire.AppendExecute(nil, ""), e)
+}
+
 func (l *Line) push(e Expect) {
 	if l.unsynced = !e.EndsWithReady(); !l.unsynced {
 		l.syncs++

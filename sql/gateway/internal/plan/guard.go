@@ -10,9 +10,10 @@ import (
 
 // Settings holds the PostgreSQL parameters that the gateway depends on, as reported by ParameterStatus messages.
 type Settings struct {
-	Encoding string // client_encoding
-	GuardOff bool   // default_transaction_read_only is off, and must be turned on again to prevent unreplicated writes
-	Escapes  bool   // standard_conforming_strings is off
+	Encoding       string // client_encoding
+	serverEncoding string
+	GuardOff       bool // default_transaction_read_only is off, and must be turned on again to prevent unreplicated writes
+	Escapes        bool // standard_conforming_strings is off
 	// StrictReadOnly is true from PostgreSQL 16 on, where a READ ONLY transaction can neither write large objects nor become writable by RESET.
 	StrictReadOnly bool
 }
@@ -32,6 +33,8 @@ func (s *Settings) Set(name, value string) {
 		s.StrictReadOnly = !strings.HasPrefix(value, "15")
 	case "client_encoding":
 		s.Encoding = value
+	case "server_encoding":
+		s.serverEncoding = value
 	}
 }
 
@@ -52,6 +55,16 @@ func (s *Settings) Misread(text string) bool {
 		}
 	}
 	return strings.Contains(text, `\`)
+}
+
+// Doubts reports whether PostgreSQL could find more than n statements in text, if its lexer differs from the gateway's in a way that Misread does not
+// know. That takes a further semicolon, and a backslash or a character that PostgreSQL converts.
+func (s *Settings) Doubts(text string, n int) bool {
+	return strings.Count(strings.TrimRight(text, "; \t\r\n"), ";") >= n && (strings.Contains(text, `\`) || s.converts(text))
+}
+
+func (s *Settings) converts(text string) bool {
+	return s.Encoding != s.serverEncoding && strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
 }
 
 // Lexing is the settings by which PostgreSQL reads a text.

@@ -453,7 +453,12 @@ func (s sender) sendQuery(stmts []plan.Statement, e backend.Expect) {
 	}
 	text, e.Position = patched(text, from, to, patches)
 	delete(s.names.statements, "") // a simple Query drops the unnamed statement in PostgreSQL too
-	s.pg.AddQuery(text, e)
+	// PostgreSQL would ignore the Sync that follows a COPY FROM STDIN.
+	if len(stmts) == 1 && stmts[0].Kind != statement.CopyFrom && s.plan.Settings.Doubts(text, 1) {
+		s.pg.AddSingle(text, e)
+	} else {
+		s.pg.AddQuery(text, e)
+	}
 }
 
 // patched returns source[from:to] with patches applied. position maps an error position in that text back to source; both count characters from 1.

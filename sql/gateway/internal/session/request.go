@@ -143,6 +143,9 @@ func (s receiver) route() {
 	if unreported := r.form == plan.Batch && s.conflict.unreportedError != nil && s.plan.Status == plan.InBlock; r.script == nil && r.end == atSync && r.vetoes == nil && !unreported {
 		way = s.plan.Way(r.form, r.plans, s.plan.Status == plan.Idle && len(r.plans) > 0 && r.repeatable())
 	}
+	if n := len(r.stmts); r.form == plan.Query && n > 1 && s.plan.Settings.Doubts(r.stmts[0].Source, n) {
+		way = plan.Stepwise // PostgreSQL can then check that each piece is one statement (sendQuery)
+	}
 	switch {
 	case way == plan.Wrapped, way == plan.Unguarded && (r.analyzesOthers() || len(r.stmts[0].Types) > 0): // a domain's check may write
 		startWrapped(s.Session)
