@@ -91,6 +91,7 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"COMMIT in what looks like a string": {written().query(eucJP).query("SELECT " + fmt.Sprintf(hidden, "SELECT")), "42601", ""},
 		"the same in a second statement":     {written().query(eucJP).query("SELECT 1; SELECT " + fmt.Sprintf(hidden, "SELECT")), "42601", ""},
 		"semicolons in strings":              {send.query(`SELECT note(length(';\')); /* ; */ SELECT note(1) -- ;`).query(`SELECT note(3), ';\'`), "", "2 1 3"},
+		"the same in a DO":                   {send.query(eucJP).query("DO $$ BEGIN COMMIT; PERFORM note(1), " + fmt.Sprintf(hidden, "PERFORM") + "; END $$"), "2D000", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			execSQL(t, db.Conn, "TRUNCATE done")

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -39,8 +40,11 @@ func (s *Settings) Set(name, value string) {
 }
 
 // Misread reports whether the gateway's lexer may tokenize text differently from PostgreSQL, because the session's settings change what a backslash
-// means, or a character ends with a byte that is punctuation in ASCII.
+// means, a character ends with a byte that is punctuation in ASCII, or the conversion to the server's encoding may make two dollar tags equal.
 func (s *Settings) Misread(text string) bool {
+	if s.converts(text) && strings.Contains(text, "$") && foreignTag.MatchString(text) {
+		return true
+	}
 	switch s.Encoding {
 	case "BIG5", "GB18030", "GBK", "JOHAB", "SJIS", "SHIFT_JIS_2004", "UHC": // a byte below 128 may be part of another character
 		if splitsWord(text, s.Encoding == "JOHAB") {
@@ -56,6 +60,9 @@ func (s *Settings) Misread(text string) bool {
 	}
 	return strings.Contains(text, `\`)
 }
+
+// foreignTag matches the tag of a dollar quote that is not ASCII.
+var foreignTag = regexp.MustCompile(`\$\w*[^\x00-\x7f](?:\w|[^\x00-\x7f])*\$`)
 
 // Doubts reports whether PostgreSQL could find more than n statements in text, if its lexer differs from the gateway's in a way that Misread does not
 // know. That takes a further semicolon, and a backslash or a character that PostgreSQL converts.
