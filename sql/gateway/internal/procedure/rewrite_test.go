@@ -30,6 +30,7 @@ func TestOnlyWhatCanCommitIsRewritten(t *testing.T) {
 		"DO LANGUAGE plperl 'BEGIN COMMIT; END'": false, `DO $$ BEGIN PERFORM '\'; COMMIT; --'; END $$`: false, "DO $$ BEGIN CALL plain(); END $$": false,
 		"DO $$ BEGIN CREATE TEMP TABLE t () ON COMMIT DROP; commit := CASE WHEN a THEN commit ELSE call END; END $$": false,
 		"DO $$ BEGIN ROLLBACK; COMM\xddT; END $$": false, "DO $$ BEGIN ROLLBACK; COMMİT; END $$": false,
+		"DO $$ BEGIN ROLLBACK; COMMIT AND CHA\xddN; END $$": false, "DO $$ BEGIN ROLLBACK; COMMIT AND NO CHAİN; END $$": false,
 		"DO $$ BEGIN COMMIT; END; COMMIT $$":                    false,
 		`DO $$ BEGIN PERFORM '\\', '\d', E'\''; COMMIT; END $$`: true,
 	} {

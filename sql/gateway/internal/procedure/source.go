@@ -20,8 +20,8 @@ type source struct {
 	tokens []sqltoken.Token
 }
 
-// foldsToCommit matches a word that is COMMIT in a Turkish locale with a single-byte encoding.
-var foldsToCommit = regexp.MustCompile(`(?i)^comm[^\x00-\x7f]t$`)
+// foldsToCommit matches a word that is COMMIT or CHAIN in a Turkish locale with a single-byte encoding.
+var foldsToCommit = regexp.MustCompile(`(?i)^(comm[^\x00-\x7f]t|cha[^\x00-\x7f]n)$`)
 
 // lex fails if PostgreSQL might find other tokens: a backslash before a quote is read by standard_conforming_strings.
 func lex(text string) (s source, ok bool) {
