@@ -59,6 +59,11 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	execSQL(t, db.Conn, batchSchema)
 	execSQL(t, db.Conn, "CREATE DOMAIN noting AS int CHECK (note(VALUE) > 0)")
 	execSQL(t, db.Conn, "CREATE DOMAIN sjis AS int CHECK (set_config('client_encoding', 'SJIS', false) <> '')")
+	execSQL(t, db.Conn, `CREATE FUNCTION lifts(n int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+			IF current_setting('transaction_read_only') = 'on' THEN RESET transaction_read_only; END IF; RETURN note(n) > 0; END $$;
+		CREATE DOMAIN lifting AS int CHECK (lifts(VALUE))`)
+	lifting := one[uint32](t, db.Conn, "SELECT 'lifting'::regtype::oid")
+	notLifted := one[string](t, db.Conn, "SELECT CASE WHEN current_setting('server_version_num')::int < 160000 THEN '25006' ELSE '0A000' END")
 	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
 
 	var send messages
@@ -66,6 +71,10 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	const hidden = "$\xa2\xe2$ $\xad\xf0$; COMMIT; %s $\xad\xf0$ $\xa2\xe2$"
 	const eucJP = "SET client_encoding = EUC_JP"
 	written := func() messages { return send.query("BEGIN").query("SELECT note(1)") }
+	// A new search_path has PostgreSQL analyze a prepared statement again.
+	describe := func(m messages) messages {
+		return append(m.query("ROLLBACK").query("SET search_path = other, public"), &pgproto3.Describe{ObjectType: 'S', Name: "s"})
+	}
 	unguarded := func() messages { return send.run("SET default_transaction_read_only = off").run("COMMIT") }
 	for name, test := range map[string]struct {
 		messages
@@ -92,6 +101,13 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"the same in a second statement":     {written().query(eucJP).query("SELECT 1; SELECT " + fmt.Sprintf(hidden, "SELECT")), "42601", ""},
 		"semicolons in strings":              {send.query(`SELECT note(length(';\')); /* ; */ SELECT note(1) -- ;`).query(`SELECT note(3), ';\'`), "", "2 1 3"},
 		"the same in a DO":                   {send.query(eucJP).query("DO $$ BEGIN COMMIT; PERFORM note(1), " + fmt.Sprintf(hidden, "PERFORM") + "; END $$"), "2D000", ""},
+		"Bind of SET lifts read-only mode":   {send.run("SET a.b = 1", lifting).sync(), notLifted, ""},
+		"Bind of COMMIT lifts it":            {send.run("COMMIT", lifting).sync(), notLifted, ""},
+		"Parse before SET lifts it":          {send.parse("s", "SELECT '{1}'::lifting[]").run("SET a.b = 1").sync(), notLifted, ""},
+		"Describe after PREPARE lifts it":    {describe(send.query("BEGIN").query("PREPARE s AS SELECT '{1}'::lifting[]")).sync(), notLifted, ""},
+		"Describe before a Parse lifts it": {
+			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			execSQL(t, db.Conn, "TRUNCATE done")

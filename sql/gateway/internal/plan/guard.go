@@ -96,7 +96,7 @@ var CheckNoWrite = Declare("no_write", "DO $$ BEGIN IF pg_catalog.pg_current_xac
 // MayLiftGuard reports whether code that runs while st is parsed or bound outside a block, such as a domain's check, may write. PostgreSQL 15
 // lets that code make the transaction writable by RESET.
 func (s *State) MayLiftGuard(st Statement) bool {
-	return !s.Settings.StrictReadOnly && st.analyzed()
+	return !s.Settings.StrictReadOnly && (st.analyzed() || len(st.Types) > 0)
 }
 
 // analyzed reports whether PostgreSQL may analyze a query when it parses st. The transaction then has a snapshot.

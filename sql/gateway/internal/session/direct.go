@@ -35,7 +35,7 @@ func (s direct) start() {
 
 func (s direct) send() {
 	s.result = result{catch: s.way == plan.Guarded}
-	s.request.bare = s.way == plan.Guarded || s.plan.Status == plan.Idle && len(s.request.stmts) == 0
+	s.request.bare = s.way == plan.Guarded || s.way == plan.Forward && s.plan.Status == plan.Idle
 	switch s.way {
 	case plan.Guarded:
 		s.out.Hold(reply.Answer)

@@ -390,15 +390,15 @@ func (s sender) send(m *message) {
 	}
 }
 
-// unrun returns the statement that m has PostgreSQL analyze, if no Execute follows for which the session has chosen a way.
+// unrun returns the statement that m has PostgreSQL analyze or bind, unless an Execute follows whose way allows for the code that this may run.
 func (s sender) unrun(m *message) *backend.Prepared {
 	switch {
 	case m.typ == 'D' && m.traits&backend.OfStatement != 0:
-		if slices.ContainsFunc(s.request.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name }) {
+		if slices.ContainsFunc(s.request.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name && p.at < m.at }) {
 			return nil
 		}
-		return s.names.statements[m.name]
-	case m.typ != 'E' && !m.executed:
+		return cmp.Or(s.names.statements[m.name], unknown) // SQL's PREPARE may have made it
+	case m.typ != 'E' && !m.executed, m.typ == 'B' && m.prepared != nil && m.prepared.Kind != statement.Read && len(m.prepared.Types) > 0:
 		return m.prepared
 	}
 	return nil
