@@ -81,7 +81,9 @@ func setvalWarnsIfPeersStayAhead(t *testing.T, n *testcluster.Node, peer *pgx.Co
 	for _, mode := range []string{"ascending", "step", "monotonic", "block"} {
 		for _, sign := range []int{1, -1} {
 			warnings = nil
-			set := func(v int, called bool) { execSQL(t, db, fmt.Sprintf("SELECT setval('ticket', %d, %t)", sign*v, called)) }
+			set := func(v int, called bool) {
+				execSQL(t, db, fmt.Sprintf("SELECT setval('ticket', %d, %t)", sign*v, called))
+			}
 			nextOnPeer := func() int { return sign * one[int](t, peer, "SELECT nextval('ticket')") }
 			execAll(t, db, "SET mtm.sequence_mode = "+mode, fmt.Sprintf("CREATE SEQUENCE ticket INCREMENT %d", sign))
 			set(1, false)
