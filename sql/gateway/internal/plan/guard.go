@@ -70,9 +70,20 @@ func (s *Settings) Doubts(text string, n int) bool {
 	return strings.Count(strings.TrimRight(text, "; \t\r\n"), ";") >= n && (strings.Contains(text, `\`) || s.converts(text))
 }
 
+// converts reports whether PostgreSQL converts text in a way that might change its tokens. Between UTF8 and a single-byte encoding it cannot:
+// that maps characters one to one, and none to ASCII.
 func (s *Settings) converts(text string) bool {
-	return s.Encoding != s.serverEncoding && strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
+	switch client, server := s.Encoding, s.serverEncoding; {
+	case client == server, client == "SQL_ASCII", server == "SQL_ASCII":
+		return false
+	case client == "UTF8" && singleByte.MatchString(server), server == "UTF8" && singleByte.MatchString(client):
+		return false
+	}
+	return strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
 }
+
+// singleByte matches the canonical names of PostgreSQL's encodings with one byte for each character.
+var singleByte = regexp.MustCompile(`^(LATIN|WIN|ISO_8859_|KOI8)`)
 
 // Lexing is the settings by which PostgreSQL reads a text.
 type Lexing struct {

@@ -19,6 +19,9 @@ func (s *State) MayCommit(st Statement) bool {
 	if !st.mayCall() || s.ReadOnly.Current {
 		return false
 	}
+	if st.Body.Commands&statement.Anonymous != 0 && s.Settings.converts(st.Source) { // the hooks must go into the text that PostgreSQL reads
+		return false
+	}
 	may := graph.Mentions(&st.Body, "commit", "rollback")
 	graph.Roots(&st.Body, func(n graph.Node, _ bool) { may = may || s.Node.Catalog.Reach(n).Traits&graph.Commits != 0 })
 	return may
