@@ -53,7 +53,8 @@ const (
 			prosrc, strpos(concat(proconfig), 'track_counts=') > 0
 		FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE 'internal'::regtype <> ALL (proargtypes) AND `
 	usersSQL    = functionsSQL + `p.oid = ANY ($1)`
-	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml') AND prorettype <> 'trigger'::regtype`
+	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml' OR proname = ANY ($1))
+		AND prorettype <> 'trigger'::regtype`
 )
 
 //go:embed objects.sql
@@ -121,7 +122,7 @@ type reader struct {
 
 // readBuiltins loads the built-in functions that may have side effects.
 func (r *reader) readBuiltins(ctx context.Context) error {
-	rows, err := collect[functionRow](ctx, r.conn, builtinsSQL)
+	rows, err := collect[functionRow](ctx, r.conn, builtinsSQL, graph.TypedInputs)
 	maps.Copy(r.objects, graph.Given())
 	for _, f := range rows {
 		r.objects[f.OID] = f.Object(f.Read(f.Source))

@@ -41,6 +41,9 @@ var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr ge
 	pg_partition_ pg_prepared_xact pg_read_ pg_relation_size pg_restore_ pg_safe_snapshot_ pg_sequence_ pg_show_ pg_sleep pg_stat_clear_snapshot
 	pg_stat_file pg_stat_force_ pg_stat_get_ pg_stat_have_ pg_table pg_total_relation_size pg_wal_summary_ pg_xact_ set_config`)
 
+// TypedInputs lists the built-in functions that get the OID of a type as an argument, and run the checks of its domains.
+var TypedInputs = []string{"array_in", "domain_in", "multirange_in", "range_in", "record_in"}
+
 // knownSymbols lists the C symbols of the trigger functions in PostgreSQL's contrib extensions and pg_repack that run no user SQL.
 var knownSymbols = []string{"autoinc", "insert_username", "moddatetime", "lo_manage", "triggered_change_notification", "check_primary_key", "repack_trigger"}
 
@@ -89,6 +92,8 @@ func builtin(name string, volatile bool) statement.Code {
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite":
 		// These functions run a query that is passed or built at run time, so assume that they may do anything.
+		code.Effects = statement.Obscure
+	case slices.Contains(TypedInputs, name):
 		code.Effects = statement.Obscure
 	case volatile && !slices.ContainsFunc(repeatable, func(start string) bool { return strings.HasPrefix(name, start) }):
 		code.Effects |= statement.Lingers

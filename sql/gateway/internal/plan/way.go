@@ -78,7 +78,7 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	switch p := &plans[0]; {
 	case p.Alone && p.Has(statement.Unguarded) && !s.ReadOnly.Current:
 		return Unguarded
-	case p.Alone && (p.Kind == statement.Local || p.Kind == statement.Session && !s.wouldShowGuard(p.Statement, Outside)):
+	case p.Alone && (p.Kind == statement.Local || p.Kind == statement.Session && !p.prepares() && !s.wouldShowGuard(p.Statement, Outside)):
 		return Forward
 	case guarded && repeatable:
 		return Guarded
@@ -123,11 +123,16 @@ func (s *State) runsGuarded(st Statement, form Form, n int) bool {
 func Plain(st Statement) bool {
 	switch st.Kind {
 	case statement.Read, statement.Session:
-		return !st.Wrote() && !st.Unguards()
+		return !st.Wrote() && !st.Unguards() && !st.prepares()
 	case statement.Local:
 		return !st.Has(statement.Unguarded)
 	}
 	return false
+}
+
+// prepares reports whether st is SQL's PREPARE, which runs the checks of domains in its constants, and must not run twice.
+func (st Statement) prepares() bool {
+	return st.Kind == statement.Session && st.Timing == statement.Stored
 }
 
 // Attempt says how to run an autocommit write in a transaction block of the gateway's, such as with or without PREPARE TRANSACTION. The options may
