@@ -30,6 +30,17 @@ func (m messages) run(text string, types ...uint32) messages {
 	return append(m, &pgproto3.Parse{Query: text, ParameterOIDs: types}, bind, &pgproto3.Execute{})
 }
 
+func (m messages) bind(portal, statement string) messages {
+	return append(m, &pgproto3.Bind{DestinationPortal: portal, PreparedStatement: statement})
+}
+
+func (m messages) execute(portal string) messages {
+	return append(m, &pgproto3.Execute{Portal: portal})
+}
+
+// call binds and executes a prepared statement.
+func (m messages) call(statement string) messages { return m.bind("", statement).execute("") }
+
 // exchange waits for the answer to each Query and Sync, and returns the SQLSTATE of the first error.
 func (m messages) exchange(t *testing.T, client *pgproto3.Frontend) (code string) {
 	t.Helper()
@@ -110,6 +121,12 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"a domain named by its OID lifts it":           {send.query(fmt.Sprintf("SELECT array_in('{1}', %d, -1)", lifting)), "", "1"},
 		"DO in an encoding that may change its tokens": {send.query(eucJP).query("DO $$ BEGIN PERFORM note(1), '\xa2\xe2'; COMMIT; END $$"), "2D000", ""},
 		"DO in an encoding that cannot":                {send.query("SET client_encoding = WIN1252").query("DO $\xe9$ BEGIN PERFORM note(1); COMMIT; END $\xe9$"), "", "1"},
+		"Execute of the portal that a Query has replaced": {
+			written().parse("", "ROLLBACK").bind("", "").sync().query(`SELECT ';\'`).execute("").run("COMMIT").sync(), "34000", "",
+		},
+		"DDL after a Query that has read its table": {
+			send.query("BEGIN").query(`SELECT ';\' FROM done`).parse("s", "TRUNCATE done").bind("p", "s").execute("p").sync().query("COMMIT"), "", "",
+		},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

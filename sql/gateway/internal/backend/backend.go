@@ -140,6 +140,8 @@ func (l *Line) AddSingle(text string, e Expect) {
 	l.Add(wire.AppendDescribe(nil, 'P', ""), Expect{Op: 'D', Owner: e.Owner, Traits: OfQuery | hidden.Traits})
 	e.Op = 'E'
 	l.Add(wire.AppendExecute(nil, ""), e)
+	l.AddClosePortal("", Exposed) // a Query leaves neither behind
+	l.AddClose("", Exposed)
 }
 
 func (l *Line) push(e Expect) {
