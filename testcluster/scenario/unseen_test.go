@@ -127,6 +127,12 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"DDL after a Query that has read its table": {
 			send.query("BEGIN").query(`SELECT ';\' FROM done`).parse("s", "TRUNCATE done").bind("p", "s").execute("p").sync().query("COMMIT"), "", "",
 		},
+		"a cursor under the name of a ROLLBACK": {
+			written().parse("", "ROLLBACK").bind("p", "").sync().query("CLOSE p; DECLARE p CURSOR FOR SELECT 1").execute("p").run("COMMIT").sync(), "", "1",
+		},
+		"read-only default before an error": {
+			send.run("SET default_transaction_read_only = on").run("COMMIT").run("SELECT 1 / 0").sync().query("SELECT note(1)"), "22012", "",
+		},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

@@ -116,7 +116,9 @@ func (sc *script) restoreGuard() {
 	s := sc.s
 	s.result = result{}
 	s.sync(backend.Exposed, func() {
-		if sc.ended, sc.unconfirmed, sc.failed = false, false, s.result.err != nil; sc.failed || !s.plan.Settings.GuardOff {
+		// The block is still open if SQL has put a query under the name of what the gateway took for a ROLLBACK.
+		sc.where, sc.ended, sc.unconfirmed, sc.failed = plan.PlaceOf(s.plan.Status), false, false, s.result.err != nil
+		if sc.failed || sc.where != plan.Outside {
 			sc.next()
 			return
 		}
