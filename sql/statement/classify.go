@@ -257,6 +257,8 @@ func classifyTransaction(w words, s *Statement) {
 		s.Kind, s.Flags = Session, Lasting
 		if w.at(1) == t.Token_TRANSACTION && w.at(2) != t.Token_AS && w.at(2) != '(' {
 			s.Kind, s.Flags = PrepareTx, 0
+		} else {
+			s.Prepares = strings.Clone(catalogName(w.word(1)))
 		}
 	}
 	if prepared && w.at(0) != t.Token_END_P && w.at(0) != t.Token_ABORT_P {

@@ -20,6 +20,7 @@ type Statement struct {
 	Hint         string // … and what he can do
 	ClusterIndex string // DDL: the index of CLUSTER … USING, as written
 	Runs         string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
+	Prepares     string // Session: PREPARE: the name of the prepared statement; empty: not known
 	OnLogin      string // DDL: CREATE EVENT TRIGGER … ON login: its function, as CodeName gives it
 	Verb         string // DDL: the first word, in lower case; Begin: its tag, in lower case
 

@@ -133,6 +133,16 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"read-only default before an error": {
 			send.run("SET default_transaction_read_only = on").run("COMMIT").run("SELECT 1 / 0").sync().query("SELECT note(1)"), "22012", "",
 		},
+		"PREPARE under the name of a read": {
+			send.parse("s", "SELECT 1").sync().query("DEALLOCATE s; PREPARE s AS SELECT note(1)").query("BEGIN").call("s").sync().query("COMMIT"), "", "1",
+		},
+		"the same in a pipeline": {
+			send.run("BEGIN").parse("s", "SELECT 1").run("DEALLOCATE s").run("PREPARE s AS SELECT note(1)").run("COMMIT").sync().
+				query("BEGIN").call("s").sync().query("COMMIT"), "", "1",
+		},
+		"PREPARE under the name of a statement that runs unguarded": {
+			send.parse("s", "DROP SUBSCRIPTION IF EXISTS missing").sync().query("DEALLOCATE s; PREPARE s AS SELECT note(1)").call("s").sync(), "0A000", "",
+		},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

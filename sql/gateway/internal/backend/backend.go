@@ -75,6 +75,8 @@ type Prepared struct {
 	// ParameterTypes is the end of the Parse message, if the statement's text is kept.
 	ParameterTypes []byte
 	Lexing         plan.Lexing // at the time of the Parse
+	// Shadowed is true once SQL's PREPARE has used the statement's name, which it can after a DEALLOCATE.
+	Shadowed bool
 }
 
 // Mode says how PostgreSQL treats the messages that it receives.

@@ -279,6 +279,34 @@ func unparsed(name string) *backend.Prepared {
 	return &backend.Prepared{Statement: plan.Statement{Statement: st}}
 }
 
+// shadowed refuses a statement that may or may not have been replaced, unless it can run like any that SQL's PREPARE has made.
+var shadowed = &backend.Prepared{Statement: plan.Refused(&mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "PREPARE has used the name of a statement that the driver prepared", Hint: "Give PREPARE another name.",
+})}
+
+// shadow marks those of earlier that are not nil as possibly replaced, if st is SQL's PREPARE. They are the statements known by its name.
+func shadow(st plan.Statement, earlier ...*backend.Prepared) {
+	for _, p := range earlier {
+		if p != nil && st.Prepares != "" {
+			p.Shadowed = true
+		}
+	}
+}
+
+// boundAs returns what a Bind of the statement name runs. p is the statement that a Parse has defined under that name, or nil.
+func boundAs(name string, p *backend.Prepared, state *plan.State) *backend.Prepared {
+	switch {
+	case p == nil:
+		return unparsed(name)
+	case !p.Shadowed:
+		return p
+	case p.Kind != statement.Read && p.Kind != statement.Write:
+		return shadowed
+	}
+	state.Prepares(p.Body) // the PREPARE may have failed
+	return unparsed(name)
+}
+
 // Parsed returns the query that a Parse message has prepared under name, or nil if there is none.
 func (s *Session) Parsed(name string) *statement.Query {
 	if p := s.names.statements[name]; p != nil {
@@ -306,7 +334,7 @@ func (n names) runsApart(r *request) bool {
 }
 
 // resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.
-func (n names) resolve(r *request, owed []backend.Expect) {
+func (n names) resolve(r *request, owed []backend.Expect, state *plan.State) {
 	var parsed map[string]*backend.Prepared
 	note := func(name string, p *backend.Prepared) {
 		if parsed == nil {
@@ -324,13 +352,12 @@ func (n names) resolve(r *request, owed []backend.Expect) {
 		case 'P':
 			note(m.name, m.prepared)
 		case 'B':
-			if m.prepared, m.was = cmp.Or(parsed[m.source], n.statements[m.source]), n.portals[m.name]; m.prepared == nil {
-				m.prepared = unparsed(m.source)
-			}
+			m.prepared, m.was = boundAs(m.source, cmp.Or(parsed[m.source], n.statements[m.source]), state), n.portals[m.name]
 			n.portals[m.name] = m.prepared
 		case 'E':
 			m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1
 			r.stmts = append(r.stmts, m.prepared.Statement)
+			shadow(m.prepared.Statement, parsed[m.prepared.Prepares], n.statements[m.prepared.Prepares])
 			for j := i - 1; j >= 0 && r.messages[j].typ != 'E'; j-- {
 				r.messages[j].executed = r.messages[j].prepared == m.prepared
 			}

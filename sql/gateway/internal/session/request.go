@@ -17,7 +17,11 @@ func (s receiver) check(e end) {
 		s.env.Count(Statements)
 	}
 	if r.form == plan.Batch {
-		s.names.resolve(r, s.pg.Owed())
+		s.names.resolve(r, s.pg.Owed(), &s.plan.State)
+	} else {
+		for _, st := range r.stmts {
+			shadow(st, s.names.statements[st.Prepares])
+		}
 	}
 	if s.plan.Node.Lags {
 		s.catchUp()
