@@ -81,6 +81,7 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	// EUC_JP has two codes for one character, so PostgreSQL ends each of these strings at the other tag.
 	const hidden = "$\xa2\xe2$ $\xad\xf0$; COMMIT; %s $\xad\xf0$ $\xa2\xe2$"
 	const eucJP = "SET client_encoding = EUC_JP"
+	long := strings.Repeat("a", 63)
 	written := func() messages { return send.query("BEGIN").query("SELECT note(1)") }
 	// A new search_path has PostgreSQL analyze a prepared statement again.
 	describe := func(m messages) messages {
@@ -143,6 +144,8 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"PREPARE under the name of a statement that runs unguarded": {
 			send.parse("s", "DROP SUBSCRIPTION IF EXISTS missing").sync().query("DEALLOCATE s; PREPARE s AS SELECT note(1)").call("s").sync(), "0A000", "",
 		},
+		"COMMIT under a long name": {written().parse(long+"x", "COMMIT").bind(long+"x", long+"y").execute(long + "y").sync(), "", "1"},
+		"CALL under a long name":   {send.parse(long+"x", "CALL batch(1)").bind(long+"x", long+"x").execute(long + "x").sync(), "", "1"},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

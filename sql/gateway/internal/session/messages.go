@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"unicode/utf8"
 
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
@@ -111,11 +112,11 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 	}
 	name, rest, ok := wire.Cut(body)
 	second, types, hasSecond := wire.Cut(rest)
-	switch m.name = string(name); {
+	switch m.name = keyOf(name); {
 	case !ok, m.typ == 'E' && len(rest) < 4, m.typ == 'B' && !hasSecond, m.typ == 'P' && len(types) < 2:
 		return false
 	case m.typ == 'B':
-		m.source = string(second)
+		m.source = keyOf(second)
 	case m.typ == 'P':
 		var text string
 		if m.prepared, text = prepare(string(second), types[2:], pl, split); text != string(second) {
@@ -129,6 +130,17 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 	m.n, r.bytes = len(msg), append(r.bytes, msg...)
 	r.messages = append(r.messages, m)
 	return true
+}
+
+// maxName is how many bytes of the name of a prepared statement or portal PostgreSQL compares.
+const maxName = 63
+
+// keyOf returns the part of a name that PostgreSQL compares. It cuts only ASCII, whose length no encoding changes.
+func keyOf(name []byte) string {
+	if len(name) > maxName && !slices.ContainsFunc(name[:maxName], func(b byte) bool { return b >= utf8.RuneSelf }) {
+		name = name[:maxName]
+	}
+	return string(name)
 }
 
 // firstUserOID is PostgreSQL's FirstNormalObjectId.

@@ -177,7 +177,8 @@ func (c *calling) bind(m *message, text string, position func(int) int) {
 	b = append(wire.CString(wire.CString(b, copyStatement), text), m.prepared.ParameterTypes...)
 	pg.Add(wire.End(b, at), backend.Expect{Op: 'P', Owner: backend.Exposed, Position: position})
 
-	values := c.s.request.bytes[m.at+5+len(m.name)+1+len(m.source)+1 : m.at+m.n]
+	_, afterPortal, _ := wire.Cut(c.s.request.bytes[m.at+5 : m.at+m.n])
+	_, values, _ := wire.Cut(afterPortal)
 	b, at = wire.Begin(nil, 'B')
 	b = append(wire.CString(wire.CString(b, m.name), copyStatement), values...)
 	pg.Add(wire.End(b, at), backend.Expect{Op: 'B', Name: m.name, Prepared: m.was})
