@@ -146,6 +146,10 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		},
 		"COMMIT under a long name": {written().parse(long+"x", "COMMIT").bind(long+"x", long+"y").execute(long + "y").sync(), "", "1"},
 		"CALL under a long name":   {send.parse(long+"x", "CALL batch(1)").bind(long+"x", long+"x").execute(long + "x").sync(), "", "1"},
+		"EXECUTE of the gateway's COMMIT": {
+			send.query("PREPARE s AS SELECT 1").query("BEGIN").query("SELECT note(1)").query("EXECUTE _mtm_commit"), "26000", "",
+		},
+		"EXECUTE of the gateway's PREPARE TRANSACTION": {send.query("SELECT note(2)").query("BEGIN").query("SELECT note(1)").query("EXECUTE _mtm_once"), "26000", "2"},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

@@ -170,7 +170,7 @@ func (l *Line) AddStep(step plan.Step, owner Owner) {
 		if l.own == nil {
 			l.own = map[string]bool{}
 		}
-		l.own[name] = name != once
+		l.own[name] = name != once && step.Flags&plan.Commits == 0
 		l.AddClose(name, owner)
 		l.out = wire.AppendParse(l.out, name, step.Text)
 		l.push(Expect{Op: 'P', Owner: owner, Name: name})
@@ -184,8 +184,12 @@ func (l *Line) AddStep(step plan.Step, owner Owner) {
 		// a duplicate, so use the unnamed portal.
 		portal = ""
 	}
-	l.out = wire.AppendExecute(wire.AppendBind(l.out, portal, name, step.Params...), portal)
+	l.out = wire.AppendBind(l.out, portal, name, step.Params...)
 	l.push(Expect{Op: 'B', Owner: owner})
+	if step.Flags&plan.Commits != 0 {
+		l.AddClose(name, owner)
+	}
+	l.out = wire.AppendExecute(l.out, portal)
 	l.push(Expect{Op: 'E', Owner: owner, Flags: step.Flags, Note: step.Note})
 	l.AddFence(owner)
 }

@@ -153,7 +153,7 @@ var (
 	// Seal makes the transaction read-only, so that code which runs during COMMIT cannot write.
 	Seal = readOnly
 	// End is a plain COMMIT, on this node only.
-	End = Declare("commit", "COMMIT")
+	End = Declare("commit", "COMMIT").Flagged(Commits)
 	// Ping is a trivial query that fails if the transaction is aborted.
 	Ping = Declare("ping", "SELECT 'here'")
 
@@ -286,7 +286,9 @@ func (s *State) Holds(answer string) bool {
 }
 
 // Prepare returns the PREPARE TRANSACTION statement for gid.
-func Prepare(gid mtm.GID) Step { return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | UsersCode) }
+func Prepare(gid mtm.GID) Step {
+	return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | Commits | UsersCode)
+}
 
 // Hold returns the steps that replace PREPARE TRANSACTION where PostgreSQL would refuse it. They emit a logical message that has the still open
 // transaction decoded at once, and return its ID. mtm.allow_streaming() first inserts a row: if a client's upsert failed halfway under a savepoint,

@@ -38,6 +38,8 @@ const (
 	// Ends marks a statement of the gateway's that ends the transaction, such as ROLLBACK. It must work after an error too, so it runs in the unnamed
 	// portal: a failed statement may have left the gateway's named one open.
 	Ends
+	// Commits marks COMMIT and PREPARE TRANSACTION, which must not stay prepared: SQL's EXECUTE could run them unseen, even in a function.
+	Commits
 	// UsersCode marks a statement of the gateway's that may run user code, such as deferred triggers. Its errors keep their CONTEXT field. That field
 	// is otherwise removed, because it could show a parameter with the secret that would let a client forge the gateway's logical messages. Such a
 	// statement must have no parameters.

@@ -108,7 +108,7 @@ type prelude struct {
 func (p prelude) Prepare(gid mtm.GID) []plan.Step {
 	return []plan.Step{
 		{Job: func(context.Context, plan.Conn) *mtm.Error { p.announce(gid); return nil }},
-		plan.Once("PREPARE TRANSACTION " + mtm.QuoteLiteral(gid.UserName())).Flagged(plan.Ends | plan.UsersCode),
+		plan.Once("PREPARE TRANSACTION " + mtm.QuoteLiteral(gid.UserName())).Flagged(plan.Ends | plan.Commits | plan.UsersCode),
 	}
 }
 
