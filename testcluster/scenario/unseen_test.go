@@ -150,6 +150,13 @@ func TestNothingCommitsUnseen(t *testing.T) {
 			send.query("PREPARE s AS SELECT 1").query("BEGIN").query("SELECT note(1)").query("EXECUTE _mtm_commit"), "26000", "",
 		},
 		"EXECUTE of the gateway's PREPARE TRANSACTION": {send.query("SELECT note(2)").query("BEGIN").query("SELECT note(1)").query("EXECUTE _mtm_once"), "26000", "2"},
+		"EXECUTE of a prepared COMMIT":                 {written().parse("s", "COMMIT").sync().query("EXECUTE s"), "3B001", ""},
+		"the same in a function":                       {written().parse("s", "COMMIT").sync().query("DO $$ BEGIN EXECUTE 'EXECUTE s'; END $$"), "3B001", ""},
+		"COMMIT under a name in another encoding": {
+			written().parse("\u00e9", "COMMIT").sync().query("SET client_encoding = LATIN1").call("\xe9").sync(), "3B001", "",
+		},
+		"EXECUTE of a refused PREPARE TRANSACTION": {written().parse("s", "PREPARE TRANSACTION E'a'").sync().query("EXECUTE s"), "3B001", ""},
+		"COMMIT with a syntax error":               {written().run("COMMIT now").sync(), "42601", ""},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

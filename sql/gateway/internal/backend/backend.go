@@ -146,6 +146,30 @@ func (l *Line) AddSingle(text string, e Expect) {
 	l.AddClose("", Exposed)
 }
 
+// standIn is what PostgreSQL holds in place of a client's prepared COMMIT or PREPARE TRANSACTION, which SQL's EXECUTE could otherwise run unseen,
+// even in a function. Like them, it can be parsed and bound in a failed block; but to run it is an error.
+const standIn = `ROLLBACK TO "mtm: only Bind and Execute can run a prepared COMMIT"`
+
+// AddStandIn appends the client's Parse e of text, which may commit; types is the end of that message. PostgreSQL checks the syntax of text,
+// but keeps standIn.
+func (l *Line) AddStandIn(text string, types []byte, e Expect) {
+	l.AddClose(once, Exposed)
+	l.Add(wire.AppendParse(nil, once, text), Expect{Op: 'P', Owner: Exposed, Prepared: e.Prepared})
+	l.AddClose(once, Exposed)
+	b, at := wire.Begin(nil, 'P')
+	l.Add(wire.End(append(wire.CString(wire.CString(b, e.Name), standIn), types...), at), e)
+}
+
+// AddCommit appends the client's Execute e of a portal that holds standIn. It runs text instead.
+func (l *Line) AddCommit(text string, e Expect) {
+	l.Add(wire.AppendDescribe(nil, 'P', e.Name), Expect{Op: 'D', Owner: Exposed}) // fails if the portal is gone
+	l.AddClose(once, Exposed)
+	l.Add(wire.AppendParse(nil, once, text), Expect{Op: 'P', Owner: Exposed})
+	l.Add(wire.AppendBind(nil, "", once), Expect{Op: 'B', Owner: Exposed})
+	l.AddClose(once, Exposed)
+	l.Add(wire.AppendExecute(nil, ""), e)
+}
+
 func (l *Line) push(e Expect) {
 	if l.unsynced = !e.EndsWithReady(); !l.unsynced {
 		l.syncs++

@@ -412,7 +412,12 @@ func (s sender) send(m *message) {
 	case m.typ == 'P' && m.prepared == nil:
 		delete(s.names.statements, "")
 	case m.typ == 'P':
-		e.Prepared, e.Position = m.prepared, m.prepared.Position
+		if e.Prepared, e.Position = m.prepared, m.prepared.Position; s.sendStandIn(m, e) {
+			return
+		}
+	case m.typ == 'E' && m.prepared != nil && m.prepared.EndsBlock():
+		s.pg.AddCommit(m.prepared.Own(), e)
+		return
 	case m.typ == 'B' && m.prepared != nil:
 		// Note which statement the portal runs. That was done when the request was planned, but a transaction may have ended since then, which clears
 		// the session's map of portals.
@@ -427,6 +432,20 @@ func (s sender) send(m *message) {
 	} else if unrun := s.unrun(m); unrun != nil && r.guarded() && s.plan.MayLiftGuard(unrun.Statement) {
 		s.add(backend.Exposed, plan.CheckNoWrite)
 	}
+}
+
+// sendStandIn sends the Parse m and returns true if its statement may commit, which a refused one may too.
+func (s sender) sendStandIn(m *message, e backend.Expect) bool {
+	if !m.prepared.EndsBlock() && m.prepared.Kind != statement.Refused {
+		return false
+	}
+	_, rest, _ := wire.Cut(s.request.bytes[m.at+5 : m.at+m.n])
+	text, types, _ := wire.Cut(rest)
+	_, control := statement.Control(string(text))
+	if control {
+		s.pg.AddStandIn(string(text), types, e)
+	}
+	return control
 }
 
 // unrun returns the statement that m has PostgreSQL analyze or bind, unless an Execute follows whose way allows for the code that this may run.
