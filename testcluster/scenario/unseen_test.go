@@ -70,17 +70,21 @@ func TestNothingCommitsUnseen(t *testing.T) {
 	execSQL(t, db.Conn, batchSchema)
 	execSQL(t, db.Conn, "CREATE DOMAIN noting AS int CHECK (note(VALUE) > 0)")
 	execSQL(t, db.Conn, "CREATE DOMAIN sjis AS int CHECK (set_config('client_encoding', 'SJIS', false) <> '')")
+	execSQL(t, db.Conn, "CREATE DOMAIN unguarding AS int CHECK (set_config('default_transaction_read_only', 'off', false) <> '')")
 	execSQL(t, db.Conn, `CREATE FUNCTION lifts(n int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
 			IF current_setting('transaction_read_only') = 'on' THEN RESET transaction_read_only; END IF; RETURN note(n) > 0; END $$;
 		CREATE DOMAIN lifting AS int CHECK (lifts(VALUE))`)
 	lifting := one[uint32](t, db.Conn, "SELECT 'lifting'::regtype::oid")
 	notLifted := one[string](t, db.Conn, "SELECT CASE WHEN current_setting('server_version_num')::int < 160000 THEN '25006' ELSE '0A000' END")
+	notAfterCheck := map[string]string{"25006": "25001", "0A000": "25006"}[notLifted] // PostgreSQL 15 refuses REINDEX after the check of its Bind
+	unguarding := one[uint32](t, db.Conn, "SELECT 'unguarding'::regtype::oid")
 	noting := one[uint32](t, db.Conn, "SELECT 'noting'::regtype::oid")
 
 	var send messages
 	// EUC_JP has two codes for one character, so PostgreSQL ends each of these strings at the other tag.
 	const hidden = "$\xa2\xe2$ $\xad\xf0$; COMMIT; %s $\xad\xf0$ $\xa2\xe2$"
 	const eucJP = "SET client_encoding = EUC_JP"
+	const turnsOff, writes = "SELECT '{1}'::unguarding[]", "SELECT '{1}'::noting[]"
 	long := strings.Repeat("a", 63)
 	written := func() messages { return send.query("BEGIN").query("SELECT note(1)") }
 	// A new search_path has PostgreSQL analyze a prepared statement again.
@@ -157,6 +161,12 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		},
 		"EXECUTE of a refused PREPARE TRANSACTION": {written().parse("s", "PREPARE TRANSACTION E'a'").sync().query("EXECUTE s"), "3B001", ""},
 		"COMMIT with a syntax error":               {written().run("COMMIT now").sync(), "42601", ""},
+		"Parse before VACUUM":                      {send.parse("s", "SELECT note(1)").run("VACUUM done").sync().call("s").sync(), "", "1"},
+		"Parse before a CALL that commits":         {send.parse("s", "SELECT 1").run("CALL batch(1)").sync(), "", "1"},
+		"Parse that fails before VACUUM":           {send.parse("s", "SELECT missing").run("VACUUM done").run("SELECT note(1)").sync(), "42703", ""},
+		"REINDEX commits what a Parse has set":     {send.parse("", turnsOff).run("REINDEX SCHEMA other").parse("b", writes).sync(), "25006", ""},
+		"REINDEX commits what its Bind has set":    {send.run("REINDEX SCHEMA other", unguarding).parse("b", writes).sync(), notAfterCheck, ""},
+		"the same after COMMIT":                    {send.run("COMMIT").run("REINDEX SCHEMA other", unguarding).parse("b", writes).sync(), notAfterCheck, ""},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

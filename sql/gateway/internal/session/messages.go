@@ -35,8 +35,8 @@ type request struct {
 	// bare is true while the request is sent outside a transaction block, with no statement that is allowed to write.
 	bare bool
 
-	// apart is true if the request is a pipeline's first statement, such as VACUUM, that must run outside a transaction block. The gateway adds a
-	// Sync of its own, so the client gets no ReadyForQuery.
+	// apart is true if the request is a pipeline's first statement, such as VACUUM, that must run outside a transaction block, or the Parse messages
+	// before it. The gateway adds a Sync of its own, so the client gets no ReadyForQuery.
 	apart bool
 	// skipped is true after a pipeline's first statement, such as VACUUM, has run by itself and failed. The client's messages up to the next Sync are
 	// then dropped, as PostgreSQL would do.
@@ -327,6 +327,34 @@ func (s *Session) Parsed(name string) *statement.Query {
 	return nil
 }
 
+// parsesApart reports whether the buffered messages only prepare statements, one of them another than bind's, which must be the first to run in its
+// transaction. The gateway then ends theirs first, since what it runs to check them would count as the first.
+func (s receiver) parsesApart(bind []byte) bool {
+	r := &s.request
+	if len(r.messages) == 0 || r.script != nil || s.plan.Status != plan.Idle {
+		return false
+	}
+	_, rest, _ := wire.Cut(bind[5:])
+	name, _, _ := wire.Cut(rest)
+	source := keyOf(name)
+	bound, others, analyzed := s.names.statements[source], false, false
+	for _, m := range r.messages {
+		switch {
+		case m.typ == 'B', m.typ == 'E':
+			return false
+		case m.typ == 'C':
+			continue
+		case m.name != source:
+			others = true
+		case m.typ == 'P':
+			bound, others = m.prepared, analyzed
+		}
+		analyzed = true
+	}
+	return others && bound != nil &&
+		(bound.Kind == statement.Local || bound.MindsBlock() && !bound.Has(statement.BlockOnly) || s.plan.MayCommit(bound.Statement))
+}
+
 // runsApart reports whether the buffered messages end with the first Execute of a pipeline, and its statement depends on being outside a transaction
 // block: PostgreSQL accepts VACUUM there, and refuses LOCK. The gateway then runs the statement by itself, as if a Sync followed.
 func (n names) runsApart(r *request) bool {
@@ -339,10 +367,23 @@ func (n names) runsApart(r *request) bool {
 		if !bound && m.typ == 'B' && m.name == r.messages[last].name {
 			bound, source = true, m.source
 		} else if bound && m.typ == 'P' && m.name == source {
-			return m.prepared.MindsBlock()
+			return r.mindsBlock(m.prepared)
 		}
 	}
-	return bound && n.statements[source] != nil && n.statements[source].MindsBlock()
+	return bound && n.statements[source] != nil && r.mindsBlock(n.statements[source])
+}
+
+// mindsBlock reports whether p, the first statement that r executes, must run by itself. One such as ANALYZE may commit, which makes the rest of the
+// pipeline writable if a domain's check has turned the read-only default off. Such a check runs for p's parameters, or for what follows the first Bind.
+func (r *request) mindsBlock(p *backend.Prepared) bool {
+	if p.Kind != statement.Local || p.MindsBlock() {
+		return p.MindsBlock()
+	}
+	first := slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'B' })
+	analyzes := func(m message) bool {
+		return m.typ == 'B' || m.typ == 'P' || m.typ == 'D' && m.traits&backend.OfStatement != 0
+	}
+	return len(p.Types) > 0 || slices.ContainsFunc(r.messages[first+1:], analyzes)
 }
 
 // resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.

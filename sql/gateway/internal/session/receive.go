@@ -179,6 +179,11 @@ func (s receiver) gather(typ byte, size int) bool {
 		s.awaitInput()
 		return false
 	}
+	if typ == 'B' && s.parsesApart(s.in.bytes()[:head]) {
+		s.request.apart = true
+		s.check(atSync)
+		return false
+	}
 	s.begin(plan.Batch)
 	if !s.request.add(s.in.take(head), &s.plan, s.env.Split) {
 		closer(s).fail(wire.ProtocolError("invalid message format"))

@@ -278,8 +278,8 @@ func (sc *script) act() {
 // send forwards the statement to PostgreSQL, between the Before and After steps of its plan.
 func (sc *script) send() {
 	s, r, p := sc.s, &sc.s.request, &sc.plan
-	// A COMMIT ends PostgreSQL's transaction even outside a block.
-	sc.ended = sc.ended || p.EndsBlock()
+	// A COMMIT ends PostgreSQL's transaction even outside a block, and so may a statement such as VACUUM.
+	sc.ended = sc.ended || p.EndsBlock() || p.Kind == statement.Local && sc.where == plan.Outside
 	if p.Finally != nil {
 		r.finally = append(r.finally, p.Finally)
 	}
