@@ -248,6 +248,9 @@ func (s *State) mayWrite(read Statement) bool {
 	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
 		return true
 	}
+	if read.Timing == statement.Prepared && facts.May(statement.Writes) {
+		return true // the check of a parameter's domain may write, on PostgreSQL 15 even in read-only mode
+	}
 	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Any(graph.Traps) || facts.May(statement.WritesLarge))
 }
 
