@@ -168,6 +168,7 @@ func TestNothingCommitsUnseen(t *testing.T) {
 		"REINDEX commits what its Bind has set":    {send.run("REINDEX SCHEMA other", unguarding).parse("b", writes).sync(), notAfterCheck, ""},
 		"the same after COMMIT":                    {send.run("COMMIT").run("REINDEX SCHEMA other", unguarding).parse("b", writes).sync(), notAfterCheck, ""},
 		"a parameter of EXECUTE lifts it":          {send.query("PREPARE s (lifting) AS SELECT 1").query("EXECUTE s (1)"), "", "1"},
+		"Parse after SET TRANSACTION":              {send.run("SET TRANSACTION READ WRITE").parse("s", writes).sync(), "", "1"},
 		"Describe before a Parse lifts it": {
 			append(describe(send.query("BEGIN").parse("s", "SELECT '{1}'::lifting[]").sync()), &pgproto3.Close{ObjectType: 'S', Name: "s"}).parse("s", "").sync(), notLifted, "",
 		},

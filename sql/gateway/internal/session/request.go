@@ -153,6 +153,8 @@ func (s receiver) route() {
 	switch {
 	case way == plan.Wrapped, way == plan.Unguarded && (r.analyzesOthers() || len(r.stmts[0].Types) > 0): // a domain's check may write
 		startWrapped(s.Session)
+	case way == plan.Forward && s.plan.Status == plan.Idle && len(r.stmts) == 1 && r.stmts[0].SetsMode() && r.analyzesOthers():
+		startWrapped(s.Session) // likewise, after SET TRANSACTION READ WRITE
 	case way != plan.Stepwise:
 		direct{s.Session, way}.start()
 	case len(r.plans) == 1 && r.plans[0].Alone && r.plans[0].Action == plan.Replace && r.vetoes == nil && r.messages[len(r.messages)-1].to == 1:
