@@ -181,4 +181,29 @@ func TestNothingCommitsUnseen(t *testing.T) {
 			require.Equal(t, test.code, code)
 		})
 	}
+	t.Run("the secret stays hidden", func(t *testing.T) { secretStaysHidden(t, c) })
+}
+
+// secretStaysHidden replaces a statement of the gateway's that gets its secret, with one whose error would quote that.
+func secretStaysHidden(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	const own, quotes = "_mtm_ddl_end", "SELECT reverse($1::text)::int"
+	const replace = "DEALLOCATE " + own + "; PREPARE " + own + " AS " + quotes
+	var send messages
+	for name, test := range map[string]struct {
+		messages
+		code string
+	}{
+		"by SQL":          {send.query(replace), "26000"},
+		"by a DO":         {send.query("DO $$ BEGIN " + replace + "; END $$"), "26000"},
+		"by a Parse":      {append(send, &pgproto3.Close{ObjectType: 'S', Name: own}).parse(own, quotes).sync(), ""},
+		"by a long Parse": {append(send, &pgproto3.Close{ObjectType: 'S', Name: own}).parse(own, quotes+strings.Repeat(" ", 5<<20)).sync(), ""},
+	} {
+		client := newBatcher(t, c.Node(1).URL()).PgConn().Frontend()
+		ddl := send.query("BEGIN").query("COMMENT ON TABLE done IS 'x'").query("COMMIT")
+		require.Empty(t, ddl.exchange(t, client), name)
+		require.Empty(t, test.exchange(t, client), name)
+		require.Equal(t, test.code, ddl.exchange(t, client), "%s: 22P02 has the secret", name)
+		require.Empty(t, ddl.exchange(t, client), "%s: the session goes on", name)
+	}
 }

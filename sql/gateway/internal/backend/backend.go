@@ -120,6 +120,9 @@ const (
 
 // Add appends a message, or the start of a long one, to the output, and queues e as its expected response.
 func (l *Line) Add(msg []byte, e Expect) {
+	if e.Op == 'P' && l.own[e.Name] { // the client replaces a statement of the gateway's
+		l.own[e.Name] = false
+	}
 	l.out = append(l.out, msg...)
 	l.push(e)
 }
@@ -319,6 +322,9 @@ func (l *Line) Ready() bool {
 
 // Abandon discards all buffered messages and expected responses, after the connection has ended.
 func (l *Line) Abandon() { *l = Line{} }
+
+// Keeps reports whether the gateway's statement of that name is prepared, so that AddStep only binds it.
+func (l *Line) Keeps(name string) bool { return l.own[name] }
 
 // Forget marks the gateway's statements as deallocated, so that each is prepared again at its next use.
 func (l *Line) Forget() {

@@ -28,7 +28,7 @@ type Step struct {
 }
 
 // StepFlags are options that say how the session runs a Step.
-type StepFlags uint8
+type StepFlags uint16
 
 // The options for a statement that the gateway runs in a client's session.
 const (
@@ -53,7 +53,13 @@ const (
 	// Pinned runs a gateway query that joins, sorts or reads a whole catalog under fixed planner settings (Pin). Otherwise a client's setting such as
 	// enable_nestloop = off could have it JIT-compiled at each run.
 	Pinned
+	// Verifies marks CheckOwn.
+	Verifies
 )
+
+// CheckOwn fails with 22P02 if SQL's PREPARE has made the statement named $1. Any code of a user's can so replace one of the gateway's statements,
+// and would get its token. The check itself is parsed for each run. It scans the session's prepared statements.
+var CheckOwn = Once("SELECT name::pg_catalog.int4 FROM pg_catalog.pg_prepared_statement() WHERE from_sql AND name OPERATOR(pg_catalog.=) $1").Flagged(Verifies)
 
 // Declare returns a Step that is prepared once per session, so that later runs cost only a Bind and an Execute. In text, $token expands to a value
 // that proves to mtm's logical decoding that a message comes from the gateway. It is derived from a secret, which the session passes as an extra last

@@ -231,6 +231,10 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 	if e.Owner != backend.Client && e.Err == nil && code == codeNoStatement && strings.Contains(wire.Field(msg[5:], 'M'), `"_mtm_`) {
 		s.pg.Forget() // the gateway's prepared statements were deallocated
 	}
+	if e.Flags&plan.Verifies != 0 && code == "22P02" {
+		s.pg.Forget()
+		instead = errReplaced
+	}
 	if e.Op == 'B' && code == "42P03" { // duplicate_cursor: the existing portal keeps its previous statement
 		s.names.portals[e.Name] = e.Prepared
 	}
@@ -239,6 +243,11 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 }
 
 const codeNoStatement = "26000"
+
+var errReplaced = &mtm.Error{
+	Code: codeNoStatement, Msg: "PREPARE has replaced a prepared statement of mtm's gateway",
+	Hint: `Retry the transaction, and give no statement a name that begins with "_mtm_".`,
+}
 
 // cause returns the error that should replace PostgreSQL's error with the given SQLSTATE, or nil to keep PostgreSQL's.
 func (s answers) cause(e backend.Expect, code string, instead *mtm.Error) (cause *mtm.Error) {

@@ -224,14 +224,20 @@ func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 		if step.Flags&plan.Token != 0 {
 			step.Params = append(step.Params[:len(step.Params):len(step.Params)], s.env.Token())
 		}
-		if inner := s.inner(); inner != nil { // the hook has planner settings of its own
+		if inner := s.inner(); inner != nil { // the hook has planner settings of its own, and prepares nothing
 			inner.steps = append(inner.steps, step)
-		} else if step.Flags&plan.Pinned != 0 {
-			s.pg.AddStep(plan.Pin, owner)
 			s.pg.AddStep(step, owner)
-			step = plan.Unpin
+			continue
 		}
-		s.pg.AddStep(step, owner)
+		if step.Flags&plan.Pinned != 0 {
+			s.pg.AddStep(plan.Pin, owner)
+		}
+		if step.Flags&plan.Token != 0 && s.pg.Keeps(step.Name) {
+			s.pg.AddStep(plan.CheckOwn.With(step.Name), owner)
+		}
+		if s.pg.AddStep(step, owner); step.Flags&plan.Pinned != 0 {
+			s.pg.AddStep(plan.Unpin, owner)
+		}
 	}
 }
 
