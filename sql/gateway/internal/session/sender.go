@@ -1,0 +1,176 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// sender groups the methods that queue the client's messages for PostgreSQL. Every run of a client's statement goes through them, including
+// retries.
+type sender struct{ *Session }
+
+// sendAll sends messages, and enters next when the last of their bytes has been added.
+func (s sender) sendAll(messages []message, next func()) {
+	for i := range messages {
+		if s.send(&messages[i]); messages[i].long {
+			s.await(forRelay, func() { s.sendAll(messages[i+1:], next) })
+			return
+		}
+	}
+	s.then(next)
+}
+
+func (s sender) send(m *message) {
+	r := &s.request
+	e := backend.Expect{Op: m.typ, Owner: m.owner, Name: m.name, Traits: m.traits}
+	stmts := r.stmts[m.from:m.to]
+	s.noteBind(m)
+	if len(stmts) > 0 {
+		e.Traits |= s.runs(stmts)
+	} else if m.prepared != nil && !m.executed && s.plan.Status != plan.Failed {
+		s.plan.Readies(m.prepared.Statement)
+	}
+	if m.prepared != nil && isBrief(m.prepared.Statement) {
+		e.Traits |= backend.Brief
+	}
+	switch owed := s.pg.Owed(); {
+	case m.typ == 'Q':
+		s.sendQuery(stmts, e)
+		return
+	case m.typ == 'P' && m.prepared == nil:
+		delete(s.names.statements, "")
+	case m.typ == 'P':
+		if e.Prepared, e.Position = m.prepared, m.prepared.Position; s.sendStandIn(m, e) {
+			return
+		}
+	case m.typ == 'E' && m.prepared != nil && m.prepared.EndsBlock():
+		s.pg.AddCommit(m.prepared.Own(), e)
+		return
+	case m.typ == 'B' && m.prepared != nil:
+		// Note which statement the portal runs. That was done when the request was planned, but a transaction may have ended since then, which clears
+		// the session's map of portals.
+		e.Prepared, s.names.portals[m.name] = m.was, m.prepared
+	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name:
+		// A Describe of the BEGIN or ROLLBACK that was just parsed or bound cannot wait for a lock (Brief), so an abort need not cancel it.
+		// Describing any other statement may wait for one.
+		e.Traits |= owed[len(owed)-1].Traits & backend.Brief
+	}
+	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
+		s.in.flow = passed
+	} else if unrun := s.unrun(m); unrun != nil && r.guarded() && s.plan.MayLiftGuard(unrun.Statement) {
+		s.add(backend.Exposed, plan.CheckNoWrite)
+	}
+}
+
+// sendStandIn sends the Parse m and returns true if its statement may commit, which a refused one may too.
+func (s sender) sendStandIn(m *message, e backend.Expect) bool {
+	if !m.prepared.EndsBlock() && m.prepared.Kind != statement.Refused {
+		return false
+	}
+	_, rest, _ := wire.Cut(s.request.bytes[m.at+5 : m.at+m.n])
+	text, types, _ := wire.Cut(rest)
+	_, control := statement.Control(string(text))
+	if control {
+		s.pg.AddStandIn(string(text), types, e)
+	}
+	return control
+}
+
+// unrun returns the statement that m has PostgreSQL analyze or bind, unless an Execute follows whose way allows for the code that this may run.
+func (s sender) unrun(m *message) *backend.Prepared {
+	switch {
+	case m.typ == 'D' && m.traits&backend.OfStatement != 0:
+		if slices.ContainsFunc(s.request.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name && p.at < m.at }) {
+			return nil
+		}
+		return cmp.Or(s.names.statements[m.name], unknown) // SQL's PREPARE may have made it
+	case m.typ != 'E' && !m.executed, m.typ == 'B' && m.prepared != nil && m.prepared.Kind != statement.Read && len(m.prepared.Types) > 0:
+		return m.prepared
+	}
+	return nil
+}
+
+// runs adds the possible side effects of stmts, which are about to be sent, to those that the transaction's commit must check for. It returns flags
+// for handling their response, such as that they only read.
+func (s sender) runs(stmts []plan.Statement) backend.Traits {
+	traits := backend.Reads
+	if len(stmts) > 1 || stmts[0].Kind != statement.Begin {
+		s.history.opening = plan.Step{}
+	}
+	for _, st := range stmts {
+		if s.plan.Status != plan.Failed || st.Controls() || s.request.script != nil && s.request.script.where != plan.FailedOne {
+			s.plan.Runs(st)
+		}
+		if st.Kind != statement.Read && st.Kind != statement.Session {
+			traits = 0
+		}
+		if st.Has(statement.Chain) {
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
+		}
+		if st.Has(statement.DeallocatesAll) {
+			// DEALLOCATE ALL drops the gateway's prepared statements too. Mark them for a new Parse now, because one may be queued before the
+			// DEALLOCATE is answered, and would then fail.
+			s.pg.Forget()
+		}
+	}
+	if len(stmts) == 1 && isBrief(stmts[0]) {
+		traits |= backend.Brief
+	}
+	if len(stmts) == 1 && stmts[0].Kind == statement.Commit && stmts[0].Has(statement.Chain) {
+		traits |= backend.Chains
+	}
+	return traits
+}
+
+func isBrief(st plan.Statement) bool {
+	return st.Kind == statement.Begin || st.Kind == statement.Rollback
+}
+
+// sendQuery sends the client's Query, or one of its statements by itself.
+func (s sender) sendQuery(stmts []plan.Statement, e backend.Expect) {
+	text := stmts[0].Source
+	from, to := 0, len(text)
+	if len(stmts) < len(s.request.stmts) {
+		from, to = stmts[0].Start, stmts[0].End
+	}
+	var patches []statement.Patch
+	for _, st := range stmts {
+		patches = append(patches, s.plan.Patches(st)...)
+	}
+	text, e.Position = patched(text, from, to, patches)
+	delete(s.names.statements, "") // a simple Query drops the unnamed statement in PostgreSQL too
+	// PostgreSQL would ignore the Sync that follows a COPY FROM STDIN.
+	if len(stmts) == 1 && stmts[0].Kind != statement.CopyFrom && s.plan.Settings.Doubts(text, 1) {
+		s.pg.AddSingle(text, e)
+	} else {
+		s.pg.AddQuery(text, e)
+	}
+}
+
+// patched returns source[from:to] with patches applied. position maps an error position in that text back to source; both count characters from 1.
+// position is nil if no mapping is needed.
+func patched(source string, from, to int, patches []statement.Patch) (text string, position func(n int) int) {
+	if len(patches) == 0 && from == 0 {
+		return source[:to], nil
+	}
+	return plan.Patched(source, from, to, patches), func(n int) int {
+		n += wire.Characters(source[:from])
+		before, done := 0, 0 // how much of source the loop has passed, in characters and in bytes
+		for _, p := range patches {
+			if before += wire.Characters(source[done:p.At]); n-1 < before {
+				break
+			}
+			long, short := wire.Characters(p.Text), wire.Characters(source[p.At:p.At+p.Len])
+			if n-1 < before+long {
+				return before + 1 // a position inside a replacement maps to the start of the replaced text
+			}
+			n, before, done = n-(long-short), before+short, p.At+p.Len
+		}
+		return n
+	}
+}
