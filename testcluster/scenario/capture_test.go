@@ -44,7 +44,13 @@ func invalidBytes(t *testing.T, c *testcluster.Cluster) {
 	)
 	for _, sql := range []string{bad, bad + many, "NOTIFY somebody; " + bad} {
 		db := c.Node(1).Connect()
-		require.Equal(t, "22021", stateOf(t, db, "BEGIN; "+sql+"COMMIT"), sql)
+		commit := func() string { return stateOf(t, db, "BEGIN; "+sql+"COMMIT") }
+		code := commit()
+		// A held-open commit fails with 40001 if the stream restarts just then, as it does after each transaction that cannot be decoded.
+		for try := 1; try < 5 && code == "40001" && strings.HasPrefix(sql, "NOTIFY"); try++ {
+			code = commit()
+		}
+		require.Equal(t, "22021", code, sql)
 	}
 }
 
