@@ -90,10 +90,8 @@ func builtin(name string, volatile bool) statement.Code {
 		code.Commands = statement.Unlisted
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
-	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite":
-		// These functions run a query that is passed or built at run time, so assume that they may do anything.
-		code.Effects = statement.Obscure
-	case slices.Contains(TypedInputs, name):
+	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite", slices.Contains(TypedInputs, name):
+		// These functions run a query or a domain's check that is chosen at run time, so assume that they may do anything.
 		code.Effects = statement.Obscure
 	case volatile && !slices.ContainsFunc(repeatable, func(start string) bool { return strings.HasPrefix(name, start) }):
 		code.Effects |= statement.Lingers

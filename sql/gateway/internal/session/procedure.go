@@ -271,10 +271,11 @@ func (c *calling) fail(e *mtm.Error) {
 	s := c.s
 	s.ask(func() {
 		failure := c.inner.failure
-		if e == nil || fromPostgreSQL(e) || e.Code == mtm.CodeConnectionLost { // that is how the coordinator sees an error in the hook
+		// The coordinator sees an error in the hook as a lost connection. Capture may see the rollback after a timeout first, and take it for a
+		// skipped transaction.
+		if e == nil || fromPostgreSQL(e) || e.Code == mtm.CodeConnectionLost ||
+			e.Code == mtm.CodeSerialization && wire.Field(failure.msg[5:], 'C') == mtm.CodeQueryCanceled {
 			e = failure.instead
-		} else if e.Code == mtm.CodeSerialization && wire.Field(failure.msg[5:], 'C') == mtm.CodeQueryCanceled {
-			e = failure.instead // capture may see the rollback after a timeout first, and take it for a skipped transaction
 		}
 		c.resume()
 		for _, msg := range [][]byte{failure.msg, wire.AppendReady(nil, byte(plan.Idle))} {
