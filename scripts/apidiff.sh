@@ -9,7 +9,7 @@
 #   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. Later ones do not import the aliases.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56 0.4.0=60ebeeb6 0.5.0=366f822a)
+releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56 0.4.0=60ebeeb6 0.5.0=366f822a 0.6.0=ab541586)
 importers=" 0.1.0 0.2.0 "
 aliased=(admin overview uninstall verify)
 unaliased=(overview.Database overview.Shared verify.Run verify.RunAll verify.ErrConnect) # released as the types of fields, or wrapped

@@ -76,6 +76,12 @@ func TestUpgradeFromRelease050(t *testing.T) {
 	rollWithDatabases(t, testcluster.Release050, proto.CarryRecordVersion) // that release puts almost every transaction into a group of one
 }
 
+func TestUpgradeFromRelease060(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	rollWithDatabases(t, release060, proto.CarryRecordVersion)
+}
+
 // rollWithDatabases upgrades a cluster whose old and new nodes also write large objects, and into a database beside the home whose ids
 // ascend. The release must leave journal records of the given versions to the new mtmd.
 func rollWithDatabases(t *testing.T, release string, records ...byte) {
@@ -237,6 +243,7 @@ func TestBundlesOfLastReleaseAreRead(t *testing.T) {
 	t.Run("0.3.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release030) })
 	t.Run("0.4.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release040) })
 	t.Run("0.5.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release050) })
+	t.Run("0.6.0", func(t *testing.T) { readBundlesOf(t, release060) })
 }
 
 func readBundlesOf(t *testing.T, release string) {

@@ -17,9 +17,13 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
+// release060 is the commit of release 0.6.0.
+const release060 = "ab541586"
+
 // releasedSchema is the version of the SQL schema that each release installs.
 var releasedSchema = map[string]int{
 	testcluster.FirstRelease: 3, testcluster.Release020: 6, testcluster.Release030: 7, testcluster.Release040: 8, testcluster.Release050: 8,
+	release060: 8,
 }
 
 // upgrade is a cluster on its way from a release to this tree.
