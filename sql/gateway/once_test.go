@@ -28,6 +28,10 @@ const polling = `set search_path = fx, public; create sequence runs;
 	create function counts(name text) returns int language plpgsql as $$ begin execute format('select %L', name); return 1; end $$;
 	create view draws as select n, nextval('runs') from feed;
 	create table sink (a int);
+	create sequence other; create table orders (id serial, a int); create table lines (id serial, a int, b int default currval('other'));
+	create function numbers() returns int language plpgsql as $$ begin perform nextval('fx.other'); return currval('fx.other'); end $$;
+	create function resets() returns int language sql as $$ select setval('fx.other', 1)::int $$;
+	create function claims() returns int language plpgsql as 'begin perform pg_advisory_lock(5); if false then perform pg_advisory_unlock(5); end if; return 1; end';
 	reset search_path`
 
 func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
@@ -57,7 +61,20 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 		"do $$ begin " + insert + "+ poll(); end $$":                              1,
 		"prepare p as " + insert + "+ poll()|execute p":                           1,
 		"create temp view mine as table feed|" + insert + "+ n from mine":         1,
+		insert + "+ currval('runs')":                                              1,
+		insert + "+ lastval()":                                                    1,
+		insert + "+ resets()":                                                     1,
+		insert + "+ claims()":                                                     1,
+		"select setseed(0)|" + insert + "+ random()":                              1,
+		"set seed = 0|" + insert + "+ random()":                                   1,
+		"select nextval('other')|insert into lines (a) values (nextval('runs'))":  1,
+		"select nextval('orders_id_seq')|insert into orders (a) values (nextval('runs') + currval(pg_get_serial_sequence('orders', 'id')))": 1,
+		"prepare q as " + insert + "+ lastval()|execute q": 1,
 
+		"select nextval('other')|" + insert + "+ currval('other')":                                        2,
+		"select nextval('orders_id_seq')|" + insert + "+ currval(pg_get_serial_sequence('orders', 'id'))": 2,
+		insert + "+ numbers()":                                  2,
+		"select setseed(0)|" + insert:                           2,
 		insert + "+ quiet() + counts('x') + random()":           2,
 		insert + "+ count(*) from polled":                       2,
 		insert + "from pg_logical_emit_message(true, 'a', 'b')": 2,

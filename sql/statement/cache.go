@@ -93,7 +93,7 @@ func foldable(s *Statement) bool {
 	if s.Kind != Read && s.Kind != Write || s.Hide != nil || s.Locks != nil || s.Locking != nil {
 		return false
 	}
-	if s.Body.Effects&(Draws|Sets) == 0 && s.Body.Commands&Anonymous == 0 {
+	if s.Body.Effects&(Draws|Sets) == 0 && s.Body.Commands&(Anonymous|OpensSequence) == 0 {
 		return true
 	}
 	for _, names := range s.Body.Lists() { // some come from literals: nextval('s1')

@@ -62,7 +62,7 @@ func (c *Code) guess(source string) {
 // read adds what the tokens name and do. depth is 0 for a client's own statement, whose Kind and Flags tell the rest.
 func (c *Code) read(w words, depth int) {
 	var rest words // of the statement
-	long, opens := 0, false
+	long := 0
 	for i, tok := range w.tokens {
 		if len(rest.tokens) <= 1 {
 			rest, long = w.upToSemicolon(i), 0
@@ -85,12 +85,13 @@ func (c *Code) read(w words, depth int) {
 		if w.among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET) {
 			long++
 		}
-		if opens = opens || strings.EqualFold(w.word(i), "open"); long > maxLong {
+		if long > maxLong {
 			c.Effects |= Obscure
-		} else if !opens || !w.among(i, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE) { // a cursor that the code opens is gone after a rollback
+		} else {
 			c.readCommand(rest, depth)
 		}
 	}
+	c.readCarried(w, depth)
 }
 
 func (w words) upToSemicolon(i int) words {
@@ -233,7 +234,7 @@ func (c *Code) readCommand(w words, depth int) {
 	case t.Token_SET, t.Token_RESET:
 		c.readSet(w)
 	case t.Token_DISCARD:
-		c.Commands |= Unlisted
+		c.Commands |= Unlisted // which also covers the values that DISCARD SEQUENCES forgets
 	case t.Token_LISTEN:
 		c.Effects, c.Commands = c.Effects|Unpreparable, c.Commands|Listens
 	case t.Token_NOTIFY, t.Token_UNLISTEN:
@@ -242,7 +243,7 @@ func (c *Code) readCommand(w words, depth int) {
 		c.Effects |= LocksTable
 	case t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH:
 		c.readBulk(w)
-	case t.Token_PREPARE, t.Token_DEALLOCATE, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE:
+	case t.Token_PREPARE, t.Token_DEALLOCATE:
 		if depth > 0 {
 			c.Effects |= Lingers
 		}

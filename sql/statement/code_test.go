@@ -2,6 +2,7 @@ package statement
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,13 +37,50 @@ var spellings = map[string]Effects{
 	"copy t from program 'p'":                                                     Lingers,
 	"fetch c into r":                                                              Lingers,
 	"open c; fetch c into r; close c; copy t from '/f'":                           0,
-	"raise 'notify x; execute q'; update t set a = 1; set local a.b = 1":          0,
-	"grant execute on function f to r; create trigger g after insert on t execute function s.f()": 0,
+	"if a then open c; end if; fetch c into r":                                    Lingers,
+	"if a then open c; else move next from c; end if":                             Lingers,
+	"open c; fetch d into r":                                                      Lingers,
+	"open c; loop fetch c into r; c := d; end loop":                               Lingers,
+	"open c; select d into c; close c":                                            Lingers,
+	"open c; $1 := d; close c":                                                    Lingers,
+	"begin open c; exception when others then close c; end":                       Lingers | Undoes,
+	"if a then open c; select begin from t; end if; close c":                      Lingers,
+	"open c; execute 'fetch c'":                                                   Lingers,
+	"begin open c for select case when a then 1 else 2 end from t c; loop fetch next from c into r; if a then exit; end if; end loop; close c; end": 0,
+	"raise 'notify x; execute q'; update t set a = 1; set local a.b = 1":                                                                            0,
+	"grant execute on function f to r; create trigger g after insert on t execute function s.f()":                                                   0,
 }
 
 func TestSpellingDoesNotChangeEffects(t *testing.T) {
 	for source, want := range spellings {
 		require.Equal(t, want, ReadCode(source).Effects, source)
+	}
+}
+
+func TestValuesThatCodeTakesOver(t *testing.T) {
+	for source, want := range map[string]string{
+		"select lastval()":                                    "(currval)(any)",
+		"select currval(name)":                                "(currval)(any)",
+		"select currval('s' || n)":                            "(currval)(any)",
+		"select currval('1234')":                              "(currval)(any)",
+		"select currval('Shop.S'::regclass)":                  "(currval)s",
+		"select currval(pg_get_serial_sequence('a.t', 'id'))": "(serial)t",
+
+		"begin new.id := nextval('s'); x := currval('s'); end":                "",
+		"begin new.id = nextval('s'); if a then x := lastval(); end if; end":  "",
+		"begin perform pg_catalog.nextval('s'); x := currval('s'); end":       "",
+		"begin select nextval('s'::regclass) into x; y := currval('s'); end":  "",
+		"begin x := currval('s'); perform nextval('s'); end":                  "(currval)s",
+		"begin perform nextval('a.s'); x := currval('b.s'); end":              "(currval)s",
+		"begin perform nextval('s') from t; x := currval('s'); end":           "(currval)s",
+		"begin update t set a = nextval('s'); x := currval('s'); end":         "(currval)s",
+		"begin x := coalesce(x, nextval('s')); x := currval('s'); end":        "(currval)s",
+		"begin if a then x := nextval('s'); end if; x := currval('s'); end":   "(currval)s",
+		"begin if a then x := nextval('s'); else x := lastval(); end if; end": "(currval)(any)",
+		"begin while a loop x := nextval('s'); end loop; x := lastval(); end": "(currval)(any)",
+	} {
+		values := slices.DeleteFunc(ReadCode(source).Fields, func(name string) bool { return !strings.HasPrefix(name, "(") })
+		require.Equal(t, want, strings.Join(values, " "), source)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/sql/internal/command"
 )
 
 const guard = "default_transaction_read_only"
@@ -87,6 +89,7 @@ func (c *Code) readSetConfig(args []words) {
 		}
 		c.readCounting(args[0])
 		c.readPath(args[0])
+		c.readMarked(args[0])
 		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
 			return
 		}
@@ -102,6 +105,19 @@ func (c *Code) readSet(w words) {
 	c.sets(w.settingNames()...)
 	c.readCounting(w)
 	c.readPath(w)
+	c.readMarked(w)
+}
+
+// readMarked notes whether w names a setting that has a pseudo-name.
+func (c *Code) readMarked(w words) {
+	for i := range w.tokens {
+		switch name, _ := w.value(i); strings.ToLower(name) {
+		case "seed":
+			c.Fields = append(c.Fields, command.Seed)
+		case "lock_timeout":
+			c.Fields = append(c.Fields, command.LockTimeout)
+		}
+	}
 }
 
 // readPath notes whether the name of a setting in w may change which schemas are searched, if only for the transaction.

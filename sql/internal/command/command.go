@@ -1,5 +1,18 @@
-// Package command has the bits of statement.Commands that are no part of the public API.
+// Package command has what a statement.Code tells the gateway beyond the public API.
 package command
 
 // SetsPath marks code that may change search_path or the role, if only for the transaction.
 const SetsPath uint8 = 1 << 7
+
+// These pseudo-names stand among the Fields of a statement.Code. No name or operator is spelled like them.
+const (
+	// Currval precedes the name of a sequence whose value the code may read from an earlier statement. statement.AnyName stands for lastval(),
+	// and for a computed name.
+	Currval = "(currval)"
+	// SerialOf is Currval for the sequences of a table, whose name follows.
+	SerialOf = "(serial)"
+	// Seed marks code that may set the seed of random() as a setting.
+	Seed = "(seed)"
+	// LockTimeout marks code that may change lock_timeout, if only for the transaction.
+	LockTimeout = "(lock_timeout)"
+)

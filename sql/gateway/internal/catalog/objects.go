@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -50,7 +51,7 @@ const (
 			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
 			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),
 			proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[],
-			prosrc, strpos(concat(proconfig), 'track_counts=') > 0
+			prosrc, strpos(concat(proconfig), 'track_counts=') > 0, strpos(concat(proconfig), 'lock_timeout=') > 0
 		FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE 'internal'::regtype <> ALL (proargtypes) AND `
 	usersSQL    = functionsSQL + `p.oid = ANY ($1)`
 	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml' OR proname = ANY ($1))
@@ -84,6 +85,7 @@ type functionRow struct {
 	graph.Function
 	Source        string
 	SwitchesStats bool // the function has a SET clause for track_counts
+	SetsTimeout   bool // it has a SET clause for lock_timeout
 }
 
 type edgeRow struct {
@@ -196,6 +198,9 @@ func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
 		code := f.Read(f.Source)
 		if f.SwitchesStats {
 			code.Commands |= statement.Unlisted
+		}
+		if f.SetsTimeout {
+			code.Fields = append(code.Fields, command.LockTimeout)
 		}
 		r.objects[f.OID] = f.Object(code)
 	}

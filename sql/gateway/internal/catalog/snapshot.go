@@ -94,7 +94,7 @@ func (r *Snapshot) Has(function string) bool {
 
 // Of returns the possible effects of code, including those of the functions, views and triggers that it reaches.
 func (r *Snapshot) Of(code statement.Code) graph.Facts {
-	facts := graph.Facts{Direct: code.Effects, Commands: code.Commands}
+	facts := graph.Own(&code)
 	graph.Roots(&code, func(n graph.Node, likely bool) { facts = facts.And(r.At(n).As(likely)) })
 	if r.unread {
 		facts.Fired |= statement.Obscure

@@ -15,6 +15,7 @@ type Facts struct {
 	// Refused is true if the code may call a built-in function that fails in a read-only transaction. Code that also traps errors could hide that
 	// failure, and so must get a writable transaction.
 	Refused bool
+	Session Session
 }
 
 // All returns every side effect that the SQL code may have, whether through its own calls (Direct) or through triggers and the like (Fired).
@@ -36,7 +37,7 @@ func (f Facts) LosesWrites() bool {
 
 // And returns the union of f and o.
 func (f Facts) And(o Facts) Facts {
-	return Facts{f.Direct | o.Direct, f.Fired | o.Fired, f.Commands | o.Commands, f.Refused || o.Refused}
+	return Facts{f.Direct | o.Direct, f.Fired | o.Fired, f.Commands | o.Commands, f.Refused || o.Refused, f.Session | o.Session}
 }
 
-func (f Facts) fired() Facts { return Facts{0, f.All(), f.Commands, f.Refused} }
+func (f Facts) fired() Facts { return Facts{0, f.All(), f.Commands, f.Refused, f.Session} }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -31,9 +32,9 @@ func (f Function) Compiled() bool {
 	return f.Language == "" || f.Language == "c" || f.Language == "internal"
 }
 
-// repeatable lists name prefixes of the built-in volatile functions that are safe to call again after a rollback: they only read, are rolled back, or
-// merely leave a gap in a sequence. Every other volatile built-in, including those of future versions, is assumed to do something that no rollback
-// undoes (statement.Lingers), so its statement is never retried. Advisory lock functions are listed because they are tracked separately.
+// repeatable lists name prefixes of the built-in volatile functions whose effects are known: they only read, are rolled back, or use the session's
+// state in a way that Facts describe. Every other volatile built-in, including those of future versions, is assumed to do something that no
+// rollback undoes (statement.Lingers), so its statement is never repeated.
 var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr gen_random_uuid gin_ lastval nextval random setseed setval timeofday txid_ uuid
 	lo_close lo_creat lo_from_bytea lo_get lo_import lo_lseek lo_open lo_put lo_tell lo_truncate lo_unlink loread lowrite plpgsql_
 	pg_advisory_ pg_try_advisory_ pg_available_ pg_blocking_pids pg_clear_ pg_collation_ pg_control_ pg_current_ pg_database_ pg_export_snapshot
@@ -88,6 +89,8 @@ func builtin(name string, volatile bool) statement.Code {
 		code.Commands = statement.SetsSequence
 	case name == "nextval":
 		code.Commands = statement.Unlisted
+	case name == "currval", name == "lastval":
+		code.Fields = []string{command.Currval + statement.AnyName}
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite", slices.Contains(TypedInputs, name):
@@ -113,7 +116,7 @@ func (f Function) Object(code statement.Code) *Object {
 	if f.Language == "" {
 		// Record a property such as taking advisory locks on the user's objects that call a built-in, not on the built-in. Otherwise every database
 		// would seem to have such code, and commits would check for those locks needlessly.
-		o.Traits = 0
+		o.Traits, o.Session = 0, builtinUses(name)
 		switch name {
 		case "set_config", "pg_logical_emit_message":
 			// Do not link these names to fixed side effects. The lexer reads from each call's arguments what it does, such as which setting it
@@ -121,6 +124,8 @@ func (f Function) Object(code statement.Code) *Object {
 			return o
 		case "nextval":
 			n = NamedDraw
+		case "currval", "lastval":
+			n = namedValue
 		}
 	}
 	if o.Edges = []Edge{{Node{Kind: Call, Name: name}, n}}; f.Unary {
@@ -158,6 +163,8 @@ var (
 	anySetting = Node{Kind: Call, OID: 3}
 	// lockingClause represents a locking clause in a parse tree, such as that of a view or a policy.
 	lockingClause = Node{Kind: Call, OID: 5}
+	// namedValue represents currval() or lastval() in a text, where the lexer reads which value each call may return.
+	namedValue = Node{Kind: Call, OID: 6}
 )
 
 // Given returns the pseudo-objects by which the gateway predicts side effects that no function body shows: nextval() on a known sequence,
@@ -166,6 +173,7 @@ func Given() map[uint32]*Object {
 	const settingsView = 4
 	return map[uint32]*Object{
 		NamedDraw.OID:     {Code: &statement.Code{Effects: statement.Draws}, Refused: true},
+		namedValue.OID:    {Code: &statement.Code{}, Refused: true},
 		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}},
 		lockingClause.OID: {Code: &statement.Code{Effects: statement.LocksRows}},
 		anySetting.OID:    {Code: &statement.Code{Effects: statement.Sets, Commands: statement.Unlisted, Settings: []string{statement.AnyName}}},

@@ -101,8 +101,9 @@ type Object struct {
 	// Refused is true for a built-in or C function, such as nextval(), that is volatile and parallel unsafe, and so presumably fails in a read-only
 	// transaction. A caller that traps errors could hide that failure, and so gets a writable transaction.
 	Refused bool
-	Schema  uint32 // of a relation
-	Name    string // of a sequence
+	Session Session // of a built-in function
+	Schema  uint32  // of a relation
+	Name    string  // of a sequence
 }
 
 // Replaces reports whether putting o in the place of old, the cached object with the same OID, redefines a user's function, type or operator.

@@ -254,6 +254,7 @@ func (s *State) Unpreparable() Step {
 // NoteEvents adds the possible side effects of the user's event triggers to those of the open transaction, whose DDL may have fired them. The commit
 // then checks, for example, for the locks that they may have taken.
 func (s *State) NoteEvents(events graph.Facts) {
+	s.Lingered = s.Lingered || !s.leavesNoTrace(events, nil)
 	s.noteUnnamed(events.All())
 	s.Block.ran.unlisted = s.Block.ran.unlisted || events.Runs(statement.Unlisted)
 }

@@ -111,14 +111,16 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 		// that SQL's PREPARE has defined does not get here, because its text was read then.
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
-		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
+		facts := known.Of(st.Body)
+		return graph.Facts{Fired: facts.All() & lasting, Session: facts.Session}
 	case st.Timing == statement.Stored:
 		return graph.Facts{}
 	case !runsCode(st):
-		return graph.Facts{Direct: st.Body.Effects}
+		return graph.Facts{Direct: st.Body.Effects, Session: graph.Own(&st.Body).Session}
 	}
-	facts := known.Of(st.Body)
-	if facts.Fired |= s.private.stored.of(known).All() & (lasting | statement.Draws | TakesLock); st.Timing == statement.Prepared {
+	private := s.private.stored.of(known)
+	facts := known.Of(st.Body).And(graph.Facts{Fired: private.All() & (lasting | statement.Draws | TakesLock | sessionLocks), Session: private.Session})
+	if st.Timing == statement.Prepared {
 		return facts.And(s.prepared.of(known))
 	}
 	return facts
@@ -184,7 +186,7 @@ func (s *State) noteFacts(facts graph.Facts) {
 		b.Effects |= asked
 		s.noteSettings(statement.AnyName)
 	}
-	s.Lingered = s.Lingered || facts.May(statement.Lingers)
+	s.noteSession(facts)
 	s.Temporary = s.Temporary || facts.Direct&statement.MakesTemporary != 0
 	s.SessionLocks = s.SessionLocks || facts.All()&statement.SessionLock != 0
 	if facts.Direct&statement.Emits != 0 {
@@ -221,21 +223,11 @@ func (s *State) unpreparable(e statement.Effects) bool {
 		e&statement.TransactionLock != 0 && (s.SessionLocks || e&statement.SessionLock != 0)
 }
 
-// lingers reports whether st, whose effects are facts, may do something that a rollback does not undo. That includes taking a session-level
-// advisory lock, which a retry would take twice. A function that both locks and unlocks is assumed to leave no lock behind.
-func (s *State) lingers(st *statement.Statement, facts graph.Facts) bool {
-	const both = statement.SessionLock | statement.Unlocks
-	all, direct := facts.All()&both, st.Body.Effects
-	if st.Timing == statement.Prepared {
-		direct |= s.prepared.code.Effects
-	}
-	return facts.May(statement.Lingers) || direct&all != 0 || all != 0 && all != both
-}
-
 // mayWrite reports whether a statement that looks like a read should run in a writable transaction block from the start. That is the case if it is
 // likely to write, if it would silently lose writes in a read-only transaction, or if it could not be retried after a read-only error.
-func (s *State) mayWrite(read Statement) bool {
-	known := s.Node.Catalog
+// plans has the plan of that statement alone.
+func (s *State) mayWrite(plans []Plan) bool {
+	read, known := plans[0].Statement, s.Node.Catalog
 	facts := s.factsOf(read.Statement).And(s.ofTypes(read))
 	if read.Has(statement.OwnSchema) {
 		facts = facts.And(known.Of(read.Body))
@@ -245,7 +237,7 @@ func (s *State) mayWrite(read Statement) bool {
 		// it.
 		return false
 	}
-	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
+	if facts.Direct&(statement.Writes|statement.Emits) != 0 || !s.leavesNoTrace(facts, plans) {
 		return true
 	}
 	if read.Timing == statement.Prepared && facts.May(statement.Writes) {

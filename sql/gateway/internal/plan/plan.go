@@ -89,8 +89,11 @@ type Plan struct {
 	// Trial, if not nil, checks each run of the statement, and may have it undone and repeated, as when SELECT FOR UPDATE has locked a row that
 	// another node has locked too. If Trial is nil, the first run is final.
 	Trial Trial
-	// RestoresLocks is true if Trial undoes what a run has done to the session's advisory locks, so that those do not forbid a repeat.
-	RestoresLocks bool
+	// TriedOnce is true if Trial cannot have the statement repeated.
+	TriedOnce bool
+	// Restore, if not nil, undoes what the statement's runs have done to the session-level advisory locks, so that those do not forbid a repeat.
+	// Trial does so itself between its runs.
+	Restore Job
 	// BeforeCall, if not nil, runs before a CALL or DO that commits inside, and after each of its commits. Trial judges each transaction as a Last run.
 	BeforeCall Job
 	// Ahead runs once before such a statement, in a writable transaction of its own that must leave no change.

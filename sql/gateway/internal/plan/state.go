@@ -36,8 +36,8 @@ type State struct {
 	Temporary bool
 	// SessionLocks is true if the session may hold session-level advisory locks.
 	SessionLocks bool
-	// Lingered is true if the last attempt of a request may have done something that no rollback undoes, such as a dblink call, and so forbids a
-	// retry.
+	// Lingered is true if the last attempt of a request must not be repeated. The session sets it for the statements, and NoteEvents for event
+	// triggers.
 	Lingered bool
 	// SetCount increases whenever a setting may have been set, even to the same value. DDL replication reuses its list of the session's settings
 	// while the count is unchanged, since reading pg_settings is slow.
@@ -51,6 +51,7 @@ type State struct {
 	// hidesPrepared is true if a function may have run a PREPARE that the gateway did not see. After an EXECUTE, a commit must then find the tables
 	// used in pg_locks.
 	hidesPrepared bool
+	seeded        bool              // the session may have set the seed of random()
 	callCatalog   *catalog.Snapshot // the cached catalog when the last procedure that may commit began
 }
 
@@ -94,6 +95,7 @@ type Block struct {
 	fired        statement.Effects
 	firstCatalog *catalog.Snapshot // the cached catalog at the block's first read or write, to detect DDL committed since
 	ran          ran
+	descriptors  bool // the block may have opened a descriptor of a large object
 
 	sets []string // the settings that the block may have changed, to be restored if it is aborted after PREPARE
 	// setsUnknown is true if the transaction may have changed settings whose names the gateway does not know, and so cannot restore after an abort.
@@ -193,7 +195,7 @@ func (s *State) Runs(st Statement) {
 		b.ReadOnly = false // a SET may make the block writable
 		s.ReadOnly.note(st)
 	case statement.Unknown: // the gateway has no text to analyze, as for a fast-path FunctionCall, so assume a write
-		b.ReadOnly = false
+		b.ReadOnly, b.descriptors = false, true
 		b.Effects |= statement.WritesLarge
 		b.tags |= tagRan
 	case statement.Write, statement.CopyFrom:

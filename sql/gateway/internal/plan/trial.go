@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"mtm"
-	"mtm/sql/statement"
 )
 
 // Trial controls a statement that may have to run several times, such as SELECT FOR UPDATE. The session withholds each run's response, and undoes
@@ -55,20 +54,6 @@ var (
 	UndoTrial  = Declare("trial_undo", "ROLLBACK TO _mtm_trial")
 	EndTrial   = Declare("trial_end", "RELEASE _mtm_trial")
 )
-
-// RunsOnce reports whether st must not be retried, because it consumes COPY data or has effects that a rollback does not undo.
-func (s *State) RunsOnce(st Statement) bool {
-	return st.Kind == statement.CopyFrom || st.Has(statement.Lasting) || s.lingers(st.Statement, s.Facts(st.Statement).And(s.ofTypes(st)))
-}
-
-// Repeats reports whether a Trial may undo and repeat the statement. DDL is not repeated, because the gateway records it for the other nodes.
-func (p *Plan) Repeats() bool {
-	if !p.RestoresLocks {
-		return !p.State.RunsOnce(p.Statement)
-	}
-	return (p.Kind == statement.Read || p.Kind == statement.Write) && !p.Has(statement.Lasting) &&
-		!p.State.Facts(p.Statement.Statement).And(p.State.ofTypes(p.Statement)).May(statement.Lingers)
-}
 
 // AddTrial makes t judge the statement's runs, after the Trial that the plan may have already.
 func (p *Plan) AddTrial(t Trial) {

@@ -58,7 +58,7 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	for i := range plans {
 		// Flag as a write each SELECT that may write through a function, or that locks rows across nodes, so that it gets a writable transaction
 		// block. This precedes the returns below, because NeedsBlock relies on the flags too.
-		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(p.Statement)) {
+		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(plans[i:i+1])) {
 			p.MarkWrote()
 		}
 	}
@@ -162,10 +162,9 @@ func IsDML(plans []Plan) bool {
 // FirstAttempt chooses the options for the first try of an autocommit write, which the gateway wraps in a transaction block in order to commit it on
 // all nodes by two-phase commit: whether it may be retried, and whether PREPARE TRANSACTION is sent together with its statement.
 func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
-	a := Attempt{Once: !repeatable}
+	a := Attempt{Once: !repeatable || !s.Repeatable(plans)}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
-		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
 	// Send PREPARE TRANSACTION together with a statement only if it has run before and was not slow. Its commit is then admitted in advance, and
 	// changes of cluster membership wait for admitted commits. So a slow one is cancelled and repeated, which wastes its sequence values.

@@ -99,7 +99,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 	}
 	s.trial = t
 	// A portal's locks belong to the subtransaction of its Bind. The savepoint releases them only if the portal is made again behind it.
-	rebind := p.RestoresLocks && t.undo == bySavepoint && t.bind != nil
+	rebind := p.Restore != nil && t.undo == bySavepoint && t.bind != nil
 	if rebind {
 		s.pg.AddClosePortal(t.bind.name, backend.Gateway)
 	}

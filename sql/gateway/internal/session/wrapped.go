@@ -42,7 +42,6 @@ func (w *wrapped) start() {
 	s, r := w.s, &w.s.request
 	s.env.Count(Wrapped)
 	s.yield(func(e *mtm.Error) {
-		s.plan.Lingered = false
 		w.began, w.attempt = s.env.Now(), s.plan.FirstAttempt(r.plans, r.repeatable())
 		w.try(e)
 	})
@@ -89,11 +88,12 @@ func (w *wrapped) send(next func()) {
 	w.sentBefore = true
 	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 	s.history.opening = s.plan.BeginStep()
-	w.opened, s.plan.Lingered = false, false
+	w.opened = false
 	s.add(backend.Gateway, s.history.opening.Noting(func(*plan.State, string) { w.opened = true }))
 	for i, st := range r.stmts {
 		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
 	}
+	s.plan.Lingered = !s.plan.Repeatable(r.plans) // the catalog may have changed since the first attempt was chosen
 	s.sendRequest(r.messages[:r.closesFrom()], w.attempt.Steps(r.stmts[0]), next)
 }
 
@@ -222,7 +222,7 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 // repeatable reports whether the request can be retried. Even one with effects that survive a rollback can, if the gateway's BEGIN failed, so that
 // nothing ran.
 func (w *wrapped) repeatable() bool {
-	return !w.attempt.Once && !w.s.plan.Lingered || w.s.plan.Lingered && !w.opened && w.s.request.repeatable()
+	return !w.attempt.Once && !w.s.plan.Lingered || !w.opened && w.s.request.repeatable()
 }
 
 // awaitWinner waits for the end of the long-running transaction that beat the request, if the error lost names one, and then retries.
@@ -252,13 +252,28 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 
 func (w *wrapped) repeat() {
 	s := w.s
-	s.yield(func(e *mtm.Error) {
+	w.restore(func(e *mtm.Error) {
 		if e != nil {
 			w.try(e)
 			return
 		}
-		s.admit(s.admission(s.request.stmts, plan.Outside), w.try)
+		s.yield(func(e *mtm.Error) {
+			if e != nil {
+				w.try(e)
+				return
+			}
+			s.admit(s.admission(s.request.stmts, plan.Outside), w.try)
+		})
 	})
+}
+
+// restore undoes what the rollback has left of the last attempt.
+func (w *wrapped) restore(next func(*mtm.Error)) {
+	if plans := w.s.request.plans; w.opened && len(plans) == 1 && plans[0].Restore != nil {
+		w.s.call(Run{plans[0].Restore}, func(r Result) { next(r.Err) })
+	} else {
+		next(nil)
+	}
 }
 
 // awaitedWinner is the conflicting transaction that a request last waited for. Consecutive waits for the same one count as a single wait against

@@ -77,7 +77,9 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	if !withheld {
 		return
 	}
-	p.RestoresLocks = true
+	if p.TriedOnce = p.Kind != statement.Read && p.Kind != statement.Write; !p.TriedOnce { // the gateway records each run of DDL for the other nodes
+		p.Restore = func(_ context.Context, c plan.Conn) *mtm.Error { return t.restore(c) }
+	}
 	p.AddTrial(t)
 	p.BeforeCall = func(ctx context.Context, c plan.Conn) *mtm.Error {
 		a.note(false, true) // the last transaction's locks have ended

@@ -1,0 +1,81 @@
+package graph
+
+import (
+	"slices"
+	"strings"
+
+	"mtm/sql/internal/command"
+	"mtm/sql/statement"
+)
+
+// Session is a set of ways in which code may use its session's state. A rollback restores none of that state, except lock_timeout.
+type Session uint8
+
+// The uses of a session's state.
+const (
+	ReadsValue      Session = 1 << iota // currval() or lastval(), of a value that an earlier statement may have left
+	SetsValue                           // setval()
+	Seeds                               // setseed()
+	Random                              // a function that advances the generator that setseed() sets
+	OpensDescriptor                     // of a large object
+	MovesDescriptor                     // reads, writes, seeks or closes through such a descriptor
+	TriesLock                           // asks for an advisory lock without waiting
+	EndsWaits                           // sets lock_timeout, or handles a cancellation
+)
+
+// sessionUses has the name prefixes of the built-in functions with such a use.
+var sessionUses = map[string]Session{
+	"setval": SetsValue, "setseed": Seeds, "random": Random, "array_sample": Random, "array_shuffle": Random, "pg_try_advisory_": TriesLock,
+	"lo_open": OpensDescriptor, "loread": MovesDescriptor, "lowrite": MovesDescriptor, "lo_lseek": MovesDescriptor, "lo_close": MovesDescriptor,
+}
+
+func builtinUses(name string) (uses Session) {
+	for prefix, use := range sessionUses {
+		if strings.HasPrefix(name, prefix) {
+			uses |= use
+		}
+	}
+	return uses
+}
+
+// Own returns the effects of code itself, without those of what it names.
+func Own(code *statement.Code) Facts {
+	facts := Facts{Direct: code.Effects, Commands: code.Commands}
+	for _, name := range code.Fields {
+		switch {
+		case name == command.Seed:
+			facts.Session |= Seeds
+		case name == command.LockTimeout:
+			facts.Session |= EndsWaits
+		case readsValue(name):
+			facts.Session |= ReadsValue
+		}
+	}
+	if code.Commands&statement.SetsUnnamed != 0 || code.Effects&statement.Undoes != 0 && Mentions(code, "query_canceled", "operator_intervention") {
+		facts.Session |= EndsWaits
+	}
+	return facts
+}
+
+func readsValue(field string) bool {
+	return strings.HasPrefix(field, command.Currval) || strings.HasPrefix(field, command.SerialOf)
+}
+
+// Values returns the pseudo-names (command.Currval) of the sequence values that code itself may take over from an earlier statement.
+func Values(code *statement.Code) []string {
+	return slices.DeleteFunc(slices.Clone(code.Fields), func(name string) bool { return !readsValue(name) })
+}
+
+// MayBeOf reports whether value, a result of Values, may be that of one of the sequences.
+func (g *Graph) MayBeOf(value string, sequences []uint32) bool {
+	name, _ := strings.CutPrefix(value, command.Currval)
+	kind := Use
+	if table, is := strings.CutPrefix(value, command.SerialOf); is {
+		kind, name = Fill, table
+	}
+	var meant []uint32
+	if name != statement.AnyName {
+		meant = g.Walk(Node{Kind: kind, Name: name}).Sequences
+	}
+	return slices.ContainsFunc(sequences, func(oid uint32) bool { return len(meant) == 0 || slices.Contains(meant, oid) })
+}

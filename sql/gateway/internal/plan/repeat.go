@@ -1,0 +1,130 @@
+package plan
+
+import (
+	"slices"
+
+	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/statement"
+)
+
+// One rule says what may be repeated, whether after a conflict, a cancellation for slowness, a read-only first try, or an undone run of a
+// Trial. A run may be repeated if all its code is known, and each of its effects is one of these:
+//
+//   - a change that the rollback undoes;
+//   - a draw from a sequence, unless the run may also read that sequence's value from an earlier statement;
+//   - a setval() that each run repeats alike;
+//   - a use of a cursor or of a large object's descriptor that the rollback closes;
+//   - a random number, unless the session has set the seed;
+//   - a change of session-level advisory locks that Plan.Restore undoes.
+//
+// Package graph lists the built-in functions that have no other effects. All others are statement.Lingers.
+
+// sessionLocks is the set of effects that change session-level advisory locks.
+const sessionLocks = statement.SessionLock | statement.Unlocks | statement.UnlocksAll
+
+// Repeatable reports whether the statements of plans may run again after a rollback. It must be asked before they run.
+func (s *State) Repeatable(plans []Plan) bool {
+	var facts graph.Facts
+	for i := range plans {
+		st := plans[i].Statement
+		if st.Kind == statement.CopyFrom || st.Has(statement.Lasting) {
+			return false
+		}
+		facts = facts.And(s.Facts(st.Statement)).And(s.ofTypes(st))
+	}
+	return s.leavesNoTrace(facts, plans)
+}
+
+// Repeats reports whether a Trial may undo and repeat the statement.
+func (p *Plan) Repeats() bool { return !p.TriedOnce && p.State.Repeatable([]Plan{*p}) }
+
+// leavesNoTrace applies the rule to code with the given facts. plans has its statements, or is empty if no statement names that code.
+func (s *State) leavesNoTrace(facts graph.Facts, plans []Plan) bool {
+	uses := func(use graph.Session) bool { return facts.Session&use != 0 }
+	return !facts.May(statement.Lingers) &&
+		(!uses(graph.ReadsValue) || s.keepsValues(facts, plans)) &&
+		(!uses(graph.SetsValue) || s.setsAlike(facts, plans)) &&
+		(!uses(graph.MovesDescriptor) || !s.Block.descriptors) &&
+		(!uses(graph.Random) || !s.seeded && !uses(graph.Seeds)) &&
+		(!facts.May(sessionLocks) || len(plans) == 1 && plans[0].Restore != nil)
+}
+
+// draws is what statements do with sequences.
+type draws struct {
+	from   []uint32 // the sequences from which they may draw
+	values []string // the values that they may take over from earlier statements (graph.Values)
+	listed bool     // both lists are complete
+}
+
+func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
+	known := s.Node.Catalog
+	// The cached catalog lacks the session's temporary objects, and what the transaction has defined.
+	d := draws{listed: len(plans) > 0 && !facts.Runs(statement.Unlisted) && !s.Temporary && !s.Block.Defines()}
+	note := func(n graph.Node, how use) {
+		reached := known.Reach(n)
+		if d.values = append(d.values, reached.Values...); how != updates {
+			d.from = append(d.from, reached.Sequences...)
+		}
+	}
+	add := func(code *statement.Code) {
+		d.values = append(d.values, graph.Values(code)...)
+		graph.Roots(code, func(n graph.Node, _ bool) { note(n, useOf(n, code)) })
+	}
+	for i := range plans {
+		st := plans[i].Statement
+		if add(&st.Body); st.Timing == statement.Prepared {
+			add(&s.prepared.code)
+		}
+		for _, oid := range st.Types {
+			note(graph.Node{Kind: graph.Type, OID: oid}, anyUse)
+		}
+		d.listed = d.listed && (st.Kind == statement.Read || st.Kind == statement.Write || st.Kind == statement.Session && st.Body.Commands&statement.Unlisted == 0)
+	}
+	return d
+}
+
+// onlyReads reports whether the statements neither write nor call anything that could draw from a sequence.
+func onlyReads(facts graph.Facts, plans []Plan) bool {
+	return len(plans) > 0 && !facts.May(statement.Draws|statement.Writes) &&
+		!slices.ContainsFunc(plans, func(p Plan) bool { return p.Kind != statement.Read || p.Timing != statement.Direct })
+}
+
+// keepsValues reports whether the statements draw from no sequence whose earlier value they may read.
+func (s *State) keepsValues(facts graph.Facts, plans []Plan) bool {
+	if onlyReads(facts, plans) {
+		return true
+	}
+	d := s.drawsOf(facts, plans)
+	return d.listed && !slices.ContainsFunc(d.values, func(value string) bool { return s.Node.Catalog.MayBeOf(value, d.from) })
+}
+
+// MayDraw reports whether the statement may change the session's sequence values.
+func (p *Plan) MayDraw() bool {
+	facts, plans := p.State.Facts(p.Statement.Statement), []Plan{*p}
+	d := p.State.drawsOf(facts, plans)
+	return !onlyReads(facts, plans) && (!d.listed || len(d.from) > 0)
+}
+
+// setsAlike reports whether each run overwrites what the setval() of an earlier run has left. That holds if only the client's own queries
+// call it, without a condition or a lock, and read no sequence.
+func (s *State) setsAlike(facts graph.Facts, plans []Plan) bool {
+	if len(plans) == 0 || facts.Session&graph.ReadsValue != 0 || facts.May(statement.Draws|TakesLock) {
+		return false
+	}
+	return !slices.ContainsFunc(plans, func(p Plan) bool {
+		rest := p.Body
+		rest.Calls = slices.DeleteFunc(slices.Clone(rest.Calls), func(name string) bool { return name == "setval" })
+		rest.Fields = slices.DeleteFunc(slices.Clone(rest.Fields), func(name string) bool { return name == "setval" })
+		if s.Node.Catalog.Of(rest).Session&graph.SetsValue != 0 || p.Timing != statement.Direct || s.private.stored.any || s.Block.defined.any {
+			return true
+		}
+		return p.Body.Commands&statement.SetsSequence != 0 && (p.Kind != statement.Read ||
+			graph.Mentions(&rest, "where", "having", "case", "and", "or", "last_value", "pg_sequence_last_value"))
+	})
+}
+
+// noteSession records what code with the given facts leaves in the session for later statements.
+func (s *State) noteSession(facts graph.Facts) {
+	s.seeded = s.seeded || facts.Session&graph.Seeds != 0
+	s.Block.descriptors = s.Block.descriptors || facts.Session&graph.OpensDescriptor != 0 || facts.May(0)
+}

@@ -1,0 +1,185 @@
+package statement
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/sql/internal/command"
+)
+
+// A session carries cursors and the values of currval() from one statement to the next, and a rollback does not restore them. Code that
+// uses one is independent of earlier runs only if it has certainly opened that cursor, or drawn that value, itself. PL/pgSQL has no jumps,
+// so a statement has certainly run for the rest of its branch.
+
+// deed is what a routine has done: it has opened a cursor, or drawn from a sequence. A draw without a name is one from any sequence.
+type deed struct {
+	opens bool
+	name  string
+}
+
+// flow follows the branches of one routine.
+type flow struct {
+	words
+	branches [][]deed // what each enclosing branch has done so far
+	done     map[deed]int
+	// lost is true if the branches could not be followed, or a variable may be assigned under another name.
+	lost bool
+	// changed has the variables of the opened cursors, and says whether each may have been assigned since.
+	changed map[string]bool
+	// skip is the last token of the current OPEN, or the cursor of the current FETCH, MOVE or CLOSE.
+	skip int
+}
+
+// maxFetch bounds the tokens before the cursor of a FETCH or MOVE.
+const maxFetch = 50
+
+// readCarried notes the cursors and sequence values that the code may take over from an earlier statement. depth is as for Code.read.
+func (c *Code) readCarried(w words, depth int) {
+	if c.Commands&OpensSequence == 0 && (depth == 0 || !w.has(t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE)) {
+		return
+	}
+	f := flow{words: w, branches: [][]deed{nil}, done: map[deed]int{}, changed: map[string]bool{}, skip: -1}
+	var cursors, values []string // that the code has certainly made itself
+	for i := range w.tokens {
+		f.follow(i)
+		switch name := w.nameAt(i); {
+		case depth > 0 && w.usesCursor(i):
+			at := w.cursorOf(i)
+			if f.skip = max(f.skip, at); at < 0 || f.done[deed{true, w.nameAt(at)}] == 0 {
+				c.Effects |= Lingers
+			}
+			cursors = append(cursors, w.nameAt(at))
+		case w.at(i+1) != '(':
+		case name == "nextval" && depth > 0:
+			f.noteDraw(i)
+		case name == "lastval", name == "currval":
+			sequence, constant := w.sequenceAt(i + 2)
+			if values = append(values, w.valueRead(i)); name == "currval" && !constant || f.done[deed{name: sequence}] == 0 {
+				c.Fields = append(c.Fields, values[len(values)-1])
+			}
+		}
+	}
+	if f.lost = f.lost || len(f.branches) > 1; f.lost {
+		c.Fields = append(c.Fields, values...)
+	}
+	if slices.ContainsFunc(cursors, func(name string) bool { return f.lost || f.changed[name] }) {
+		c.Effects |= Lingers
+	}
+}
+
+// follow takes token i into account.
+func (f *flow) follow(i int) {
+	name := f.nameAt(i)
+	_, opened := f.changed[name]
+	switch starts := i == 0 || f.beginsCommand(i); {
+	case f.among(i-1, '.', t.Token_AS): // a column
+	case f.at(i) == t.Token_END_P:
+		if f.endBranch(); len(f.branches) == 1 {
+			f.lost = true
+		} else {
+			f.branches = f.branches[:len(f.branches)-1]
+		}
+	case f.at(i-1) == t.Token_END_P && (name == "loop" || f.among(i, t.Token_IF_P, t.Token_CASE)) && (f.at(i+1) == ';' || f.at(i+2) == ';') && f.at(i-2) == ';':
+	case f.among(i, t.Token_BEGIN_P, t.Token_CASE), f.at(i) == t.Token_IF_P && starts, name == "loop":
+		f.branches = append(f.branches, nil)
+	case f.at(i-1) == ';' && slices.Contains([]string{"else", "elsif", "elseif", "when", "exception"}, name):
+		f.endBranch()
+	case name == "alias", f.at(i) == t.Token_PARAM && (starts || f.at(i-1) == t.Token_INTO):
+		f.lost = true
+	case name == "open" && starts && i > f.skip && f.isName(i+1) && f.at(i+2) != '.':
+		cursor := f.nameAt(i + 1)
+		f.skip, f.changed[cursor] = i+len(f.upToSemicolon(i).tokens)-1, f.changed[cursor]
+		f.note(deed{true, cursor})
+		return
+	}
+	if opened && i > f.skip && f.at(i+1) != '.' && !f.among(i-1, t.Token_OF, t.Token_RETURN, t.Token_NEXT) {
+		f.changed[name] = true
+	}
+}
+
+func (f *flow) note(d deed) {
+	last := &f.branches[len(f.branches)-1]
+	*last = append(*last, d)
+	f.done[d]++
+}
+
+func (f *flow) endBranch() {
+	last := &f.branches[len(f.branches)-1]
+	for _, d := range *last {
+		f.done[d]--
+	}
+	*last = nil
+}
+
+// noteDraw notes the call of nextval() at token i, if it is all that its statement evaluates.
+func (f *flow) noteDraw(i int) {
+	sequence, constant := f.sequenceAt(i + 2)
+	before, after := i-1, i+4
+	if f.at(before) == '.' {
+		before -= 2
+	}
+	if f.at(i+3) == t.Token_TYPECAST {
+		after += 2
+	}
+	if f.at(after) == t.Token_INTO {
+		after = f.lastPart(after+1) + 1
+	}
+	first := before
+	if f.at(before) == '=' {
+		if first--; f.at(first-1) == '.' {
+			first -= 2
+		}
+	}
+	evaluates := f.among(before, '=', t.Token_SELECT) || f.nameAt(before) == "perform"
+	if constant && f.at(after) == ';' && (f.at(before) == t.Token_COLON_EQUALS || evaluates && (first == 0 || f.beginsCommand(first))) {
+		f.note(deed{name: sequence})
+		f.note(deed{})
+	}
+}
+
+// usesCursor reports whether token i begins a FETCH, MOVE or CLOSE.
+func (w words) usesCursor(i int) bool {
+	return w.among(i, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE) && (i == 0 || w.beginsCommand(i)) &&
+		!w.among(i+1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) // a variable or a column
+}
+
+// cursorOf returns the token that names the cursor of the FETCH, MOVE or CLOSE at token i, or -1.
+func (w words) cursorOf(i int) int {
+	for at := i + 1; at < i+maxFetch; at++ {
+		if w.among(at+1, t.Token_INTO, ';', t.Token_NUL) && w.isName(at) && w.at(at-1) != '.' {
+			return at
+		} else if w.among(at, t.Token_INTO, ';') {
+			break
+		}
+	}
+	return -1
+}
+
+// sequenceAt returns the constant at token i, if it is the whole argument of a call.
+func (w words) sequenceAt(i int) (name string, constant bool) {
+	name, constant = w.constant(i)
+	if w.at(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass" {
+		i += 2
+	}
+	if !constant || name == "" || w.at(i+1) != ')' || strings.Contains(name, computedName) {
+		return "", false
+	}
+	return name, true
+}
+
+// valueRead returns the pseudo-name for the call of currval() or lastval() at token i.
+func (w words) valueRead(i int) string {
+	prefix := command.Currval
+	name, constant := w.sequenceAt(i + 2)
+	if call := w.lastPart(i + 2); w.nameAt(call) == "pg_get_serial_sequence" &&
+		w.is(call+1, '(', t.Token_SCONST, ',', t.Token_SCONST, ')', ')') {
+		prefix = command.SerialOf
+		name, constant = w.constant(call + 2)
+	}
+	if !constant || len(name) > maxIdentifier || strings.Trim(CodeName(name), "0123456789") == "" || strings.Contains(name, computedName) {
+		return command.Currval + AnyName
+	}
+	return prefix + CodeName(name)
+}
