@@ -126,6 +126,11 @@ BEGIN
     END IF;
 END $$;
 
+-- The settings in which a replay of DDL gathers what its statement has done. They must outlast the RESET ALL that follows a role's code.
+CREATE OR REPLACE FUNCTION mtm.replay_findings() RETURNS jsonb LANGUAGE sql STABLE
+RETURN jsonb_build_object('mtm.ddl_effects', current_setting('mtm.ddl_effects', true), 'mtm.ddl_touched', current_setting('mtm.ddl_touched', true),
+    'mtm.sequence_mode', current_setting('mtm.sequence_mode', true));
+
 -- For a worker: calls the runner of role, and restores the session. Only the settings stay by which a replay of DDL is watched.
 -- Role 0 runs the statements with the worker's own rights.
 CREATE OR REPLACE FUNCTION mtm.run_all(role pg_catalog.oid, statements pg_catalog.text[], query pg_catalog.text DEFAULT NULL)
@@ -133,12 +138,12 @@ RETURNS record LANGUAGE plpgsql AS $$
 DECLARE
     runner name := mtm.runner_name(role);
     lent oid;
-    replay text[];
+    replay jsonb;
     statement text;
     answer record;
 BEGIN
     IF current_setting('mtm.ddl_replay', true) = 'on' THEN
-        replay := ARRAY[current_setting('mtm.ddl_writes', true), current_setting('mtm.ddl_effects', true), current_setting('mtm.sequence_mode', true)];
+        replay := mtm.replay_findings() || jsonb_build_object('mtm.ddl_replay', 'on', 'mtm.ddl_writes', current_setting('mtm.ddl_writes', true));
     END IF;
     IF role = 0 THEN
         FOREACH statement IN ARRAY statements LOOP
@@ -157,8 +162,7 @@ BEGIN
         PERFORM mtm.drop_runner(lent);
     END IF;
     IF replay IS NOT NULL THEN
-        PERFORM set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_writes', replay[1], true),
-            set_config('mtm.ddl_effects', replay[2], true), set_config('mtm.sequence_mode', replay[3], true);
+        PERFORM set_config(key, value, true) FROM jsonb_each_text(replay);
     END IF;
     RETURN answer.result;
 END $$;
@@ -177,13 +181,13 @@ CREATE OR REPLACE FUNCTION mtm.replay_as(role oid, enter text, statement text) R
 DECLARE
     before CONSTANT pg_catalog.text[] := ARRAY[pg_catalog.current_setting('track_counts'), pg_catalog.current_setting('mtm.ddl_replay', true),
         pg_catalog.current_setting('mtm.ddl_writes', true)];
-    after pg_catalog.text[];
+    findings pg_catalog.jsonb;
 BEGIN
     IF NOT mtm.has_runner(role) THEN
         RAISE EXCEPTION 'procedure mtm."%" is missing or was altered', mtm.runner_name(role) USING ERRCODE = 'MTM02';
     END IF;
     EXECUTE pg_catalog.format('CALL mtm.%I(ARRAY[mtm.after_running($1, $2)], NULL, NULL)', mtm.runner_name(role)) USING enter, statement;
-    after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
+    findings := mtm.replay_findings();
     RESET ALL;
     SET search_path = ''; -- the session may have begun with a client's
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
@@ -193,6 +197,6 @@ BEGIN
     IF pg_catalog.current_setting('event_triggers', true) IS NOT NULL THEN -- from 17 on, it began with them off
         SET event_triggers = on;
     END IF;
-    PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
-        set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
+    PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true);
+    PERFORM set_config(key, value, true) FROM jsonb_each_text(findings);
 END $$;

@@ -14,8 +14,23 @@ import (
 
 // oneCreatorWins: every node runs the same DDL in an open transaction, and one commits. PostgreSQL chooses names that avoid those of open
 // transactions, so the replay meets other names than the origin did.
+//
+// The peers replay a superuser's DDL in their own session, and an ordinary role's in that role's runner.
 func oneCreatorWins(t *testing.T, c *testcluster.Cluster) {
-	execSQL(t, c.Node(1).Connect(), `CREATE SCHEMA race; CREATE TABLE race.old (a int);
+	admin := c.Node(1).Connect()
+	execSQL(t, admin, `CREATE ROLE racer LOGIN; GRANT CREATE ON DATABASE `+one[string](t, admin, "SELECT quote_ident(current_database())")+` TO racer`)
+	for _, role := range []string{admin.Config().User, "racer"} {
+		raceToCreate(t, func(node int) *pgx.Conn {
+			db, err := logIn(t, c.Node(node), role, "")
+			require.NoError(t, err)
+			return db
+		})
+		execSQL(t, admin, "DROP SCHEMA race, race_2 CASCADE")
+	}
+}
+
+func raceToCreate(t *testing.T, connect func(node int) *pgx.Conn) {
+	execSQL(t, connect(1), `CREATE SCHEMA race; CREATE TABLE race.old (a int);
 		CREATE TABLE race.parted (a int) PARTITION BY LIST (a); CREATE TABLE race.part PARTITION OF race.parted DEFAULT`)
 	long := strings.Repeat("n", 60)
 	for _, ddl := range []string{
@@ -30,7 +45,7 @@ func oneCreatorWins(t *testing.T, c *testcluster.Cluster) {
 	} {
 		var sessions []*pgx.Conn
 		for id := 1; id <= 3; id++ {
-			db := c.Node(id).Connect()
+			db := connect(id)
 			execSQL(t, db, "BEGIN; "+ddl)
 			sessions = append(sessions, db)
 		}
@@ -45,15 +60,15 @@ func oneCreatorWins(t *testing.T, c *testcluster.Cluster) {
 	}
 
 	// The origin avoids a name that is free again when the others replay.
-	undone := c.Node(1).Connect()
+	undone := connect(1)
 	execSQL(t, undone, "BEGIN; CREATE TABLE race.a_b (c serial CONSTRAINT a_pkey PRIMARY KEY)")
-	db := c.Node(1).Connect()
+	db := connect(1)
 	execSQL(t, db, "BEGIN; CREATE TABLE race.a (b_c serial PRIMARY KEY); INSERT INTO race.a DEFAULT VALUES")
 	execSQL(t, undone, "ROLLBACK")
 	execSQL(t, db, "COMMIT")
 	const names = `SELECT concat_ws(' ', pg_get_serial_sequence('race.a', 'b_c'), conname, conindid::regclass) FROM pg_constraint
 		WHERE conrelid = 'race.a'::regclass AND contype = 'p'`
 	for id := 2; id <= 3; id++ {
-		require.Equal(t, one[string](t, db, names), one[string](t, c.Node(id).Connect(), names), fmt.Sprint("node ", id))
+		require.Equal(t, one[string](t, db, names), one[string](t, connect(id), names), fmt.Sprint("node ", id))
 	}
 }
