@@ -11,17 +11,18 @@ CREATE OR REPLACE FUNCTION mtm.rows_written(catalog regclass) RETURNS bigint LAN
 RETURN CASE WHEN current_setting('track_counts') = 'off' THEN 1
     ELSE pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) END;
 
--- mtm.common_catalogs() are those that must be the same on all nodes, as a constant. The others are about one server, or are statistics.
+-- mtm.common_catalogs() are those that must be the same on all nodes, as a constant. The others hold statistics, or the state of one server's own
+-- logical replication.
 DO $$
 BEGIN
     EXECUTE format('CREATE OR REPLACE FUNCTION mtm.common_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
         SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
-            AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}') ORDER BY oid));
+            AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin}') ORDER BY oid));
     -- Those of mtm.common_catalogs() that may have no page: all but those in which PostgreSQL keeps rows that cannot be dropped.
     EXECUTE format('CREATE OR REPLACE FUNCTION mtm.sparse_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
         SELECT oid FROM pg_class WHERE oid = ANY (mtm.common_catalogs()) AND relname <> ALL (
             '{pg_aggregate,pg_am,pg_amop,pg_amproc,pg_attribute,pg_authid,pg_cast,pg_class,pg_collation,pg_constraint,pg_conversion,pg_database,pg_depend,'
-            'pg_description,pg_index,pg_language,pg_namespace,pg_opclass,pg_operator,pg_opfamily,pg_proc,pg_range,pg_rewrite,pg_ts_config,'
+            'pg_description,pg_index,pg_language,pg_namespace,pg_opclass,pg_operator,pg_opfamily,pg_proc,pg_range,pg_rewrite,pg_tablespace,pg_ts_config,'
             'pg_ts_config_map,pg_ts_dict,pg_ts_parser,pg_ts_template,pg_type}') ORDER BY oid));
 END $$;
 
@@ -126,8 +127,35 @@ BEGIN
     END IF;
     IF mtm.rows_written('pg_db_role_setting') > 0 THEN
         PERFORM mtm.mark('row:pg_db_role_setting:' || ctid) FROM pg_db_role_setting
-        WHERE setrole = 0 AND setdatabase <> 0 AND setdatabase NOT IN (SELECT mtm.replicated_databases()) AND mtm.is_own(xmin);
+        WHERE setrole = 0 AND mtm.is_own(xmin)
+            AND setdatabase IN (SELECT oid FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases()));
     END IF;
+END $$;
+
+-- CLUSTER ... USING marks its index in the table's definition, but fires no event trigger. So the other nodes are sent the final mark of each table
+-- that the transaction may have clustered. Such a table is locked, has a new file, and has an index whose row was written. CLUSTER also keeps its lock on the
+-- transient table that it has dropped.
+CREATE OR REPLACE FUNCTION mtm.tell_clustered() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    locked oid[];
+    rel regclass;
+BEGIN
+    IF current_setting('track_counts') = 'on' AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) = 0
+        OR current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
+        RETURN;
+    END IF;
+    locked := ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock');
+    FOR rel IN SELECT c.oid FROM pg_class c
+        WHERE c.oid = ANY (locked) AND c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND c.relnamespace <> 'mtm'::regnamespace
+            AND c.relfilenode <> c.oid AND EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND mtm.is_own(x.xmin) OFFSET 0)
+            AND EXISTS (SELECT FROM unnest(locked) transient WHERE pg_relation_filenode(transient) IS NULL)
+    LOOP
+        PERFORM mtm.say_ddl(format('ALTER TABLE ONLY %s %s', rel, coalesce(
+            (SELECT 'CLUSTER ON ' || quote_ident(relname) FROM pg_class WHERE oid = (SELECT indexrelid FROM pg_index WHERE indrelid = rel AND indisclustered)),
+            'SET WITHOUT CLUSTER'))), mtm.must_send();
+        PERFORM mtm.mark('clustered:' || ctid) FROM pg_index WHERE indrelid = rel;
+    END LOOP;
 END $$;
 
 -- Shared catalogs keep the bytes of whichever database wrote them, and a database in UTF8 cannot read those of another encoding.
@@ -149,7 +177,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.prepare_audit() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 BEGIN
-    PERFORM mtm.protect_without_events(), mtm.mark_own_rows();
+    PERFORM mtm.protect_without_events(), mtm.mark_own_rows(), mtm.tell_clustered();
     PERFORM pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
     RETURN pg_current_xact_id_if_assigned()::xid;
 END $$;

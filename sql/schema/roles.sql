@@ -1,4 +1,4 @@
--- Roles that DO makes, changes or drops, and the properties of databases. PostgreSQL has no event triggers for them, so the gateway has them noted
+-- Roles that DO makes, changes or drops, and the properties of databases and tablespaces. PostgreSQL has no event triggers for them, so the gateway has them noted
 -- before such a DO or an ALTER DATABASE, and tells the other nodes what has become of them: before each DDL statement in it, which may name them, and after it.
 
 -- A setting's value as SET takes it. A list of names is taken apart: with SET FROM CURRENT anything may be in it, also what is not quoted, and the
@@ -28,9 +28,10 @@ BEGIN
     END;
 END $$;
 
--- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0), 'c' comment;
--- of database b, which is this or another replicated one: 'o' the owner, 'g' a privilege of another role (a: that role or 0, item: the privilege), 'k' the comment,
--- 'p' the options, 'x' what must not change. Outside of mtm.replicated_databases, each node has its own options and settings, but for mtm.route.
+-- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0);
+-- 'c' comment or security label (a: role or 0, b: database or 0, name: its statement up to IS);
+-- of database b, which is this or another replicated one: 'o' the owner, 'g' a privilege (a: its role, 0 for all, or 1 for the owner; item: the privilege),
+-- 'p' the options, 'x' what must not change; 't' a privilege on tablespace b, like 'g'. Outside of mtm.replicated_databases, each node has its own options and settings, but for mtm.route.
 CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS TABLE (kind text, a oid, b oid, item text, name text, value text, wrote xid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET TimeZone = 'UTC' AS $$
     WITH base AS (
@@ -56,10 +57,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN base d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) item
     WHERE s.setdatabase = 0 OR d.oid IS NOT NULL AND (s.setrole <> 0 OR lower(item) = 'mtm.route' OR d.whole AND item <> 'default_transaction_read_only')
     UNION ALL
-    SELECT 'c', r.oid, 0, '', r.rolname, quote_literal(d.description), d.xmin FROM pg_shdescription d JOIN pg_authid r ON r.oid = d.objoid
-    WHERE d.classoid = 'pg_authid'::regclass
-    UNION ALL
-    SELECT 'k', 0, d.oid, '', '', quote_literal(c.description), c.xmin FROM base d JOIN pg_shdescription c ON (c.classoid, c.objoid) = ('pg_database'::regclass, d.oid)
+    SELECT 'c', coalesce(r.oid, 0), coalesce(d.oid, 0), c.objoid || c.verb,
+        concat(c.verb, ' ON ', 'ROLE ' || quote_ident(r.rolname), 'DATABASE ' || quote_ident(d.datname), 'TABLESPACE ' || quote_ident(t.spcname)), quote_literal(c.said), c.wrote
+    FROM (SELECT classoid, objoid, 'COMMENT', description, xmin FROM pg_shdescription
+        UNION ALL SELECT classoid, objoid, 'SECURITY LABEL FOR ' || quote_ident(provider), label, xmin FROM pg_shseclabel) c (classoid, objoid, verb, said, wrote)
+        LEFT JOIN pg_authid r ON (c.classoid, c.objoid) = (r.tableoid, r.oid) LEFT JOIN base d ON (c.classoid, c.objoid) = ('pg_database'::regclass, d.oid)
+        LEFT JOIN pg_tablespace t ON (c.classoid, c.objoid) = (t.tableoid, t.oid)
+    WHERE coalesce(r.oid, d.oid, t.oid) IS NOT NULL
     UNION ALL
     SELECT 'o', 0, d.oid, '', pg_get_userbyid(d.datdba), d.datdba::text, d.wrote FROM base d
     UNION ALL
@@ -67,10 +71,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     UNION ALL
     SELECT 'x', 0, d.oid, '', '', concat(d.datallowconn, d.datname), d.wrote FROM base d WHERE d.whole
     UNION ALL
-    SELECT 'g', g.grantee, d.oid, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
-        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, d.wrote
-    FROM base d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) g WHERE g.grantee <> d.datdba
-    GROUP BY d.oid, g.grantee, g.privilege_type, d.wrote
+    SELECT o.kind, CASE g.grantee WHEN o.owner THEN 1 ELSE g.grantee END, o.oid, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
+        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, o.wrote
+    FROM (SELECT 'g', oid, datdba, coalesce(datacl, acldefault('d', datdba)), wrote FROM base
+        UNION ALL SELECT 't', oid, spcowner, coalesce(spcacl, acldefault('t', spcowner)), xmin FROM pg_tablespace) o (kind, oid, owner, acl, wrote),
+        aclexplode(nullif(o.acl, '{}')) g
+    GROUP BY o.kind, o.oid, o.owner, g.grantee, g.privilege_type, o.wrote
 $$;
 
 -- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. The state keeps those as "role:catalog:object". DDL may
@@ -181,32 +187,34 @@ BEGIN
             SELECT role, EXISTS (SELECT FROM pg_locks l
                 WHERE (l.pid, l.classid, l.objid, l.mode) = (pg_backend_pid(), 'pg_authid'::regclass, role, 'AccessExclusiveLock') AND l.locktype = 'object') AS own
             FROM x WHERE kind = 'r' AND was AND NOT there)
-        SELECT t.text, coalesce(d.datname = current_database(), true) FROM x LEFT JOIN pg_database d ON d.oid = x.b AND x.kind NOT IN ('m', 'w') CROSS JOIN LATERAL (
+        SELECT t.text, coalesce(d.datname = current_database(), true) FROM x LEFT JOIN pg_database d ON d.oid = x.b AND x.kind NOT IN ('m', 'w', 't')
+            LEFT JOIN pg_tablespace s ON s.oid = x.b AND x.kind = 't'
+            CROSS JOIN concat('DATABASE ' || quote_ident(d.datname), 'TABLESPACE ' || quote_ident(s.spcname)) object CROSS JOIN LATERAL (
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND NOT x.there
             UNION ALL SELECT 1, format('REVOKE ADMIN OPTION FOR %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) WHERE x.kind = 'm' AND x.there AND x.was AND NOT listed AND x.value = ''
-            UNION ALL SELECT 1, format('REVOKE %s ON DATABASE %I FROM %I CASCADE', x.item, d.datname, x.old_name) WHERE x.kind = 'g' AND x.was
+            UNION ALL SELECT 1, format('REVOKE %s ON %s FROM %I CASCADE', x.item, object, x.old_name) WHERE x.kind IN ('g', 't') AND x.was
             UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', d.datname) -- so that the old one can be dropped
             WHERE x.kind = 'o' AND x.old IN (SELECT role::text FROM gone)
             UNION ALL SELECT CASE WHEN x.was THEN 2 ELSE 6 END, format('REASSIGN OWNED BY %I TO %I', x.old_name, x.name) WHERE x.kind = 'w'
             UNION ALL SELECT 2, format('%s RESET %I', x.old_name, x.item) WHERE x.kind = 's' AND NOT x.there
-            UNION ALL SELECT 2, format('COMMENT ON ROLE %I IS NULL', x.old_name) WHERE x.kind = 'c' AND NOT x.there
+            UNION ALL SELECT 2, x.old_name || ' IS NULL' WHERE x.kind = 'c' AND NOT x.there
             UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', x.old_name) WHERE x.kind = 'r' AND NOT x.there
             UNION ALL SELECT 4, format('ALTER ROLE %I RENAME TO %I', x.old_name, x.name) WHERE x.kind = 'r' AND x.was AND x.there AND x.old_name <> x.name
             UNION ALL SELECT 5, format('%s ROLE %I WITH %s', CASE WHEN x.was THEN 'ALTER' ELSE 'CREATE' END, x.name, x.value) WHERE x.kind = 'r' AND x.there AND x.old IS DISTINCT FROM x.value
             UNION ALL SELECT 6, format('GRANT %I TO %I %s', x.name::json ->> 0, x.name::json ->> 1, x.value) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND x.there AND (listed OR NOT x.was OR x.value <> '')
             UNION ALL SELECT 6, format('ALTER DATABASE %I OWNER TO %I', d.datname, x.name) WHERE x.kind = 'o'
-            UNION ALL SELECT 7, format('GRANT %s ON DATABASE %I TO %I %s', x.item, d.datname, x.name, x.value) WHERE x.kind = 'g' AND x.there
+            UNION ALL SELECT 7, format('GRANT %s ON %s TO %I %s', x.item, object, x.name, x.value) WHERE x.kind IN ('g', 't') AND x.there
             UNION ALL SELECT 7, format('%s SET %I TO %s', x.name, x.item, x.value) WHERE x.kind = 's' AND x.there
-            UNION ALL SELECT 7, format('COMMENT ON ROLE %I IS %s', x.name, x.value) WHERE x.kind = 'c' AND x.there
-            UNION ALL SELECT 7, format('COMMENT ON DATABASE %I IS %s', d.datname, coalesce(x.value, 'NULL')) WHERE x.kind = 'k'
+            UNION ALL SELECT 7, x.name || ' IS ' || x.value WHERE x.kind = 'c' AND x.there
             UNION ALL SELECT 7, format('ALTER DATABASE %I %s', d.datname, x.value) WHERE x.kind = 'p' AND x.there
             UNION ALL SELECT 0, NULL WHERE x.kind = 'x' AND x.was AND (x.there OR mtm.is_own(d.xmin))
         ) t (step, text)
         WHERE (x.there OR NOT EXISTS (SELECT FROM gone
-                WHERE (gone.role = x.role OR x.kind = 'm' AND gone.role = x.b) AND NOT (gone.own AND x.kind IN ('r', 'g'))))
-            AND (x.b = 0 OR x.kind IN ('m', 'w') OR d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()) OR mtm.is_own(d.xmin)) -- else it was dropped meanwhile
+                WHERE (gone.role = x.role OR x.kind = 'm' AND gone.role = x.b) AND NOT (gone.own AND x.kind IN ('r', 'g', 't'))))
+            AND (x.b = 0 OR x.kind IN ('m', 'w') OR s.oid IS NOT NULL
+                OR d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()) OR mtm.is_own(d.xmin)) -- else it was dropped meanwhile
         ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP
         IF one IS NULL THEN

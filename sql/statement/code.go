@@ -233,7 +233,7 @@ func (c *Code) readCommand(w words, depth int) {
 	switch w.at(0) {
 	case t.Token_SET, t.Token_RESET:
 		c.readSet(w)
-	case t.Token_DISCARD:
+	case t.Token_DISCARD, t.Token_CLUSTER:
 		c.Commands |= Unlisted // which also covers the values that DISCARD SEQUENCES forgets
 	case t.Token_LISTEN:
 		c.Effects, c.Commands = c.Effects|Unpreparable, c.Commands|Listens

@@ -89,6 +89,8 @@ const (
 var builtinEffects = map[string]Effects{
 	"pg_notify": Unpreparable, "pg_export_snapshot": Unpreparable, "triggered_change_notification": Unpreparable,
 	"pg_logical_emit_message": Emits, "nextval": Draws,
+	"pg_import_system_collations": Writes, // it writes a catalog even in a read-only transaction
+
 	"pg_advisory_unlock": Unlocks, "pg_advisory_unlock_shared": Unlocks, "pg_advisory_unlock_all": UnlocksAll,
 	"pg_advisory_lock": SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
 	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,

@@ -93,6 +93,7 @@ func TestCatalogAudit(t *testing.T) {
 	}{
 		{"direct writes", directCatalogWrites},
 		{"commands without event triggers", eventlessCommands},
+		{"CLUSTER in nested code", clusterMarksAllNodes},
 		{"every way to commit", catalogWritesOnEveryPath},
 		{"settings", settingsKeepNoDDL},
 		{"names", namesKeepNoDDL},
@@ -158,6 +159,10 @@ func eventlessCommands(k catalogClient) {
 	db := k.onAll("SELECT current_database()")
 	for sql, cause := range map[string]string{
 		`ALTER DATABASE ` + db + ` OWNER TO somebody`:                "database's properties",
+		`ALTER DATABASE ` + db + ` CONNECTION LIMIT 99`:              "database's properties",
+		`ALTER DATABASE ` + db + ` SET work_mem = 999`:               "database's properties",
+		`ALTER DATABASE ` + db + ` RESET ALL`:                        "database's properties",
+		`GRANT CREATE ON TABLESPACE pg_default TO public`:            "tablespace",
 		`REVOKE TEMP ON DATABASE ` + db + ` FROM public`:             "properties",
 		`CREATE ROLE other`:                                          "roles",
 		`ALTER ROLE somebody NOLOGIN`:                                "roles",
@@ -178,6 +183,8 @@ func eventlessCommands(k catalogClient) {
 	k.refused("large object", "CREATE TABLE around AS "+inFunction(`SELECT lo_create(0)`))
 	k.refused("large object", "CREATE TEMP TABLE around AS "+inFunction(`SELECT lo_create(0)`))
 	k.refused("roles", "CREATE TABLE around AS "+inFunction(`CREATE ROLE other`))
+	k.refused("pg_enum", "CREATE TABLE around AS "+inFunction(renameLabel))
+	k.refused("pg_enum", "CREATE TEMP TABLE around AS "+inFunction(renameLabel))
 	if k.onAll("SELECT count(*) FROM pg_settings WHERE name = 'event_triggers'") == "0" { // before 17
 		return
 	}
@@ -187,6 +194,45 @@ func eventlessCommands(k catalogClient) {
 		k.refused("cannot be replicated", off, sql, on)
 	}
 	assert.NoError(k.t, k.commit(off, `ALTER EVENT TRIGGER theirs DISABLE`, writeRow))
+}
+
+// clusterMarksAllNodes: CLUSTER … USING fires no event trigger, and PostgreSQL allows it in a read-only transaction.
+func clusterMarksAllNodes(k catalogClient) {
+	k.role = "somebody"
+	const byKey, byName = "CLUSTER sorted USING sorted_pkey", "CLUSTER sorted USING by_name"
+	mark := func() string {
+		return k.onAll("SELECT string_agg(indexrelid::regclass::text, ' ') FROM pg_index WHERE indrelid = 'sorted'::regclass AND indisclustered")
+	}
+	require.NoError(k.t, k.commit("CREATE TABLE sorted (id int PRIMARY KEY, name text); CREATE INDEX by_name ON sorted (name)",
+		"CREATE FUNCTION sort() RETURNS void LANGUAGE plpgsql AS $$ BEGIN "+byName+"; END $$"))
+	for _, step := range []struct {
+		texts []string
+		mark  string
+	}{
+		{[]string{inFunction(byKey)}, "sorted_pkey"},
+		{[]string{"BEGIN", writeRow, "SELECT sort()", "COMMIT"}, "by_name"},
+		{[]string{"BEGIN", "NOTIFY held", inFunction(byKey), "ALTER TABLE sorted RENAME TO moved", "ALTER TABLE moved RENAME TO sorted", "COMMIT"}, "sorted_pkey"},
+		{[]string{"CREATE FUNCTION pg_temp.sort() RETURNS void LANGUAGE plpgsql AS $$ BEGIN " + byName + "; END $$", "SELECT pg_temp.sort()"}, "by_name"},
+		{[]string{"BEGIN", "SAVEPOINT s", inFunction(byKey), "ROLLBACK TO s", writeRow, "COMMIT"}, "by_name"},
+		{[]string{"BEGIN READ ONLY", "SELECT sort()", "COMMIT"}, "by_name"},
+		{[]string{"DO $$ BEGIN CREATE INDEX brief ON sorted (name, id); CLUSTER sorted USING brief; DROP INDEX brief; END $$"}, ""},
+		{[]string{"CREATE TEMP TABLE own (id int PRIMARY KEY)", inFunction("CLUSTER own USING own_pkey")}, ""},
+	} {
+		assert.NoError(k.t, k.session(nil, step.texts...), step.texts)
+		assert.Equal(k.t, step.mark, mark(), step.texts)
+	}
+	for _, sql := range []string{byName, "SELECT sort()", "DO $$ BEGIN " + byName + "; END $$"} {
+		assert.Equal(k.t, "0A000", sqlState(k.session(nil, "BEGIN READ ONLY", sql, "COMMIT")), sql)
+		assert.Empty(k.t, mark(), sql)
+	}
+
+	// An index on a broken HOT chain has indcheckxmin, which a rebuild clears.
+	for _, rebuild := range []string{"REINDEX TABLE sorted", "TRUNCATE sorted"} {
+		require.NoError(k.t, k.commit("DROP INDEX by_name", "INSERT INTO sorted VALUES (1, 'a') ON CONFLICT DO NOTHING", "UPDATE sorted SET name = name || 'b'",
+			"CREATE INDEX by_name ON sorted (name)"))
+		require.Equal(k.t, "t", k.c.Node(1).Psql("SELECT indcheckxmin FROM pg_index WHERE indexrelid = 'by_name'::regclass"))
+		assert.NoError(k.t, k.commit(rebuild, writeRow), rebuild)
+	}
 }
 
 func catalogWritesOnEveryPath(k catalogClient) {
@@ -297,13 +343,14 @@ func ordinaryCatalogWork(k catalogClient) {
 		`CLUSTER t USING t_pkey`, `CLUSTER scratch USING scratch_pkey`, `SELECT mtm.setval('counted_id_seq', 7)`, `SELECT mtm.alter_sequences()`,
 		`CREATE TEMP TABLE tmp (id serial PRIMARY KEY, u int UNIQUE DEFERRABLE, note text); GRANT ALL ON tmp TO idle; ALTER TABLE tmp OWNER TO idle; DISCARD TEMP`,
 		`EXPLAIN ANALYZE SELECT 'x'::text INTO TEMP explained`, `SELECT set_config('search_path', 'pg_temp, public', true), current_schema()`,
-		`ALTER DATABASE ` + db + ` CONNECTION LIMIT 99`, `ALTER DATABASE ` + db + ` SET work_mem = 999`, `ALTER DATABASE template1 SET work_mem = 999`,
+		`ALTER TABLESPACE pg_default SET (seq_page_cost = 2)`, `ALTER DATABASE template1 CONNECTION LIMIT 99`, `ALTER DATABASE template1 SET work_mem = 999`,
 		`ALTER DATABASE template1 RESET ALL`, `UPDATE pg_database SET datconnlimit = -1 WHERE datname = 'template1'`, `SELECT FROM pg_class WHERE oid = 't'::regclass FOR UPDATE`,
 	}
 	for _, sql := range local {
 		assert.NoError(k.t, k.commit(sql, writeRow, "NOTIFY held"), sql)
 		assert.NoError(k.t, k.commit(inFunction(sql)), "in a function: "+sql)
 	}
+	assert.NoError(k.t, k.commit(`ALTER DATABASE `+db+` CONNECTION LIMIT 99`, `ALTER DATABASE `+db+` SET work_mem = 999`, writeRow, "NOTIFY held"))
 	assert.NoError(k.t, k.commit(slices.DeleteFunc(local, func(sql string) bool {
 		return strings.Contains(strings.ToLower(sql), "temp ") || strings.Contains(sql, "pg_temp") || strings.HasPrefix(sql, "UPDATE")
 	})...))

@@ -83,7 +83,7 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 // checkLoose refuses the transaction if it has a catalog write outside every statement that mtm replicates or knows to be local, such as a direct
 // UPDATE of a catalog. A write passes if it concerns this node alone, as those of ANALYZE do.
 func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (err error) {
-	m := maintenance{rewrites: rewrites(k.loose), statistics: k.statistics, newFiles: slices.ContainsFunc(k.loose, func(w *write) bool { return w.newFile })}
+	m := maintenance{rewrites: rewrites(k.loose), statistics: k.statistics}
 	left := slices.DeleteFunc(slices.Clone(k.loose), plainlyLocal)
 	if len(left) == 0 && len(k.withRoles) == 0 {
 		return nil

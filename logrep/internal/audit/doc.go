@@ -3,7 +3,7 @@
 //
 //   - The write lies in a statement that the other nodes replay, or in a command about temporary objects. Schema mtm shows that by marks,
 //     which are rows that it writes to mtm.said before and after the statement (sql/schema/bypass.sql).
-//   - The transaction's writes and locks show that the write concerns this node alone, as the new file of a TRUNCATE does (local.go).
+//   - The write is on the list in local.go: the transaction's writes and locks show that it concerns this node alone, as the new file of a TRUNCATE does.
 //   - The write belongs to pg_repack's swap of a relation's files with those of its copy (swap.go).
 //   - The write changes a large object, whose rows are sent (large.go). The caller must check that they were.
 //

@@ -60,9 +60,13 @@ func refusal(writes []*write, f facts) *mtm.Error {
 		return unseen("a table")
 	case find(func(w *write) bool { return w.catalog == pgNamespace }) != "":
 		return unseen("a schema")
+	case find(func(w *write) bool { return w.catalog == pgTablespace }) != "":
+		return refuse("a change of a tablespace's owner or privileges in a function cannot be replicated", "Run the statement by itself.")
 	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
 		return refuse("a change of roles, or of a replicated database's properties, in a function cannot be replicated",
-			"Run the statement by itself, or directly in a DO block.")
+			"Run the statement by itself, or directly in a DO block that does not commit.")
+	case find(func(w *write) bool { return w.catalog == pgIndex && w.updates() }) != "":
+		return refuse("the index that CLUSTER has marked cannot be replicated", "Run CLUSTER ... USING by itself, in a transaction that is not read-only.")
 	case f.writing[writes[0].catalog] && writes[0].catalog != pgShdepend:
 		return direct(writes[0].catalog)
 	}

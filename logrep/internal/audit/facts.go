@@ -29,8 +29,7 @@ type facts struct {
 }
 
 type oldRow struct {
-	local  bool
-	common bool // the row is in pg_database and describes a replicated database, so an unreplicated change of it aborts the transaction
+	local bool // the row describes an object that only this node has
 	// analyzed is true for a row of pg_class if the transaction holds ShareUpdateExclusiveLock on that table or, for an index, on the indexed table.
 	// ANALYZE takes that lock, so an update of the row is taken for one of statistics, which needs no replication.
 	analyzed bool
@@ -43,9 +42,10 @@ const locksSQL = `WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE grant
 ), analyzed AS (SELECT relation FROM held WHERE mode = 'ShareUpdateExclusiveLock' AND locktype = 'relation') `
 
 // factsSQL gathers evidence that tells direct DML on catalogs from harmless commands such as ANALYZE. It reads the locks of transaction $1, and the
-// catalog rows that it has replaced, whose TIDs are $2 to $5. Each result row has a label (see readFacts), a catalog and a TID. A locked schema that
+// catalog rows that it has replaced, whose TIDs are $2 to $6. Each result row has a label (see readFacts), a catalog and a TID. A locked schema that
 // is invisible counts as temporary: creating any other schema outside replicated DDL is refused anyway, for its write to pg_namespace.
-const factsSQL = locksSQL + `
+// mtm.replicated_databases may omit the current database, since this session is not the gateway's.
+const factsSQL = locksSQL + `, unreplicated AS (SELECT ctid AS tid, oid FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases()))
 SELECT CASE WHEN i.indrelid IS NULL THEN 'writing' ELSE 'direct' END, c.relname::text, ''
 FROM held l LEFT JOIN pg_index i ON i.indexrelid = l.relation JOIN pg_class c ON c.oid = coalesce(i.indrelid, l.relation)
 WHERE l.mode = 'RowExclusiveLock' AND c.relnamespace = 'pg_catalog'::regnamespace
@@ -55,10 +55,10 @@ WHERE l.classid = 'pg_namespace'::regclass AND coalesce(starts_with(n.nspname, '
 UNION ALL SELECT 'analyzes new', (pg_stat_get_analyze_count(a.relation) > 0)::text, '' FROM analyzed a WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = a.relation)
 UNION ALL SELECT CASE relpersistence WHEN 't' THEN 'local' ELSE 'analyzed' END, 'pg_class', ctid::text FROM pg_class c WHERE ctid = ANY ($2::tid[])
 	AND (relpersistence = 't' OR coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = c.oid), oid) IN (TABLE analyzed))
-UNION ALL SELECT CASE WHEN r IS NULL THEN 'local' ELSE 'common' END, 'pg_database', d.ctid::text FROM pg_database d LEFT JOIN mtm.replicated_databases() r ON r = oid
-	WHERE d.ctid = ANY ($3::tid[]) AND (r IS NOT NULL OR datname <> current_database())
+UNION ALL SELECT 'local', 'pg_database', tid::text FROM unreplicated WHERE tid = ANY ($3::tid[])
 UNION ALL SELECT 'local', 'pg_db_role_setting', ctid::text FROM pg_db_role_setting WHERE ctid = ANY ($4::tid[]) AND setrole = 0
-	AND setdatabase <> 0 AND setdatabase NOT IN (SELECT mtm.replicated_databases())
+	AND setdatabase IN (SELECT oid FROM unreplicated)
+UNION ALL SELECT 'local', 'pg_index', ctid::text FROM pg_index WHERE ctid = ANY ($6::tid[]) AND (SELECT relpersistence FROM pg_class WHERE oid = indrelid) = 't'
 UNION ALL SELECT 'local', 'pg_shdepend', ctid::text FROM pg_shdepend WHERE ctid = ANY ($5::tid[])
 	AND (classid = 'pg_subscription'::regclass OR starts_with((pg_identify_object(classid, objid, 0)).schema, 'pg_temp_'))`
 
@@ -82,7 +82,7 @@ func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*w
 		restoresStatistics: postgres.ServerVersion(conn) >= restoreStatisticsSince,
 	}
 	rows, err := postgres.Query(ctx, conn, factsSQL, strconv.FormatUint(uint64(xid), 10),
-		replaced(writes, pgClass), replaced(writes, pgDatabase), replaced(writes, pgRoleSetting), replaced(writes, pgShdepend))
+		replaced(writes, pgClass), replaced(writes, pgDatabase), replaced(writes, pgRoleSetting), replaced(writes, pgShdepend), replaced(writes, pgIndex))
 	if err != nil {
 		return f, fmt.Errorf("read the locks of transaction %d: %w", xid, err)
 	}
@@ -99,7 +99,7 @@ func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*w
 		case "analyzes new":
 			f.analyzesNew, f.counted = true, f.counted || string(r[1]) == "true"
 		default:
-			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", common: kind == "common", analyzed: kind == "analyzed"}
+			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", analyzed: kind == "analyzed"}
 		}
 	}
 	return f, nil

@@ -6,15 +6,15 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// mtm aborts a transaction whose catalog writes the other nodes would not repeat. The rules in this file exempt commands such as ANALYZE, TRUNCATE
-// and CLUSTER, which write catalogs without changing any definition. They fire no event triggers, so locks tell them from direct DML on a catalog:
-// only the latter keeps its lock on the catalog.
+// A catalog write outside every replicated statement aborts its transaction, unless plainlyLocal or one of the exemptions accounts for it. Most of
+// those are for commands such as ANALYZE, TRUNCATE and CLUSTER, which write catalogs without changing any definition. They fire no event
+// triggers, so locks tell them from direct DML on a catalog: only the latter keeps its lock on the catalog.
 
 // plainlyLocal reports whether the WAL alone shows that the catalog write w may commit without being replicated, as one for a temporary table may.
 func plainlyLocal(w *write) bool {
 	// No replication is needed for a row that is local to this node or was inserted and deleted again, nor for an update of pg_class that only
 	// assigns a new data file, as in TRUNCATE and REINDEX.
-	return w.row.local || w.row.transient() || w.catalog == pgClass && w.updates() && w.newFile
+	return w.row.local || w.row.transient() || w.assignsFile()
 }
 
 // rewrite is the range of indexes, in the list of a transaction's catalog writes, between the creation and the drop of CLUSTER's transient table.
@@ -37,7 +37,6 @@ func rewrites(loose []*write) (all []rewrite) {
 type maintenance struct {
 	facts
 	rewrites   []rewrite
-	newFiles   bool // the transaction gave a relation a new data file, as REINDEX does, so its updates of pg_index need no replication
 	statistics bool // the transaction wrote to pg_statistic, which is evidence that ANALYZE, and not a direct UPDATE, changed pg_class
 }
 
@@ -45,55 +44,81 @@ func (m *maintenance) inRewrite(position int) bool {
 	return slices.ContainsFunc(m.rewrites, func(r rewrite) bool { return r.from <= position && position <= r.to })
 }
 
-// local reports whether the catalog write w concerns only this node, and so need not be replicated.
-func (m *maintenance) local(w *write) bool {
-	old := m.old[place{string(w.catalog), w.row.origin}]
-	switch {
-	case old.local: // the row is of a temporary object, or of an unreplicated database or its settings
-		return true
-	case old.common:
-		return false
-	case w.catalog == pgDatabase:
-		// A write to an unreplicated database's row may commit only if ALTER DATABASE made it. That keeps a lock on pg_database, whereas a direct
-		// UPDATE also locks its indexes, and GRANT keeps no lock. A change of the owner is refused for its write to pg_shdepend.
-		return m.writing[pgDatabase] && !m.direct[pgDatabase] && !w.hidden
-	case w.catalog.eventless(), w.makesTable():
-		return false
-	case w.catalog.in(pgClass, pgAttribute, pgIndex, pgDepend) && (m.inRewrite(w.position) || w.row.origin == "" && m.inRewrite(w.row.born)):
-		return true
-	case w.catalog == pgClass && w.updates() && w.row.origin == "" && m.analyzesNew && (m.statistics || m.counted || m.restoresStatistics):
-		// The transaction has created the table and analyzed it, so this update only stores statistics, and may commit unreplicated. Ignore any lock
-		// on pg_class, the usual sign of a direct UPDATE, since mtm's own handling of the DDL may have taken it.
-		return true
-	case m.writing[w.catalog]:
-		return false
-	}
-	return m.localByBuiltinCommand(w, old)
+// exemptions is the complete list of the catalog writes that may commit outside a replicated statement. Each entry's comment gives its reason.
+var exemptions = []func(*maintenance, *write) bool{
+	(*maintenance).ofLocalObject,
+	(*maintenance).makesTemporary,
+	(*maintenance).discardsTemporary,
+	(*maintenance).altersTablespace,
+	(*maintenance).storesStatistics,
+	(*maintenance).rewritesTable,
+	(*maintenance).rebuildsIndex,
+	(*maintenance).marksClustered,
 }
 
-// localByBuiltinCommand reports whether the catalog write w needs no replication, because it concerns only temporary objects, statistics or physical
-// storage. The caller has established that a built-in command made the write, and not direct DML on the catalog.
-func (m *maintenance) localByBuiltinCommand(w *write, old oldRow) bool {
-	switch {
-	case w.op == wal.Deleted:
-		return m.discards
-	case w.inserts():
-		// A catalog row that was inserted outside any DDL that mtm saw aborts the transaction, unless it describes a new temporary table. EXPLAIN
-		// ANALYZE of CREATE TEMP TABLE AS makes such rows, because it fires no event trigger.
-		w.row.local = m.createsTemporary && w.catalog.in(pgClass, pgType, pgAttribute, pgIndex, pgDepend, pgShdepend)
-		return w.row.local
-	case w.catalog == pgClass:
-		// An unreplicated update of pg_class aborts the transaction, unless the relation is temporary, or the transaction holds the lock of ANALYZE
-		// on it, which suggests that only statistics were stored.
-		return w.row.local || old.analyzed || w.row.origin == "" && m.analyzesNew
-	case w.catalog == pgIndex:
-		// An unreplicated update of pg_index aborts the transaction, unless it is taken for local maintenance: REINDEX making the index valid, or
-		// CLUSTER flagging the index that it used.
-		return m.newFiles || len(m.rewrites) > 0
-	case w.catalog == pgAttribute:
-		// An unreplicated update of pg_attribute may commit if it follows a table rewrite, which clears attmissingval without changing any value. It
-		// may also if temporary objects were discarded, since dropping a temporary sequence drops the column defaults that use it.
-		return len(m.rewrites) > 0 && m.rewrites[0].to < w.position || m.discards
+// local reports whether the catalog write w leaves the nodes equal, although no replicated statement has made it.
+func (m *maintenance) local(w *write) bool {
+	return slices.ContainsFunc(exemptions, func(holds func(*maintenance, *write) bool) bool { return holds(m, w) })
+}
+
+// byCommand reports whether a built-in command on the database's own objects has made w, and not direct DML on the catalog.
+func (m *maintenance) byCommand(w *write) bool {
+	return !m.writing[w.catalog] && !w.catalog.eventless() && !w.makesTable()
+}
+
+func (m *maintenance) oldRow(w *write) oldRow { return m.old[place{string(w.catalog), w.row.origin}] }
+
+// ofLocalObject: the other nodes do not have the row's object. It is temporary, a subscription, or a database that is not replicated.
+func (m *maintenance) ofLocalObject(w *write) bool {
+	return m.oldRow(w).local || w.row.local && w.updates() && m.byCommand(w)
+}
+
+// makesTemporary: EXPLAIN ANALYZE of CREATE TEMP TABLE AS creates a temporary table, and fires no event trigger. The row is local from then on.
+func (m *maintenance) makesTemporary(w *write) bool {
+	if w.inserts() && m.byCommand(w) && m.createsTemporary && w.catalog.in(pgClass, pgType, pgAttribute, pgIndex, pgDepend, pgShdepend) {
+		w.row.local = true
+		return true
 	}
 	return false
+}
+
+// discardsTemporary: DISCARD TEMP drops temporary objects, and with a sequence the column defaults that use it, which the other nodes never got.
+func (m *maintenance) discardsTemporary(w *write) bool {
+	return m.discards && m.byCommand(w) && (w.op == wal.Deleted || w.catalog == pgAttribute && w.updates())
+}
+
+// altersTablespace: a tablespace's name and options are each node's own, but its privileges are not. ALTER TABLESPACE keeps a lock on the catalog,
+// whereas GRANT keeps none, and a direct UPDATE also locks the indexes.
+func (m *maintenance) altersTablespace(w *write) bool {
+	return w.catalog == pgTablespace && w.updates() && m.writing[pgTablespace] && !m.direct[pgTablespace]
+}
+
+// storesStatistics: planner statistics in pg_class are each node's own. The transaction must hold the lock of ANALYZE on the table. If it has created
+// the table, mtm's handling of that DDL may have locked pg_class as a direct UPDATE does, so other signs of ANALYZE count too.
+func (m *maintenance) storesStatistics(w *write) bool {
+	if w.catalog != pgClass || !w.updates() {
+		return false
+	}
+	if w.row.origin == "" {
+		return m.analyzesNew && (m.byCommand(w) || m.statistics || m.counted || m.restoresStatistics)
+	}
+	return m.oldRow(w).analyzed && m.byCommand(w)
+}
+
+// rewritesTable: CLUSTER moves a table's rows to new files by way of a transient table. Afterwards it clears attmissingval, which changes no value.
+func (m *maintenance) rewritesTable(w *write) bool {
+	if w.catalog.in(pgClass, pgAttribute, pgIndex, pgDepend) && (m.inRewrite(w.position) || w.row.origin == "" && m.inRewrite(w.row.born)) {
+		return true
+	}
+	return w.catalog == pgAttribute && w.updates() && m.byCommand(w) && len(m.rewrites) > 0 && m.rewrites[0].to < w.position
+}
+
+// rebuildsIndex: REINDEX and TRUNCATE give an index a new file, and then record that all transactions of this node can use it.
+func (m *maintenance) rebuildsIndex(w *write) bool {
+	return w.catalog == pgIndex && w.updates() && w.followsNewFile && m.byCommand(w)
+}
+
+// marksClustered: CLUSTER … USING marks its index. The other nodes get the table's final mark (mtm.tell_clustered), or the index is gone by then.
+func (m *maintenance) marksClustered(w *write) bool {
+	return w.catalog == pgIndex && w.updates() && (w.row.markSent || w.row.deleted) && len(m.rewrites) > 0 && m.byCommand(w)
 }

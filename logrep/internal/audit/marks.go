@@ -27,7 +27,7 @@ const (
 	// change that fires no event trigger, as of a role, does not count as replicated by that replay.
 	wordCode word = "code"
 	// wordQuery marks in the WAL the start of a statement such as CREATE TABLE AS, for which the other nodes receive the resulting rows instead of
-	// running the query. So changes of roles or owners by functions that the query calls do not count as replicated with the statement.
+	// running the query. So only the writes that store its result count as replicated with it, and not those of functions that the query calls.
 	wordQuery word = "query"
 	// wordOwned marks in the WAL the start of a DROP OWNED statement, whose changes of large objects need not be sent, since the other nodes replay
 	// it.
@@ -62,6 +62,9 @@ const (
 	// wordRow, written as row:catalog:tid, marks in the WAL that the new catalog row at that TID concerns this node alone, and need not be
 	// replicated.
 	wordRow word = "row"
+	// wordClustered, written as clustered:tid, marks in the WAL that the other nodes are told by which index the table of that row of pg_index is
+	// clustered.
+	wordClustered word = "clustered"
 )
 
 // span is a DDL statement whose start marker has been read from the transaction's WAL, and whose end marker has not. The catalog writes between the
@@ -150,6 +153,10 @@ func (k *walk) mark(text string) {
 			if r := k.rows[place{name, tid}]; r != nil {
 				r.local = true
 			}
+		case wordClustered:
+			if r := k.rows[place{string(pgIndex), argument}]; r != nil {
+				r.markSent = true
+			}
 		default:
 			k.broken = true
 		}
@@ -212,7 +219,7 @@ func (k *walk) endSpan(end word) {
 		if w.ofLargeObject() {
 			return k.endLarge(s, end, w)
 		}
-		if (s.kind == wordCode || s.kind == wordQuery) && w.catalog.eventless() || s.kind == wordQuery && w.changesOwner() {
+		if s.kind == wordCode && w.catalog.eventless() || s.kind == wordQuery && !w.storesResult() {
 			w.hidden = true
 		}
 		covered := !w.hidden && covers(end, w)

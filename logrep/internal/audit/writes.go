@@ -20,6 +20,7 @@ const (
 	pgNamespace    catalog = "pg_namespace"
 	pgRoleSetting  catalog = "pg_db_role_setting"
 	pgShdepend     catalog = "pg_shdepend"
+	pgTablespace   catalog = "pg_tablespace"
 	pgType         catalog = "pg_type"
 
 	pgDescription         catalog = "pg_description"
@@ -31,7 +32,7 @@ func (c catalog) in(list ...catalog) bool { return slices.Contains(list, c) }
 
 // ofRoles reports whether c is one of the catalogs that mtm.tell_roles compares in order to replicate changes of roles.
 func (c catalog) ofRoles() bool {
-	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, "pg_shdescription", "pg_shseclabel")
+	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, pgTablespace, "pg_shdescription", "pg_shseclabel")
 }
 
 func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
@@ -60,6 +61,8 @@ type row struct {
 	// again without replication is not harmless.
 	shared bool
 	local  bool // the catalog row need not exist on the other nodes, for example because it describes a temporary table
+	// markSent is true for a row of pg_index if the other nodes are told by which index its table is clustered.
+	markSent bool
 }
 
 // transient reports whether the transaction inserted the catalog row r and deleted it again, both outside any DDL statement that mtm's event triggers
@@ -74,6 +77,8 @@ type write struct {
 	row      *row
 	file     wal.File
 	newFile  bool // a new data file came with the write, as in TRUNCATE, whose update of pg_class needs no replication
+	// followsNewFile is true if the catalog write before this one gave a relation a new data file.
+	followsNewFile bool
 	// hidden is true if the catalog write was made by a function that a DDL statement called. Replaying the statement on the other nodes might not
 	// repeat the write, so it aborts the transaction unless it is replicated in another way.
 	hidden bool
@@ -90,12 +95,21 @@ type write struct {
 func (w *write) inserts() bool { return w.op == wal.Inserted }
 func (w *write) updates() bool { return w.op == wal.Updated }
 
+// assignsFile reports whether w is the update of pg_class that gives a relation a new data file.
+func (w *write) assignsFile() bool { return w.catalog == pgClass && w.updates() && w.newFile }
+
 // makesTable reports whether the catalog write w creates a table that is not temporary, and so must be replicated. PostgreSQL logs the creation of
 // such a table's data file, and then inserts its row type into pg_type.
 func (w *write) makesTable() bool { return w.newFile && w.catalog == pgType }
 
 // changesOwner reports whether the catalog write w may be part of a REASSIGN OWNED, which fires no event trigger and so could go unreplicated.
 func (w *write) changesOwner() bool { return w.catalog.in(pgShdepend, pgNamespace) && w.updates() }
+
+// storesResult reports whether w is a write that CREATE TABLE AS, or the creation or refresh of a materialized view, makes by itself.
+func (w *write) storesResult() bool {
+	return w.catalog.in(pgClass, pgType, pgAttribute, pgDepend) || w.catalog.in(pgIndex, pgShdepend, pgNamespace, "pg_rewrite") && !w.updates() ||
+		w.catalog == pgIndex && w.followsNewFile
+}
 
 // follow goes through a transaction's catalog writes in WAL order, to find those outside replicated DDL, whose start and end mtm marks in the WAL.
 // writes counts the writes to catalogs that must be equal on all nodes; if it is 0, there is nothing to check.
@@ -122,6 +136,7 @@ func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, write
 			last = k.write(i, rel.name, e)
 			last.belongsToLarge = last.continuesLargeChange(before)
 			last.newFile, created = created, false
+			last.followsNewFile = before != nil && before.assignsFile()
 			writes++
 		}
 	}

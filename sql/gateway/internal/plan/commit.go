@@ -55,10 +55,12 @@ const (
 	Sealed
 )
 
-// OnlyReads reports whether the block was begun READ ONLY and has written nothing.
+// OnlyReads reports whether the block was begun READ ONLY and has written nothing. No version of PostgreSQL keeps such a block from writing
+// catalogs, as CLUSTER does. Only a volatile function, DO or CALL can run such a command unseen.
 func (s *State) OnlyReads() bool {
 	b := &s.Block
-	return b.ReadOnly && !b.saw(tagWrote) && !b.DDL && (s.Settings.StrictReadOnly || !b.saw(tagRan|tagForgot))
+	sealed := s.Settings.StrictReadOnly && !b.saw(tagAlters) && (b.Effects|b.fired)&(statement.Writes|statement.Obscure) == 0 && !s.private.traps
+	return b.ReadOnly && !b.saw(tagWrote) && !b.DDL && (sealed || !b.saw(tagRan|tagForgot))
 }
 
 // Mode returns whether the open block must commit on all nodes or only on this one, or Unknown if command tags such as "UPDATE 1" do not show whether
@@ -331,8 +333,10 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 	c.State, c.Check, c.Reach, c.Before, c.After = &pl.State, check, pl.Reach(), steps, nil
 	// Call mtm.check_commit() too if the transaction may have written catalog rows that are rightly local: for temporary objects, if it cannot be
 	// prepared, or for a database's settings, after ALTER, DO or CALL. The function marks these rows in the WAL, so that they are not refused as
-	// unreplicated changes. An older version of schema mtm needs the call at every commit.
-	if c.Emit, c.Checks = emit, check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)); c.Checks {
+	// unreplicated changes. It also sends the mark of a CLUSTER in nested code. An older version of schema mtm needs the call at every commit.
+	nested := graph.Facts{Direct: pl.Block.Effects, Fired: pl.Block.fired, Commands: pl.Block.Commands}
+	suspect := held || pl.Block.saw(tagAlters) || nested.Runs(statement.Unlisted)
+	if c.Emit, c.Checks = emit, check == catalog.CheckAll || check == catalog.CheckSuspect && suspect; c.Checks {
 		c.Emit = emitChecked
 	}
 	for _, f := range pl.Features {

@@ -255,8 +255,8 @@ type privateCode struct {
 	// stored summarizes the session's temporary views, functions, triggers and defaults. Any query is assumed to have their effects that no rollback
 	// undoes, such as using a sequence, which its commit then checks for or which prevent its retry.
 	stored keptCode
-	// traps is true if a temporary function of the session has an exception handler, which could hide the read-only error by which the gateway
-	// notices that a SELECT writes. All of the session's reads then run in writable transactions.
+	// traps is true if the session has a temporary function. That may trap the read-only error by which the gateway notices that a SELECT writes,
+	// or write catalogs by a command that raises none, such as CLUSTER. All of the session's reads then run in writable transactions.
 	traps bool
 }
 
@@ -275,5 +275,5 @@ func (s *State) notePrivate(st *statement.Statement) {
 	if st.Timing == statement.Stored && (!st.Has(statement.Routine) || slices.Contains(st.Body.Targets, "pg_temp")) {
 		p.stored.add(st.Body)
 	}
-	p.traps = p.traps || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
+	p.traps = p.traps || named && st.Has(statement.Routine)
 }
