@@ -43,9 +43,10 @@ var recursions = map[string]string{
 
 	"logrep/rowsync: Snapshot.unreadable":            "63 levels: each halves a range of 64-bit numbers",
 	"logrep/internal/ddl: WithoutRows":               "one level: the rest does not begin with EXPLAIN",
+	"sql/gateway/internal/backend: Line.AddStep":     "one level: the line is no longer bare",
 	"sql/gateway/internal/login: Socket":             "the wrappers of one connection",
 	"sql/gateway/internal/plan: State.noteSettings":  "one level: no saved name is AllSettings",
-	"sql/gateway/internal/procedure: rewriter.copy":  "maxCallees and maxBlocks",
+	"sql/gateway/internal/procedure: rewriter.hooks": "maxBlocks",
 	"sql/gateway/internal/session: commit.checkHere": "the number of features",
 	"sql/gateway: driver.call":                       "one level: a call's input is a bystander's, which calls in a new goroutine",
 	"sql/statement: Code.read":                       "maxNesting",

@@ -9,7 +9,6 @@ import (
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
-	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -80,11 +79,12 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 	case session.CheckCursors:
 		r.Err = db.catalog.CheckHeldCursors(c.Answer)
 	case session.CopyProcedures:
-		caller := procedure.Caller{PID: d.login.Key.PID, Slots: &srv.callSlots, Lookups: db.lookups, Signals: db.signals}
 		if db.lookups != nil {
-			r.Call, err = caller.Begin(context.WithoutCancel(ctx), c.Text, c.Path)
-			d.features.call = r.Call
+			r.Hooks, err = c.For.Hook(context.WithoutCancel(ctx), db.lookups)
 		}
+	case session.BeginCall:
+		r.Call, err = srv.callSlots.Begin(context.WithoutCancel(ctx), d.login.Key.PID, db.signals)
+		d.features.call = r.Call
 	case session.Permit:
 		if orders, has := commits.(Orders); has && c.Order != nil {
 			r.GID, err = orders.PermitOrder(ctx, c.Age, *c.Order)

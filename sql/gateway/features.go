@@ -146,7 +146,7 @@ func (f *features) close() {
 	f.advisory.Close()
 	f.listen.Close()
 	if f.call != nil {
-		_ = f.call.Close() // the next call in its slot drops what is left
+		_ = f.call.Close() // a hook that is left waiting gets no order
 	}
 	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexed.Load() {
 		failed()

@@ -5,11 +5,11 @@ DECLARE
     for_all CONSTANT name[] := '{
         advisory_counts,
         advisory_acquire, advisory_local, advisory_queue, advisory_released, allow_changes, allow_streaming, announce, announce_prepared, block_sizes, change_state, check_commit,
-        arm_commit, await_commit, check_call, check_xid, command_id, common_catalogs, concurrent_table, daemon, ddl_search_path, ddl_settings, default_sequence_mode, doubts, drawn,
+        arm_commit, await_commit, call_slot, check_call, check_xid, command_id, common_catalogs, concurrent_table, daemon, ddl_search_path, ddl_settings, default_sequence_mode, doubts, drawn,
         drawn_among, finish_prepared, fire_deferred, given, guard, index_settings, is_block, is_hidden_index, is_noted, is_own, is_pivot, keep_guard, large_object_writer, last_gid,
         lift_bounds, list_events, list_locks, list_sessions, make_table_local, names_after, next_rows, nodes, note_roles, note_set_back,
         object_key, outcome, own_objects, own_value, pending_gids, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
-        reserve_numbers, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
+        reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_roles, tell_row, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
         meaning_settings, replay_findings, tuning_of, tuning_settings}';
 BEGIN

@@ -76,6 +76,8 @@ var (
 	runnersSQL string
 	//go:embed procedures.sql
 	proceduresSQL string
+	//go:embed copies.sql
+	copiesSQL string
 	//go:embed rights.sql
 	rightsSQL string
 	//go:embed reading.sql
@@ -134,7 +136,7 @@ var (
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
-	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
+	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
 }
 

@@ -1,8 +1,9 @@
--- COMMIT in procedures and DO. The gateway runs copies of them, in which each COMMIT has mtm.arm_commit before it and mtm.await_commit behind it.
--- docs/design-sql.md has the design, and package sql/gateway/internal/procedure is the other side.
+-- COMMIT in procedures and DO. The gateway runs copies of them (copies.sql), in which each COMMIT has mtm.arm_commit before it and
+-- mtm.await_commit behind it. docs/design-sql.md has the design, and package sql/gateway/internal/procedure is the other side.
 --
--- A call has a slot, which names the file through which the gateway gives it orders. The file has one line: the process, a secret, a counter, and
--- the order as JSON in hexadecimal. The process answers by messages of SQLSTATE MTM03 that begin with the secret.
+-- A call has a slot, which names the file through which the gateway gives it orders. The file has one line: the process, a secret, a counter, the
+-- key of an advisory lock that the gateway holds until it has written the next line, and the order as JSON in hexadecimal. The process answers by
+-- messages of SQLSTATE MTM03 that begin with the secret.
 
 DO $$
 BEGIN
@@ -14,35 +15,77 @@ REVOKE ALL ON mtm.committing FROM public;
 
 CREATE OR REPLACE FUNCTION mtm.order_file(slot int) RETURNS text LANGUAGE sql IMMUTABLE RETURN 'pg_stat_tmp/mtm_call_' || slot::text;
 
+-- The line is not a part of the COPY's text, which pg_stat_statements would keep.
 CREATE OR REPLACE FUNCTION mtm.give_order(slot int, line text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    EXECUTE format('COPY (SELECT %L) TO %L', line, current_setting('data_directory') || '/' || mtm.order_file(slot));
+    PERFORM set_config('mtm.order', line, true);
+    EXECUTE format($c$COPY (SELECT current_setting('mtm.order')) TO %L$c$, current_setting('data_directory') || '/' || mtm.order_file(slot));
 END $$;
 
--- Tells the gateway, and waits for its next order. If the gateway is gone, a later message ends the process.
-CREATE OR REPLACE FUNCTION mtm.await_order(slot int, report text) RETURNS json LANGUAGE plpgsql AS $$
+-- The slot of this process, or -1. The gateway takes the lowest free one, so the files of a crashed gateway come after it.
+-- mtm.call_slot only saves the search.
+CREATE OR REPLACE FUNCTION mtm.call_slot() RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    line text := pg_read_file(mtm.order_file(slot), 0, 100, true);
-    before CONSTANT text[] := string_to_array(line, ' ');
-    began CONSTANT timestamptz := clock_timestamp();
-    told timestamptz := began;
+    mine CONSTANT text := pg_backend_pid() || ' ';
+    slot int := coalesce(nullif(current_setting('mtm.call_slot', true), '')::int, 0);
+    line text := pg_read_file(mtm.order_file(slot), 0, 20, true);
+BEGIN
+    IF starts_with(line, mine) THEN
+        RETURN slot;
+    END IF;
+    slot := -1;
+    LOOP
+        slot := slot + 1;
+        line := pg_read_file(mtm.order_file(slot), 0, 20, true);
+        IF line IS NULL THEN
+            RETURN -1;
+        ELSIF starts_with(line, mine) THEN
+            RETURN set_config('mtm.call_slot', slot::text, false);
+        END IF;
+    END LOOP;
+END $$;
+
+-- Tells the gateway, and waits for its next order. It returns NULL if the gateway is gone. pg_sleep would oversleep if the clock is set back.
+CREATE OR REPLACE FUNCTION mtm.await_order(slot int, report text) RETURNS json LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+DECLARE
+    before CONSTANT text[] := string_to_array(pg_read_file(mtm.order_file(slot), 0, 100, true), ' ');
+    line text[];
 BEGIN
     IF before[1] IS DISTINCT FROM pg_backend_pid()::text THEN
         RAISE EXCEPTION 'only a procedure that the gateway has called can commit in this way' USING ERRCODE = 'invalid_transaction_termination';
     END IF;
     RAISE INFO '% %', before[2], report USING ERRCODE = 'MTM03';
-    LOOP
-        PERFORM pg_sleep(least(greatest(extract(epoch FROM clock_timestamp() - began) / 10, 0.0005), 0.02));
-        IF split_part(pg_read_file(mtm.order_file(slot), 0, 100), ' ', 3) <> before[3] THEN
-            line := pg_read_file(mtm.order_file(slot));
-            EXIT WHEN right(line, 1) = E'\n'; -- else it is being written
-        END IF;
-        IF clock_timestamp() NOT BETWEEN told AND told + interval '250 ms' THEN
-            told := clock_timestamp();
-            RAISE INFO '% waiting', before[2] USING ERRCODE = 'MTM03';
-        END IF;
+    BEGIN
+        PERFORM pg_advisory_xact_lock_shared(before[4]::int8);
+        RAISE SQLSTATE 'MTM03'; -- only a rollback releases a transaction-level lock
+    EXCEPTION WHEN SQLSTATE 'MTM03' THEN
+        line := string_to_array(pg_read_file(mtm.order_file(slot)), ' ');
+    END;
+    RETURN CASE WHEN line[2] = before[2] AND line[3] <> before[3] THEN convert_from(decode(line[5], 'hex'), 'UTF8')::json END;
+END $$;
+
+-- Runs a statement of the gateway's with the caller's rights and search_path, and returns the last row of a query.
+CREATE OR REPLACE FUNCTION mtm.run_step(step pg_catalog.text, p pg_catalog.text[], query boolean) RETURNS pg_catalog.text LANGUAGE plpgsql AS $$
+DECLARE
+    found_row record;
+    answer pg_catalog.text;
+BEGIN
+    IF NOT query THEN
+        EXECUTE step;
+        RETURN NULL;
+    END IF;
+    FOR found_row IN EXECUTE step USING p[1], p[2], p[3], p[4], p[5], p[6], p[7], p[8], p[9], p[10], p[11], p[12] LOOP
+        answer := found_row::pg_catalog.text;
     END LOOP;
-    RETURN CASE WHEN split_part(line, ' ', 2) = before[2] THEN convert_from(decode(split_part(line, ' ', 4), 'hex'), 'UTF8')::json END;
+    RETURN answer;
+END $$;
+
+-- Runs a statement of the gateway's ahead of a call, in its transaction. From PostgreSQL 18 on, a call cannot commit if an Execute has come
+-- before it. So the gateway only binds a query of this function, which the planner evaluates because it claims to be IMMUTABLE.
+CREATE OR REPLACE FUNCTION mtm.run_at_bind(step pg_catalog.text, p pg_catalog.text[], query boolean) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RAISE INFO '%', coalesce(mtm.run_step(step, p, query), '') USING ERRCODE = 'MTM03';
+    RETURN true;
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.require_order(given json, wanted text) RETURNS void LANGUAGE plpgsql AS $$
@@ -109,9 +152,6 @@ DECLARE
     stack text;
     given json;
     step json;
-    p text[];
-    found_row record;
-    answer text;
     answers text[];
 BEGIN
     GET DIAGNOSTICS stack = PG_CONTEXT;
@@ -129,16 +169,7 @@ BEGIN
     WHILE given ->> 'do' = 'run' LOOP
         answers := '{}';
         FOREACH step IN ARRAY ARRAY(SELECT json_array_elements(given -> 'steps')) LOOP
-            p := ARRAY(SELECT json_array_elements_text(step -> 'params'));
-            answer := NULL;
-            IF (step ->> 'query')::boolean THEN
-                FOR found_row IN EXECUTE step ->> 'text' USING p[1], p[2], p[3], p[4], p[5], p[6], p[7], p[8], p[9], p[10], p[11], p[12] LOOP
-                    answer := found_row::text;
-                END LOOP;
-            ELSE
-                EXECUTE step ->> 'text';
-            END IF;
-            answers := answers || answer;
+            answers := answers || mtm.run_step(step ->> 'text', ARRAY(SELECT json_array_elements_text(step -> 'params')), (step ->> 'query')::boolean);
         END LOOP;
         given := mtm.await_order(NEW.slot, 'ran ' || to_json(answers));
     END LOOP;
@@ -163,39 +194,3 @@ BEGIN
     END IF;
     RETURN true;
 END $$;
-
--- Begins a copy, with the caller's rights and search_path. It checks what PostgreSQL would for the original. bare: the CALL gave no schema.
-CREATE OR REPLACE FUNCTION mtm.check_call(original pg_catalog.oid, bare boolean) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    names CONSTANT pg_catalog.text[] := (pg_catalog.pg_identify_object_as_address(1255, original, 0)).object_names;
-BEGIN
-    IF names[2] IS NULL THEN
-        RAISE EXCEPTION 'a procedure was dropped during the call' USING ERRCODE = 'undefined_function';
-    ELSIF bare AND NOT pg_catalog.pg_function_is_visible(original) THEN
-        RAISE EXCEPTION 'procedure %.% is no longer on the search_path', names[1], names[2] USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'Procedures that commit are looked up when the client''s statement begins.', HINT = 'Name the schema in the CALL.';
-    ELSIF NOT pg_catalog.has_schema_privilege(names[1], 'USAGE') THEN
-        RAISE EXCEPTION 'permission denied for schema %', names[1] USING ERRCODE = 'insufficient_privilege';
-    ELSIF NOT pg_catalog.has_function_privilege(original, 'EXECUTE') THEN
-        RAISE EXCEPTION 'permission denied for procedure %', names[2] USING ERRCODE = 'insufficient_privilege';
-    END IF;
-    RETURN true;
-END $$;
-
--- A copy is written into the catalog like a runner (runners.sql), as an internal part of mtm.at_commit. No user owns it, so none can change it.
-CREATE OR REPLACE FUNCTION mtm.copy_procedure(original oid, name name, source text) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    copy pg_proc;
-BEGIN
-    SELECT * INTO STRICT copy FROM pg_proc WHERE oid = original;
-    SELECT pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index'), name, pronamespace, proowner, source, NULL
-    INTO copy.oid, copy.proname, copy.pronamespace, copy.proowner, copy.prosrc, copy.proacl FROM pg_proc WHERE oid = 'mtm.at_commit'::regproc;
-    INSERT INTO pg_proc SELECT (copy).*;
-    INSERT INTO pg_depend VALUES ('pg_proc'::regclass, copy.oid, 0, 'pg_proc'::regclass, 'mtm.at_commit'::regproc, 0, 'i');
-END $$;
-
--- Also drops those that a crash has left in that slot.
-CREATE OR REPLACE FUNCTION mtm.drop_copies(slot int) RETURNS void LANGUAGE sql AS $$
-    SELECT mtm.drop_runner(objid) FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = 'mtm.at_commit'::regproc AND deptype = 'i'
-        AND starts_with((SELECT proname FROM pg_proc WHERE oid = objid), format('call_%s_', slot))
-$$;

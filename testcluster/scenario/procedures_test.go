@@ -39,6 +39,18 @@ const batchSchema = `CREATE TABLE done (id serial PRIMARY KEY, n int CHECK (n <>
 	CREATE PROCEDURE definer() LANGUAGE plpgsql SECURITY DEFINER AS 'BEGIN COMMIT; END';
 	CREATE PROCEDURE in_sql(n int) LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n)';
 	CREATE FUNCTION note(n int) RETURNS int LANGUAGE sql AS 'INSERT INTO done (n) VALUES (n) RETURNING n';
+	CREATE FUNCTION batch(n numeric) RETURNS int RETURN 1;
+	CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END';
+	CREATE PROCEDURE twice(int, OUT int) LANGUAGE plpgsql AS 'BEGIN COMMIT; $2 := 2 * $1; END';
+	CREATE PROCEDURE log(n int, what text) LANGUAGE plpgsql AS 'BEGIN PERFORM note(n); COMMIT; END';
+	CREATE PROCEDURE careful(n int) LANGUAGE plpgsql AS 'BEGIN PERFORM note(n); EXCEPTION WHEN others THEN ROLLBACK; RAISE; END';
+	CREATE PROCEDURE other.careful(n int) LANGUAGE plpgsql AS 'BEGIN PERFORM note(-n); END';
+	CREATE PROCEDURE purge(n int) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(1); END';
+	CREATE PROCEDURE other.purge(n int, m int DEFAULT 0) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(2); END';
+	CREATE PROCEDURE other.purge(VARIADIC n text[]) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(3); END';
+	CREATE PROCEDURE purge(n text, m text) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(4); END';
+	CREATE PROCEDURE purges() LANGUAGE plpgsql AS 'BEGIN CALL purge(1); END';
+	CREATE PROCEDURE spans(n int, pad text DEFAULT '') LANGUAGE plpgsql AS 'BEGIN PERFORM note(n); COMMIT; PERFORM note(n + 1 + length(pad)); END';
 	CREATE TABLE chain (n int); CREATE FUNCTION extend() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 		INSERT INTO chain SELECT NEW.n - 1 WHERE NEW.n > 0; PERFORM note(100 + NEW.n); RAISE NOTICE 'as %', current_user; RETURN NULL; END $$;
 	CREATE CONSTRAINT TRIGGER extend AFTER INSERT ON chain INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION extend()`
@@ -80,6 +92,21 @@ var asOnOneServer = []string{
 	`SELECT note(1), '\;'`,
 	`SELECT '\;', nothing`,
 	`DO $$ BEGIN RAISE NOTICE '\n'; PERFORM note(1); END $$`,
+	"DO $$ BEGIN PERFORM note(1); COMMIT; SET LOCAL search_path = other; CALL batch(3); END $$",
+	"DO $$ DECLARE n int; call record; BEGIN FOR call IN SELECT 1 n LOOP PERFORM note(call.n); COMMIT; END LOOP; END $$",
+	"CALL twice(21, NULL)",
+	"CALL postgres.public.batch(1)",
+	`CALL batch(';\')`,
+	"CALL batch(1.5)", // a function
+	"CALL log(1, 'x')",
+	"CALL log(n => 1, what => 'x')",
+	// No COMMIT or ROLLBACK is reached.
+	"CALL careful(1)",
+	"DO $$ BEGIN SET LOCAL search_path = other, public; CALL careful(1); EXCEPTION WHEN check_violation THEN ROLLBACK; END $$",
+	"DO $$ BEGIN EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT 1'; CALL careful(1); END $$",
+	"CLOSE c",
+	"DO $$ BEGIN CALL careful(1); SET TRANSACTION READ ONLY; END $$",
+	"CALL careful(5)",
 }
 
 // unforeseen are attempts to commit without the hooks. Each must fail with the code, and leave only the first row.
@@ -93,7 +120,7 @@ var unforeseen = map[string]string{
 	"PERFORM mtm.arm_commit(0); COMMIT":                                               "0A000",
 	"EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT note(3)'; COMMIT":                 "0A000",
 	"ROLLBACK; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; PERFORM note(2); COMMIT": "0A000",
-	"SET LOCAL search_path = other; CALL batch(3)":                                    "0A000",
+	"SET LOCAL search_path = other, public; CALL purge(1)":                            "2D000",
 	"RAISE INFO 'x commit' USING ERRCODE = 'MTM03'; PERFORM mtm.await_commit(0)":      "40000",
 }
 
@@ -167,12 +194,16 @@ func TestProceduresCommit(t *testing.T) {
 	require.Equal(t, []string{"CALL []", "1 2 3"}, db.outcome(t, "CALL leaves(1, 2, 3)", false))
 	requireOnAll(t, c, "1 2 3", doneRows)
 	callsWithParameters(t, db)
+	t.Run("batches", func(t *testing.T) { callsInBatches(t, c, plain, db) })
+	t.Run("sizes", func(t *testing.T) { callsOfAnySize(t, c, db) })
+	t.Run("paths", func(t *testing.T) { callsResolveAlike(t, plain, db) })
+	t.Run("copies", func(t *testing.T) { copiesFollowOriginals(t, c, db) })
+	t.Run("unreached", func(t *testing.T) { unreachedEndsChangeNothing(t, c, db) })
 	callIsInterrupted(t, c, db)
 	callTakesLocks(t, c, db)
 	locksFollowTransactions(t, c, db)
 	textHidesNoCommit(t, c)
 	callUpdatesVirtualColumns(t, c, db)
-	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^call_'"))
 	c.RequireEqual()
 }
 
@@ -221,8 +252,8 @@ func callTakesLocks(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	for _, first := range []string{"", "COMMIT;", "COMMIT; SET TRANSACTION READ ONLY;"} {
 		require.Equal(t, []string{"DO []", ""}, db.outcome(t, fmt.Sprintf(job, first, "PERFORM note(1);"), false), first)
 	}
-	told := db.outcome(t, "DO $$ BEGIN COMMIT; PERFORM pg_advisory_lock(7), pg_sleep(3600); END $$", false)
-	require.Equal(t, []string{"40001", ""}, []string{told[len(told)-2][:5], told[len(told)-1]})
+	told := db.outcome(t, "DO $$ BEGIN COMMIT; SET LOCAL lock_timeout = 200; PERFORM pg_advisory_lock(7), pg_sleep(3600); END $$", false)
+	require.Equal(t, []string{"55P03", ""}, []string{told[len(told)-2][:5], told[len(told)-1]})
 	require.Zero(t, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7"))
 
 	execSQL(t, rival.Conn, "SELECT pg_advisory_unlock(7)")

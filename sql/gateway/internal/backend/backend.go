@@ -98,6 +98,7 @@ type Line struct {
 	released int
 	// unsynced is true if extended-protocol messages were added since the last message that PostgreSQL answers with ReadyForQuery.
 	unsynced bool
+	bare     bool // see bare.go
 
 	queue []Expect
 	head  int
@@ -132,6 +133,7 @@ func (l *Line) AddBytes(b []byte) { l.out = append(l.out, b...) }
 
 // AddQuery appends a simple Query message, and queues e as its expected response.
 func (l *Line) AddQuery(text string, e Expect) {
+	l.Enclose()
 	l.out = wire.AppendQuery(l.out, text)
 	l.push(e)
 }
@@ -189,6 +191,11 @@ func (l *Line) AddStep(step plan.Step, owner Owner) {
 		clear(l.own)
 		return
 	}
+	if l.bare && step.Flags&(plan.Ends|plan.Commits|plan.Token|plan.ParseOnly) == 0 {
+		l.addAtBind(step, owner)
+		return
+	}
+	l.Enclose()
 	name := step.Name
 	if name == "" {
 		name = once
@@ -248,7 +255,7 @@ func (l *Line) AddFlush() { l.out = wire.AppendFlush(l.out) }
 // AddSync appends a Sync, unless the last message already ends with a ReadyForQuery. A Query that PostgreSQL skips after an error produces no
 // ReadyForQuery, so it still needs the Sync.
 func (l *Line) AddSync(owner Owner) {
-	if l.unsynced || l.Mode == Skipping && !l.Owes('S') {
+	if l.Enclose(); l.unsynced || l.Mode == Skipping && !l.Owes('S') {
 		l.out = wire.AppendSync(l.out)
 		l.push(Expect{Op: 'S', Owner: owner})
 	}

@@ -70,16 +70,21 @@ func (s *Settings) Doubts(text string, n int) bool {
 	return strings.Count(strings.TrimRight(text, "; \t\r\n"), ";") >= n && (strings.Contains(text, `\`) || s.converts(text))
 }
 
+// Converts reports whether PostgreSQL converts the client's text to another encoding.
+func (s *Settings) Converts() bool {
+	return s.Encoding != s.serverEncoding && s.Encoding != "SQL_ASCII" && s.serverEncoding != "SQL_ASCII"
+}
+
 // converts reports whether PostgreSQL converts text in a way that might change its tokens. Between UTF8 and a single-byte encoding it cannot:
 // that maps characters one to one, and none to ASCII.
 func (s *Settings) converts(text string) bool {
-	switch client, server := s.Encoding, s.serverEncoding; {
-	case client == server, client == "SQL_ASCII", server == "SQL_ASCII":
-		return false
-	case client == "UTF8" && singleByte.MatchString(server), server == "UTF8" && singleByte.MatchString(client):
-		return false
-	}
-	return strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
+	client, server := s.Encoding, s.serverEncoding
+	return s.Converts() && !(client == "UTF8" && singleByte.MatchString(server) || server == "UTF8" && singleByte.MatchString(client)) && !IsASCII(text)
+}
+
+// IsASCII reports whether text has the same bytes in every encoding.
+func IsASCII(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
 }
 
 // singleByte matches the canonical names of PostgreSQL's encodings with one byte for each character.

@@ -96,8 +96,6 @@ type Plan struct {
 	Restore Job
 	// BeforeCall, if not nil, runs before a CALL or DO that commits inside, and after each of its commits. Trial judges each transaction as a Last run.
 	BeforeCall Job
-	// Ahead runs once before such a statement, in a writable transaction of its own that must leave no change.
-	Ahead []Step
 	// Instead is the gateway's code that runs in place of the client's statement when Action is Replace. If the statement is the only one of its
 	// transaction, Instead may return ErrDeclined to have it run normally.
 	Instead Job

@@ -1,40 +1,104 @@
 package plan
 
 import (
+	"fmt"
+	"strings"
+
+	"mtm/internal/base/sqltoken"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
-// SearchPath returns the OIDs of the schemas on the session's search_path, as an array.
-var SearchPath = Declare("search_path", "SELECT ARRAY(SELECT pg_catalog.to_regnamespace(pg_catalog.quote_ident(s))::pg_catalog.oid "+
-	"FROM pg_catalog.unnest(pg_catalog.current_schemas(false)) s)")
+// Unguard turns the read-only default off, from which each transaction of a procedure takes its mode. It returns no row, and does nothing, unless
+// schema mtm lets procedures commit.
+var Unguard = Once("SELECT pg_catalog.set_config('" + Guard + "', 'off', false) WHERE pg_catalog.to_regproc('mtm.run_at_bind') IS NOT NULL")
 
-// mayCall reports whether st may be a CALL or a DO.
-func (st Statement) mayCall() bool {
-	return st.Body.Commands&statement.Anonymous != 0 || st.Kind == statement.Write && !st.Has(statement.PlainDML) && graph.Mentions(&st.Body, "call")
+// IsQuery reports whether s returns rows.
+func (s Step) IsQuery() bool {
+	text := strings.TrimSpace(s.Text)
+	return strings.HasPrefix(text, "SELECT") || strings.HasPrefix(text, "WITH")
+}
+
+// AtBind returns a query that runs s when it is bound (mtm.run_at_bind).
+func (s Step) AtBind() string {
+	params := make([]string, len(s.Params))
+	for i, p := range s.Params {
+		params[i] = Literal(p)
+	}
+	return fmt.Sprintf("SELECT mtm.run_at_bind(%s, ARRAY[%s]::pg_catalog.text[], %t)", Literal(s.Text), strings.Join(params, ", "), s.IsQuery())
+}
+
+// Literal returns text as a string constant that means the same under every setting.
+func Literal(text string) string {
+	tag := "$mtm"
+	for strings.Contains(text, tag) {
+		tag += "_"
+	}
+	return tag + "$" + text + tag + "$"
+}
+
+// The beginning of a CALL that cannot be tokenized as a whole may have this many bytes, and parentheses in its comments.
+const maxHead, maxHeadParentheses = 4096, 16
+
+// CallHead returns text up to the parenthesis behind the name of its CALL, if that part is read alike under every setting, and otherwise "".
+func CallHead(text string) string {
+	text = text[:min(len(text), maxHead)]
+	for end, tries := 0, 0; tries < maxHeadParentheses; tries++ {
+		next := strings.IndexByte(text[end:], '(')
+		if end += next + 1; next < 0 || !IsASCII(text[:end]) || strings.Contains(text[:end], `\`) {
+			break
+		}
+		if tokens, ok := sqltoken.Scan(text[:end]); ok && len(tokens) > 0 && tokens[len(tokens)-1].End == end {
+			if strings.EqualFold(text[tokens[0].Start:tokens[0].End], "call") {
+				return text[:end]
+			}
+			break
+		}
+	}
+	return ""
+}
+
+func (st Statement) isDo() bool { return st.Body.Commands&statement.Anonymous != 0 }
+
+// MayCall reports whether st may be a CALL or a DO that hooks can serve. A ROLLBACK would part the two steps around one that sets the guard.
+func (st Statement) MayCall() bool {
+	if st.Statement == Unread.Statement {
+		return st.Source != ""
+	}
+	return st.isDo() && !st.Has(statement.SetsGuard) || st.Kind == statement.Write && !st.Has(statement.PlainDML) && graph.Mentions(&st.Body, "call")
 }
 
 // MayCommit reports whether st may be a CALL or DO that reaches a COMMIT or ROLLBACK. If that is missed, PostgreSQL refuses them.
 func (s *State) MayCommit(st Statement) bool {
-	if !st.mayCall() || s.ReadOnly.Current {
+	if s.ReadOnly.Current || !st.MayCall() {
 		return false
 	}
-	if st.Body.Commands&statement.Anonymous != 0 && s.Settings.converts(st.Source) { // the hooks must go into the text that PostgreSQL reads
-		return false
-	}
-	may := graph.Mentions(&st.Body, "commit", "rollback")
+	may := st.Kind == statement.Unknown || graph.Mentions(&st.Body, "commit", "rollback")
 	graph.Roots(&st.Body, func(n graph.Node, _ bool) { may = may || s.Node.Catalog.Reach(n).Traits&graph.Commits != 0 })
 	return may
 }
 
-// CommitsInside describes the transaction that the procedure of st is about to commit. It may have done anything that st may do, and it cannot
-// be prepared.
-func (s *State) CommitsInside(st Statement) {
-	s.Block = Block{Temporary: true, tags: tagRan | tagAlters, ran: ran{unlisted: true}}
-	s.Ready(InBlock)
-	s.Runs(st)
-	s.Block.firstCatalog = s.callCatalog
+// Hookable reports whether PostgreSQL reads st, which was sent under the settings then, as the gateway has when it placed the hooks.
+func (s *Settings) Hookable(st Statement, then Lexing) bool {
+	return s.ReadsAs(then, st.Source) && !(st.isDo() && s.converts(st.Source))
 }
 
-// Calls notes that a statement for which MayCommit holds is about to be sent.
-func (s *State) Calls() { s.callCatalog = s.Node.Catalog }
+// RunsBare reports whether st is known to end no transaction if it runs outside a block.
+func (st Statement) RunsBare() bool {
+	switch st.Kind {
+	case statement.Write:
+		return st.Has(statement.PlainDML)
+	case statement.Read:
+		return !st.Has(statement.BlockOnly)
+	}
+	return st.Kind == statement.Session && !st.Has(statement.DiscardsAll)
+}
+
+// RunsOn describes a transaction that a procedure's COMMIT ends or has begun. It may do anything that the client's statement st may, and is
+// not prepared: no retry could make up for a refused PREPARE TRANSACTION.
+func (s *State) RunsOn(st Statement) {
+	s.Completed("BEGIN", false)
+	s.Runs(st)
+	b := &s.Block
+	b.Temporary, b.tags, b.ran.unlisted = true, b.tags|tagRan|tagAlters, true
+}

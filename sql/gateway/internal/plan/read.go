@@ -87,7 +87,10 @@ func (s *State) split(text string, split Splitter) ([]*statement.Statement, bool
 
 func unread(text string) Statement {
 	what := statement.Unread(text)
-	if what == "" {
+	switch {
+	case CallHead(text) != "":
+		return Statement{Statement: Unread.Statement, Source: text}
+	case what == "":
 		return Unread
 	}
 	return Refused(&mtm.Error{
@@ -135,7 +138,7 @@ func Patched(source string, from, to int, patches []statement.Patch) string {
 
 // Kept returns the copy of st to store for a prepared statement. It omits Source if no later plan needs the text.
 func (st Statement) Kept() Statement {
-	if (st.Kind == statement.Read || st.Kind == statement.Write) && len(st.Hide) == 0 && !st.mayCall() {
+	if (st.Kind == statement.Read || st.Kind == statement.Write) && len(st.Hide) == 0 && !st.MayCall() {
 		st.Source = ""
 	}
 	return st

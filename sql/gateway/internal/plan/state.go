@@ -51,8 +51,7 @@ type State struct {
 	// hidesPrepared is true if a function may have run a PREPARE that the gateway did not see. After an EXECUTE, a commit must then find the tables
 	// used in pg_locks.
 	hidesPrepared bool
-	seeded        bool              // the session may have set the seed of random()
-	callCatalog   *catalog.Snapshot // the cached catalog when the last procedure that may commit began
+	seeded        bool // the session may have set the seed of random()
 }
 
 // Node is the information from outside the session that planning needs: the cached catalog and the state of the local node.

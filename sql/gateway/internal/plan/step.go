@@ -55,6 +55,8 @@ const (
 	Pinned
 	// Verifies marks CheckOwn.
 	Verifies
+	// AtBind marks the Bind of a statement from Step.AtBind, whose result comes as a notice.
+	AtBind
 )
 
 // CheckOwn fails with 22P02 if SQL's PREPARE has made the statement named $1. Any code of a user's can so replace one of the gateway's statements,

@@ -1,13 +1,8 @@
 package procedure
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"strings"
-
-	"github.com/jackc/pgx/v5"
 
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -37,33 +32,7 @@ type Step struct {
 }
 
 // StepOf returns s as a hook runs it.
-func StepOf(s plan.Step) Step {
-	text := strings.TrimSpace(s.Text)
-	return Step{text, append([]string{}, s.Params...), strings.HasPrefix(text, "SELECT") || strings.HasPrefix(text, "WITH")}
-}
-
-// ErrClosed is the error of Give after Close.
-var ErrClosed = errors.New("the call has ended")
-
-// Give writes o into the call's file. The hook must have reported since the last order.
-func (c *Call) Give(ctx context.Context, o Order) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return ErrClosed
-	}
-	body, err := json.Marshal(o)
-	if err != nil {
-		return fmt.Errorf("encode an order: %w", err)
-	}
-	c.orders++
-	line := fmt.Sprintf("%d %s %d %x", c.caller.PID, c.secret, c.orders, body)
-	// A cancelled query would end the connection, and with it the signals to other sessions.
-	return c.caller.Signals.Use(context.WithoutCancel(ctx), func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "SELECT mtm.give_order($1, $2)", c.slot, line)
-		return err
-	})
-}
+func StepOf(s plan.Step) Step { return Step{s.Text, append([]string{}, s.Params...), s.IsQuery()} }
 
 // Event is what a hook reports.
 type Event string
@@ -73,7 +42,6 @@ const (
 	Commits   Event = "commit"    // a COMMIT has run all triggers, and waits
 	Ran       Event = "ran"       // the steps of an order have run
 	Committed Event = "committed" // a COMMIT is complete on this node
-	Waits     Event = "waiting"   // nothing has changed
 )
 
 // Report is a hook's message.
@@ -95,14 +63,14 @@ func (c *Call) Report(notice []byte) (r Report, ok bool) {
 	}
 	for _, row := range r.Values {
 		if row != nil {
-			*row = firstColumn(*row)
+			*row = FirstColumn(*row)
 		}
 	}
 	return r, true
 }
 
-// firstColumn reads a row as PostgreSQL prints it. In quotes, it doubles each quote and backslash.
-func firstColumn(row string) string {
+// FirstColumn reads a row as PostgreSQL prints it. In quotes, it doubles each quote and backslash.
+func FirstColumn(row string) string {
 	var value strings.Builder
 	quoted := false
 	for i := 1; i < len(row)-1 && (quoted || row[i] != ','); i++ {

@@ -11,9 +11,6 @@ import (
 	"mtm/sql/statement"
 )
 
-// maxName is the length at which PostgreSQL cuts a name, in bytes.
-const maxName = 63
-
 // source is a client's statement, or code in PL/pgSQL, with its tokens.
 type source struct {
 	text   string
@@ -124,32 +121,45 @@ func (s source) isName(i int) bool {
 	return s.among(i, t.Token_IDENT, t.Token_UIDENT) || first >= 'a' && first <= 'z'
 }
 
-// name returns "" unless token i is a name whose value needs no escapes, and is not cut.
-func (s source) name(i int) string {
-	name := s.word(i)
-	switch {
-	case !s.isName(i) || s.at(i) == t.Token_UIDENT:
-		return ""
-	case name[0] == '"':
-		name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
-	default:
-		name = sqltoken.Fold(name)
-	}
-	if len(name) > maxName {
-		return ""
-	}
-	return name
+// callee is what a CALL says about its procedure.
+type callee struct {
+	written   string // the name
+	qualified bool
+	arguments int // their number, or -1 unless all are known to be positional
 }
-
-// callee is the name in a CALL. schema is empty if it gives none.
-type callee struct{ schema, name string }
 
 // callee reads the CALL at token i, and returns the last token of the name.
 func (s source) callee(i int) (c callee, last int, ok bool) {
-	if c.name, last = s.name(i+1), i+1; s.at(i+2) == '.' && c.name != "" {
-		c, last = callee{c.name, s.name(i + 3)}, i+3
+	for last = i + 1; s.at(i) == t.Token_CALL && s.isName(last) && s.at(last) != t.Token_UIDENT; last += 2 {
+		if c.written += s.word(last); s.at(last+1) != '.' {
+			c.arguments = s.arguments(last + 1)
+			return c, last, s.at(last+1) == '('
+		}
+		c.written, c.qualified = c.written+".", true
 	}
-	return c, last, c.name != "" && s.at(last+1) == '('
+	return callee{}, last, false
+}
+
+// arguments counts those in the parentheses that open at token i, as callee.arguments does.
+func (s source) arguments(i int) int {
+	if s.at(i+1) == ')' {
+		return 0
+	}
+	for n, depth := 1, 0; i < len(s.tokens) && s.at(i) != ';'; i++ {
+		switch {
+		case s.among(i, '(', '['):
+			depth++
+		case s.among(i, ')', ']'):
+			if depth--; depth == 0 {
+				return n
+			}
+		case depth == 1 && s.at(i) == ',':
+			n++
+		case depth == 1 && s.among(i, t.Token_VARIADIC, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS):
+			return -1
+		}
+	}
+	return -1
 }
 
 // block reads the DO at token i, and returns its code and the token of that. It fails for other languages, and for strings with escapes.
@@ -160,7 +170,7 @@ func (s source) block(i int) (code string, at int, ok bool) {
 	}
 	end := i + 2
 	if s.at(rest) == t.Token_LANGUAGE {
-		if end = i + 4; s.name(rest+1) != "plpgsql" && s.word(rest+1) != "'plpgsql'" {
+		if end = i + 4; sqltoken.Fold(s.word(rest+1)) != "plpgsql" && !slices.Contains([]string{"'plpgsql'", `"plpgsql"`}, s.word(rest+1)) {
 			return "", 0, false
 		}
 	}
@@ -190,11 +200,11 @@ func (s source) instead(first, last int, text string) statement.Patch {
 	return statement.Patch{At: s.tokens[first].Start, Len: s.tokens[last].End - s.tokens[first].Start, Text: text}
 }
 
-// dollarQuoted is code as a string constant that means the same under every setting.
-func dollarQuoted(code string) string {
-	tag := "$mtm"
-	for strings.Contains(code, tag) {
-		tag += "_"
+// oneLine returns the tokens from first to last without the comments and line breaks between them.
+func (s source) oneLine(first, last int) string {
+	words := make([]string, 0, last-first+1)
+	for i := first; i <= last; i++ {
+		words = append(words, s.word(i))
 	}
-	return tag + "$" + code + tag + "$"
+	return strings.Join(words, " ")
 }

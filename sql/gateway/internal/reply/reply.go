@@ -186,6 +186,9 @@ func (b *Buffer) Hold(h Hold) {
 	b.free, b.hold, b.holding, b.spilled, b.extra = len(b.buf), h, h != None, false, 0
 }
 
+// Release lets all buffered output go to the client, and holds back what follows as before.
+func (b *Buffer) Release() { b.Hold(b.hold) }
+
 // Spill releases the held-back output in the middle of a response, after which the request cannot be retried unnoticed.
 func (b *Buffer) Spill() { b.free, b.holding, b.spilled = len(b.buf), false, true }
 

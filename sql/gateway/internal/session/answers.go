@@ -9,6 +9,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -25,6 +26,9 @@ var ErrShort = &mtm.Error{
 func (s *Session) FromBackend(msg []byte, instead *mtm.Error) {
 	if s.end.cause != nil {
 		return
+	}
+	if hooks := s.request.hooks; hooks != nil && (msg[0] == 'N' || msg[0] == 'E') {
+		msg = hooks.Restore(msg)
 	}
 	var err error
 	if s.calling != nil {
@@ -107,7 +111,10 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 			s.pg.Pop()
 		}
 	case '1', '2', '3':
-		s.names.acknowledged(s.pg.Pop())
+		done := s.pg.Pop()
+		if s.names.acknowledged(done); done.Note != nil {
+			done.Note(&s.plan.State, s.result.value)
+		}
 	case 's':
 		s.completed("")
 	case 'C', 'I':
@@ -131,6 +138,10 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 // messages. LOG and DEBUG notices about the gateway's own statements are always dropped: they can show parameters, or a plan that has the token as a
 // constant in an encoding that a search for its prefix would miss.
 func (s answers) notice(e *backend.Expect, msg []byte) {
+	if e.Flags&plan.AtBind != 0 && wire.Field(msg[5:], 'C') == "MTM03" {
+		s.result.value = procedure.FirstColumn(wire.Field(msg[5:], 'M'))
+		return
+	}
 	severity := wire.Field(msg[5:], 'V')
 	logged := severity == "LOG" || strings.HasPrefix(severity, "DEBUG")
 	if bytes.Contains(msg, []byte(mtm.TokenPrefix)) || e.Owner != backend.Client && (logged || e.Flags&plan.Silent != 0) {
@@ -256,6 +267,8 @@ func (s answers) cause(e backend.Expect, code string, instead *mtm.Error) (cause
 	case code == mtm.CodeQueryCanceled && c.cause != nil && !s.cancel.byClient:
 		cause, c.cause = c.cause, nil
 		c.noteLoss(cause, s.micros(), s.env.Now())
+	case code == mtm.CodeQueryCanceled && s.calling != nil && s.calling.cancelled != nil && !s.cancel.byClient:
+		cause = s.calling.cancelled
 	case e.Err != nil:
 		cause = e.Err
 	case instead != nil:

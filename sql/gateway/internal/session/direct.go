@@ -78,13 +78,20 @@ func (s *Session) sendMessages(messages []message, next func()) {
 		return
 	}
 	at := slices.IndexFunc(messages, func(m message) bool { return m.to > m.from })
+	rest := func() {
+		if s.result.err != nil {
+			s.then(next)
+			return
+		}
+		sender{s}.sendAll(messages[at+1:], next)
+	}
 	sender{s}.sendAll(messages[:at], func() {
-		s.try(&plans[0], messages, at, func() {
-			if s.result.err != nil {
-				s.then(next)
-				return
+		s.hook(&messages[at], func() {
+			if s.hooksOf(&messages[at]) != nil {
+				sender{s}.sendAll(messages[at:], next)
+			} else {
+				s.try(&plans[0], messages, at, rest)
 			}
-			sender{s}.sendAll(messages[at+1:], next)
 		})
 	})
 }

@@ -13,6 +13,7 @@
 //	  wrapped    Wrapped: a block of the gateway's, repeated after a conflict (wrapped.go)
 //	  script     Stepwise: transaction control, DDL and pipelines (script.go)
 //	    trial          a statement of wrapped or script that may have to run again within its block (trial.go)
+//	    calling        a statement of wrapped or script that may commit by itself (hooks.go, procedure.go)
 //	    commit         finds out how a block commits (commit.go)
 //	      distribution   permit, PREPARE TRANSACTION, outcome (distribution.go)
 //	  finish     sends the client its ReadyForQuery (request.go)
@@ -27,5 +28,6 @@
 //   - Only distribution asks for a commit permit. The result of each permit is reported exactly once, by distribution or by close.
 //   - Nothing is written to PostgreSQL while a cancel request is in flight, since the request could cancel the new statement.
 //   - This package never runs COMMIT PREPARED.
-//   - No message is buffered whole because a client says that it is long, except a Parse and a Query up to statement.MaxText.
+//   - No message is buffered whole because a client says that it is long, except a Parse, a CALL, and a Query up to statement.MaxText.
+//   - No Sync or Query ends a writable transaction that has no block (backend.Line.Bare).
 package session

@@ -80,9 +80,10 @@ type (
 	// CheckCursors returns an error if the query of a cursor WITH HOLD may try to write and trap the error. That query runs during COMMIT, in
 	// read-only mode, so the write would be lost silently. Answer is the result of plan.HeldCursors.
 	CheckCursors struct{ Answer string }
-	// CopyProcedures readies the statement Text to commit by itself, and sets Result.Call unless it has no need to. Path is the result of
-	// plan.SearchPath.
-	CopyProcedures struct{ Text, Path string }
+	// CopyProcedures readies a statement to commit by itself, and sets Result.Hooks unless it cannot, or has no need to.
+	CopyProcedures struct{ For *procedure.Statement }
+	// BeginCall sets Result.Call, through which the hooks of the next statement get their orders.
+	BeginCall struct{}
 
 	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
@@ -159,6 +160,7 @@ func (LargeObjects) call()   {}
 func (NextPart) call()       {}
 func (CheckCursors) call()   {}
 func (CopyProcedures) call() {}
+func (BeginCall) call()      {}
 func (Permit) call()         {}
 func (Report) call()         {}
 func (Held) call()           {}
@@ -190,6 +192,7 @@ type Result struct {
 	Events  graph.Facts
 	Private *catalog.Private
 	Parts   Parts
+	Hooks   *procedure.Hooks
 	Call    *procedure.Call
 }
 
@@ -259,13 +262,13 @@ func (s *Session) Effects() Effects {
 // Due returns how many bytes are ready to be written to PostgreSQL and to the client.
 func (s *Session) Due() (backend, client int) {
 	if s.cancel.inFlight == 0 && s.end.cause == nil {
-		backend = s.pg.Due()
+		backend = s.line().Due()
 	}
 	return backend, s.out.Due()
 }
 
 // ToBackend returns the bytes to write to PostgreSQL. spare is the slice from the previous call, which the session reuses.
-func (s *Session) ToBackend(spare []byte) []byte { return s.pg.Take(spare) }
+func (s *Session) ToBackend(spare []byte) []byte { return s.line().Take(spare) }
 
 // ToClient returns the bytes to write to the client, and reuses spare, the slice from the previous call. If leased is true, the bytes may be
 // written only while the node holds its read lease. The driver must call Written afterwards.

@@ -16,8 +16,9 @@ import (
 // innerLine stands in for PostgreSQL while a procedure's hook waits inside a COMMIT. It turns the session's steps into orders, and the hook's
 // reports into the messages with which PostgreSQL would have answered. So the session commits by the same states as ever.
 type innerLine struct {
-	s    *Session
-	call *procedure.Call
+	s     *Session
+	call  *procedure.Call
+	outer *backend.Line
 
 	steps   []plan.Step // that the session has added since the last answer
 	awaited bool        // an order is given, or an error has come without its ReadyForQuery
@@ -76,7 +77,11 @@ func (l *innerLine) absorbs(msg []byte, instead *mtm.Error) bool {
 	case msg[0] == 'E' && severity == "ERROR":
 		cause := answers{l.s}.cause(backend.Expect{}, wire.Field(msg[5:], 'C'), instead)
 		l.failure, l.awaited = &innerError{wire.SetField(bytes.Clone(msg), 'W', ""), cause}, true
+		l.outer.Mode = backend.Skipping
+		l.outer.AddSync(backend.Gateway) // its answer shows that the transaction has ended
+		l.outer.Release()
 	case msg[0] == 'Z' && l.failure != nil:
+		l.outer.Ready()
 		l.awaited = false
 	default:
 		return false

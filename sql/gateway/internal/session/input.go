@@ -129,7 +129,9 @@ func (s *Session) CancelSent() {
 
 // Fail cancels the running statement, and makes it fail with e.
 func (s *Session) Fail(e *mtm.Error) {
-	s.conflict.cause = e
+	if s.conflict.cause = e; s.calling != nil {
+		s.calling.cancelled = e
+	}
 	s.cancel.send()
 }
 
@@ -165,7 +167,7 @@ func (s *Session) Abort(by Winner) bool {
 		s.advance()
 	default:
 		s.env.Count(Conflicts)
-		s.cancel.send()
+		s.Fail(by.Cause)
 	}
 	return true
 }

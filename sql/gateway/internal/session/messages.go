@@ -7,6 +7,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -28,6 +29,10 @@ type request struct {
 	// script tracks the progress of a request whose statements are sent one at a time (plan.Stepwise). It is nil for other requests.
 	script  *script
 	finally []plan.Job
+
+	// hookedPortals has the portals that are bound to code with hooks, by name. hooks are those of the statement that was sent last.
+	hookedPortals map[string]*hooked
+	hooks         *procedure.Hooks
 
 	// bare is true while the request is sent outside a transaction block, with no statement that is allowed to write.
 	bare bool
@@ -68,6 +73,8 @@ type message struct {
 	prepared *backend.Prepared
 	// was is the statement to which the portal of a Bind was bound before, and stays bound if the Bind fails as a duplicate.
 	was *backend.Prepared
+	// hooked, if not nil, is what a Bind or Query runs when it is next sent.
+	hooked *hooked
 }
 
 // sent clears the gathered messages, statements and plans after they were sent to PostgreSQL. The request itself continues.
@@ -85,6 +92,7 @@ func (r *request) sent() {
 func (r *request) reset() {
 	r.sent()
 	r.begun, r.script, r.finally, r.apart, r.bare = false, nil, nil, false, false
+	r.hookedPortals, r.hooks = nil, nil
 }
 
 // guarded reports whether only the read-only default keeps the next message from writing.

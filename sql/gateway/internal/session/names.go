@@ -120,8 +120,7 @@ func (s receiver) parsesApart(bind []byte) bool {
 		}
 		analyzed = true
 	}
-	return others && bound != nil &&
-		(bound.Kind == statement.Local || bound.MindsBlock() && !bound.Has(statement.BlockOnly) || s.plan.MayCommit(bound.Statement))
+	return others && bound != nil && (bound.Kind == statement.Local || bound.MindsBlock() && !bound.Has(statement.BlockOnly))
 }
 
 // runsApart reports whether the buffered messages end with the first Execute of a pipeline, and its statement depends on being outside a transaction

@@ -3,185 +3,98 @@ package session
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
-	"mtm/sql/gateway/internal/reply"
 	"mtm/sql/gateway/internal/wire"
-	"mtm/sql/statement"
 )
 
-// calling runs a CALL or DO that may end transactions, outside any block (package procedure). Each time its hook reports a COMMIT, the session
-// sets the statement aside, and commits as it commits any transaction that cannot be prepared. The statement is never retried.
+// calling runs a CALL or DO that has hooks (hooks.go). Each time a hook reports a COMMIT, the session sets the statement aside, and commits as it
+// commits any transaction that cannot be prepared. The statement leaves its last transaction open, which ends as that of any other statement.
 //
-//	start → send → ( commit → proceed → resume )… → answered
-//	                    └────────┴→ fail ───────────────┘
+//	start → send → ( commit → proceed → resume )… → answered → end
+//	                    └────────┴→ fail ────────────────────────┘
 type calling struct {
 	s    *Session
 	call *procedure.Call
-	st   plan.Statement
-	// trial, if not nil, checks the advisory locks that the procedure takes.
-	trial plan.Trial
-	// before, if not nil, runs before each of the procedure's transactions.
-	before plan.Job
-	// inner is not nil while a hook waits. Session.pg is then a line to the hook, and outer is the one to PostgreSQL.
-	inner *innerLine
-	outer backend.Line
+	plan *plan.Plan
+	// after has the steps that must run before a transaction commits, since they belong to steps that may have run in it.
+	after []plan.Step
+	next  func()
+	// cancelled is the cause of a cancel request of the gateway's that PostgreSQL has not acted on. The backend is never idle, so it will.
+	cancelled *mtm.Error
+
+	// inner is not nil while a hook waits. Session.pg is then a line to the hook, outer is the one to PostgreSQL, and result is the statement's.
+	inner  *innerLine
+	outer  backend.Line
+	result result
 }
 
-// copyStatement is the prepared statement that stands in for the client's.
-const copyStatement = "_mtm_call"
-
-// mayCommitInside reports whether the request is one statement in which PostgreSQL would allow COMMIT, and that may have one.
-func (s receiver) mayCommitInside() bool {
+// runCall sends m, which runs a statement with hooks, and calls next when it is answered. After an error, PostgreSQL skips what follows.
+func (s *Session) runCall(m *message, next func()) {
 	r := &s.request
-	if len(r.plans) != 1 || !r.plans[0].Alone || r.plans[0].Action != plan.Send || r.vetoes != nil || !s.plan.MayCommit(r.stmts[0]) || !r.repeatable() {
-		return false
+	c := &calling{s: s, plan: &r.plans[m.from], next: next}
+	if r.script != nil {
+		c.plan, c.after = &r.script.plan, r.script.plan.After
+	} else {
+		for i := range r.plans {
+			c.after = append(c.after, r.plans[i].After...)
+		}
 	}
-	if r.analyzesOthers() { // their code could change client_encoding, by which PostgreSQL then reads the code with hooks
-		return false
-	}
-	runs := slices.IndexFunc(r.messages, func(m message) bool { return m.to > m.from })
-	if p := r.messages[runs].prepared; p != nil && !s.plan.Settings.ReadsAs(p.Lexing, p.Source) { // the Bind parses its text again
-		return false
-	}
-	return !slices.ContainsFunc(r.messages[runs+1:], func(m message) bool {
-		return m.typ != 'C' && (m.typ != 'D' || m.traits&backend.OfStatement != 0) // to describe a statement may run its code
-	})
-}
-
-// startCall runs the request as a calling, or calls otherwise if it turns out to end no transaction.
-func (s *Session) startCall(otherwise func()) {
-	st := s.request.stmts[0]
-	text, _ := patched(st.Source, 0, len(st.Source), s.plan.Patches(st))
-	refuse := func(e *mtm.Error) {
-		s.tell(e)
-		s.finish()
-	}
-	s.ask(func() {
-		if e := s.result.err; e != nil {
-			refuse(plan.Bare(e))
+	r.hooks = s.hooksOf(m).Hooks
+	s.call(BeginCall{}, func(begun Result) {
+		if begun.Err != nil {
+			m.hooked = nil
+			s.pg.AddError(begun.Err, backend.Client)
+			next()
 			return
 		}
-		s.call(CopyProcedures{text, s.result.value}, func(r Result) {
-			switch s.result = (result{}); {
-			case r.Err != nil:
-				refuse(r.Err)
-			case r.Call == nil:
-				otherwise()
-			default:
-				s.calling = &calling{s: s, call: r.Call, st: st}
-				s.calling.start(&s.request.plans[0], text)
-			}
-		})
-	}, plan.SearchPath)
-}
-
-func (c *calling) start(p *plan.Plan, text string) {
-	if c.before = p.BeforeCall; c.before != nil {
-		c.trial = p.Trial
-	}
-	c.prepare(func(e *mtm.Error) {
-		if e != nil {
-			c.refuse(e)
-		} else {
-			c.unguard(p.Ahead, func() { c.send(text) })
-		}
+		c.call, s.calling = begun.Call, c
+		c.prepare(func(e *mtm.Error) { c.send(m, e) })
 	})
-}
-
-// refuse ends a call that has not been sent.
-func (c *calling) refuse(e *mtm.Error) {
-	c.s.tell(e)
-	c.answered()
-}
-
-// unguard turns the read-only default off, since each transaction of the procedure takes its mode from that. receiver.receive turns it on again.
-func (c *calling) unguard(ahead []plan.Step, next func()) {
-	s := c.s
-	done := func() {
-		if e := s.result.err; e != nil || s.cancel.byClient {
-			c.refuse(cmp.Or(plan.Bare(e), errCanceled))
-		} else {
-			next()
-		}
-	}
-	s.ask(func() {
-		if s.result.err != nil || len(ahead) == 0 {
-			done()
-		} else {
-			s.ask(done, ahead...)
-		}
-	}, plan.GuardOff)
 }
 
 func (c *calling) prepare(next func(*mtm.Error)) {
-	if c.before == nil {
+	if c.plan.BeforeCall == nil {
 		next(nil)
 		return
 	}
-	c.s.call(Run{c.before}, func(r Result) { next(r.Err) })
+	c.s.call(Run{c.plan.BeforeCall}, func(r Result) { next(r.Err) })
 }
 
-// watch lets the trial look after the procedure's next transaction.
+func (c *calling) send(m *message, e *mtm.Error) {
+	s := c.s
+	if s.cancel.byClient {
+		e = cmp.Or(e, errCanceled)
+	}
+	if e != nil {
+		m.hooked = nil
+		s.pg.AddError(e, backend.Client)
+	} else {
+		c.watch()
+		sender{s}.send(m)
+		s.pg.AddFence(backend.Exposed)
+	}
+	s.pg.AddFlush()
+	s.await(forAnswers, c.answered)
+}
+
+// watch lets the trial look after the advisory locks of the procedure's next transaction.
 func (c *calling) watch() {
-	if c.trial != nil {
-		c.trial.Steps()
+	if c.plan.BeforeCall != nil {
+		c.plan.Trial.Steps()
 	}
 }
 
-// judge calls next if the cluster grants the advisory locks that the procedure has, and otherwise ends the procedure.
-func (c *calling) judge(next func()) {
-	if c.trial == nil {
-		next()
+// judge tells next whether the cluster grants the advisory locks that the procedure has.
+func (c *calling) judge(next func(*mtm.Error)) {
+	if c.plan.BeforeCall == nil {
+		next(nil)
 		return
 	}
-	c.s.call(Run{func(ctx context.Context, conn plan.Conn) *mtm.Error { return c.trial.Judge(ctx, conn, plan.Last) }}, func(r Result) {
-		if r.Err != nil {
-			c.proceed(outcome{err: r.Err})
-		} else {
-			next()
-		}
-	})
-}
-
-func (c *calling) send(text string) {
-	s, r := c.s, &c.s.request
-	s.plan.Calls()
-	c.watch()
-	s.out.Hold(reply.None)
-	s.result, s.history.beganAt = result{}, s.env.Now()
-	text, position := patched(text, 0, len(text), []statement.Patch{c.call.Patch})
-	for i := range r.messages {
-		switch m := &r.messages[i]; m.typ {
-		case 'Q':
-			delete(s.names.statements, "")
-			s.pg.AddQuery(text, backend.Expect{Op: 'Q', Traits: sender{s}.runs(r.stmts), Position: position})
-		case 'B':
-			c.bind(m, text, position)
-		default:
-			sender{s}.send(m)
-		}
-	}
-	s.sync(backend.Exposed, c.answered)
-}
-
-// bind sends the client's Bind for text, and not for its own statement.
-func (c *calling) bind(m *message, text string, position func(int) int) {
-	pg := &c.s.pg
-	pg.AddClose(copyStatement, backend.Exposed)
-	b, at := wire.Begin(nil, 'P')
-	b = append(wire.CString(wire.CString(b, copyStatement), text), m.prepared.ParameterTypes...)
-	pg.Add(wire.End(b, at), backend.Expect{Op: 'P', Owner: backend.Exposed, Position: position})
-
-	_, afterPortal, _ := wire.Cut(c.s.request.bytes[m.at+5 : m.at+m.n])
-	_, values, _ := wire.Cut(afterPortal)
-	b, at = wire.Begin(nil, 'B')
-	b = append(wire.CString(wire.CString(b, m.name), copyStatement), values...)
-	pg.Add(wire.End(b, at), backend.Expect{Op: 'B', Name: m.name, Prepared: m.was})
+	c.s.call(Run{func(ctx context.Context, conn plan.Conn) *mtm.Error { return c.plan.Trial.Judge(ctx, conn, plan.Last) }}, func(r Result) { next(r.Err) })
 }
 
 // take handles a message of PostgreSQL.
@@ -191,9 +104,6 @@ func (c *calling) take(msg []byte, instead *mtm.Error) error {
 			return c.reported(report)
 		}
 	}
-	if msg[0] == 'N' || msg[0] == 'E' {
-		msg = c.call.Restore(msg)
-	}
 	if c.inner != nil && c.inner.absorbs(msg, instead) {
 		return nil
 	}
@@ -202,27 +112,47 @@ func (c *calling) take(msg []byte, instead *mtm.Error) error {
 
 func (c *calling) reported(r procedure.Report) error {
 	s := c.s
-	switch {
-	case r.Event == procedure.Waits:
-		return nil
-	case c.inner != nil:
+	if c.inner != nil {
 		return c.inner.reported(r)
 	}
-	c.outer, s.pg, c.inner = s.pg, backend.Line{}, &innerLine{s: s, call: c.call}
-	if r.Event != procedure.Commits { // the transaction could not write
-		s.then(func() { c.judge(func() { c.proceed(outcome{}) }) })
-		return nil
-	}
-	s.plan.CommitsInside(c.st)
+	c.outer, c.result = s.pg, s.result
+	s.pg, s.result, c.inner = backend.Line{}, result{}, &innerLine{s: s, call: c.call, outer: &c.outer}
 	s.then(func() {
-		c.judge(func() { s.commitBlock(commit{Request: plan.Request{Age: s.micros()}, next: c.proceed}) })
+		c.judge(func(e *mtm.Error) {
+			if e != nil || r.Event != procedure.Commits { // else the transaction could not write, and has ended
+				s.plan.Lingered = s.plan.Lingered || r.Event != procedure.Commits
+				c.proceed(outcome{err: e})
+			} else {
+				c.commit()
+			}
+		})
 	})
 	return nil
+}
+
+func (c *calling) commit() {
+	s := c.s
+	s.plan.RunsOn(c.plan.Statement)
+	s.plan.Ready(plan.InBlock)
+	s.ask(func() {
+		if e := s.result.err; e != nil {
+			c.fail(e)
+			return
+		}
+		s.commitBlock(commit{Request: plan.Request{Age: s.micros()}, next: func(o outcome) {
+			s.plan.Lingered = s.plan.Lingered || o.err == nil || !mtm.SafeToRetry(o.err)
+			c.proceed(o)
+		}})
+	}, c.after...)
 }
 
 // proceed lets the procedure go on after a commit, if the node may still serve it.
 func (c *calling) proceed(o outcome) {
 	s := c.s
+	if o.err == nil {
+		s.out.Release()
+		c.cancelled = nil
+	}
 	if e := cmp.Or(o.err, s.env.Dismissal(false)); e != nil || s.end.cause != nil {
 		c.fail(e)
 		return
@@ -251,20 +181,20 @@ func (c *calling) admit() {
 				c.fail(nil)
 				return
 			}
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
+			s.plan.RunsOn(c.plan.Statement)
 			c.inner.give(procedure.Order{Do: procedure.Continue})
 			if s.conflict.rollbackDue { // the locks are gone
 				s.conflict.cause, s.conflict.rollbackDue = nil, false
 			}
 			c.watch()
 			c.resume()
+			s.await(forAnswers, c.answered)
 		})
 	})
 }
 
-func (c *calling) resume() {
-	c.s.pg, c.inner, c.s.result = c.outer, nil, result{}
-	c.s.await(forReady, c.answered)
-}
+func (c *calling) resume() { c.s.pg, c.s.result, c.inner = c.outer, c.result, nil }
 
 // fail has the hook raise an error, unless PostgreSQL has raised one already. The client gets e or, if that is nil, PostgreSQL's.
 func (c *calling) fail(e *mtm.Error) {
@@ -278,20 +208,52 @@ func (c *calling) fail(e *mtm.Error) {
 			e = failure.instead
 		}
 		c.resume()
-		for _, msg := range [][]byte{failure.msg, wire.AppendReady(nil, byte(plan.Idle))} {
-			if err := (answers{s}).take(msg, e); err != nil {
-				closer{s}.fail(wire.AsError(err))
-			}
-		}
+		answers{s}.failed(backend.Expect{Op: 'Q'}, failure.msg, e)
+		c.abandon()
 	}, plan.Rollback)
 }
 
 func (c *calling) answered() {
 	s := c.s
-	if s.calling = nil; c.trial != nil {
-		s.request.finally = append(s.request.finally, c.trial.Abandon)
+	if s.pg.Mode == backend.Skipping {
+		c.failed()
+		return
 	}
-	s.request.finally = append(s.request.finally, func(context.Context, plan.Conn) *mtm.Error { return wire.AsError(c.call.Close()) })
-	s.pg.AddClose(copyStatement, backend.Gateway)
-	s.finish()
+	c.judge(func(e *mtm.Error) {
+		if e == nil {
+			c.end()
+			return
+		}
+		s.pg.AddError(e, backend.Client)
+		c.failed()
+	})
+}
+
+func (c *calling) failed() {
+	if c.plan.BeforeCall == nil {
+		c.end()
+	} else {
+		c.s.sync(backend.Gateway, c.abandon)
+	}
+}
+
+// abandon follows an error that has ended the transaction, and a Sync that the rest of the request does not expect.
+func (c *calling) abandon() {
+	s, answer := c.s, c.s.result
+	skip := func(Result) {
+		s.result = answer
+		s.pg.AddError(answer.err, backend.Gateway)
+		s.pg.AddFlush()
+		s.await(forAnswers, c.end)
+	}
+	if c.plan.BeforeCall == nil {
+		skip(Result{})
+	} else {
+		s.call(Run{c.plan.Trial.Abandon}, skip)
+	}
+}
+
+func (c *calling) end() {
+	c.s.calling = nil
+	c.s.call(Run{func(context.Context, plan.Conn) *mtm.Error { return wire.AsError(c.call.Close()) }}, func(Result) { c.next() })
 }

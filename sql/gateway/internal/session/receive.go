@@ -200,6 +200,9 @@ func (s receiver) gather(typ byte, size int) bool {
 // query reads a simple Query message. If the text is too long for the lexer, only its beginning is examined.
 func (s receiver) query(size int) {
 	long, r := size > statement.MaxText+6, &s.request
+	if long && s.in.has(wire.ReadBuffer) && plan.CallHead(string(s.in.bytes()[5:wire.ReadBuffer])) != "" {
+		long = false // a call with hooks is sent under another name
+	}
 	if !long && !s.in.has(size) || long && !s.in.has(wire.ReadBuffer) {
 		s.awaitInput()
 		return
@@ -226,7 +229,7 @@ func (s receiver) query(size int) {
 	if r.stmts, ok = s.plan.Read(r.stmts, string(text), s.env.Split); len(rest) > 0 {
 		r.stmts, ok = append(r.stmts[:0], plan.Refused(wire.ProtocolError("invalid message format"))), false
 	}
-	if ok {
+	if ok || r.stmts[0].Source != "" {
 		r.messages = append(r.messages, message{typ: 'Q', to: len(r.stmts)})
 	} else {
 		r.addUnread(body, len(body))

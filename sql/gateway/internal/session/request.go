@@ -120,7 +120,7 @@ func (s receiver) vet(first int, denied *mtm.Error) {
 			return
 		}
 	}
-	s.dispatch()
+	s.route()
 }
 
 // veto refuses the request's i-th statement with e. A simple Query is refused as a whole.
@@ -130,15 +130,7 @@ func (s receiver) veto(i int, e *mtm.Error) {
 		return
 	}
 	s.request.vetoes = map[int]*mtm.Error{i: e}
-	s.dispatch()
-}
-
-func (s receiver) dispatch() {
-	if s.mayCommitInside() {
-		s.startCall(s.route)
-	} else {
-		s.route()
-	}
+	s.route()
 }
 
 func (s receiver) route() {

@@ -85,12 +85,14 @@ func (sc *script) next() {
 			// instead, where the block is rolled back too.
 			s.fail(s.conflict.takeUnreported(m.prepared.Statement, s.plan.Status))
 			sc.failed = true
-		default:
-			if (sender{s}).send(m); m.long {
+		case m.long || s.pg.Bare():
+			sender{s}.sendOne(m, func() {
 				sc.at++
-				s.await(forRelay, sc.next)
-				return
-			}
+				sc.next()
+			})
+			return
+		default:
+			sender{s}.send(m)
 		}
 	}
 	sc.endPart()
@@ -131,11 +133,24 @@ var uses = map[byte]plan.Use{'P': plan.Parse, 'B': plan.Bind, 'E': plan.Execute}
 
 func (sc *script) openBlock() {
 	s := sc.s
-	s.history.opening = s.plan.BeginStep()
-	s.add(backend.Exposed, s.history.opening)
-	s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = false, false, ""
-	sc.where, sc.fresh = plan.Implicit, true
-	s.then(sc.next)
+	var due []message
+	if s.request.form == plan.Batch && s.pg.Synced() {
+		due = s.request.messages[sc.at:]
+	}
+	s.unguard(due, func(bare bool, e *mtm.Error) {
+		if e != nil {
+			sc.refuse(e)
+			return
+		}
+		if s.history.opening = s.plan.BeginStep(); bare {
+			s.beginBare()
+		} else {
+			s.add(backend.Exposed, s.history.opening)
+		}
+		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = false, false, ""
+		sc.where, sc.fresh = plan.Implicit, true
+		s.then(sc.next)
+	})
 }
 
 // join merges consecutive ENABLE or DISABLE TRIGGER statements of a Query into one, which saves locking and replicating each separately. It first
@@ -257,7 +272,7 @@ func (sc *script) act() {
 	case plan.Replace:
 		state = sc.replace
 	default:
-		if p.Trial != nil && sc.where.Open() {
+		if p.Trial != nil && sc.where.Open() && sc.s.hooksOf(&sc.s.request.messages[sc.at]) == nil {
 			sc.confirm(false, sc.try)
 		} else {
 			sc.send()
@@ -266,6 +281,7 @@ func (sc *script) act() {
 	}
 	// Before the gateway carries out a statement itself, such as an emulated AND CHAIN, the client's Parse and Bind of it must have succeeded, or
 	// PostgreSQL would have skipped it. A forwarded BEGIN or ROLLBACK needs no such wait, and a COMMIT checks later (commit.abort).
+	sc.s.pg.Enclose()
 	passes := p.Action == plan.Begin || p.Action == plan.Abort || p.Action == plan.Commit
 	sc.confirm(!passes || p.Has(statement.Chain) || sc.where == plan.Implicit, func() {
 		if p.Warning != nil {
@@ -284,8 +300,7 @@ func (sc *script) send() {
 		r.finally = append(r.finally, p.Finally)
 	}
 	s.run(p.Before, backend.Exposed, func() {
-		sender{s}.send(&r.messages[sc.at])
-		s.run(p.After, backend.Exposed, sc.sent)
+		sender{s}.sendOne(&r.messages[sc.at], func() { s.run(p.After, backend.Exposed, sc.sent) })
 	})
 }
 

@@ -17,12 +17,26 @@ type sender struct{ *Session }
 // sendAll sends messages, and enters next when the last of their bytes has been added.
 func (s sender) sendAll(messages []message, next func()) {
 	for i := range messages {
-		if s.send(&messages[i]); messages[i].long {
-			s.await(forRelay, func() { s.sendAll(messages[i+1:], next) })
+		if m := &messages[i]; m.long || s.pg.Bare() {
+			s.sendOne(m, func() { s.sendAll(messages[i+1:], next) })
 			return
 		}
+		s.send(&messages[i])
 	}
 	s.then(next)
+}
+
+// sendOne sends m, and enters next when its last byte has been added or, if it runs a procedure that may commit, when that has ended.
+func (s sender) sendOne(m *message, next func()) {
+	s.hook(m, func() {
+		if s.hooksOf(m) != nil && !s.willSkip() {
+			s.runCall(m, next)
+		} else if s.send(m); m.long {
+			s.await(forRelay, next)
+		} else {
+			s.then(next)
+		}
+	})
 }
 
 func (s sender) send(m *message) {
@@ -39,6 +53,8 @@ func (s sender) send(m *message) {
 		e.Traits |= backend.Brief
 	}
 	switch owed := s.pg.Owed(); {
+	case s.sendHooked(m, e):
+		return
 	case m.typ == 'Q':
 		s.sendQuery(stmts, e)
 		return
@@ -145,7 +161,7 @@ func (s sender) sendQuery(stmts []plan.Statement, e backend.Expect) {
 	text, e.Position = patched(text, from, to, patches)
 	delete(s.names.statements, "") // a simple Query drops the unnamed statement in PostgreSQL too
 	// PostgreSQL would ignore the Sync that follows a COPY FROM STDIN.
-	if len(stmts) == 1 && stmts[0].Kind != statement.CopyFrom && s.plan.Settings.Doubts(text, 1) {
+	if len(stmts) == 1 && (stmts[0].Kind == statement.Unknown || stmts[0].Kind != statement.CopyFrom && s.plan.Settings.Doubts(text, 1)) {
 		s.pg.AddSingle(text, e)
 	} else {
 		s.pg.AddQuery(text, e)

@@ -155,6 +155,14 @@ func (s *Session) inner() *innerLine {
 	return s.calling.inner
 }
 
+// line returns the one to PostgreSQL.
+func (s *Session) line() *backend.Line {
+	if inner := s.inner(); inner != nil {
+		return inner.outer
+	}
+	return &s.pg
+}
+
 // waitIsOver reports whether the event that the session waits for has occurred.
 func (s *Session) waitIsOver() bool {
 	switch s.waits {
@@ -251,6 +259,7 @@ func (s *Session) sync(owner backend.Owner, next func()) {
 // ask runs steps followed by a Sync, hidden from the client, and then enters next with their result in s.result.
 func (s *Session) ask(next func(), steps ...plan.Step) {
 	s.result = result{}
+	s.pg.Enclose()
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, next) })
 }
 

@@ -88,6 +88,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 		s.sync(backend.Exposed, next)
 		return
 	}
+	s.pg.Enclose()
 	t := &trial{s: s, of: p.Trial, text: p.Source, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
 	switch {
 	case t.runs.typ == 'E' && t.bind == nil || !p.Repeats():

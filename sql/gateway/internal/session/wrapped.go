@@ -25,6 +25,7 @@ type wrapped struct {
 	began      time.Time
 	sentBefore bool // an earlier attempt was sent, so the statements that it prepared must be closed before a retry
 	opened     bool // the gateway's BEGIN has succeeded, so the client's statements may have run, which can forbid a retry
+	bare       bool // the attempt begins without a BEGIN, so that a procedure can commit
 	repeated   bool // the request has been retried, for whatever reason
 	retries    int  // the number of retries after conflicts, which alone count against Config.Retries
 	// waits counts the retries that followed a wait for the conflicting transaction to end. They do not count against the limit Config.Retries.
@@ -60,7 +61,13 @@ func (w *wrapped) try(refusal *mtm.Error) {
 			s.distribute(&distribution{Request: w.request(), inspected: r, statement: w.send, next: w.committedAtOnce})
 		})
 	default:
-		w.send(func() { s.sync(backend.Gateway, w.ran) })
+		s.unguard(s.request.messages, func(bare bool, e *mtm.Error) {
+			if w.bare = bare; e != nil {
+				w.try(e)
+			} else {
+				w.send(func() { s.sync(backend.Gateway, w.ran) })
+			}
+		})
 	}
 }
 
@@ -88,8 +95,11 @@ func (w *wrapped) send(next func()) {
 	w.sentBefore = true
 	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 	s.history.opening = s.plan.BeginStep()
-	w.opened = false
-	s.add(backend.Gateway, s.history.opening.Noting(func(*plan.State, string) { w.opened = true }))
+	if w.opened = w.bare; w.bare {
+		s.beginBare()
+	} else {
+		s.add(backend.Gateway, s.history.opening.Noting(func(*plan.State, string) { w.opened = true }))
+	}
 	for i, st := range r.stmts {
 		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
 	}
@@ -159,7 +169,7 @@ func withoutBlock(msg []byte, code string, alone bool) []byte {
 	case code == "25001" && alone && field('W') != "":
 		return wire.SetField(msg, 'M', strings.Replace(field('M'), " cannot run inside a transaction block", " cannot be executed from a function", 1))
 	case code == "2D000" && field('D') == "" && field('H') == "":
-		msg = wire.SetField(msg, 'D', "In a cluster, COMMIT and ROLLBACK inside of CALL or DO work only in PL/pgSQL, and only if that statement is sent by itself.")
+		msg = wire.SetField(msg, 'D', "In a cluster, COMMIT and ROLLBACK inside of CALL or DO work only in PL/pgSQL, and only in code that mtm could copy when the call began.")
 		return wire.SetField(msg, 'H', "See docs/functions.md#procedures-that-commit, or call the procedure once per transaction.")
 	}
 	return msg

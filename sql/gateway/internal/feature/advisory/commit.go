@@ -78,7 +78,7 @@ func (a *Feature) Statement(p *plan.Plan) {
 	}
 	if effects&(statement.Unlocks|statement.UnlocksAll) != 0 {
 		a.hiddenUnlock.Store(true)
-		if p.BeforeCall == nil && p.Alone && p.State.MayCommit(p.Statement) { // the flag lasts only until the procedure's first commit
+		if p.BeforeCall == nil && p.State.MayCommit(p.Statement) { // the flag lasts only until the procedure's first commit
 			a.planTrial(p)
 		}
 	}

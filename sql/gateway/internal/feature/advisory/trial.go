@@ -40,6 +40,7 @@ type trial struct {
 	a      *Feature
 	levels lockLevels // the levels at which the statement may lock
 	once   bool       // the statement cannot be repeated
+	called bool       // plan.Plan.BeforeCall has run
 	// before has the session-level locks from before the statement. It is nil if they are not known, or the statement does not change them.
 	before counts
 	began  time.Time
@@ -84,7 +85,10 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	p.BeforeCall = func(ctx context.Context, c plan.Conn) *mtm.Error {
 		a.note(false, true) // the last transaction's locks have ended
 		a.releaseEnded(0)
-		if t.once, t.before, t.busy = true, nil, (lockSet{}); facts.All()&plan.TakesLock == 0 {
+		if t.endRun(); t.called { // the call is no longer retried, so it keeps what it was granted
+			t.before = nil
+		}
+		if t.once, t.called, t.busy = true, true, (lockSet{}); facts.All()&plan.TakesLock == 0 {
 			return nil
 		}
 		return t.foresee(ctx, c)

@@ -36,9 +36,6 @@ type Feature struct {
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	if p.Alone && p.State.Node.Catalog.Any(graph.Virtual) && p.State.MayCommit(p.Statement) {
-		p.Ahead = append(p.Ahead, allowAll.With("true"))
-	}
 	if !p.Where.Open() || !p.ReadsOrWrites() {
 		return
 	}

@@ -1,0 +1,74 @@
+package procedure
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/sqltoken"
+	"mtm/sql/statement"
+)
+
+// This file follows PL/pgSQL's grammar, on which no safety depends: where it errs, the code fails to compile or locks as any function does.
+
+// until returns the first token from i on that is word and stands in no parentheses, or the number of tokens.
+func (s source) until(i int, word string) int {
+	for depth := 0; i < len(s.tokens); i++ {
+		switch {
+		case s.among(i, '(', '['):
+			depth++
+		case s.among(i, ')', ']'):
+			depth--
+		case depth <= 0 && strings.EqualFold(s.word(i), word):
+			return i
+		}
+	}
+	return i
+}
+
+// starts reports for each token whether a statement begins there, and not a declaration or a part of an expression.
+func (s source) starts() []bool {
+	starts, declares := make([]bool, len(s.tokens)), false
+	for i := 0; i < len(s.tokens); i++ {
+		starts[i] = !declares
+		switch word := sqltoken.Fold(s.word(i)); {
+		case word == "declare", word == "begin":
+			declares = word == "declare"
+		case declares:
+			i = s.until(i, ";")
+		case word == "loop", word == "else", word == "exception":
+		case word == "<<", word == "#":
+			i += 2
+		case word == "case":
+			i = s.until(i, "when") - 1
+		case slices.Contains([]string{"if", "elsif", "elseif", "when"}, word) && !s.among(i+1, t.Token_COLON_EQUALS, '='):
+			i = s.until(i, "then")
+		case slices.Contains([]string{"while", "for", "foreach"}, word):
+			i = s.until(i, "loop")
+		default:
+			i = s.until(i, ";")
+		}
+	}
+	return starts
+}
+
+// clusterLocks returns the changes with which the code calls the advisory lock functions of schema mtm, as a client's statement does. It leaves
+// alone what DDL may store, which must not refer to that schema.
+func (s source) clusterLocks() (patches []statement.Patch) {
+	stores := false
+	for i := range s.tokens {
+		switch {
+		case s.at(i) == t.Token_ATOMIC, s.at(i) == t.Token_RULE && s.among(i-1, t.Token_CREATE, t.Token_REPLACE): // their bodies have semicolons
+			return nil
+		case s.among(i, ';', t.Token_CREATE, t.Token_ALTER):
+			stores = s.at(i) != ';'
+		case stores, s.at(i) != t.Token_IDENT, s.at(i+1) != '(', statement.BuiltinEffects(sqltoken.Fold(s.word(i)))&statement.AdvisoryEffects == 0:
+		case s.at(i-1) != '.':
+			patches = append(patches, s.before(i, " mtm."))
+		case sqltoken.Fold(s.word(i-2)) == "pg_catalog":
+			patches = append(patches, s.instead(i-2, i-2, " mtm"))
+		}
+	}
+	return patches
+}
