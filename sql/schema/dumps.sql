@@ -63,8 +63,8 @@ DECLARE
 BEGIN
     PERFORM mtm.swap_guard(false), mtm.note_roles();
     FOREACH command IN ARRAY ARRAY(
-        SELECT CASE kind WHEN 's' THEN format('%s RESET %I', name, item) ELSE format('REVOKE %s ON DATABASE %s FROM %I CASCADE', item, db, name) END
-        FROM mtm.roles_now() JOIN pg_database d ON d.oid = b WHERE datname = current_database() AND kind IN ('s', 'g') AND a <> 1 AND item !~* '^mtm[.]')
+        SELECT CASE kind WHEN 's' THEN format('%s RESET %I', name, item) ELSE format('REVOKE %s ON DATABASE %s FROM %I CASCADE', item, db, name::json ->> 0) END
+        FROM mtm.roles_now() JOIN pg_database d ON d.oid = b WHERE datname = current_database() AND kind IN ('s', 'g') AND a <> 1 AND item !~* '^mtm[.]| ')
     LOOP
         EXECUTE command;
     END LOOP;

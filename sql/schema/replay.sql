@@ -28,6 +28,9 @@ BEGIN
         closing := mtm.closing_word();
         done := mtm.mark('enter');
         done := concat(mtm.protect_without_events(), mtm.check_shared_text(), mtm.report_ddl());
+        IF ended.announcer = 'gateway' AND ended.tag IS NULL AND mtm.rows_written('pg_attribute') > 0 THEN
+            done := mtm.finish_explained(ended.since);
+        END IF;
         done := mtm.change_state('{"tag": null, "announcer": null}');
         done := pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
         done := mtm.mark(closing || CASE closing WHEN 'local' THEN '' ELSE ' send' END || ' leave');
@@ -36,6 +39,18 @@ BEGIN
     IF ended.since IS NOT NULL AND mtm.rows_written('pg_authid') > 0 THEN
         PERFORM mtm.tell_passwords(ended.since);
     END IF;
+END $$;
+
+-- EXPLAIN ANALYZE creates a table or a materialized view without firing event triggers. This does their work for the relations created since that
+-- command: it gives a table its replica identity, and sends the rows of a view.
+CREATE OR REPLACE FUNCTION mtm.finish_explained(since bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    made CONSTANT oid[] := ARRAY(SELECT attrelid FROM pg_attribute WHERE attname = 'ctid' AND mtm.written_since(xmin, cmin, since)
+        AND attrelid = ANY (ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')));
+BEGIN
+    PERFORM mtm.set_identity(w.relid, w.action) FROM unnest(made) rel, mtm.identity_work(rel) w;
+    PERFORM mtm.send_rows(oid) FROM pg_class WHERE oid = ANY (made) AND relkind = 'm' AND relispopulated;
 END $$;
 
 -- How many DDL statements of a text of several have begun at this place in the call stack, the running one included; capture tells

@@ -29,9 +29,10 @@ BEGIN
 END $$;
 
 -- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0);
--- 'c' comment or security label (a: role or 0, b: database or 0, name: its statement up to IS);
--- of database b, which is this or another replicated one: 'o' the owner, 'g' a privilege (a: its role, 0 for all, or 1 for the owner; item: the privilege),
--- 'p' the options, 'x' what must not change; 't' a privilege on tablespace b, like 'g'. Outside of mtm.replicated_databases, each node has its own options and settings, but for mtm.route.
+-- 'c' comment or security label (a: role or 0, b: database or 0, name: its statement up to IS).
+-- Of database b, which is this or another replicated one: 'o' the owner, 'p' the options, 'x' what must not change, 'g' a privilege (a: its role, 0 for
+-- all, or 1 for the owner; item: the privilege, and its grantor unless that is the owner; name: the role's name, the privilege, that grantor's name, and
+-- its age). 't' is a privilege on tablespace b, like 'g'. Outside of mtm.replicated_databases, each node has its own options and settings, but for mtm.route.
 CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS TABLE (kind text, a oid, b oid, item text, name text, value text, wrote xid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET TimeZone = 'UTC' AS $$
     WITH base AS (
@@ -71,12 +72,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     UNION ALL
     SELECT 'x', 0, d.oid, '', '', concat(d.datallowconn, d.datname), d.wrote FROM base d WHERE d.whole
     UNION ALL
-    SELECT o.kind, CASE g.grantee WHEN o.owner THEN 1 ELSE g.grantee END, o.oid, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
-        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, o.wrote
+    SELECT o.kind, CASE g.grantee WHEN o.owner THEN 1 ELSE g.grantee END, o.oid, concat_ws(' ', g.privilege, nullif(g.grantor, o.owner)),
+        json_build_array(CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END, g.privilege, pg_get_userbyid(nullif(g.grantor, o.owner)), g.age)::text,
+        CASE WHEN g.grantable THEN 'WITH GRANT OPTION' ELSE '' END, o.wrote
     FROM (SELECT 'g', oid, datdba, coalesce(datacl, acldefault('d', datdba)), wrote FROM base
         UNION ALL SELECT 't', oid, spcowner, coalesce(spcacl, acldefault('t', spcowner)), xmin FROM pg_tablespace) o (kind, oid, owner, acl, wrote),
-        aclexplode(nullif(o.acl, '{}')) g
-    GROUP BY o.kind, o.oid, o.owner, g.grantee, g.privilege_type, o.wrote
+        aclexplode(nullif(o.acl, '{}')) WITH ORDINALITY g (grantor, grantee, privilege, grantable, age)
 $$;
 
 -- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. The state keeps those as "role:catalog:object". DDL may
@@ -154,6 +155,10 @@ BEGIN
     FROM pg_authid WHERE (rolpassword IS NOT NULL OR rolvaliduntil IS NOT NULL) AND mtm.written_since(xmin, cmin, since);
 END $$;
 
+-- A GRANT or REVOKE that another node runs as that role, which PostgreSQL records as the grantor. NULL stands for the object's owner.
+CREATE OR REPLACE FUNCTION mtm.as_grantor(grantor text, statement text) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN coalesce('SET LOCAL ROLE ' || quote_ident(grantor) || '; ', '') || statement;
+
 -- Tells the other nodes what has become of the roles since note_roles, or since it was last called: by this transaction, for what another one did
 -- they have heard from that, and it may be undone by now. done: the DO is over. It returns a scope, as in mtm.ddl_state.
 CREATE OR REPLACE FUNCTION mtm.tell_roles(done boolean) RETURNS text
@@ -193,7 +198,10 @@ BEGIN
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND NOT x.there
             UNION ALL SELECT 1, format('REVOKE ADMIN OPTION FOR %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) WHERE x.kind = 'm' AND x.there AND x.was AND NOT listed AND x.value = ''
-            UNION ALL SELECT 1, format('REVOKE %s ON %s FROM %I CASCADE', x.item, object, x.old_name) WHERE x.kind IN ('g', 't') AND x.was
+            UNION ALL SELECT 1, mtm.as_grantor(x.old_name::json ->> 2, format('REVOKE %s ON %s FROM %I CASCADE', x.old_name::json ->> 1, object, x.old_name::json ->> 0))
+            WHERE x.kind IN ('g', 't') AND x.was AND CASE WHEN x.item !~ ' ' THEN true -- else it goes with the grantor's own grant option
+                WHEN x.kind = 'g' THEN has_database_privilege(split_part(x.item, ' ', 2)::oid, x.b, split_part(x.item, ' ', 1) || ' WITH GRANT OPTION')
+                WHEN x.kind = 't' THEN has_tablespace_privilege(split_part(x.item, ' ', 2)::oid, x.b, 'CREATE WITH GRANT OPTION') END
             UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', d.datname) -- so that the old one can be dropped
             WHERE x.kind = 'o' AND x.old IN (SELECT role::text FROM gone)
             UNION ALL SELECT CASE WHEN x.was THEN 2 ELSE 6 END, format('REASSIGN OWNED BY %I TO %I', x.old_name, x.name) WHERE x.kind = 'w'
@@ -205,7 +213,8 @@ BEGIN
             UNION ALL SELECT 6, format('GRANT %I TO %I %s', x.name::json ->> 0, x.name::json ->> 1, x.value) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND x.there AND (listed OR NOT x.was OR x.value <> '')
             UNION ALL SELECT 6, format('ALTER DATABASE %I OWNER TO %I', d.datname, x.name) WHERE x.kind = 'o'
-            UNION ALL SELECT 7, format('GRANT %s ON %s TO %I %s', x.item, object, x.name, x.value) WHERE x.kind IN ('g', 't') AND x.there
+            UNION ALL SELECT 7, mtm.as_grantor(x.name::json ->> 2, format('GRANT %s ON %s TO %I %s', x.name::json ->> 1, object, x.name::json ->> 0, x.value))
+            WHERE x.kind IN ('g', 't') AND x.there
             UNION ALL SELECT 7, format('%s SET %I TO %s', x.name, x.item, x.value) WHERE x.kind = 's' AND x.there
             UNION ALL SELECT 7, x.name || ' IS ' || x.value WHERE x.kind = 'c' AND x.there
             UNION ALL SELECT 7, format('ALTER DATABASE %I %s', d.datname, x.value) WHERE x.kind = 'p' AND x.there
@@ -215,7 +224,8 @@ BEGIN
                 WHERE (gone.role = x.role OR x.kind = 'm' AND gone.role = x.b) AND NOT (gone.own AND x.kind IN ('r', 'g', 't'))))
             AND (x.b = 0 OR x.kind IN ('m', 'w') OR s.oid IS NOT NULL
                 OR d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()) OR mtm.is_own(d.xmin)) -- else it was dropped meanwhile
-        ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
+        ORDER BY t.step, CASE WHEN x.kind NOT IN ('g', 't') THEN x.role END, -- a grant follows the one that allows it, and is revoked before it
+            CASE WHEN x.kind IN ('m', 'g', 't') THEN CASE WHEN t.step > 1 THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP
         IF one IS NULL THEN
             RAISE EXCEPTION 'a replicated database cannot be renamed or closed to connections in this way' USING ERRCODE = 'feature_not_supported',

@@ -178,7 +178,7 @@ func (k *walk) enter(w word, state string) {
 func (k *walk) leave(state string) {
 	k.trusted--
 	k.state = state
-	if len(k.spans) > 0 && !k.innermost().started {
+	if k.trusted == 0 && len(k.spans) > 0 && !k.innermost().started {
 		k.innermost().started, k.innermost().state = true, state
 	}
 }
