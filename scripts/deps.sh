@@ -59,10 +59,22 @@ unpack_kerberos() {
 		libgssapi-krb5-2 libgssrpc4 libkdb5-10 libkadm5srv-mit12 libkadm5clnt-mit12 libss2 libverto1 libverto-libev1 libev4
 }
 
+pg_major() { "$(pg_bin)/postgres" --version | grep -oE '[0-9]+' | head -1; }
+
+# server_headers provides for testcluster/matrix, which looks in the same places. The package is only unpacked, since it depends on LLVM.
+server_headers() {
+	local major dir
+	major=$(pg_major) || return 1
+	for dir in "$(pg_bin)/../include" {,"$tools/root"}"/usr/include/postgresql/$major"; do
+		[ ! -e "$dir/server/tcop/cmdtaglist.h" ] || return 0
+	done
+	unpack "" "postgresql-server-dev-$major"
+}
+
 # manual_tools provides for TestTools of testcluster/recipes.
 manual_tools() {
 	local major
-	major=$("$(pg_bin)/postgres" --version | grep -oE '[0-9]+' | head -1) || true
+	major=$(pg_major) || true
 	want python3-django python3-psycopg2 ruby-activerecord ruby-pg
 	want "postgresql-$major-cron" "postgresql-$major-partman" "postgresql-$major-pgq3" pgqd
 	provide "slapd nagios4" slapd nagios4-core
@@ -90,6 +102,7 @@ test_programs() {
 	# It has an extension, which PostgreSQL finds only where the package installs it.
 	[ -x /usr/lib/postgresql/15/bin/pg_repack ] || { can_install && install postgresql-15-repack; } ||
 		echo "warning: could not provide pg_repack (Debian's package: postgresql-15-repack)" >&2
+	server_headers || missing+=("PostgreSQL's server headers (Debian's package: postgresql-server-dev-VERSION)")
 	provide haproxy haproxy
 	manual_tools
 	provide pgbouncer pgbouncer

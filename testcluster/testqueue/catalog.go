@@ -25,7 +25,7 @@ const (
 
 var (
 	// Each test of clusterPackages is a job.
-	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/manual testcluster/recipes testcluster/scenario")
+	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/manual testcluster/matrix testcluster/recipes testcluster/scenario")
 
 	// Each of slowUnits has jobs of its own. PostgreSQL does most of their work.
 	slowUnits = strings.Fields("logrep sql/schema sql/gateway logrep/capture")
@@ -35,7 +35,7 @@ var (
 
 	// versionTests are repeated on other versions of PostgreSQL, whose catalogs and WAL differ. After a slash comes a pattern of subtests.
 	versionTests = strings.Fields("TestCoreSQL TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit TestReferenceTable TestALoginTriggerLocksNobodyOut TestNodesStayAlike " +
-		"TestTripwire TestClusterEqualsPlainServer TestSQLAsOnOneServer/^scripts")
+		"TestTripwire TestClusterEqualsPlainServer TestEveryCommandTagHasASample TestEveryStatementInEveryPlace TestSQLAsOnOneServer/^scripts")
 )
 
 // A machine without a record guesses how long jobs take. Its caches are empty too, so some jobs must first compile much.

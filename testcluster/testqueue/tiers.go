@@ -67,6 +67,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"testcluster/scenario/testdata/rights/", "TestTripwire"},
 	{"logrep/ sql/schema/ sql/gateway/ internal/admin/ internal/base/indexprobe/ internal/cluster/ internal/jobs/ internal/operator/ cmd/mtmctl/advise/", "TestTripwire"},
 	{"testcluster/scenario/testdata/xa/", "WhatUsersPrepare"},
+	{"logrep/internal/audit/ logrep/internal/ddl/ sql/schema/ sql/statement/ testcluster/matrix/testdata/", "EveryStatementInEveryPlace"},
 	{"testcluster/differential/testdata/", "differential/"},
 	{"testcluster/", "harness-tests"},
 	{"testcluster/bench/", "benchmark"},

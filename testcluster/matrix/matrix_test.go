@@ -1,0 +1,93 @@
+package matrix
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/internal/base/testsize"
+)
+
+var samples = slices.Concat(definitions, serverWide, commands)
+
+// cellsPerCluster keeps a cluster's life well below the time after which testcluster takes it for hung.
+const cellsPerCluster = 700
+
+// cellsOf returns the cells of one kind of cluster that this run has. The usual size has every sample, and more cells of those that fire no event triggers.
+func cellsOf(replicated scope) (cells []cell) {
+	for i, s := range samples {
+		stride := testsize.Of(13, 1)
+		if s.refused != nil || s.local != nil {
+			stride = testsize.Of(5, 1)
+		}
+		if replicated == allDatabases {
+			i += 2 * len(places)
+		}
+		for _, r := range []role{ordinary, superuser} {
+			for _, p := range places {
+				if i++; i%stride == 0 {
+					cells = append(cells, cell{s, p, r, replicated})
+				}
+			}
+		}
+	}
+	return cells
+}
+
+func TestEveryStatementInEveryPlace(t *testing.T) {
+	t.Parallel()
+	labelProvider := buildLabelProvider(t)
+	for _, replicated := range []scope{mainAlone, allDatabases} {
+		for cells := range slices.Chunk(cellsOf(replicated), cellsPerCluster) {
+			t.Run(string(replicated), func(t *testing.T) {
+				t.Parallel()
+				s := startServers(t, replicated, labelProvider)
+				for _, c := range cells {
+					t.Run(fmt.Sprintf("%.70s/%s/%s", c.sql, c.place, c.role), func(t *testing.T) { s.check(t, c) })
+				}
+			})
+		}
+	}
+}
+
+func (s *servers) check(t *testing.T, c cell) {
+	for _, side := range []side{s.plain, s.cluster} {
+		defer func() {
+			assert.NoError(t, send(t.Context(), side.roles[c.role], "DISCARD ALL"))
+			if slices.Equal(c.before, hasPrepared) {
+				_ = send(t.Context(), side.roles[c.role], "ROLLBACK PREPARED 'x'") // it is gone if the statement has succeeded
+			}
+			side.administer(t, c, c.teardown())
+		}()
+		side.administer(t, c, c.setup())
+	}
+	before := s.reference.state(t)
+	after := before
+	untouched := make([]state, len(s.nodes)) // a peer lacks the local objects of the setup too
+	for i := 1; i < len(s.nodes) && c.local.holds(c); i++ {
+		untouched[i] = s.nodes[i].state(t)
+	}
+	got := s.cluster.run(t, c)
+	if got.Code != cmp.Or(c.refusal, mtm.CodeNotSupported) || !c.refused.holds(c) {
+		want := s.plain.run(t, c)
+		after = s.reference.state(t)
+		assert.Equal(t, want.Code, got.Code, "the plain server: %s\nthe cluster: %s %s", want.Message, got.Message, got.Detail)
+		if c.place == topLevel && c.role == superuser {
+			require.Empty(t, want.Message, "the sample is not valid")
+			require.Equal(t, c.invisible, slices.Equal(before, after), "the sample's field invisible is wrong")
+		}
+	}
+	for i, node := range s.nodes {
+		has := node.state(t)
+		if slices.Equal(has, after) || slices.Equal(has, untouched[i]) {
+			continue
+		}
+		t.Errorf("node %d lacks:\n%s\nand has instead:\n%s", i+1, strings.Join(after.without(has), "\n"), strings.Join(has.without(after), "\n"))
+	}
+}
