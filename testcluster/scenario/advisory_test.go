@@ -28,6 +28,7 @@ func TestAdvisoryLocksHoldAcrossNodes(t *testing.T) {
 		{"holders take turns without an error", advisoryTurns},
 		{"of two holders in deferred triggers one commits", advisoryAtCommit},
 		{"locks in functions", advisoryInFunctions},
+		{"repeats", repeatsLeaveNoTrace},
 		{"a prepared transaction keeps its lock", advisoryPrepared},
 		{"a holder that is cut off loses the lock", advisoryExclusion},
 	} {

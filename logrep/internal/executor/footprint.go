@@ -1,9 +1,11 @@
 package executor
 
 import (
+	"fmt"
 	"strconv"
 
 	"mtm"
+	"mtm/internal/base/standin"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 )
@@ -39,17 +41,24 @@ func (t *applyTxn) footprint(content []byte) error {
 	return nil
 }
 
+// lockAdvisory takes an advisory lock, unless the gateway keeps local sessions from it in the transaction's place (package standin).
 func (t *applyTxn) lockAdvisory(l mtm.AdvisoryLock) error {
-	call := "SELECT pg_catalog.pg_advisory_xact_lock"
+	keys, call := []string{strconv.FormatInt(int64(l.ClassID)<<32|int64(l.ObjID), 10)}, "($1::pg_catalog.int8)"
+	if l.ObjSubID != 1 {
+		keys, call = []string{strconv.Itoa(int(int32(l.ClassID))), strconv.Itoa(int(int32(l.ObjID)))}, "($1::pg_catalog.int4, $2::pg_catalog.int4)"
+	}
+	modes := []mtm.LockMode{mtm.LockExclusive}
 	if l.Mode == mtm.LockShare {
-		call += "_shared"
+		call, modes = "_shared"+call, append(modes, mtm.LockShare)
 	}
-	if l.ObjSubID == 1 {
-		key := strconv.FormatInt(int64(l.ClassID)<<32|int64(l.ObjID), 10)
-		return t.send(t.statement(call+"($1::pg_catalog.int8)"), postgres.Texts([]string{key}), sentStmt{})
+	sql := "SELECT CASE WHEN pg_catalog.pg_try_advisory_xact_lock" + call + " THEN true"
+	for _, mode := range modes {
+		gate, sign := standin.Keys(mtm.AdvisoryLock{AdvisoryKey: l.AdvisoryKey, Mode: mode})
+		keys = append(keys, strconv.FormatInt(gate, 10), strconv.FormatInt(sign, 10))
+		sql += fmt.Sprintf(" WHEN NOT pg_catalog.pg_try_advisory_xact_lock_shared("+
+			"CASE WHEN pg_catalog.pg_advisory_xact_lock_shared($%d::pg_catalog.int8) IS NOT NULL THEN $%d::pg_catalog.int8 END) THEN true", len(keys)-1, len(keys))
 	}
-	keys := []string{strconv.Itoa(int(int32(l.ClassID))), strconv.Itoa(int(int32(l.ObjID)))}
-	return t.send(t.statement(call+"($1::pg_catalog.int4, $2::pg_catalog.int4)"), postgres.Texts(keys), sentStmt{})
+	return t.send(t.statement(sql+" ELSE pg_catalog.pg_advisory_xact_lock"+call+" IS NOT NULL END"), postgres.Texts(keys), sentStmt{})
 }
 
 // lockTable takes a table lock that the transaction held on its origin. It skips a name that is not a table here: the transaction may have dropped

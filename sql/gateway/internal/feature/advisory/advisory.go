@@ -137,6 +137,7 @@ type lockRequest struct {
 	level  lockLevels
 	try    bool
 
+	turn   *turn
 	cancel context.CancelFunc
 	// done is closed when the goroutine that requests the cluster-wide lock has ended. The fields that it writes, answer and posts, may be read only
 	// then.
@@ -213,6 +214,7 @@ func (a *Feature) note(unlocks, undone bool) {
 func (a *Feature) beginRequest(r *lockRequest) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel, r.done = cancel, make(chan struct{})
+	r.turn = a.Occupier.expect(a.PID, r.lock)
 	a.used.Store(true)
 	a.asking.Store(true)
 	a.mu.Lock()
@@ -221,7 +223,9 @@ func (a *Feature) beginRequest(r *lockRequest) {
 	go func() {
 		defer close(r.done)
 		granted, e := a.acquire(ctx, r)
-		if r.answer = r.ticket; !granted {
+		if r.answer = r.ticket; granted {
+			a.Occupier.grant(r.turn)
+		} else {
 			r.answer++
 		}
 		// The backend learns whether its cluster-wide lock was granted by polling for another advisory lock, r.answer, which the gateway holds on its
@@ -294,6 +298,7 @@ func (a *Feature) endRequest(taken bool) {
 	}
 	r.cancel()
 	<-r.done
+	a.Occupier.forget(r.turn)
 	a.asking.Store(false)
 	for range r.posts {
 		a.Signals.withdrawAnswer(r.answer)
@@ -360,6 +365,7 @@ func (a *Feature) recheckSessionLocks() {
 func (a *Feature) Close() {
 	if t := a.trial.Load(); t != nil {
 		t.endRun()
+		t.endWait(nil)
 	}
 	a.endRequest(false)
 	a.mu.Lock()

@@ -77,8 +77,8 @@ func (a *Feature) insist(ctx context.Context, locks []mtm.AdvisoryLock, granted 
 		if locks, e = a.claim(ctx, locks, granted); e != nil || len(locks) == 0 || time.Since(began) > releaseLag {
 			return locks, e
 		}
-		_, needed, err := a.Occupier.look(a.PID)
-		if err != nil || slices.ContainsFunc(locks, func(lock mtm.AdvisoryLock) bool { return needed[lock.AdvisoryKey] }) {
+		v, err := a.Occupier.look(a.PID)
+		if err != nil || slices.ContainsFunc(locks, func(lock mtm.AdvisoryLock) bool { return v.needed[lock.AdvisoryKey] }) {
 			return locks, nil
 		}
 		select {

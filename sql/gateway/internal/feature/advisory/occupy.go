@@ -5,37 +5,45 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/standin"
 	"mtm/sql/gateway/internal/own"
 )
 
-// Occupier holds, in the gateway's own connection, the keys that the cluster has denied to trials of one database. Their next runs then find
-// those keys taken, as they would on one server. Safety does not depend on it: a run that gets such a key all the same is denied again.
+// Occupier holds, in the gateway's own connection, the keys that the cluster would deny to trials of one database. Their runs then find those
+// keys taken, as they would on one server. A run that gets such a key all the same is denied it. Appliers pass an occupied key, which
+// therefore stays occupied until their transactions have ended (package standin).
 type Occupier struct {
 	Conn *own.Conn
 
-	mu    sync.Mutex
-	users map[mtm.AdvisoryLock]map[*occupation]bool // by the lock that Conn holds, or would if it had been free
+	mu      sync.Mutex
+	users   map[mtm.AdvisoryLock]map[*occupation]bool // by the lock that Conn holds, or would if it had been free
+	held    lockSet                                   // the locks that Conn holds
+	yielded lockSet                                   // those of users that the last look gave up
+	turns   map[*turn]bool
+	seen    map[waiter]time.Time // when each wait in pg_locks was first seen
+	retry   *time.Timer          // releases the locks that appliers have passed, or is nil
+	retries int
 }
 
 // occupation is one run's use of the Occupier.
 type occupation struct {
 	pid int32
-	// awaited is the occupied key for which the run has waited, if any, and earlier has the locks that the run held then. The Occupier's mutex
-	// guards both until the occupation has ended.
-	awaited *mtm.AdvisoryLock
-	earlier []mtm.AdvisoryLock
+	// pins is true if the run waits in place, so that its keys stay occupied although a process waits for them.
+	pins bool
+	// awaited is the occupied key that was given up while the run waited for it, if any. The Occupier's mutex guards it until the occupation has
+	// ended.
+	awaited *place
 }
 
-// localLock is an advisory lock's row in pg_locks.
-type localLock struct {
-	mtm.AdvisoryLock
-	pid     int32
-	granted bool
-	applier bool // the process waits, and applies a remote transaction
+// place is a lock for which a run has waited, with the locks that it held then.
+type place struct {
+	lock    mtm.AdvisoryLock
+	earlier []mtm.AdvisoryLock
 }
 
 // opposite returns the weakest lock that conflicts with lock.
@@ -48,108 +56,95 @@ func opposite(lock mtm.AdvisoryLock) mtm.AdvisoryLock {
 	return lock
 }
 
-// occupy makes the denied locks unavailable to the backend pid, until vacate. It skips a key that another process has.
-func (o *Occupier) occupy(pid int32, denied lockSet) *occupation {
+// conflicting returns the locks that conflict with lock.
+func conflicting(lock mtm.AdvisoryLock) []mtm.AdvisoryLock {
+	if lock.Mode == mtm.LockShare {
+		return []mtm.AdvisoryLock{opposite(lock)}
+	}
+	return []mtm.AdvisoryLock{lock, opposite(lock)}
+}
+
+// occupy makes the denied locks unavailable to run, until vacate. It returns false if another process has one of the keys; a later look takes
+// that key.
+func (o *Occupier) occupy(run *occupation, denied lockSet, pins bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.users == nil {
-		o.users = map[mtm.AdvisoryLock]map[*occupation]bool{}
+		o.users, o.held = map[mtm.AdvisoryLock]map[*occupation]bool{}, lockSet{}
 	}
-	run, locks := &occupation{pid: pid}, []mtm.AdvisoryLock(nil)
+	run.pins = run.pins || pins
 	for lock := range denied {
 		if lock = opposite(lock); o.users[lock] == nil {
 			o.users[lock] = map[*occupation]bool{}
 		}
-		o.users[lock][run], locks = true, append(locks, lock)
+		o.users[lock][run] = true
+		delete(o.yielded, lock)
 	}
-	o.call(takeSQL, locks)
-	return run
+	o.reconcile()
+	return !slices.ContainsFunc(denied.list(), func(lock mtm.AdvisoryLock) bool { return !o.held[opposite(lock)] })
 }
 
 // vacate ends the occupation run for the given keys, or for all if keys is nil.
 func (o *Occupier) vacate(run *occupation, keys lockSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var unused []mtm.AdvisoryLock
 	for lock, users := range o.users {
 		if keys != nil && !keys[opposite(lock)] {
 			continue
 		}
 		if delete(users, run); len(users) == 0 {
-			unused = append(unused, lock)
 			delete(o.users, lock)
 		}
 	}
-	o.call(releaseSQL, unused)
+	o.release()
 }
 
-const localLocksSQL = `SELECT classid, objid, objsubid, mode, pid, granted,
-	NOT granted AND EXISTS (SELECT FROM pg_stat_get_activity(l.pid) WHERE application_name = 'mtm_apply')
-	FROM pg_locks l WHERE locktype = 'advisory' AND (pid = ANY ($1) OR NOT granted) AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
-
-// look returns the locks that the backend pid holds, and the keys for which appliers wait. It gives up each occupied key for which a process
-// waits: an applier needs it to commit for the key's holder, and a run that waits for it must be undone before its session waits in the cluster.
-// A later look takes the key again.
-func (o *Occupier) look(pid int32) (held []mtm.AdvisoryLock, needed map[mtm.AdvisoryKey]bool, err error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	pids := map[int32][]mtm.AdvisoryLock{pid: nil}
-	for _, users := range o.users {
-		for run := range users {
-			pids[run.pid] = nil
+// wanted reports whether Conn should hold lock.
+func (o *Occupier) wanted(lock mtm.AdvisoryLock) bool {
+	for t := range o.turns {
+		if t.granted && slices.Contains(conflicting(t.AdvisoryLock), lock) {
+			return false
 		}
 	}
-	locks, err := o.read(slices.Collect(maps.Keys(pids)))
-	for _, l := range locks {
-		if l.granted {
-			pids[l.pid] = append(pids[l.pid], l.AdvisoryLock)
-		}
-	}
-	needed, awaited := map[mtm.AdvisoryKey]bool{}, lockSet{}
-	for _, l := range locks {
-		needed[l.AdvisoryKey] = needed[l.AdvisoryKey] || l.applier
-		for _, lock := range []mtm.AdvisoryLock{l.AdvisoryLock, opposite(l.AdvisoryLock)} {
-			if l.granted || o.users[lock] == nil || !lock.Mode.Conflicts(l.Mode) {
-				continue
-			}
-			awaited[lock] = true
-			for run := range o.users[lock] {
-				if run.pid == l.pid && run.awaited == nil {
-					run.awaited, run.earlier = &l.AdvisoryLock, pids[l.pid]
-				}
-			}
-		}
-	}
-	o.call(releaseSQL, awaited.list())
-	o.call(takeSQL, slices.DeleteFunc(slices.Collect(maps.Keys(o.users)), func(lock mtm.AdvisoryLock) bool { return awaited[lock] }))
-	return pids[pid], needed, err
+	return o.users[lock] != nil && !o.yielded[lock]
 }
 
-func (o *Occupier) read(pids []int32) (locks []localLock, err error) {
-	err = o.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		rows, _ := conn.Query(ctx, localLocksSQL, pids)
-		locks, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (l localLock, err error) {
-			var mode string
-			if err := row.Scan(&l.ClassID, &l.ObjID, &l.ObjSubID, &mode, &l.pid, &l.granted, &l.applier); err != nil {
-				return l, err
-			}
-			return l, l.Mode.UnmarshalText([]byte(mode))
+// reconcile releases the locks that are not wanted, and takes the others.
+func (o *Occupier) reconcile() {
+	o.release()
+	o.call(takeSQL, slices.DeleteFunc(slices.Collect(maps.Keys(o.users)), func(lock mtm.AdvisoryLock) bool { return !o.wanted(lock) }))
+}
+
+// release releases the locks that are not wanted. It tries again later for those that an applier has passed.
+func (o *Occupier) release() {
+	o.call(releaseSQL, slices.DeleteFunc(o.held.list(), o.wanted))
+	if len(slices.DeleteFunc(o.held.list(), o.wanted)) == 0 {
+		o.retries = 0
+	} else if o.retry == nil {
+		o.retries++
+		o.retry = time.AfterFunc(mtm.Backoff(quickLook, lastLook, o.retries), func() {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.retry = nil
+			o.release()
 		})
-		return err
-	})
-	return locks, err
+	}
 }
 
-// takeSQL and releaseSQL work on the locks that are named in $1. They ask pg_locks which of them the connection holds, so that it holds each
-// at most once, whatever has failed before.
+// takeSQL and releaseSQL work on the locks that are named in $1, whose gates and signs are in $2 and $3. They return whether the connection
+// then holds each. They ask pg_locks which of them it holds before, so that it holds each at most once, whatever has failed earlier.
 const (
-	namedSQL = ` FROM (SELECT name, l[3] = '1' AS one, l[4] = 'ShareLock' AS shared, l[1]::int8 << 32 | l[2]::int8 AS key, l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2
-		FROM unnest($1::text[]) name, string_to_array(name, ' ') l) l WHERE `
-	ownSQL  = `name = ANY (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`
-	takeSQL = `SELECT CASE WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
-		WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END` + namedSQL + "NOT " + ownSQL
-	releaseSQL = `SELECT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
-		WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END` + namedSQL + ownSQL
+	namedSQL = ` FROM (SELECT n, gate, sign, l[3] = '1' AS one, l[4] = 'ShareLock' AS shared, l[1]::int8 << 32 | l[2]::int8 AS key,
+			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2,
+			name = ANY (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) AS own
+		FROM unnest($1::text[], $2::int8[], $3::int8[]) WITH ORDINALITY u (name, gate, sign, n), string_to_array(name, ' ') l) l`
+	takeSQL = `SELECT n, CASE WHEN own THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN false
+		WHEN CASE WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
+			WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END
+		THEN pg_try_advisory_lock(sign) IS NOT NULL ELSE false END` + namedSQL
+	releaseSQL = `SELECT n, CASE WHEN NOT own THEN false WHEN NOT pg_try_advisory_xact_lock(gate) THEN true
+		WHEN pg_advisory_unlock(sign) IS NOT NULL THEN NOT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
+			WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END END` + namedSQL
 )
 
 // call runs takeSQL or releaseSQL. If that fails, it closes the connection, so that no key stays occupied.
@@ -157,14 +152,24 @@ func (o *Occupier) call(sql string, locks []mtm.AdvisoryLock) {
 	if len(locks) == 0 {
 		return
 	}
-	names := make([]string, len(locks))
+	names, gates, signs := make([]string, len(locks)), make([]int64, len(locks)), make([]int64, len(locks))
 	for i, lock := range locks {
 		names[i] = nameOf(lock)
+		gates[i], signs[i] = standin.Keys(lock)
 	}
 	if o.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, sql, names)
+		var n int
+		var held bool
+		rows, _ := conn.Query(ctx, sql, names, gates, signs)
+		_, err := pgx.ForEachRow(rows, []any{&n, &held}, func() error {
+			if o.held[locks[n-1]] = true; !held {
+				delete(o.held, locks[n-1])
+			}
+			return nil
+		})
 		return err
 	}) != nil {
 		o.Conn.Close()
+		clear(o.held)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/base/retry"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -20,6 +20,7 @@ import (
 // After each run of a trial, the session claims the locks that its backend holds, and the client gets the result only if all are granted.
 // Otherwise the run is undone, and the next finds the denied keys occupied. PostgreSQL itself then shows which form of the call the code has
 // used: one that tries returns false, and one that waits appears in pg_locks, whereupon the session waits for that key in the cluster.
+// That run is undone too, unless it waits in place (inplace.go).
 
 const (
 	// A run is watched at intervals that double up to lastLook. The first is firstLook, or quickLook if keys are occupied for it or it has just
@@ -41,6 +42,10 @@ type trial struct {
 	levels lockLevels // the levels at which the statement may lock
 	once   bool       // the statement cannot be repeated
 	called bool       // plan.Plan.BeforeCall has run
+	// inPlace is true if the statement's runs wait in place. handles is true if they must do so once the session turns out to have a
+	// lock_timeout, which an exception handler may catch.
+	inPlace, handles bool
+	foresees         bool // the keys that other nodes hold are occupied before the first run, and as they are taken during a run
 	// before has the session-level locks from before the statement. It is nil if they are not known, or the statement does not change them.
 	before counts
 	began  time.Time
@@ -52,10 +57,12 @@ type trial struct {
 	passed   lockSet            // the lock for which the statement last waited in the cluster, and those that it took before that one
 	surveyed bool               // the other nodes' locks were listed for the statement
 	run      *occupation        // of the current or last run, or nil
+	wait     *wait              // of the current run, or nil
+	waited   *place             // where the current or last run last waited in place, or nil
 	stop     func()             // ends the watching of the current run, or is nil
 
-	// ungranted is the result of Feature.Ungranted in Unix nanoseconds, or 0 for the present.
-	ungranted atomic.Int64
+	// ungranted is the result of Feature.Ungranted, or nil for the present.
+	ungranted atomic.Pointer[time.Time]
 }
 
 // planTrial makes the statement of p a trial, if its response can be withheld. Otherwise its locks are checked at its commit, and afterwards.
@@ -88,7 +95,8 @@ func (a *Feature) planTrial(p *plan.Plan) {
 		if t.endRun(); t.called { // the call is no longer retried, so it keeps what it was granted
 			t.before = nil
 		}
-		if t.once, t.called, t.busy = true, true, (lockSet{}); facts.All()&plan.TakesLock == 0 {
+		t.once, t.inPlace, t.called, t.busy = true, true, true, lockSet{}
+		if t.foresees = facts.All()&plan.TakesLock != 0; !t.foresees {
 			return nil
 		}
 		return t.foresee(ctx, c)
@@ -100,50 +108,23 @@ func (a *Feature) planTrial(p *plan.Plan) {
 	default:
 		t.before = counts{}
 	}
-	if all := facts.All(); all&statement.SessionLock != 0 && all&(statement.Unlocks|statement.UnlocksAll) != 0 {
+	t.inPlace, t.handles = t.once || facts.Session&graph.EndsWaits != 0, facts.May(statement.Undoes)
+	if t.foresees = mustForesee(p, facts, t.once); t.foresees {
 		p.Before = append(p.Before, plan.Step{Job: t.foresee})
 	}
 }
 
-// foresee occupies the keys that other nodes hold, before the first run. It is for a procedure that commits, and for a statement that may
-// release a lock that it has taken, which then cannot be claimed after the run.
-func (t *trial) foresee(ctx context.Context, c plan.Conn) *mtm.Error {
-	denied, e := t.survey(ctx, c)
-	if e == nil && len(denied) > 0 {
-		t.busy = setOf(denied)
-		t.run = t.a.Occupier.occupy(t.a.PID, t.busy)
-		t.beginRun()
+// mustForesee reports whether even the first run of a statement must find the keys of other nodes taken. Listing those costs milliseconds,
+// so unreadable code that shows no sign of an advisory lock goes without.
+func mustForesee(p *plan.Plan, facts graph.Facts, once bool) bool {
+	switch all := facts.All(); {
+	case all&plan.TakesLock == 0:
+		return false
+	case once, all&statement.SessionLock != 0 && all&(statement.Unlocks|statement.UnlocksAll) != 0: // a released lock cannot be claimed after the run
+		return true
 	}
-	return e
-}
-
-// survey returns the locks that the statement would be denied because of sessions on other nodes, and that are not occupied for it yet.
-func (t *trial) survey(ctx context.Context, c plan.Conn) (denied []mtm.AdvisoryLock, e *mtm.Error) {
-	nodes, lists := t.a.Locks.(lister)
-	if t.surveyed = true; !lists {
-		return nil, nil
-	}
-	free := lockSet{}
-	e = c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
-		ctx, cancel := context.WithTimeout(ctx, claimLimit)
-		defer cancel()
-		var held []mtm.AdvisoryLock
-		var err error
-		if !retry.Await(ctx, lastLook, func() bool { held, err = nodes.AdvisoryElsewhere(ctx); return err == nil }) {
-			t.a.Signals.Log.Warn("could not list the advisory locks of other nodes", "err", err)
-			return mtm.Conflict("The advisory locks of other nodes could not be listed.")
-		}
-		wanted := lockSet{}
-		for _, lock := range held {
-			if lock = opposite(lock); !t.busy[lock] && !t.granted[lock] {
-				wanted[lock] = true
-			}
-		}
-		denied, e = t.a.claim(ctx, t.a.ungranted(wanted.list()), free) // a lock of another database is free
-		return e
-	}})
-	t.a.release(free.list())
-	return denied, e
+	// An undone run would leave its lastval() to the rest of the block, if the next run does not get the lock, and so draws nothing.
+	return facts.Session&graph.TriesLock != 0 && p.State.Block.Ran() && p.MayDraw()
 }
 
 // Ungranted returns the last time at which the backend may have held a lock that the cluster had not granted. It does not block.
@@ -157,8 +138,8 @@ func (a *Feature) Ungranted() time.Time {
 	if t == nil {
 		return time.Time{}
 	}
-	if at := t.ungranted.Load(); at != 0 {
-		return time.Unix(0, at)
+	if at := t.ungranted.Load(); at != nil {
+		return *at
 	}
 	return time.Now()
 }
@@ -179,41 +160,50 @@ func (t *trial) beginRun() {
 		t.a.trial.Store(t)
 	}
 	if t.stop == nil {
-		t.ungranted.Store(0)
-		stop, done := make(chan struct{}), make(chan struct{})
-		t.stop = func() { close(stop); <-done }
-		go func() { defer close(done); t.watch(stop) }()
+		t.ungranted.Store(nil)
+		ctx, cancel := context.WithCancel(context.Background())
+		done := make(chan struct{})
+		t.stop = func() { cancel(); <-done }
+		go func() { defer close(done); t.watch(ctx) }()
 	}
 }
 
-// watch looks after a run until stop is closed. It claims the locks of a slow run early, and cancels the run if one is denied, so that the run
+// watch looks after a run until ctx ends. It claims the locks of a slow run early, and cancels the run if one is denied, so that the run
 // neither works on under that lock nor blocks the commits of its holder.
-func (t *trial) watch(stop <-chan struct{}) {
+func (t *trial) watch(ctx context.Context) {
 	a, began, pause := t.a, time.Now(), firstLook
+	nextSurvey := began.Add(lastLook)
 	if t.run != nil || t.passed != nil {
 		pause = quickLook
 	}
 	for {
 		select {
-		case <-stop:
+		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
 		looked := time.Now()
-		local, needed, err := a.Occupier.look(a.PID)
+		v, err := a.Occupier.look(a.PID)
 		pause = max(min(2*pause, lastLook), 10*time.Since(looked)) // pg_locks is slow if there are many locks
-		if err != nil || time.Since(began) < firstLook {
+		if err != nil {
 			continue
 		}
-		if len(t.denied) == 0 && t.claimEarly(local) && slices.ContainsFunc(local, func(lock mtm.AdvisoryLock) bool { return needed[lock.AdvisoryKey] }) {
-			t.ungranted.Store(looked.UnixNano()) // an applier waits for a key that is the session's
+		if t.follow(v); time.Since(began) < firstLook {
+			continue
+		}
+		if len(t.denied) == 0 && t.claimEarly(v.held) && slices.ContainsFunc(v.held, func(lock mtm.AdvisoryLock) bool { return v.needed[lock.AdvisoryKey] }) {
+			t.ungranted.Store(&looked) // an applier waits for a key that is the session's
 		} else {
-			t.ungranted.Store(0)
+			t.ungranted.Store(nil)
 		}
 		if len(t.denied) > 0 {
 			a.Owner.Preempt(t.errDenied())
 		} else if time.Since(began) > lastLook {
 			t.vacateFreed()
+		}
+		if now := time.Now(); t.foresees && len(t.denied) == 0 && now.After(nextSurvey) {
+			t.foreseeMore(ctx)
+			nextSurvey = now.Add(max(lastLook, 20*time.Since(now)))
 		}
 	}
 }
@@ -245,9 +235,8 @@ func (t *trial) vacateFreed() {
 	ctx, cancel := context.WithTimeout(context.Background(), claimLimit)
 	defer cancel()
 	free := lockSet{}
-	_, _ = t.a.claim(ctx, t.a.ungranted(t.busy.list()), free) // the others stay occupied
-	maps.DeleteFunc(t.busy, func(lock mtm.AdvisoryLock, _ bool) bool { return free[lock] })
-	t.a.Occupier.vacate(t.run, free)
+	_, _ = t.a.claim(ctx, t.a.ungranted(slices.DeleteFunc(t.busy.list(), t.awaits)), free) // the others stay occupied
+	t.vacate(free)
 	t.a.release(slices.DeleteFunc(free.list(), func(lock mtm.AdvisoryLock) bool { return t.granted[lock] }))
 }
 
@@ -274,10 +263,11 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	if err != nil {
 		return wire.AsError(err)
 	}
+	t.endWait(local)
 	fresh := t.a.ungranted(local)
 	due := fresh
-	if t.run != nil && t.run.awaited != nil && !slices.Contains(local, *t.run.awaited) { // the run may have taken it, and released it again
-		due = t.a.ungranted(append(slices.Clone(fresh), *t.run.awaited))
+	if t.run != nil && t.run.awaited != nil && !slices.Contains(local, t.run.awaited.lock) { // the run may have taken it, and released it again
+		due = t.a.ungranted(append(slices.Clone(fresh), t.run.awaited.lock))
 	}
 	if len(due) > 0 && len(t.denied) == 0 {
 		if e := c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return t.claim(ctx, due, run == plan.Last) }}); e != nil {
@@ -305,7 +295,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 // end releases the cluster-wide locks that the backend, which holds local, does not have after the statement.
 func (t *trial) end(local []mtm.AdvisoryLock) {
 	t.keepOnly(nil)
-	t.run = nil
+	t.run, t.waited = nil, nil
 	t.a.heldMu.Lock()
 	unlocked := len(t.a.held) > len(local)
 	t.a.heldMu.Unlock()
@@ -313,7 +303,7 @@ func (t *trial) end(local []mtm.AdvisoryLock) {
 		t.a.note(true, false)
 		t.a.releaseEnded(0)
 	}
-	t.ungranted.Store(time.Now().UnixNano())
+	t.ungranted.Store(new(time.Now()))
 }
 
 // keepOnly releases the locks that were claimed for the statement, except keep.
@@ -352,14 +342,22 @@ func (t *trial) restore(c plan.Conn) *mtm.Error {
 // Prepare implements plan.Trial.
 func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	t.endRun()
+	t.endWait(nil)
 	if e := t.restore(c); e != nil {
 		return e
 	}
-	t.ungranted.Store(time.Now().UnixNano())
-	// The order in which a run took its locks is known only up to a wait. To keep a lock that comes after a denied one could cause a deadlock.
+	t.ungranted.Store(new(time.Now()))
+	if t.handles && !t.inPlace {
+		timeout, e := c.Ask(lockTimeout)
+		if t.handles, t.inPlace = false, timeout != "0"; e != nil {
+			return plan.Bare(e)
+		}
+	}
 	denied := setOf(t.denied)
-	if last := t.run; last != nil && last.awaited != nil && denied[*last.awaited] && !slices.ContainsFunc(last.earlier, func(lock mtm.AdvisoryLock) bool { return denied[lock] }) {
-		return t.await(ctx, c, *last.awaited, last.earlier)
+	if at := t.stoppedAt(denied); at != nil {
+		if e := t.await(ctx, c, *at); e != nil || t.granted[at.lock] {
+			return e
+		}
 	}
 	if len(denied) > 0 {
 		t.keepOnly(t.passed)
@@ -375,8 +373,27 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 			return e
 		}
 	}
-	if len(t.busy) > 0 {
-		t.run = t.a.Occupier.occupy(t.a.PID, t.busy)
+	if t.inPlace { // appliers pass a key only if it is occupied in its holder's mode
+		more, e := t.survey(ctx, c)
+		if maps.Copy(t.busy, setOf(more)); e != nil {
+			return e
+		}
+	}
+	t.occupy()
+	return nil
+}
+
+// stoppedAt returns the wait of the last run at which it took the first of the denied locks, or nil. The order in which a run took its locks
+// is known only up to a wait. To keep a lock that comes after a denied one could cause a deadlock.
+func (t *trial) stoppedAt(denied lockSet) *place {
+	places := []*place{t.waited}
+	if t.waited = nil; t.run != nil {
+		places = append(places, t.run.awaited)
+	}
+	for _, at := range places {
+		if at != nil && denied[at.lock] && !slices.ContainsFunc(at.earlier, func(lock mtm.AdvisoryLock) bool { return denied[lock] }) {
+			return at
+		}
 	}
 	return nil
 }
@@ -391,28 +408,37 @@ func (t *trial) pause(ctx context.Context) *mtm.Error {
 	}
 }
 
-// await waits for lock in the cluster. As on one server, the statement meanwhile holds only the locks that it took earlier.
-func (t *trial) await(ctx context.Context, c plan.Conn, lock mtm.AdvisoryLock, earlier []mtm.AdvisoryLock) *mtm.Error {
-	t.run, t.denied, t.busy, t.passed = nil, nil, lockSet{}, setOf(earlier)
+// await waits for a lock in the cluster. As on one server, the statement meanwhile holds only the locks that it took earlier. A statement
+// that waits in place does so only briefly, to let PostgreSQL's queue run empty, and may not get the lock.
+func (t *trial) await(ctx context.Context, c plan.Conn, at place) *mtm.Error {
+	t.run, t.denied, t.busy, t.passed = nil, nil, lockSet{}, setOf(at.earlier)
 	t.keepOnly(t.passed)
-	t.passed[lock] = true
-	key := mtm.LockKey{Advisory: lock.AdvisoryKey}
-	return patience.Await(ctx, c, patience.Wait{
-		Detail: "It waited for " + key.String() + " in the cluster.", Passed: time.Since(t.began),
-		Run: func(ctx context.Context) *mtm.Error {
-			_, e := t.a.Locks.Acquire(ctx, t.a.PID, key, lock.Mode, false)
-			if e == nil {
-				t.granted[lock] = true
-			}
+	t.passed[at.lock] = true
+	key := mtm.LockKey{Advisory: at.lock.AdvisoryKey}
+	acquire := func(ctx context.Context) *mtm.Error {
+		_, e := t.a.Locks.Acquire(ctx, t.a.PID, key, at.lock.Mode, false)
+		if e == nil {
+			t.granted[at.lock] = true
+		}
+		return e
+	}
+	if !t.inPlace {
+		return patience.Await(ctx, c, patience.Wait{Detail: "It waited for " + key.String() + " in the cluster.", Passed: time.Since(t.began), Run: acquire})
+	}
+	return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error {
+		brief, cancel := context.WithTimeout(ctx, briefWait)
+		defer cancel()
+		if e := acquire(brief); brief.Err() == nil || ctx.Err() != nil {
 			return e
-		},
-	})
+		}
+		return nil
+	}})
 }
 
 // Abandon implements plan.Trial. As on one server, a statement that fails by itself keeps its session-level locks, if the cluster grants them.
 func (t *trial) Abandon(ctx context.Context, c plan.Conn) (e *mtm.Error) {
 	t.endRun()
-	if len(t.denied) > 0 {
+	if t.endWait(nil); len(t.denied) > 0 {
 		e = t.restore(c)
 	}
 	if t.levels != levelTransaction && (len(t.denied) == 0 || e != nil) {
