@@ -9,7 +9,7 @@
 --   changed                                    the answer was read, if any, and a lock may no longer be held
 --
 -- The gateway answers by holding an advisory lock in a session of its own: TICKET for "granted", TICKET + 1 for "busy". It reports an error
--- by cancelling the statement.
+-- by cancelling the statement. While it holds TICKET # 2, its cancel request only ends a sleep that a change of the clock has prolonged.
 
 -- Takes the local lock: key1 alone, or two integers.
 CREATE OR REPLACE FUNCTION mtm.advisory_local(key1 int8, key2 int4, shared boolean, xact boolean, try boolean) RETURNS boolean
@@ -51,8 +51,8 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.advisory_acquire(key1 int8, key2 int4, shared boolean, xact boolean, try boolean) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    began timestamptz := clock_timestamp();
-    waited interval;
+    polled timestamptz := clock_timestamp();
+    waited interval := '0'; -- the clock may be set back, so this sums up its steps
     told interval := '0';
     ticket int8;
     granted boolean;
@@ -63,8 +63,15 @@ BEGIN
     ticket := hashtextextended(gen_random_uuid()::text, 0) & ~1::int8; -- random() would disturb the client's setseed()
     RAISE INFO 'acquire % % % % % %', ticket, key1, coalesce(key2::text, '-'), shared, xact, try USING ERRCODE = 'MTM02';
     LOOP
-        waited := clock_timestamp() - began;
-        PERFORM pg_sleep(least(greatest(extract(epoch FROM waited) / 10, 0.0005), 0.05));
+        BEGIN
+            PERFORM pg_sleep(least(greatest(extract(epoch FROM waited) / 10, 0.0005), 0.05));
+        EXCEPTION WHEN query_canceled THEN
+            IF pg_try_advisory_lock_shared(ticket # 2) AND pg_advisory_unlock_shared(ticket # 2) THEN
+                RAISE;
+            END IF;
+        END;
+        waited := waited + greatest(clock_timestamp() - polled, '0');
+        polled := clock_timestamp();
         granted := CASE
             WHEN NOT (pg_try_advisory_lock_shared(ticket) AND pg_advisory_unlock_shared(ticket)) THEN true
             WHEN NOT try THEN NULL
@@ -75,7 +82,7 @@ BEGIN
             RAISE INFO 'waiting' USING ERRCODE = 'MTM02';
         END IF;
         CONTINUE WHEN try;
-        IF clock_timestamp() - began >= nullif(current_setting('lock_timeout'), '0')::interval THEN
+        IF waited >= nullif(current_setting('lock_timeout'), '0')::interval THEN
             RAISE EXCEPTION 'canceling statement due to lock timeout' USING ERRCODE = 'lock_not_available';
         END IF;
         CONTINUE WHEN waited < interval '100 ms'; -- most answers come sooner, and to queue reads pg_locks

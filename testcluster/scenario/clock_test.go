@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
@@ -10,7 +9,7 @@ import (
 	"mtm/testcluster"
 )
 
-// TestClockSetBackDuringAWait: the waiter for an advisory lock sleeps by the time of day. No waiter may keep its lock from all nodes for an hour.
+// TestClockSetBackDuringAWait: the waiter for an advisory lock sleeps by the time of day. It must get its lock all the same.
 func TestClockSetBackDuringAWait(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, FaultDisks: true})
@@ -33,13 +32,6 @@ func TestClockSetBackDuringAWait(t *testing.T) {
 	require.NoError(t, behindTheClock("SELECT FROM t FOR UPDATE", "advisory"))
 
 	const lock = "SELECT pg_advisory_xact_lock(1)"
-	await(t, c, "a waiter that has overslept", func() error {
-		err := behindTheClock(lock, "PgSleep")
-		if err == nil {
-			return errors.New("the clock was set between two naps")
-		}
-		require.Equal(t, "40001", sqlState(err), "%v", err)
-		return nil
-	})
+	require.NoError(t, behindTheClock(lock, "PgSleep"))
 	sendEach(t, holder, lock)
 }

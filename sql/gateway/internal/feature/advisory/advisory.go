@@ -139,7 +139,7 @@ type lockRequest struct {
 
 	turn   *turn
 	cancel context.CancelFunc
-	// done is closed when the goroutine that requests the cluster-wide lock has ended. The fields that it writes, answer and posts, may be read only
+	// done is closed when the goroutine that requests the cluster-wide lock has ended. The fields that it writes, answer, posts and wakes, may be read only
 	// then.
 	done chan struct{}
 	// answer tells the backend whether it got the cluster-wide lock that it asked for. The gateway takes a second advisory lock with this key, which
@@ -148,6 +148,7 @@ type lockRequest struct {
 	// posts counts how often the gateway has signalled the result to the backend, by taking an advisory lock whose key means "granted" or "busy". It
 	// repeats the signal in case a broken connection has dropped that lock, and must unlock as many times.
 	posts int
+	wakes bool // the gateway holds the lock that announces a wake-up (Feature.wake)
 }
 
 // parseLockRequest parses the "acquire" notice by which a lock function of schema mtm asks the gateway for a cluster-wide advisory lock. Any client
@@ -237,7 +238,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 				case <-ctx.Done():
 				case <-time.After(time.Duration(r.posts) * repostAfter):
 					if time.Duration(r.posts)*repostAfter >= overdue {
-						e = overslept(a.Signals.Conn, a.PID)
+						a.wake(r)
 					}
 				}
 			}
@@ -302,6 +303,9 @@ func (a *Feature) endRequest(taken bool) {
 	a.asking.Store(false)
 	for range r.posts {
 		a.Signals.withdrawAnswer(r.answer)
+	}
+	if r.wakes {
+		a.Signals.withdrawAnswer(r.ticket ^ wakeBit)
 	}
 	a.mu.Lock()
 	a.request, a.unlocks = nil, a.unlocks || !taken

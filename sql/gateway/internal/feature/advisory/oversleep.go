@@ -3,22 +3,19 @@ package advisory
 import (
 	"fmt"
 	"time"
-
-	"mtm"
-	"mtm/sql/gateway/internal/own"
 )
 
-// overdue is how long a backend may overlook the answer to its cluster-wide lock request before the gateway checks on it. The backend polls with
-// pg_sleep, which oversleeps if the clock is set back.
+// overdue is how long a backend may overlook the answer to its cluster-wide lock request before the gateway wakes it.
 const overdue = 2 * time.Second
 
-// overslept returns an error if the backend pid is still in pg_sleep long after its request for a cluster-wide lock was answered. mtm's lock
-// functions poll for the answer, and call pg_sleep in between. pg_sleep uses the wall clock, so setting the clock back prolongs the sleep by as much,
-// and all nodes would wait that long for the granted lock.
-func overslept(conn *own.Conn, pid int32) *mtm.Error {
-	sleeps, _ := conn.Holds(fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_get_activity(%d) WHERE wait_event = 'PgSleep')", pid))
-	if !sleeps { // also if the lookup in PostgreSQL has failed: the caller checks again later
-		return nil
+// wakeBit turns a ticket into the key of the lock by which the gateway says that its cancel request only ends a sleep.
+const wakeBit = 2
+
+// wake ends the sleep of a backend that has not noticed the answer to r. mtm's lock functions call pg_sleep between two polls. That goes by
+// the wall clock, so setting the clock back prolongs it by as much, and all nodes would wait that long for the granted lock. After a failure,
+// the caller tries again later.
+func (a *Feature) wake(r *lockRequest) {
+	if r.wakes = r.wakes || a.Signals.postAnswer(r.ticket^wakeBit) == nil; r.wakes {
+		_, _ = a.Signals.Conn.Holds(fmt.Sprintf("SELECT count(pg_cancel_backend(pid)) > 0 FROM pg_stat_get_activity(%d) WHERE wait_event = 'PgSleep'", a.PID))
 	}
-	return mtm.Conflict("The session did not wake up from its wait for a lock. The server's clock may have been set back.")
 }
