@@ -48,6 +48,19 @@ var keySteps = []string{
 	"INSERT INTO child ({t}) VALUES ({id})",
 }
 
+// advisorySteps take the advisory lock {id} inside a function. Those that run unreadable code cannot be repeated.
+var advisorySteps = []string{
+	"SELECT take({id})",
+	"SELECT take_shared({id})",
+	"SELECT try_first({id})",
+	"SELECT take_in_handler({id})",
+	"INSERT INTO locking VALUES ({id})",
+	"DO $$ BEGIN PERFORM take({id}); END $$",
+	"SELECT take({id}) FROM ({lock}) s",
+	"SELECT take({id}), run({kcol})",
+	"SELECT take_shared({id}), run('TCELES')",
+}
+
 var strengths = []string{"KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"}
 
 // pairEnding is how a transaction commits.
@@ -118,6 +131,7 @@ func reversed(text string) string {
 // drawPair makes two transactions on one table, mostly on one row.
 func drawPair(random *rand.Rand) (p pair) {
 	table, first := pairTables[random.IntN(len(pairTables))], random.IntN(nodes)
+	advisory := random.IntN(4) == 0
 	for i := range p {
 		p[i] = pairSide{node: 1 + (first+i)%nodes, together: random.IntN(2) == 0}
 		if random.IntN(3) == 0 {
@@ -126,6 +140,9 @@ func drawPair(random *rand.Rand) (p pair) {
 		templates := rowSteps
 		if table != keylessTable {
 			templates = slices.Concat(templates, keySteps)
+		}
+		if advisory {
+			templates = slices.Concat(templates, slices.Repeat(advisorySteps, 8))
 		}
 		if i == 0 && !p[i].together {
 			templates = slices.Concat(templates, []string{deferredStep})

@@ -108,6 +108,9 @@ func execAll(ctx context.Context, db *pgx.Conn, statements ...string) error {
 	defer cancel()
 	for _, sql := range statements {
 		if _, err := db.PgConn().Exec(ctx, sql).ReadAll(); err != nil {
+			if pg, is := errors.AsType[*pgconn.PgError](err); is && pg.Detail != "" {
+				return fmt.Errorf("%s: %w: %s", sql, err, pg.Detail)
+			}
 			return fmt.Errorf("%s: %w", sql, err)
 		}
 	}
@@ -223,9 +226,9 @@ func (r *pairRunner) run(ctx context.Context, p pair) (alone int, conflict, err 
 	return alone, errors.Join(failures[:]...), err
 }
 
-// awaitOrBlocked returns when done is closed, or a locking statement of the pair waits for the other node.
+// awaitOrBlocked returns when done is closed, or a statement of the pair waits for the other node.
 func (r *pairRunner) awaitOrBlocked(ctx context.Context, p pair, done <-chan struct{}) {
-	const waitsSQL = "SELECT EXISTS (SELECT FROM mtm.locks WHERE scope = 'cluster' AND locktype = 'tuple' AND NOT granted)"
+	const waitsSQL = "SELECT EXISTS (SELECT FROM mtm.locks WHERE scope = 'cluster' AND locktype IN ('tuple', 'advisory') AND NOT granted)"
 	var third *pgx.Conn
 	for node, db := range r.gateways {
 		if node != p[0].node && node != p[1].node {

@@ -45,3 +45,11 @@ BEGIN
         EXECUTE format('CREATE VIEW %I AS SELECT * FROM %I WHERE id = 1 FOR UPDATE', t || '_first', t);
     END LOOP;
 END $$;
+
+CREATE FUNCTION take(k int) RETURNS void LANGUAGE sql AS 'SELECT pg_advisory_xact_lock(k)';
+CREATE FUNCTION take_shared(k int) RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(k); END';
+CREATE FUNCTION try_first(k int) RETURNS void LANGUAGE plpgsql AS 'BEGIN IF NOT pg_try_advisory_xact_lock(k) THEN PERFORM take(k); END IF; END';
+CREATE FUNCTION take_in_handler(k int) RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM take(k); EXCEPTION WHEN no_data_found THEN END';
+CREATE TABLE locking (k int);
+CREATE FUNCTION take_for_row() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM take(NEW.k); RETURN NULL; END';
+CREATE TRIGGER take BEFORE INSERT ON locking FOR EACH ROW EXECUTE FUNCTION take_for_row();
