@@ -25,8 +25,8 @@ type Occupier struct {
 	held    lockSet                                   // the locks that Conn holds
 	yielded lockSet                                   // those of users that the last look gave up
 	turns   map[*turn]bool
-	seen    map[waiter]time.Time // when each wait in pg_locks was first seen
-	retry   *time.Timer          // releases the locks that appliers have passed, or is nil
+	seen    map[localLock]time.Time // when each wait in pg_locks was first seen
+	retry   *time.Timer             // releases the locks that appliers have passed, or is nil
 	retries int
 }
 
@@ -138,10 +138,10 @@ const (
 			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2,
 			name = ANY (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) AS own
 		FROM unnest($1::text[], $2::int8[], $3::int8[]) WITH ORDINALITY u (name, gate, sign, n), string_to_array(name, ' ') l) l`
-	takeSQL = `SELECT n, CASE WHEN own THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN false
+	takeSQL = `SELECT n, CASE WHEN own THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN false WHEN NOT pg_try_advisory_lock(sign) THEN false
 		WHEN CASE WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
 			WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END
-		THEN pg_try_advisory_lock(sign) IS NOT NULL ELSE false END` + namedSQL
+		THEN true ELSE NOT pg_advisory_unlock(sign) END` + namedSQL
 	releaseSQL = `SELECT n, CASE WHEN NOT own THEN false WHEN NOT pg_try_advisory_xact_lock(gate) THEN true
 		WHEN pg_advisory_unlock(sign) IS NOT NULL THEN NOT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
 			WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END END` + namedSQL

@@ -33,7 +33,8 @@ type waiter struct {
 type localLock struct {
 	waiter
 	granted bool
-	applier bool // the process waits, and applies a remote transaction
+	began   int64 // tells one wait of the process from the next
+	applier bool  // the process waits, and applies a remote transaction
 }
 
 // view is what a look shows of one backend.
@@ -98,12 +99,12 @@ func (o *Occupier) look(pid int32) (view, error) {
 		}
 	}
 	locks, err := o.read(slices.Collect(maps.Keys(runs)))
-	held, queues, seen := map[int32][]mtm.AdvisoryLock{}, map[mtm.AdvisoryKey][]localLock{}, map[waiter]time.Time{}
+	held, queues, seen := map[int32][]mtm.AdvisoryLock{}, map[mtm.AdvisoryKey][]localLock{}, map[localLock]time.Time{}
 	for _, l := range locks {
 		if l.granted {
 			held[l.pid] = append(held[l.pid], l.AdvisoryLock)
-		} else if queues[l.AdvisoryKey], seen[l.waiter] = append(queues[l.AdvisoryKey], l), o.seen[l.waiter]; seen[l.waiter].IsZero() {
-			seen[l.waiter] = time.Now()
+		} else if queues[l.AdvisoryKey], seen[l] = append(queues[l.AdvisoryKey], l), o.seen[l]; seen[l].IsZero() {
+			seen[l] = time.Now()
 		}
 	}
 	o.seen, o.yielded = seen, lockSet{}
@@ -115,7 +116,7 @@ func (o *Occupier) look(pid int32) (view, error) {
 	for key, queue := range queues {
 		v.needed[key] = slices.ContainsFunc(queue, func(l localLock) bool { return l.applier })
 		if at := slices.IndexFunc(queue, func(l localLock) bool { return l.pid == pid }); at >= 0 {
-			v.awaits, v.waited, v.pinned = &queue[at].AdvisoryLock, time.Since(seen[queue[at].waiter]), o.pinsAgainst(queue[at].AdvisoryLock)
+			v.awaits, v.waited, v.pinned = &queue[at].AdvisoryLock, time.Since(seen[queue[at]]), o.pinsAgainst(queue[at].AdvisoryLock)
 			v.early = slices.ContainsFunc(queue[:at], func(l localLock) bool { return runs[l.pid] && o.isStranger(l, 0) && !o.isStranger(l, strangerLimit) })
 		}
 	}
@@ -124,7 +125,7 @@ func (o *Occupier) look(pid int32) (view, error) {
 
 // isStranger reports whether l has waited for the given time without a turn.
 func (o *Occupier) isStranger(l localLock, after time.Duration) bool {
-	return o.turnOf(l.waiter) == nil && time.Since(o.seen[l.waiter]) >= after
+	return o.turnOf(l.waiter) == nil && time.Since(o.seen[l]) >= after
 }
 
 func (o *Occupier) isPinned(lock mtm.AdvisoryLock) bool {
@@ -169,7 +170,7 @@ func (o *Occupier) yield(lock mtm.AdvisoryLock, queue []localLock, held map[int3
 	}
 }
 
-const localLocksSQL = `SELECT classid, objid, objsubid, mode, pid, granted,
+const localLocksSQL = `SELECT classid, objid, objsubid, mode, pid, granted, coalesce(extract(epoch FROM waitstart) * 1000000, 0)::int8,
 	NOT granted AND EXISTS (SELECT FROM pg_stat_get_activity(l.pid) WHERE application_name = 'mtm_apply')
 	FROM pg_locks l WHERE locktype = 'advisory' AND (pid = ANY ($1) OR NOT granted) AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 	ORDER BY waitstart`
@@ -180,7 +181,7 @@ func (o *Occupier) read(pids []int32) (locks []localLock, err error) {
 		rows, _ := conn.Query(ctx, localLocksSQL, pids)
 		locks, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (l localLock, err error) {
 			var mode string
-			if err := row.Scan(&l.ClassID, &l.ObjID, &l.ObjSubID, &mode, &l.pid, &l.granted, &l.applier); err != nil {
+			if err := row.Scan(&l.ClassID, &l.ObjID, &l.ObjSubID, &mode, &l.pid, &l.granted, &l.began, &l.applier); err != nil {
 				return l, err
 			}
 			return l, l.Mode.UnmarshalText([]byte(mode))
