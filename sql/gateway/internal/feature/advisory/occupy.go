@@ -20,14 +20,13 @@ import (
 type Occupier struct {
 	Conn *own.Conn
 
-	mu      sync.Mutex
-	users   map[mtm.AdvisoryLock]map[*occupation]bool // by the lock that Conn holds, or would if it had been free
-	held    lockSet                                   // the locks that Conn holds
-	yielded lockSet                                   // those of users that the last look gave up
-	turns   map[*turn]bool
-	seen    map[localLock]time.Time // when each wait in pg_locks was first seen
-	retry   *time.Timer             // releases the locks that appliers have passed, or is nil
-	retries int
+	mu       sync.Mutex
+	users    map[mtm.AdvisoryLock]map[*occupation]bool // by the lock that Conn holds, or would if it had been free
+	held     lockSet                                   // the locks that Conn holds
+	yielded  lockSet                                   // those of users that the last look gave up
+	turns    map[*turn]bool
+	seen     map[localLock]time.Time // when each wait in pg_locks was first seen
+	draining bool                    // drain runs
 }
 
 // occupation is one run's use of the Occupier.
@@ -115,19 +114,29 @@ func (o *Occupier) reconcile() {
 	o.call(takeSQL, slices.DeleteFunc(slices.Collect(maps.Keys(o.users)), func(lock mtm.AdvisoryLock) bool { return !o.wanted(lock) }))
 }
 
-// release releases the locks that are not wanted. It tries again later for those that an applier has passed.
+// release releases the locks that are not wanted, and leaves to drain those that an applier has passed.
 func (o *Occupier) release() {
+	if !o.tryRelease() && !o.draining {
+		o.draining = true
+		go o.drain()
+	}
+}
+
+// tryRelease reports whether no unwanted lock remains.
+func (o *Occupier) tryRelease() bool {
 	o.call(releaseSQL, slices.DeleteFunc(o.held.list(), o.wanted))
-	if len(slices.DeleteFunc(o.held.list(), o.wanted)) == 0 {
-		o.retries = 0
-	} else if o.retry == nil {
-		o.retries++
-		o.retry = time.AfterFunc(mtm.Backoff(quickLook, lastLook, o.retries), func() {
-			o.mu.Lock()
-			defer o.mu.Unlock()
-			o.retry = nil
-			o.release()
-		})
+	return len(slices.DeleteFunc(o.held.list(), o.wanted)) == 0
+}
+
+// drain releases locks as the appliers' transactions end. No session waits for it, because a transaction may be in doubt for long. It ends
+// with the connection at the latest.
+func (o *Occupier) drain() {
+	for n, more := 1, true; more; n++ {
+		time.Sleep(mtm.Backoff(quickLook, lastLook, n))
+		o.mu.Lock()
+		o.draining = !o.tryRelease()
+		more = o.draining
+		o.mu.Unlock()
 	}
 }
 
