@@ -2,6 +2,7 @@ package executor
 
 import (
 	"fmt"
+	"maps"
 
 	"mtm"
 	"mtm/internal/base/pgpool"
@@ -52,6 +53,7 @@ func (s *Session) Cleanse() error {
 	r := &s.runners
 	restored := !r.called || !s.tainted && s.simple("SELECT mtm.restore_session()") == nil
 	r.called = false
+	maps.DeleteFunc(r.made, func(_ uint32, made bool) bool { return !made })
 	if restored && !s.tainted && (!r.used || s.nstmt <= runnerStmts) {
 		return nil
 	}

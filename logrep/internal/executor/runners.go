@@ -56,7 +56,8 @@ const (
 // runnerState tracks a session's use of runners, the SECURITY DEFINER procedures that run statements with an ordinary role's rights.
 type runnerState struct {
 	next runnerCall
-	made map[uint32]bool // made has the OIDs of the roles for which this session has created a SECURITY DEFINER procedure.
+	// made has the OIDs of the roles for which this session has created a SECURITY DEFINER procedure, or in this transaction has failed to.
+	made map[uint32]bool
 	// pause is the time until which the session does not try to create a role's SECURITY DEFINER procedure, because the last try failed.
 	pause time.Time
 	// called is set if the current transaction has run statements with an ordinary role's rights or settings. Deferred constraints must then be
@@ -323,13 +324,13 @@ func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err e
 
 // keepRunner creates the permanent SECURITY DEFINER procedure that runs statements with role's rights, unless this session has already done so.
 func (s *Session) keepRunner(role uint32) {
-	if !s.runners.made[role] {
+	if _, tried := s.runners.made[role]; !tried {
 		s.runners.made[role] = s.makeRunner(role)
 	}
 }
 
 // makeRunner tries to create the permanent SECURITY DEFINER procedure that runs statements with role's rights, and reports whether the role has one
-// now. Without one, statements still run correctly, but more slowly.
+// now. It has none while it is not committed. Statements then run correctly, but more slowly, and each call leaves a compiled procedure in the backend.
 func (s *Session) makeRunner(role uint32) bool {
 	if time.Now().Before(s.runners.pause) {
 		return false
@@ -337,8 +338,6 @@ func (s *Session) makeRunner(role uint32) bool {
 	made, err := makeRunner(s.cfg, role)
 	if err != nil {
 		s.cfg.Log.Warn("could not create a procedure to apply changes as their role; they are applied more slowly for a minute", logkey.Error, err)
-	}
-	if !made {
 		s.runners.pause = time.Now().Add(makeRunnerPause)
 	}
 	return made
