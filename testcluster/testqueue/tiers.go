@@ -41,6 +41,8 @@ var subjects = []struct{ paths, jobs string }{
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
 	{"logrep/internal/audit/ sql/schema/ddl.sql sql/schema/repack.sql sql/schema/monotonic.sql", "TestRepack"},
+	{"sql/gateway/internal/procedure/ sql/gateway/internal/session/ sql/schema/procedures.sql sql/schema/copies.sql", "TestProceduresCommit LeavesAPrefix"},
+	{"logrep/internal/executor/ sql/gateway/ sql/schema/", "TestNothingGrows"},
 	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
 	{"sql/gateway/outage.go docs/balancers.md", "TestPoolsLeave"},
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},

@@ -1,0 +1,196 @@
+package scenario
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/internal/base/testsize"
+	"mtm/testcluster"
+)
+
+const growthSchema = `CREATE EXTENSION pg_stat_statements; CREATE ROLE batcher LOGIN IN ROLE pg_read_all_stats; GRANT CREATE ON SCHEMA public TO batcher;
+	SET LOCAL ROLE batcher;
+	CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0); CREATE TABLE log (id serial PRIMARY KEY);
+	CREATE FUNCTION locked() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); UPDATE counter SET n = n + 1; END';
+	CREATE PROCEDURE bump() LANGUAGE plpgsql AS 'BEGIN UPDATE counter SET n = n + 1; COMMIT; END';
+	CREATE PROCEDURE outer_bump() LANGUAGE plpgsql AS 'BEGIN CALL bump(); UPDATE counter SET n = n + 1; END';
+	CREATE PROCEDURE careful(k int) LANGUAGE plpgsql AS 'BEGIN UPDATE counter SET n = n + k; EXCEPTION WHEN others THEN ROLLBACK; RAISE; END'`
+
+// gatewayWays has the requests of one repetition of each way in which the gateway runs a request. One with $1 goes by the extended protocol.
+var gatewayWays = []struct {
+	name     string
+	requests []string
+}{
+	{"guard", []string{"SELECT n FROM counter", "SELECT n FROM counter WHERE id = $1"}},
+	{"block", []string{"BEGIN", "INSERT INTO log DEFAULT VALUES", "COMMIT", "UPDATE counter SET n = n + $1"}},
+	{"held open", []string{"BEGIN; UPDATE counter SET n = n + 1; NOTIFY growth; COMMIT"}},
+	{"trial", []string{"BEGIN", "SELECT FROM counter WHERE id = $1 FOR UPDATE", "SELECT locked()", "COMMIT"}},
+	{"procedure", []string{"CALL outer_bump()", "CALL careful($1)", "DO 'BEGIN COMMIT; END'"}},
+	{"DDL", []string{"CREATE TABLE passing (id int PRIMARY KEY); DROP TABLE passing"}},
+	{"login", nil},
+}
+
+// A resource is flat if it grows by no more than its allowance in one of several rounds. Caches and pools fill in some rounds; a leak shows in all.
+const growthRounds = 3
+
+// allowance returns by how much a resource may grow in a round of n repetitions. Memory comes in pages and blocks.
+func allowance(resource string, n int) int64 {
+	if strings.HasSuffix(resource, "bytes") {
+		return 64<<10 + 100*int64(n)
+	}
+	return 0
+}
+
+// TestNothingGrows repeats each way in one session, and watches what the nodes keep.
+func TestNothingGrows(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{"shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all"}})
+	execSQL(t, c.Node(1).Connect(), growthSchema)
+	g := gauges{c: c, db: newBatcher(t, c.Node(1).URL()).Conn}
+	for _, n := range c.Nodes() {
+		g.direct = append(g.direct, n.ConnectPg())
+	}
+	n := testsize.Of(40, 750)
+	for _, way := range gatewayWays {
+		t.Run(way.name, func(t *testing.T) {
+			round := func() usage {
+				for range n {
+					g.repeat(t, way.requests)
+				}
+				return g.read(t)
+			}
+			least, before := map[string]int64{}, round()
+			for range growthRounds {
+				after := round()
+				for resource, growth := range after.since(before) {
+					if known, ok := least[resource]; !ok || growth < known {
+						least[resource] = growth
+					}
+				}
+				before = after
+			}
+			for _, resource := range slices.Sorted(maps.Keys(least)) {
+				if t.Logf("%s: %d", resource, least[resource]); least[resource] > allowance(resource, n) {
+					t.Errorf("%s: at least %d more after each %d repetitions", resource, least[resource], n)
+				}
+			}
+		})
+	}
+}
+
+// usage has amounts by resource and then by holder, such as a process.
+type usage map[string]map[string]int64
+
+func (u usage) set(resource, holder string, amount int64) {
+	if u[resource] == nil {
+		u[resource] = map[string]int64{}
+	}
+	u[resource][holder] = amount
+}
+
+// since returns the growth of each resource, among the holders that were there before.
+func (u usage) since(before usage) map[string]int64 {
+	growth := map[string]int64{}
+	for resource, holders := range u {
+		growth[resource] = math.MinInt64
+		for holder, amount := range holders {
+			if earlier, ok := before[resource][holder]; ok {
+				growth[resource] = max(growth[resource], amount-earlier)
+			}
+		}
+	}
+	return growth
+}
+
+type gauges struct {
+	c      *testcluster.Cluster
+	db     *pgx.Conn
+	direct []*pgx.Conn
+}
+
+func (g gauges) repeat(t *testing.T, requests []string) {
+	t.Helper()
+	if requests == nil {
+		db, err := pgx.ConnectConfig(t.Context(), g.db.Config())
+		require.NoError(t, err)
+		execSQL(t, db, "SELECT n FROM counter")
+		require.NoError(t, db.Close(t.Context()))
+	}
+	for _, sql := range requests {
+		if strings.Contains(sql, "$1") {
+			require.NoError(t, execIn(t.Context(), g.db, false, sql, 1))
+		} else {
+			execSQL(t, g.db, sql)
+		}
+	}
+}
+
+func (g gauges) read(t *testing.T) usage {
+	t.Helper()
+	u := usage{}
+	u.set("the session's memory in bytes", "", one[int64](t, g.db, "SELECT sum(used_bytes)::int8 FROM pg_backend_memory_contexts"))
+	u.set("the session's prepared statements", "", one[int64](t, g.db, "SELECT count(*) FROM pg_prepared_statement()"))
+	for i, n := range g.c.Nodes() {
+		info, pg := n.Info(), g.direct[i]
+		note := func(resource string, amount int64) { u.set(fmt.Sprintf("node %d: %s", n.ID, resource), "", amount) }
+		note("entries in pg_stat_statements", one[int64](t, pg, "SELECT count(*) FROM pg_stat_statements(false)"))
+		note("functions", one[int64](t, pg, "SELECT count(*) FROM pg_proc"))
+		note("backends", one[int64](t, pg, "SELECT count(*) FROM pg_stat_activity"))
+		note("files", countFiles(t, filepath.Join(info.PgData, "pg_stat_tmp"))+countFiles(t, filepath.Join(filepath.Dir(info.MtmdConf), "mtmd")))
+		note("mtmd's open files", countFiles(t, fmt.Sprintf("/proc/%d/fd", info.MtmdPid)))
+		note("mtmd's heap in bytes", numberAfter(t, "# HeapAlloc =", readProfile(t, info.HTTP, "heap?gc=1&debug=1")))
+		note("mtmd's goroutines", numberAfter(t, "total", readProfile(t, info.HTTP, "goroutine?debug=1")))
+		for _, pid := range one[[]int](t, pg, "SELECT array_agg(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND datname IS NOT NULL") {
+			if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)); err == nil && strings.Contains(string(status), "RssAnon:") { // else it has ended
+				u.set(fmt.Sprintf("node %d: a backend's memory in bytes", n.ID), strconv.Itoa(pid), numberAfter(t, "RssAnon:", string(status))<<10)
+			}
+		}
+	}
+	return u
+}
+
+func countFiles(t *testing.T, dir string) (files int64) {
+	t.Helper()
+	require.NoError(t, filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error {
+		files++
+		return err
+	}))
+	return files
+}
+
+func readProfile(t *testing.T, address, name string) string {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, address+"/debug/pprof/"+name, http.NoBody)
+	require.NoError(t, err)
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, response.Body.Close()) }()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(t, err)
+	return string(text)
+}
+
+func numberAfter(t *testing.T, label, text string) int64 {
+	t.Helper()
+	found := regexp.MustCompile(regexp.QuoteMeta(label) + `\s*(\d+)`).FindStringSubmatch(text)
+	require.NotNil(t, found, label)
+	n, err := strconv.ParseInt(found[1], 10, 64)
+	require.NoError(t, err)
+	return n
+}
