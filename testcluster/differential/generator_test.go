@@ -45,7 +45,11 @@ func (g *generator) transaction(ctx context.Context, db *pgx.Conn) (transaction,
 	g.db = db
 	g.control(ctx, "BEGIN")
 	var txn transaction
-	g.drafted++
+	if g.drafted++; g.drafted%committingEvery == 0 {
+		txn = g.committing(ctx)
+		g.control(ctx, "ROLLBACK")
+		return txn, g.err
+	}
 	switch n := g.rand.IntN(20); {
 	case g.drafted%spillEvery == spillEvery/2:
 		txn = g.oneByOne(g.spilledRollback(ctx))

@@ -53,9 +53,10 @@ func (i interlude) restarts() bool { return i == restartAtOnce || i == restartDe
 type request struct {
 	protocol   protocol
 	statements []statement
+	call       *committing // if its statement commits by itself
 }
 
-// transaction is requests of which only the last can commit.
+// transaction is requests of which only the last can commit, unless they may all be repeated.
 type transaction []request
 
 // answer is what a client learns from a request.

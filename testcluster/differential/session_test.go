@@ -149,7 +149,9 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 				return s.resolve(ctx, r, got)
 			}
 			if documented, ok := findRefusal(got.err, txn); ok {
-				s.tally.refuse(documented)
+				if s.tally.refuse(documented); r.call != nil {
+					return refused, r.call.follow(ctx, s.gateway, s.plain)
+				}
 				return refused, nil
 			}
 		}

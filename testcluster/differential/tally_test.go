@@ -77,7 +77,7 @@ func (t *tally) check() error {
 	if share := percent(t.outcomes[committed], t.transactions); share < leastCommitted {
 		return fmt.Errorf("only %d%% of the transactions committed, and %d%% must", share, leastCommitted)
 	}
-	for _, kind := range []string{largeValues, caughtErrors, streamRestarts, ordinaryRoles, largeObjects, derivedValues, movedSequences} {
+	for _, kind := range []string{largeValues, caughtErrors, streamRestarts, ordinaryRoles, largeObjects, derivedValues, movedSequences, committingCalls} {
 		if t.features[kind] == 0 && t.transactions >= leastEpisodes*episodeLength {
 			return fmt.Errorf("none of %d transactions committed with %s", t.transactions, kind)
 		}
