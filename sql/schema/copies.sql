@@ -20,12 +20,15 @@ BEGIN
 END $$;
 
 -- Begins a copy, with the caller's rights and search_path. It checks the privileges that PostgreSQL would for the original.
+-- A client must not call a copy by its own name, since the gateway would not know what that code does.
 CREATE OR REPLACE FUNCTION mtm.check_call(original pg_catalog.oid) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     names CONSTANT pg_catalog.text[] := (pg_catalog.pg_identify_object_as_address(1255, original, 0)).object_names;
 BEGIN
     IF names[2] IS NULL THEN
         RAISE EXCEPTION 'a procedure was dropped during the call' USING ERRCODE = 'undefined_function';
+    ELSIF mtm.call_slot() OPERATOR(pg_catalog.<) 0 THEN
+        RAISE EXCEPTION 'only mtm can call its copy of a procedure' USING ERRCODE = 'feature_not_supported', HINT = pg_catalog.format('Call %I.%I.', names[1], names[2]);
     ELSIF NOT pg_catalog.has_schema_privilege(names[1], 'USAGE') THEN
         RAISE EXCEPTION 'permission denied for schema %', names[1] USING ERRCODE = 'insufficient_privilege';
     ELSIF NOT pg_catalog.has_function_privilege(original, 'EXECUTE') THEN

@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/testsize"
 	"mtm/testcluster"
 )
 
@@ -128,6 +131,9 @@ func copiesFollowOriginals(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	require.Equal(t, first[0], peer.outcome(t, "DO $$ BEGIN CALL signs(); END $$", false)[0])
 	require.Equal(t, made, one[string](t, pg, copies))
 
+	name := one[string](t, pg, "SELECT oid::regproc::text FROM pg_proc WHERE pronamespace = 'mtm'::regnamespace AND proname ~ '^signs'")
+	require.Equal(t, "0A000", db.outcome(t, "CALL "+name+"()", false)[0][:5])
+
 	for n := 6; n < 12; n++ {
 		execSQL(t, peer.Conn, fmt.Sprintf(define, n))
 		require.Equal(t, []string{first[0], "CALL []", fmt.Sprint(n)}, db.outcome(t, "CALL signs()", false))
@@ -178,4 +184,30 @@ func unreachedEndsChangeNothing(t *testing.T, c *testcluster.Cluster, db *batche
 			requireOnAll(t, c, fmt.Sprint(i < 2), "SELECT (to_regrole('"+role+"') IS NOT NULL)::text")
 		}
 	}
+}
+
+// lostConflictsAre40001 has the second transaction of a call lose conflicts at any step of its commit, to which a cancel request may come late.
+func lostConflictsAre40001(t *testing.T, c *testcluster.Cluster, db *batcher) {
+	t.Helper()
+	execSQL(t, db.Conn, `CREATE TABLE contested AS SELECT 0 n; ALTER TABLE contested ADD id int PRIMARY KEY DEFAULT 1;
+		CREATE PROCEDURE contest() LANGUAGE plpgsql AS 'BEGIN COMMIT; UPDATE contested SET n = n + 1; COMMIT; END'`)
+	var lost, won atomic.Int64
+	var clients sync.WaitGroup
+	for i, sql := range []string{"CALL contest()", "CALL contest()", "UPDATE contested SET n = n + 1", "UPDATE contested SET n = n + 1"} {
+		conn := newBatcher(t, c.Node(max(i, 1)).URL()).PgConn()
+		clients.Go(func() {
+			for end := time.Now().Add(testsize.Of(patience, 10*patience)); lost.Load() < testsize.Of[int64](15, 1000) && time.Now().Before(end); {
+				if err := conn.Exec(t.Context(), sql).Close(); err == nil {
+					won.Add(1)
+				} else if !assert.Equal(t, "40001", sqlState(err), err) {
+					return
+				} else if i < 2 {
+					lost.Add(1)
+				}
+			}
+		})
+	}
+	clients.Wait()
+	require.Positive(t, lost.Load())
+	requireOnAll(t, c, fmt.Sprint(won.Load()), "SELECT n::text FROM contested")
 }

@@ -199,6 +199,7 @@ func TestProceduresCommit(t *testing.T) {
 	t.Run("paths", func(t *testing.T) { callsResolveAlike(t, plain, db) })
 	t.Run("copies", func(t *testing.T) { copiesFollowOriginals(t, c, db) })
 	t.Run("unreached", func(t *testing.T) { unreachedEndsChangeNothing(t, c, db) })
+	t.Run("conflicts", func(t *testing.T) { lostConflictsAre40001(t, c, db) })
 	callIsInterrupted(t, c, db)
 	callTakesLocks(t, c, db)
 	locksFollowTransactions(t, c, db)

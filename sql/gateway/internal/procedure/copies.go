@@ -29,8 +29,8 @@ type Statement struct {
 	wrote      bool
 	converted  bool // the client's encoding is not the database's
 
-	// Locks is true if advisory locks hold across nodes.
-	Locks bool
+	// Redirects reports whether a call of that advisory lock function is to go to schema mtm.
+	Redirects func(function string) bool
 	// Always is true if the statement is to get hooks although it reaches no COMMIT, because a later one of its transaction may.
 	Always bool
 }

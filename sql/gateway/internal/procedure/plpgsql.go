@@ -55,15 +55,17 @@ func (s source) starts() []bool {
 
 // clusterLocks returns the changes with which the code calls the advisory lock functions of schema mtm, as a client's statement does. It leaves
 // alone what DDL may store, which must not refer to that schema.
-func (s source) clusterLocks() (patches []statement.Patch) {
-	stores := false
+func (s source) clusterLocks(redirects func(function string) bool) (patches []statement.Patch) {
+	stores, callee := false, -1
 	for i := range s.tokens {
-		switch {
+		switch name := sqltoken.Fold(s.word(i)); {
 		case s.at(i) == t.Token_ATOMIC, s.at(i) == t.Token_RULE && s.among(i-1, t.Token_CREATE, t.Token_REPLACE): // their bodies have semicolons
 			return nil
 		case s.among(i, ';', t.Token_CREATE, t.Token_ALTER):
 			stores = s.at(i) != ';'
-		case stores, s.at(i) != t.Token_IDENT, s.at(i+1) != '(', statement.BuiltinEffects(sqltoken.Fold(s.word(i)))&statement.AdvisoryEffects == 0:
+		case s.at(i) == t.Token_CALL && i > callee:
+			_, callee, _ = s.callee(i)
+		case stores, i <= callee, s.at(i) != t.Token_IDENT, s.at(i+1) != '(', statement.BuiltinEffects(name)&statement.AdvisoryEffects == 0, !redirects(name):
 		case s.at(i-1) != '.':
 			patches = append(patches, s.before(i, " mtm."))
 		case sqltoken.Fold(s.word(i-2)) == "pg_catalog":

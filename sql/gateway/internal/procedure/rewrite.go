@@ -156,10 +156,7 @@ func (w *rewriter) hooks(s source, depth int) (patches []statement.Patch) {
 			patches = append(patches, s.instead(i, i, ` "`+sqltoken.Fold(s.word(i))+`" `))
 		}
 	}
-	if w.st.Locks {
-		patches = append(patches, s.clusterLocks()...)
-	}
-	return patches
+	return append(patches, s.clusterLocks(w.st.Redirects)...)
 }
 
 // guarded ends a subtransaction around a CALL or DO. Its handler catches nothing.

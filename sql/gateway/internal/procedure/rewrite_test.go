@@ -18,10 +18,11 @@ func rewritten(text string) (string, bool) {
 	if !ok {
 		return text, false
 	}
-	st.Locks = true
+	st.Redirects = func(string) bool { return true }
 	p, _, ok := newRewriter(&st, func(written string) []original {
 		return map[string][]original{
 			"commits": {procedureOf("BEGIN COMMIT; END")}, `s."commits"`: {procedureOf("BEGIN COMMIT; END")}, "plain": {procedureOf("BEGIN END")},
+			"pg_advisory_lock": {procedureOf("BEGIN COMMIT; END")},
 			"mixed": {procedureOf("BEGIN COMMIT; END"), {Schema: "s", Procedure: true, Source: "x"}},
 		}[written]
 	}).statement()
@@ -96,10 +97,11 @@ func TestFirstColumn(t *testing.T) {
 }
 
 func FuzzRewrite(f *testing.F) {
+	f.Add("DO $$ <<l>> DECLARE call int; BEGIN CALL pg_advisory_lock(pg_advisory_lock(1), ARRAY[2]); END $$")
 	f.Add("DO $$ #option dump\n BEGIN CALL commits(); DO 'BEGIN COMMIT; END'; RETURN; END $$")
 	f.Add("DO $$ BEGIN COMMIT; CALL a(CASE WHEN b THEN call c( END $$")
 	f.Fuzz(func(t *testing.T, text string) {
-		if changed, ok := rewritten(text); ok {
+		if changed, ok := rewritten(text); ok && !strings.Contains(strings.ToLower(text), "rollback") { // a ROLLBACK needs no hook
 			require.Contains(t, changed, "mtm.")
 		}
 	})

@@ -96,7 +96,8 @@ func (s *Session) hook(m *message, next func()) {
 			without(nil)
 			return
 		}
-		call.Locks, call.Always = s.plan.Node.ClusterLocks, precedes
+		node := s.plan.Node
+		call.Always, call.Redirects = precedes, func(function string) bool { return node.ClusterLocks && !node.Catalog.Has(function) }
 		s.call(CopyProcedures{&call}, func(r Result) {
 			if s.cancel.byClient {
 				r.Err = errCanceled
@@ -115,14 +116,12 @@ func (s *Session) hook(m *message, next func()) {
 	})
 }
 
-// hooksOf returns the hooks of the statement that m runs in a bare transaction, or nil.
+// hooksOf returns the hooks of the statement that m runs, or nil.
 func (s *Session) hooksOf(m *message) *hooked {
-	switch {
-	case !s.pg.Bare():
-		return nil
-	case m.typ == 'E':
+	switch m.typ {
+	case 'E':
 		return s.request.hookedPortals[m.name]
-	case m.typ == 'Q':
+	case 'Q':
 		return m.hooked
 	}
 	return nil

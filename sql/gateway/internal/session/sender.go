@@ -17,7 +17,7 @@ type sender struct{ *Session }
 // sendAll sends messages, and enters next when the last of their bytes has been added.
 func (s sender) sendAll(messages []message, next func()) {
 	for i := range messages {
-		if m := &messages[i]; m.long || s.pg.Bare() {
+		if m := &messages[i]; m.long || s.pg.Bare() || s.hooksOf(m) != nil {
 			s.sendOne(m, func() { s.sendAll(messages[i+1:], next) })
 			return
 		}
