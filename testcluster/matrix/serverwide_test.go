@@ -60,7 +60,7 @@ var serverWide = []sample{
 	{sql: "DROP TABLESPACE room", needs: with(otherTablespace), local: always},
 	{sql: "ALTER TABLESPACE space SET (seq_page_cost = 2)", undo: "ALTER TABLESPACE space RESET (seq_page_cost)", local: always},
 	{sql: "ALTER TABLESPACE room RENAME TO hall", needs: with(otherTablespace), undo: "DROP TABLESPACE IF EXISTS hall", local: always},
-	{sql: "ALTER TABLESPACE room OWNER TO other", needs: with(otherRole, otherTablespace), refused: inRoutine, local: always},
+	{sql: "ALTER TABLESPACE room OWNER TO other", needs: with(otherRole, otherTablespace), refused: uncompared, local: always},
 	{sql: "COMMENT ON TABLESPACE space IS 'a'", undo: "COMMENT ON TABLESPACE space IS NULL", refused: uncompared},
 	{sql: "SECURITY LABEL ON TABLESPACE space IS 'a'", undo: "SECURITY LABEL ON TABLESPACE space IS NULL", refused: uncompared},
 	{sql: "GRANT CREATE ON TABLESPACE space TO PUBLIC", undo: "REVOKE ALL ON TABLESPACE space FROM PUBLIC", refused: inRoutine},

@@ -61,7 +61,7 @@ func refusal(writes []*write, f facts) *mtm.Error {
 	case find(func(w *write) bool { return w.catalog == pgNamespace }) != "":
 		return unseen("a schema")
 	case find(func(w *write) bool { return w.catalog == pgTablespace }) != "":
-		return refuse("a change of a tablespace's owner or privileges in a function cannot be replicated", "Run the statement by itself.")
+		return refuse("this change of a tablespace's owner or privileges cannot be replicated", "Run the statement by itself, outside any function or DO.")
 	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
 		return refuse("a change of roles, or of a replicated database's properties, in a function cannot be replicated",
 			"Run the statement by itself, or directly in a DO block that does not commit.")
