@@ -48,9 +48,9 @@ type sample struct {
 	undo          string // removes what the statement may have left outside schema s
 	invisible     bool   // the statement changes no definition and no row
 
-	refused condition // the cells in which the cluster may refuse the statement
-	refusal string    // the SQLSTATE of that, if it is not 0A000
-	local   condition // the cells in which it may change the session's node alone
+	refused    condition // the cells in which the cluster may refuse the statement
+	otherCodes []string  // the SQLSTATEs that such a refusal may have, besides 0A000
+	local      condition // the cells in which it may change the session's node alone
 }
 
 // object is something that a sample needs. It is created anew for each cell.

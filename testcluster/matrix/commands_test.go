@@ -64,7 +64,7 @@ var commands = []sample{
 	{sql: hasStatement[0], needs: with(table), after: []string{"EXECUTE x"}},
 	{sql: "EXECUTE x", needs: with(table), before: hasStatement},
 	{sql: "DEALLOCATE x", needs: with(table), before: hasStatement, invisible: true},
-	{sql: "DEALLOCATE ALL", needs: with(table), before: hasStatement, after: thenWrites, refused: nested, refusal: "26000"},
+	{sql: "DEALLOCATE ALL", needs: with(table), before: hasStatement, after: thenWrites, refused: nested, otherCodes: []string{"26000"}},
 	{sql: hasCursor[0], tag: "DECLARE CURSOR", invisible: true},
 	{sql: "FETCH c", before: hasCursor, invisible: true},
 	{sql: "MOVE c", before: hasCursor, invisible: true},

@@ -1,7 +1,6 @@
 package matrix
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -74,7 +73,7 @@ func (s *servers) check(t *testing.T, c cell) {
 		untouched[i] = s.nodes[i].state(t)
 	}
 	got := s.cluster.run(t, c)
-	if got.Code != cmp.Or(c.refusal, mtm.CodeNotSupported) || !c.refused.holds(c) {
+	if !c.refused.holds(c) || !slices.Contains(append(c.otherCodes, mtm.CodeNotSupported), got.Code) {
 		want := s.plain.run(t, c)
 		after = s.reference.state(t)
 		assert.Equal(t, want.Code, got.Code, "the plain server: %s\nthe cluster: %s %s", want.Message, got.Message, got.Detail)

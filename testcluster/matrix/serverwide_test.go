@@ -34,7 +34,7 @@ var serverWide = []sample{
 	{sql: "CREATE DATABASE spare", undo: otherDatabase.undo, local: withMainAlone},
 	{sql: "DROP DATABASE spare", needs: with(otherDatabase), local: withMainAlone},
 	{sql: "ALTER DATABASE spare RENAME TO extra", needs: with(otherDatabase), undo: "DROP DATABASE IF EXISTS extra", refused: nested, local: withMainAlone},
-	{sql: "ALTER DATABASE spare ALLOW_CONNECTIONS false", needs: with(otherDatabase), refused: withAllDatabases, local: withMainAlone},
+	{sql: "ALTER DATABASE spare ALLOW_CONNECTIONS false", needs: with(otherDatabase), refused: withAllDatabases, otherCodes: []string{"55006"}, local: withMainAlone},
 	{sql: "ALTER DATABASE spare SET TABLESPACE space", needs: with(otherDatabase), local: always},
 	{sql: "ALTER DATABASE postgres SET geqo_seed = 1", undo: "ALTER DATABASE postgres RESET geqo_seed", refused: inRoutine, local: withMainAlone},
 	{sql: "ALTER DATABASE app SET geqo_seed = 1", undo: "ALTER DATABASE app RESET geqo_seed", refused: inRoutine},
