@@ -30,6 +30,8 @@ const polling = `set search_path = fx, public; create sequence runs;
 	create table sink (a int);
 	create sequence other; create table orders (id serial, a int); create table lines (id serial, a int, b int default currval('other'));
 	create function numbers() returns int language plpgsql as $$ begin perform nextval('fx.other'); return currval('fx.other'); end $$;
+	create function orders() returns int language plpgsql as $$ begin insert into fx.orders (a) values (1); return lastval(); end $$;
+	create function names() returns int language plpgsql as $$ begin insert into fx.orders (id) values (1); return lastval(); end $$;
 	create function resets() returns int language sql as $$ select setval('fx.other', 1)::int $$;
 	create function claims() returns int language plpgsql as 'begin perform pg_advisory_lock(5); if false then perform pg_advisory_unlock(5); end if; return 1; end';
 	reset search_path`
@@ -63,6 +65,7 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 		"create temp view mine as table feed|" + insert + "+ n from mine":         1,
 		insert + "+ currval('runs')":                                              1,
 		insert + "+ lastval()":                                                    1,
+		insert + "+ names()":                                                      1,
 		insert + "+ resets()":                                                     1,
 		insert + "+ claims()":                                                     1,
 		"select setseed(0)|" + insert + "+ random()":                              1,
@@ -73,6 +76,7 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 
 		"select nextval('other')|" + insert + "+ currval('other')":                                        2,
 		"select nextval('orders_id_seq')|" + insert + "+ currval(pg_get_serial_sequence('orders', 'id'))": 2,
+		insert + "+ orders()":                                   2,
 		insert + "+ numbers()":                                  2,
 		"select setseed(0)|" + insert:                           2,
 		insert + "+ quiet() + counts('x') + random()":           2,
@@ -89,6 +93,16 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 			}
 			require.Equal(t, want, runs()-before-1, script)
 		}
+	}
+
+	for script, want := range map[string]string{
+		"insert into orders (a) values (1); insert into sink values (currval('orders_id_seq'))":                                    "",
+		"insert into orders default values; insert into orders (a) values (currval(pg_get_serial_sequence('orders', 'id')))":       "",
+		"select nextval('other')|insert into sink (a) values (1); insert into orders (a) values (lastval())":                       "40001",
+		"select nextval('other')|insert into orders (a) values (1); insert into sink values (currval('other') + nextval('other'))": "40001",
+	} {
+		h.fake.lose(1)
+		require.Equal(t, want, code(h.play(t, script, false)), script)
 	}
 
 	require.NoError(t, h.play(t, "table draws", false))

@@ -13,11 +13,19 @@ import (
 // uses one is independent of earlier runs only if it has certainly opened that cursor, or drawn that value, itself. PL/pgSQL has no jumps,
 // so a statement has certainly run for the rest of its branch.
 
-// deed is what a routine has done: it has opened a cursor, or drawn from a sequence. A draw without a name is one from any sequence.
+// deed is what a routine has done.
 type deed struct {
-	opens bool
-	name  string
+	kind deedKind
+	name string
 }
+
+type deedKind uint8
+
+const (
+	draws   deedKind = iota // from the named sequence or, without a name, from any
+	opens                   // the named cursor
+	inserts                 // a row; the name is as behind command.After
+)
 
 // flow follows the branches of one routine.
 type flow struct {
@@ -30,10 +38,13 @@ type flow struct {
 	changed map[string]bool
 	// skip is the last token of the current OPEN, or the cursor of the current FETCH, MOVE or CLOSE.
 	skip int
+	// inserted has the names of the deeds that are inserts, in order. inserting is that of the current statement, if any.
+	inserted  []string
+	inserting string
 }
 
-// maxFetch bounds the tokens before the cursor of a FETCH or MOVE.
-const maxFetch = 50
+// These bound the tokens before the cursor of a FETCH or MOVE, the INSERTs that are noted with one value, and the columns of each.
+const maxFetch, maxInserts, maxColumns = 50, 4, 100
 
 // readCarried notes the cursors and sequence values that the code may take over from an earlier statement. depth is as for Code.read.
 func (c *Code) readCarried(w words, depth int) {
@@ -44,10 +55,11 @@ func (c *Code) readCarried(w words, depth int) {
 	var cursors, values []string // that the code has certainly made itself
 	for i := range w.tokens {
 		f.follow(i)
+		f.followInsert(i)
 		switch name := w.nameAt(i); {
 		case depth > 0 && w.usesCursor(i):
 			at := w.cursorOf(i)
-			if f.skip = max(f.skip, at); at < 0 || f.done[deed{true, w.nameAt(at)}] == 0 {
+			if f.skip = max(f.skip, at); at < 0 || f.done[deed{opens, w.nameAt(at)}] == 0 {
 				c.Effects |= Lingers
 			}
 			cursors = append(cursors, w.nameAt(at))
@@ -57,7 +69,8 @@ func (c *Code) readCarried(w words, depth int) {
 		case name == "lastval", name == "currval":
 			sequence, constant := w.sequenceAt(i + 2)
 			if values = append(values, w.valueRead(i)); name == "currval" && !constant || f.done[deed{name: sequence}] == 0 {
-				c.Fields = append(c.Fields, values[len(values)-1])
+				last := f.inserted[max(len(f.inserted)-maxInserts, 0):]
+				c.Fields = append(c.Fields, strings.Join(slices.Concat(values[len(values)-1:], last), command.After))
 			}
 		}
 	}
@@ -91,11 +104,31 @@ func (f *flow) follow(i int) {
 	case name == "open" && starts && i > f.skip && f.isName(i+1) && f.at(i+2) != '.':
 		cursor := f.nameAt(i + 1)
 		f.skip, f.changed[cursor] = i+len(f.upToSemicolon(i).tokens)-1, f.changed[cursor]
-		f.note(deed{true, cursor})
+		f.note(deed{opens, cursor})
 		return
 	}
 	if opened && i > f.skip && f.at(i+1) != '.' && !f.among(i-1, t.Token_OF, t.Token_RETURN, t.Token_NEXT) {
 		f.changed[name] = true
+	}
+}
+
+// followInsert notes an INSERT of values once its statement has ended. It has then evaluated the defaults of the columns that it does not name.
+func (f *flow) followInsert(i int) {
+	switch {
+	case f.at(i) == ';' && f.inserting != "":
+		f.note(deed{inserts, f.inserting})
+		f.inserted, f.inserting = append(f.inserted, f.inserting), ""
+	case f.among(i, t.Token_LIMIT, t.Token_OFFSET, t.Token_FETCH, t.Token_EXCEPT, t.Token_INTERSECT): // there may be no row
+		f.inserting = ""
+	case f.is(i, t.Token_INSERT, t.Token_INTO) && (i == 0 || f.beginsCommand(i)):
+		at := f.lastPart(i + 2)
+		names := []string{CodeName(f.nameAt(at))}
+		for at++; f.among(at, '(', ',') && f.nameAt(at+1) != "" && len(names) <= maxColumns; at += 2 {
+			names = append(names, CodeName(f.nameAt(at+1)))
+		}
+		if text := strings.Join(names, " "); f.among(at, ')', t.Token_DEFAULT) && f.at(at+1) == t.Token_VALUES && !strings.Contains(text, computedName) {
+			f.inserting = text
+		}
 	}
 }
 
@@ -108,7 +141,9 @@ func (f *flow) note(d deed) {
 func (f *flow) endBranch() {
 	last := &f.branches[len(f.branches)-1]
 	for _, d := range *last {
-		f.done[d]--
+		if f.done[d]--; d.kind == inserts {
+			f.inserted = f.inserted[:len(f.inserted)-1]
+		}
 	}
 	*last = nil
 }
@@ -171,6 +206,9 @@ func (w words) sequenceAt(i int) (name string, constant bool) {
 
 // valueRead returns the pseudo-name for the call of currval() or lastval() at token i.
 func (w words) valueRead(i int) string {
+	if w.nameAt(i) == "lastval" {
+		return command.Lastval
+	}
 	prefix := command.Currval
 	name, constant := w.sequenceAt(i + 2)
 	if call := w.lastPart(i + 2); w.nameAt(call) == "pg_get_serial_sequence" &&

@@ -59,25 +59,30 @@ func TestSpellingDoesNotChangeEffects(t *testing.T) {
 
 func TestValuesThatCodeTakesOver(t *testing.T) {
 	for source, want := range map[string]string{
-		"select lastval()":                                    "(currval)(any)",
+		"select lastval()":                                    "(currval)(last)",
 		"select currval(name)":                                "(currval)(any)",
 		"select currval('s' || n)":                            "(currval)(any)",
 		"select currval('1234')":                              "(currval)(any)",
 		"select currval('Shop.S'::regclass)":                  "(currval)s",
 		"select currval(pg_get_serial_sequence('a.t', 'id'))": "(serial)t",
 
-		"begin new.id := nextval('s'); x := currval('s'); end":                "",
-		"begin new.id = nextval('s'); if a then x := lastval(); end if; end":  "",
-		"begin perform pg_catalog.nextval('s'); x := currval('s'); end":       "",
-		"begin select nextval('s'::regclass) into x; y := currval('s'); end":  "",
-		"begin x := currval('s'); perform nextval('s'); end":                  "(currval)s",
-		"begin perform nextval('a.s'); x := currval('b.s'); end":              "(currval)s",
-		"begin perform nextval('s') from t; x := currval('s'); end":           "(currval)s",
-		"begin update t set a = nextval('s'); x := currval('s'); end":         "(currval)s",
-		"begin x := coalesce(x, nextval('s')); x := currval('s'); end":        "(currval)s",
-		"begin if a then x := nextval('s'); end if; x := currval('s'); end":   "(currval)s",
-		"begin if a then x := nextval('s'); else x := lastval(); end if; end": "(currval)(any)",
-		"begin while a loop x := nextval('s'); end loop; x := lastval(); end": "(currval)(any)",
+		"begin new.id := nextval('s'); x := currval('s'); end":                      "",
+		"begin new.id = nextval('s'); if a then x := lastval(); end if; end":        "",
+		"begin perform pg_catalog.nextval('s'); x := currval('s'); end":             "",
+		"begin select nextval('s'::regclass) into x; y := currval('s'); end":        "",
+		"begin insert into a.t (x, y) values (1, 2); x := lastval(); end":           "(currval)(last);t x y",
+		"insert into t default values; insert into u (x) values (currval('s'))":     "(currval)s;t",
+		"begin if a then insert into t (x) values (1); end if; x := lastval(); end": "(currval)(last)",
+		"insert into t (x) select 1; insert into t values (1); select lastval()":    "(currval)(last)",
+		"insert into t (x) values (1) limit 0; select lastval()":                    "(currval)(last)",
+		"begin x := currval('s'); perform nextval('s'); end":                        "(currval)s",
+		"begin perform nextval('a.s'); x := currval('b.s'); end":                    "(currval)s",
+		"begin perform nextval('s') from t; x := currval('s'); end":                 "(currval)s",
+		"begin update t set a = nextval('s'); x := currval('s'); end":               "(currval)s",
+		"begin x := coalesce(x, nextval('s')); x := currval('s'); end":              "(currval)s",
+		"begin if a then x := nextval('s'); end if; x := currval('s'); end":         "(currval)s",
+		"begin if a then x := nextval('s'); else x := lastval(); end if; end":       "(currval)(last)",
+		"begin while a loop x := nextval('s'); end loop; x := lastval(); end":       "(currval)(last)",
 	} {
 		values := slices.DeleteFunc(ReadCode(source).Fields, func(name string) bool { return !strings.HasPrefix(name, "(") })
 		require.Equal(t, want, strings.Join(values, " "), source)

@@ -29,7 +29,7 @@ const (
 	// namesSQL selects the kind, name and properties of each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It
 	// adds the inheritance children of those tables: changed objects are learned from the cache invalidations in the WAL, which may not name a child
 	// whose parent has no columns. It adds the sequences that they own too, which are no longer followed once their table is local.
-	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema), schema FROM (
+	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema), schema, ` + serialsSQL + ` FROM (
 			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
 				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))) || ARRAY(
@@ -41,6 +41,14 @@ const (
 			UNION ALL SELECT oid, 'o', oprname, oprnamespace, false, false FROM pg_operator WHERE oid = ANY ($1)
 		) o (id, kind, name, schema, is_sequence, cached)
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
+
+	// serialsSQL is an expression for graph.Object.Serials of the object id, with NULL for any other default that names a relation. It scans the
+	// table's columns and defaults, by index. 1574 is nextval, 480 and 714 are the casts from bigint, and 2205 is regclass.
+	serialsSQL = `(SELECT ARRAY(SELECT CASE WHEN attidentity <> '' OR tree ~ '^([{]FUNCEXPR :funcid (480|714) [^{]*)?[{]FUNCEXPR :funcid 1574 [^{]*[{]CONST [^{]*$'
+				THEN attname::text END
+			FROM pg_attribute, LATERAL (SELECT (SELECT adbin::text COLLATE "C" FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum) AND atthasdef) OFFSET 0) d (tree)
+			WHERE attrelid = id AND attnum > 0 AND NOT attisdropped AND (attidentity <> '' OR strpos(tree, ':consttype 2205 ') > 0) ORDER BY attnum)
+		FROM pg_class WHERE oid = id AND relkind IN ('r', 'p') AND NOT relhasrules)`
 
 	// regularSQL selects those of the sequences $1 that are not graph.Irregular. mtm.drawn_among tells the dense ones by their increment.
 	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)
@@ -79,6 +87,7 @@ type nameRow struct {
 	Name                        string
 	Sequence, Cached, Temporary bool
 	Schema                      uint32
+	Serials                     []*string
 }
 
 type functionRow struct {
@@ -227,6 +236,11 @@ func (n nameRow) addTo(o *graph.Object) {
 		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Field, Name: n.Name}, To: self})
 	default:
 		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Use, Name: statement.CodeName(n.Name)}, To: self})
+	}
+	if !slices.Contains(n.Serials, nil) {
+		for _, column := range n.Serials {
+			o.Serials = append(o.Serials, statement.CodeName(*column))
+		}
 	}
 	if o.Schema = n.Schema; n.Sequence {
 		o.Name = n.Name

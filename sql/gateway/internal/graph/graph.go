@@ -104,6 +104,8 @@ type Object struct {
 	Session Session // of a built-in function
 	Schema  uint32  // of a relation
 	Name    string  // of a sequence
+	// Serials has the columns of a table whose defaults use sequences, if each of them does nothing but draw, and no rule replaces an INSERT.
+	Serials []string
 }
 
 // Replaces reports whether putting o in the place of old, the cached object with the same OID, redefines a user's function, type or operator.

@@ -66,16 +66,45 @@ func Values(code *statement.Code) []string {
 	return slices.DeleteFunc(slices.Clone(code.Fields), func(name string) bool { return !readsValue(name) })
 }
 
-// MayBeOf reports whether value, a result of Values, may be that of one of the sequences.
-func (g *Graph) MayBeOf(value string, sequences []uint32) bool {
-	name, _ := strings.CutPrefix(value, command.Currval)
-	kind := Use
+// MayCarry reports whether value, a result of Values, may be one that an earlier run has drawn from one of the sequences.
+func (g *Graph) MayCarry(value string, sequences []uint32) bool {
+	inserts := strings.Split(value, command.After)
+	value, inserts = inserts[0], inserts[1:]
+	var meant []uint32 // or none if they are not known
 	if table, is := strings.CutPrefix(value, command.SerialOf); is {
-		kind, name = Fill, table
+		for _, n := range g.From(Node{Kind: Use, Name: table}) {
+			meant = append(meant, g.defaultsOf(n.OID)...)
+		}
+	} else if name := strings.TrimPrefix(value, command.Currval); name != statement.AnyName && value != command.Lastval {
+		meant = g.Walk(Node{Kind: Use, Name: name}).Sequences
 	}
-	var meant []uint32
-	if name != statement.AnyName {
-		meant = g.Walk(Node{Kind: kind, Name: name}).Sequences
+	for _, insert := range inserts {
+		drawn := g.drawnBy(strings.Split(insert, " "))
+		if len(drawn) > 0 && (value == command.Lastval || len(meant) > 0 && !slices.ContainsFunc(meant, func(oid uint32) bool { return !slices.Contains(drawn, oid) })) {
+			return false
+		}
 	}
 	return slices.ContainsFunc(sequences, func(oid uint32) bool { return len(meant) == 0 || slices.Contains(meant, oid) })
+}
+
+// drawnBy returns the sequences from which an INSERT certainly draws, for each table that it may mean. names has its table and columns.
+func (g *Graph) drawnBy(names []string) (sequences []uint32) {
+	for _, table := range g.From(Node{Kind: Use, Name: names[0]}) {
+		o := g.Object(table.OID)
+		if o == nil || len(o.Serials) == 0 || slices.ContainsFunc(o.Serials, func(column string) bool { return slices.Contains(names[1:], column) }) {
+			return nil
+		}
+		sequences = append(sequences, g.defaultsOf(table.OID)...)
+	}
+	return sequences
+}
+
+// defaultsOf returns the sequences that the defaults of a table name.
+func (g *Graph) defaultsOf(table uint32) (sequences []uint32) {
+	for _, n := range g.From(Node{Kind: Fill, OID: table}) {
+		if n.Kind == Use && g.Traits(n.OID)&Sequence != 0 {
+			sequences = append(sequences, n.OID)
+		}
+	}
+	return sequences
 }

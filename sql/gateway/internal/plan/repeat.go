@@ -66,14 +66,22 @@ func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
 			d.from = append(d.from, reached.Sequences...)
 		}
 	}
-	add := func(code *statement.Code) {
-		d.values = append(d.values, graph.Values(code)...)
+	// In a Query, an earlier statement may certainly draw the value that a later one reads.
+	together := len(plans) > 1 && plans[0].Source != "" && !slices.ContainsFunc(plans[1:], func(p Plan) bool { return p.Source != plans[0].Source || p.Start == plans[0].Start })
+	if together {
+		whole := statement.ReadRoutine("sql", plans[0].Source)
+		d.values, together = graph.Values(&whole), whole.Effects&statement.Obscure == 0
+	}
+	add := func(code *statement.Code, read bool) {
+		if !read {
+			d.values = append(d.values, graph.Values(code)...)
+		}
 		graph.Roots(code, func(n graph.Node, _ bool) { note(n, useOf(n, code)) })
 	}
 	for i := range plans {
 		st := plans[i].Statement
-		if add(&st.Body); st.Timing == statement.Prepared {
-			add(&s.prepared.code)
+		if add(&st.Body, together); st.Timing == statement.Prepared {
+			add(&s.prepared.code, false)
 		}
 		for _, oid := range st.Types {
 			note(graph.Node{Kind: graph.Type, OID: oid}, anyUse)
@@ -95,7 +103,7 @@ func (s *State) keepsValues(facts graph.Facts, plans []Plan) bool {
 		return true
 	}
 	d := s.drawsOf(facts, plans)
-	return d.listed && !slices.ContainsFunc(d.values, func(value string) bool { return s.Node.Catalog.MayBeOf(value, d.from) })
+	return d.listed && !slices.ContainsFunc(d.values, func(value string) bool { return s.Node.Catalog.MayCarry(value, d.from) })
 }
 
 // MayDraw reports whether the statement may change the session's sequence values.
