@@ -103,7 +103,9 @@ func (f *flow) follow(i int) {
 		f.lost = true
 	case name == "open" && starts && i > f.skip && f.isName(i+1) && f.at(i+2) != '.':
 		cursor := f.nameAt(i + 1)
-		f.skip, f.changed[cursor] = i+len(f.upToSemicolon(i).tokens)-1, f.changed[cursor]
+		if f.skip = i + len(f.upToSemicolon(i).tokens) - 1; !f.changed[cursor] {
+			f.changed[cursor] = false // it is watched from here on
+		}
 		f.note(deed{opens, cursor})
 		return
 	}

@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
@@ -22,8 +23,15 @@ import (
 // sessionLocks is the set of effects that change session-level advisory locks.
 const sessionLocks = statement.SessionLock | statement.Unlocks | statement.UnlocksAll
 
-// Repeatable reports whether the statements of plans may run again after a rollback. It must be asked before they run.
-func (s *State) Repeatable(plans []Plan) bool {
+// ErrOwnBounds replaces the error of a setval() that only this node's narrower bounds of the sequence have refused.
+var ErrOwnBounds = &mtm.Error{
+	Code: mtm.CodeSerialization, Msg: "setval: the value is outside this node's range of the sequence",
+	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
+}
+
+// Repeatable reports whether the statements of plans may run again after a rollback. It must be asked while their transaction has not run
+// them. after is the error of the last run, or nil for any reason.
+func (s *State) Repeatable(plans []Plan, after *mtm.Error) bool {
 	var facts graph.Facts
 	for i := range plans {
 		st := plans[i].Statement
@@ -32,11 +40,19 @@ func (s *State) Repeatable(plans []Plan) bool {
 		}
 		facts = facts.And(s.Facts(st.Statement)).And(s.ofTypes(st))
 	}
+	if after == ErrOwnBounds && setsBlindly(facts) { // no other transaction has interfered, so the next run comes to the same calls
+		facts.Session &^= graph.SetsValue
+	}
 	return s.leavesNoTrace(facts, plans)
 }
 
+// setsBlindly reports whether no sequence value and no lock can decide what the code passes to setval().
+func setsBlindly(facts graph.Facts) bool {
+	return facts.Session&graph.ReadsValue == 0 && !facts.May(statement.Draws|TakesLock)
+}
+
 // Repeats reports whether a Trial may undo and repeat the statement.
-func (p *Plan) Repeats() bool { return !p.TriedOnce && p.State.Repeatable([]Plan{*p}) }
+func (p *Plan) Repeats() bool { return !p.TriedOnce && p.State.Repeatable([]Plan{*p}, nil) }
 
 // leavesNoTrace applies the rule to code with the given facts. plans has its statements, or is empty if no statement names that code.
 func (s *State) leavesNoTrace(facts graph.Facts, plans []Plan) bool {
@@ -116,7 +132,7 @@ func (p *Plan) MayDraw() bool {
 // setsAlike reports whether each run overwrites what the setval() of an earlier run has left. That holds if only the client's own queries
 // call it, without a condition or a lock, and read no sequence.
 func (s *State) setsAlike(facts graph.Facts, plans []Plan) bool {
-	if len(plans) == 0 || facts.Session&graph.ReadsValue != 0 || facts.May(statement.Draws|TakesLock) {
+	if len(plans) == 0 || !setsBlindly(facts) {
 		return false
 	}
 	return !slices.ContainsFunc(plans, func(p Plan) bool {

@@ -36,8 +36,8 @@ type State struct {
 	Temporary bool
 	// SessionLocks is true if the session may hold session-level advisory locks.
 	SessionLocks bool
-	// Lingered is true if the last attempt of a request must not be repeated. The session sets it for the statements, and NoteEvents for event
-	// triggers.
+	// Lingered is true if the last attempt of a request has done more than its statements show, and so must not be repeated: it has fired event
+	// triggers that leave a trace, or its procedure has ended a transaction.
 	Lingered bool
 	// SetCount increases whenever a setting may have been set, even to the same value. DDL replication reuses its list of the session's settings
 	// while the count is unchanged, since reading pg_settings is slow.

@@ -162,7 +162,7 @@ func IsDML(plans []Plan) bool {
 // FirstAttempt chooses the options for the first try of an autocommit write, which the gateway wraps in a transaction block in order to commit it on
 // all nodes by two-phase commit: whether it may be retried, and whether PREPARE TRANSACTION is sent together with its statement.
 func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
-	a := Attempt{Once: !repeatable || !s.Repeatable(plans)}
+	a := Attempt{Once: !repeatable || !s.Repeatable(plans, nil)}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
 	}

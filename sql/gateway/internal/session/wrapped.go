@@ -92,7 +92,7 @@ func (w *wrapped) send(next func()) {
 			s.pg.AddClose(m.name, backend.Gateway)
 		}
 	}
-	w.sentBefore = true
+	w.sentBefore, s.plan.Lingered = true, false
 	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 	s.history.opening = s.plan.BeginStep()
 	if w.opened = w.bare; w.bare {
@@ -103,7 +103,7 @@ func (w *wrapped) send(next func()) {
 	for i, st := range r.stmts {
 		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
 	}
-	s.plan.Lingered = !s.plan.Repeatable(r.plans) // the catalog may have changed since the first attempt was chosen
+	w.attempt.Once = w.attempt.Once || !s.plan.Repeatable(r.plans, nil) // the catalog may have changed since the first attempt was chosen
 	s.sendRequest(r.messages[:r.closesFrom()], w.attempt.Steps(r.stmts[0]), next)
 }
 
@@ -202,7 +202,7 @@ const maxWaitPause = 100
 // again starts a retry of the request, which has failed with e, if one is possible and useful. It reports whether it did.
 func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	s, n, slow := w.s, w.retries, w.s.cancel.slow
-	if s.cancel.slow = false; s.cancel.byClient || s.end.clientUnwritable || s.end.cause != nil || !s.out.Intact() || !w.repeatable() {
+	if s.cancel.slow = false; s.cancel.byClient || s.end.clientUnwritable || s.end.cause != nil || !s.out.Intact() || !w.repeatable(e) {
 		return false
 	}
 	switch {
@@ -229,10 +229,14 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	return true
 }
 
-// repeatable reports whether the request can be retried. Even one with effects that survive a rollback can, if the gateway's BEGIN failed, so that
-// nothing ran.
-func (w *wrapped) repeatable() bool {
-	return !w.attempt.Once && !w.s.plan.Lingered || !w.opened && w.s.request.repeatable()
+// repeatable reports whether the request can be retried after the error e. Even one with effects that survive a rollback can, if the gateway's
+// BEGIN failed, so that nothing ran.
+func (w *wrapped) repeatable(e *mtm.Error) bool {
+	s, r := w.s, &w.s.request
+	if !w.attempt.Once && !s.plan.Lingered {
+		return true
+	}
+	return r.repeatable() && (!w.opened || e == plan.ErrOwnBounds && !s.plan.Lingered && s.plan.Repeatable(r.plans, e))
 }
 
 // awaitWinner waits for the end of the long-running transaction that beat the request, if the error lost names one, and then retries.

@@ -18,11 +18,6 @@ func liftSQL(arguments string) string {
 	return "DO $$ BEGIN IF pg_catalog.to_regproc('mtm.lift_bounds') IS NOT NULL THEN PERFORM mtm.lift_bounds(" + arguments + "); END IF; END $$"
 }
 
-var errOwnBounds = &mtm.Error{
-	Code: mtm.CodeSerialization, Msg: "setval: the value is outside this node's range of the sequence",
-	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
-}
-
 // OutOfBounds returns the error that replaces an out-of-bounds error of setval(), or nil to keep PostgreSQL's error. own means that the value
 // violated only the narrower bounds by which mtm keeps this node's sequence values apart from other nodes'. The client then gets 40001, and the
 // gateway restores the user's bounds around the retried statement.
@@ -31,7 +26,7 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 		return nil
 	}
 	f.lifts.Store(true)
-	return errOwnBounds
+	return plan.ErrOwnBounds
 }
 
 // Statement implements plan.Feature. mtm narrows some sequences' bounds on each node to keep the nodes' values apart, so setval() may reject a valid
