@@ -28,21 +28,16 @@ CREATE OR REPLACE FUNCTION mtm.call_slot() RETURNS int LANGUAGE plpgsql SECURITY
 DECLARE
     mine CONSTANT text := pg_backend_pid() || ' ';
     slot int := coalesce(nullif(current_setting('mtm.call_slot', true), '')::int, 0);
-    line text := pg_read_file(mtm.order_file(slot), 0, 20, true);
 BEGIN
-    IF starts_with(line, mine) THEN
+    IF starts_with(pg_read_file(mtm.order_file(slot), 0, 20, true), mine) THEN
         RETURN slot;
     END IF;
-    slot := -1;
-    LOOP
-        slot := slot + 1;
-        line := pg_read_file(mtm.order_file(slot), 0, 20, true);
-        IF line IS NULL THEN
-            RETURN -1;
-        ELSIF starts_with(line, mine) THEN
+    FOR slot IN SELECT substr(name, 10)::int FROM pg_ls_dir('pg_stat_tmp') name WHERE starts_with(name, 'mtm_call_') ORDER BY 1 LOOP
+        IF starts_with(pg_read_file(mtm.order_file(slot), 0, 20, true), mine) THEN
             RETURN set_config('mtm.call_slot', slot::text, false);
         END IF;
     END LOOP;
+    RETURN -1;
 END $$;
 
 -- Tells the gateway, and waits for its next order. It returns NULL if the gateway is gone. pg_sleep would oversleep if the clock is set back.

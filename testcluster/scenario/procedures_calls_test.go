@@ -100,7 +100,7 @@ func callsOfAnySize(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	}
 }
 
-func callsResolveAlike(t *testing.T, plain, db *batcher) {
+func callsResolveAlike(t *testing.T, c *testcluster.Cluster, plain, db *batcher) {
 	t.Helper()
 	for _, path := range []string{"other, public", "public, other", "public", "other, public"} {
 		for _, b := range []*batcher{plain, db} {
@@ -110,6 +110,14 @@ func callsResolveAlike(t *testing.T, plain, db *batcher) {
 			require.Equal(t, plain.outcome(t, sql, false), db.outcome(t, sql, false), "%s on %s", sql, path)
 		}
 	}
+	// A session with another path must not change the code of a call that runs.
+	execSQL(t, db.Conn, `CREATE PROCEDURE other.twin() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'; CREATE PROCEDURE public.twin() LANGUAGE plpgsql AS 'BEGIN COMMIT; END';
+		CREATE PROCEDURE public.twins() LANGUAGE plpgsql AS 'BEGIN CALL twin(); END'`)
+	for _, path := range []string{"public", "public, other"} {
+		execSQL(t, db.Conn, "SET search_path = "+path)
+		execSQL(t, db.Conn, "CALL twins()")
+	}
+	require.Equal(t, 2, one[int](t, c.Node(1).ConnectPg(), "SELECT count(*) FROM pg_proc WHERE starts_with(proname, 'twins_')"))
 	require.Equal(t, "2D000", db.outcome(t, "CALL purge(n => 1)", false)[0][:5], "the gateway does not follow named arguments across schemas")
 	for _, b := range []*batcher{plain, db} {
 		execSQL(t, b.Conn, "RESET search_path")
@@ -143,6 +151,18 @@ func copiesFollowOriginals(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	require.NoError(t, err)
 	require.Contains(t, string(dump), "PROCEDURE public.signs(")
 	require.NotContains(t, string(dump), "signs_")
+
+	execSQL(t, db.Conn, "CREATE PROCEDURE fresh(commits bool) LANGUAGE plpgsql AS 'BEGIN IF commits THEN COMMIT; END IF; END'")
+	dropper := newBatcher(t, c.Node(1).URL())
+	execSQL(t, dropper.Conn, "BEGIN; DROP PROCEDURE fresh")
+	require.Equal(t, "CALL []", db.outcome(t, "CALL fresh(false)", false)[0])
+	require.Equal(t, "40001", db.outcome(t, "CALL fresh(true)", false)[0][:5])
+	execSQL(t, dropper.Conn, "ROLLBACK")
+
+	_, err = dropper.PgConn().Prepare(t.Context(), "gone", "CALL fresh(true)", nil)
+	require.NoError(t, err)
+	execSQL(t, dropper.Conn, "DO $$ BEGIN COMMIT; DEALLOCATE ALL; PERFORM note(1); END $$")
+	require.Equal(t, "26000", sqlState(dropper.PgConn().ExecPrepared(t.Context(), "gone", nil, nil, nil).Read().Err))
 
 	execSQL(t, peer.Conn, "DROP TYPE mood CASCADE")
 	requireOnAll(t, c, "", copies)
@@ -190,13 +210,29 @@ func unreachedEndsChangeNothing(t *testing.T, c *testcluster.Cluster, db *batche
 func lostConflictsAre40001(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	t.Helper()
 	execSQL(t, db.Conn, `CREATE TABLE contested AS SELECT 0 n; ALTER TABLE contested ADD id int PRIMARY KEY DEFAULT 1;
-		CREATE PROCEDURE contest() LANGUAGE plpgsql AS 'BEGIN COMMIT; UPDATE contested SET n = n + 1; COMMIT; END'`)
-	var lost, won atomic.Int64
+		CREATE PROCEDURE contest() LANGUAGE plpgsql AS 'BEGIN COMMIT; UPDATE contested SET n = n + 1; COMMIT; END';
+		CREATE UNLOGGED TABLE runs ();
+		CREATE PROCEDURE count_run() LANGUAGE plpgsql AS 'BEGIN PERFORM FROM contested FOR UPDATE; INSERT INTO runs DEFAULT VALUES; COMMIT; END'`)
+	var lost, won, runs atomic.Int64
 	var clients sync.WaitGroup
+	end := time.Now().Add(testsize.Of(patience, 10*patience))
+	goesOn := func() bool {
+		return lost.Load() < testsize.Of[int64](15, 1000) && time.Now().Before(end) && !t.Failed()
+	}
+	local := newBatcher(t, c.Node(1).URL()).PgConn() // its transactions commit on one node, and must not run again
+	clients.Go(func() {
+		for goesOn() {
+			if err := local.Exec(t.Context(), "CALL count_run()").Close(); err == nil {
+				runs.Add(1)
+			} else {
+				assert.Equal(t, "40001", sqlState(err), err)
+			}
+		}
+	})
 	for i, sql := range []string{"CALL contest()", "CALL contest()", "UPDATE contested SET n = n + 1", "UPDATE contested SET n = n + 1"} {
 		conn := newBatcher(t, c.Node(max(i, 1)).URL()).PgConn()
 		clients.Go(func() {
-			for end := time.Now().Add(testsize.Of(patience, 10*patience)); lost.Load() < testsize.Of[int64](15, 1000) && time.Now().Before(end); {
+			for goesOn() {
 				if err := conn.Exec(t.Context(), sql).Close(); err == nil {
 					won.Add(1)
 				} else if !assert.Equal(t, "40001", sqlState(err), err) {
@@ -209,5 +245,6 @@ func lostConflictsAre40001(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	}
 	clients.Wait()
 	require.Positive(t, lost.Load())
+	require.Equal(t, runs.Load(), one[int64](t, db.Conn, "SELECT count(*) FROM runs"))
 	requireOnAll(t, c, fmt.Sprint(won.Load()), "SELECT n::text FROM contested")
 }

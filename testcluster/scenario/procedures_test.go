@@ -49,6 +49,8 @@ const batchSchema = `CREATE TABLE done (id serial PRIMARY KEY, n int CHECK (n <>
 	CREATE PROCEDURE other.purge(n int, m int DEFAULT 0) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(2); END';
 	CREATE PROCEDURE other.purge(VARIADIC n text[]) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(3); END';
 	CREATE PROCEDURE purge(n text, m text) LANGUAGE plpgsql AS 'BEGIN COMMIT; PERFORM note(4); END';
+	CREATE PROCEDURE finds(OUT found bool) LANGUAGE plpgsql AS 'BEGIN PERFORM note(1); PERFORM note(found::int); IF false THEN COMMIT; END IF; END';
+	CREATE PROCEDURE reads() LANGUAGE plpgsql AS 'BEGIN SET TRANSACTION READ ONLY; END';
 	CREATE PROCEDURE purges() LANGUAGE plpgsql AS 'BEGIN CALL purge(1); END';
 	CREATE PROCEDURE spans(n int, pad text DEFAULT '') LANGUAGE plpgsql AS 'BEGIN PERFORM note(n); COMMIT; PERFORM note(n + 1 + length(pad)); END';
 	CREATE TABLE chain (n int); CREATE FUNCTION extend() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -107,6 +109,9 @@ var asOnOneServer = []string{
 	"CLOSE c",
 	"DO $$ BEGIN CALL careful(1); SET TRANSACTION READ ONLY; END $$",
 	"CALL careful(5)",
+	"CALL finds(NULL)",
+	"DO $$ BEGIN IF false THEN COMMIT; END IF; CALL reads(); PERFORM note(1); END $$",
+	"DO $$ BEGIN\nCOMMIT; CALL batch(1);\nPERFORM note(1)); COMMIT; END $$",
 }
 
 // unforeseen are attempts to commit without the hooks. Each must fail with the code, and leave only the first row.
@@ -196,7 +201,7 @@ func TestProceduresCommit(t *testing.T) {
 	callsWithParameters(t, db)
 	t.Run("batches", func(t *testing.T) { callsInBatches(t, c, plain, db) })
 	t.Run("sizes", func(t *testing.T) { callsOfAnySize(t, c, db) })
-	t.Run("paths", func(t *testing.T) { callsResolveAlike(t, plain, db) })
+	t.Run("paths", func(t *testing.T) { callsResolveAlike(t, c, plain, db) })
 	t.Run("copies", func(t *testing.T) { copiesFollowOriginals(t, c, db) })
 	t.Run("unreached", func(t *testing.T) { unreachedEndsChangeNothing(t, c, db) })
 	t.Run("conflicts", func(t *testing.T) { lostConflictsAre40001(t, c, db) })

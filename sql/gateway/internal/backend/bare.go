@@ -40,12 +40,13 @@ func (l *Line) addAtBind(step plan.Step, owner Owner) {
 
 // AddRebound appends the client's Bind e, or the start of a long one, but has it bind text. types is the end of the client's Parse message.
 func (l *Line) AddRebound(text string, types []byte, position func(int) int, bind []byte, e Expect) {
+	portal, rest, _ := wire.Cut(bind[5:])
+	name, values, _ := wire.Cut(rest)
+	l.Add(wire.AppendDescribe(nil, 'S', string(name)), Expect{Op: 'D', Owner: Exposed}) // fails if DEALLOCATE has removed the statement
 	l.AddClose(once, Exposed)
 	b, at := wire.Begin(nil, 'P')
 	l.Add(wire.End(append(wire.CString(wire.CString(b, once), text), types...), at), Expect{Op: 'P', Owner: Exposed, Position: position})
 
-	portal, rest, _ := wire.Cut(bind[5:])
-	name, values, _ := wire.Cut(rest)
 	b = binary.BigEndian.AppendUint32([]byte{'B'}, binary.BigEndian.Uint32(bind[1:])+uint32(len(once)-len(name)))
 	l.Add(append(wire.CString(wire.CString(b, string(portal)), once), values...), e)
 }

@@ -79,7 +79,10 @@ func (s *Settings) Converts() bool {
 // that maps characters one to one, and none to ASCII.
 func (s *Settings) converts(text string) bool {
 	client, server := s.Encoding, s.serverEncoding
-	return s.Converts() && !(client == "UTF8" && singleByte.MatchString(server) || server == "UTF8" && singleByte.MatchString(client)) && !IsASCII(text)
+	if !s.Converts() || client == "UTF8" && singleByte.MatchString(server) || server == "UTF8" && singleByte.MatchString(client) {
+		return false
+	}
+	return !IsASCII(text)
 }
 
 // IsASCII reports whether text has the same bytes in every encoding.

@@ -80,7 +80,7 @@ func (s *State) MayCommit(st Statement) bool {
 
 // Hookable reports whether PostgreSQL reads st, which was sent under the settings then, as the gateway has when it placed the hooks.
 func (s *Settings) Hookable(st Statement, then Lexing) bool {
-	return s.ReadsAs(then, st.Source) && !(st.isDo() && s.converts(st.Source))
+	return s.ReadsAs(then, st.Source) && (!st.isDo() || !s.converts(st.Source))
 }
 
 // RunsBare reports whether st is known to end no transaction if it runs outside a block.

@@ -79,8 +79,8 @@ var SeeCopies = plan.Once("SELECT pg_catalog.pg_get_object_address('schema', '{m
 
 // Hooks makes a Statement run code with hooks.
 type Hooks struct {
-	Patch statement.Patch
-	names *strings.Replacer
+	Patches []statement.Patch
+	names   *strings.Replacer
 }
 
 // Restore puts the originals' names into an ErrorResponse or NoticeResponse.
@@ -107,7 +107,7 @@ func (st *Statement) Hook(ctx context.Context, lookups *own.Conn) (hooks *Hooks,
 			failure = cmp.Or(failure, err)
 			return found
 		})
-		patch, top, ok := w.statement()
+		patches, top, ok := w.statement()
 		switch stale := top != nil && top.originals[0].Resolution != st.resolution; {
 		case failure != nil, !ok, stale && st.wrote: // only the session sees what its transaction has changed
 			return failure
@@ -120,7 +120,7 @@ func (st *Statement) Hook(ctx context.Context, lookups *own.Conn) (hooks *Hooks,
 			batch.Queue("SELECT mtm.keep_copies($1, $2, $3, $4)", f.name, f.identity, f.oids(), f.copies)
 			names = append(names, f.call(), " "+f.written, "mtm."+pgx.Identifier{f.name}.Sanitize(), f.written, "mtm."+f.name, f.written, f.name, f.written)
 		}
-		hooks = &Hooks{patch, strings.NewReplacer(names...)}
+		hooks = &Hooks{patches, strings.NewReplacer(names...)}
 		if batch.Len() == 0 {
 			return nil
 		}

@@ -85,6 +85,8 @@ type family struct {
 	callee
 	// origin tells the family from others of its name: it has the schemas, and the number of arguments if that matters.
 	origin string
+	// searched has all schemas in which the name was found, on which the callers' code depends.
+	searched string
 	// originals is empty unless all the procedures can be copied, and one needs it.
 	originals []original
 	sources   []source
@@ -96,7 +98,7 @@ type family struct {
 
 func newFamily(c callee, routines []original, always bool) *family {
 	originals, byCount := contenders(routines, c.arguments)
-	f := &family{callee: c, origin: fmt.Sprintf("%+q", schemasOf(originals))}
+	f := &family{callee: c, origin: fmt.Sprintf("%+q", schemasOf(originals)), searched: fmt.Sprintf("%+q", schemasOf(routines))}
 	if byCount {
 		f.origin += fmt.Sprint(c.arguments)
 	}
@@ -122,8 +124,8 @@ func (f *family) nameCopies() {
 	seen, elsewhere := map[*family]bool{f: true}, map[string]bool{}
 	for due := slices.Clone(f.calls); len(due) > 0; due = due[1:] {
 		next := due[0]
-		if !next.qualified && next.origin != f.origin {
-			elsewhere[next.origin] = true
+		if !next.qualified && next.searched != f.origin {
+			elsewhere[next.searched] = true
 		}
 		if !seen[next] {
 			seen[next], due = true, append(due, next.calls...)

@@ -34,24 +34,23 @@ func newRewriter(st *Statement, find func(string) []original) *rewriter {
 	return &rewriter{st: st, find: find}
 }
 
-// statement returns the change to the client's statement, and the family that it calls, if it is a CALL. ok is false if it cannot commit, or
+// statement returns the changes to the client's statement, and the family that it calls, if it is a CALL. ok is false if it cannot commit, or
 // need not. A copy's name depends on what its code calls, so the first round only finds that.
-func (w *rewriter) statement() (p statement.Patch, top *family, ok bool) {
+func (w *rewriter) statement() (patches []statement.Patch, top *family, ok bool) {
 	for range 2 {
 		for _, f := range w.families() {
 			f.nameCopies()
 		}
 		if w.within = nil; w.st.source.at(w.st.first) == t.Token_DO {
-			p, ok = w.redirectDo(w.st.source, w.st.first, 0)
-		} else {
-			p, top = w.redirectCall(w.st.source, w.st.first)
-			ok = top != nil
+			patches = w.redirectDo(w.st.source, w.st.first, 0)
+		} else if p, f := w.redirectCall(w.st.source, w.st.first); f != nil {
+			patches, top = []statement.Patch{p}, f
 		}
 		for i := 0; i < len(w.found); i++ {
 			w.copyAll(w.found[i])
 		}
 	}
-	return p, top, ok && (w.commits || w.st.Always)
+	return patches, top, patches != nil && (w.commits || w.st.Always)
 }
 
 // families returns those that get copies.
@@ -82,17 +81,28 @@ func (w *rewriter) redirectCall(s source, i int) (statement.Patch, *family) {
 	return s.instead(i+1, last, f.call()), f
 }
 
-// redirectDo returns the change with which the DO at token i runs code with hooks.
-func (w *rewriter) redirectDo(s source, i, depth int) (p statement.Patch, ok bool) {
+// redirectDo returns the changes with which the DO at token i runs code with hooks, or nil.
+func (w *rewriter) redirectDo(s source, i, depth int) []statement.Patch {
 	code, at, ok := s.block(i)
 	if !ok || depth == maxBlocks {
-		return p, false
+		return nil
 	}
 	inner, ok := lex(code)
 	if !ok || !inner.isBlock() {
-		return p, false
+		return nil
 	}
-	return s.instead(at, at, " "+plan.Literal(apply(inner, w.hooks(inner, depth+1)))), true
+	patches := w.hooks(inner, depth+1)
+	hooked := apply(inner, patches)
+	literal := plan.Literal(hooked)
+	if s.word(at)[0] != '$' {
+		return []statement.Patch{s.instead(at, at, " "+literal)}
+	}
+	// Each change stays a patch of its own, so that an error's position can be traced back.
+	tag, old, token := literal[:(len(literal)-len(hooked))/2], (len(s.word(at))-len(code))/2, s.tokens[at]
+	for n := range patches {
+		patches[n].At += token.Start + old
+	}
+	return slices.Concat([]statement.Patch{{At: token.Start, Len: old, Text: " " + tag}}, patches, []statement.Patch{{At: token.End - old, Len: old, Text: tag}})
 }
 
 func (w *rewriter) copyAll(f *family) {
@@ -109,14 +119,11 @@ func (w *rewriter) copy(o original, s source) string {
 	var opening strings.Builder
 	opening.WriteString("<<" + pgx.Identifier{o.Name}.Sanitize() + ">> DECLARE ")
 	for i, name := range o.Parameters {
-		if name != "" {
+		if name != "" && name != "found" { // PL/pgSQL's own variable hides that parameter
 			_, _ = fmt.Fprintf(&opening, "%s ALIAS FOR $%d; ", pgx.Identifier{name}.Sanitize(), i+1)
 		}
 	}
-	if !slices.Contains(o.Parameters, "found") {
-		opening.WriteString("found ALIAS FOR found; ")
-	}
-	_, _ = fmt.Fprintf(&opening, "BEGIN IF mtm.check_call('%d') THEN END IF; ", o.OID) // PERFORM would change FOUND and ROW_COUNT
+	_, _ = fmt.Fprintf(&opening, "found ALIAS FOR found; BEGIN IF mtm.check_call('%d') THEN END IF; ", o.OID) // PERFORM would change FOUND and ROW_COUNT
 	first, last, closing := 0, len(s.tokens)-1, "; END"
 	for s.word(first) == "#" && first+3 < last { // an option of the compiler
 		first += 3
@@ -167,8 +174,8 @@ const guarded = " EXCEPTION WHEN SQLSTATE 'MTM00' THEN RAISE; END;"
 func (w *rewriter) redirect(s source, i, depth int) []statement.Patch {
 	end := min(s.semicolon(i), len(s.tokens)-1)
 	if s.at(i) == t.Token_DO {
-		if p, ok := w.redirectDo(s, i, depth); ok {
-			return []statement.Patch{p}
+		if patches := w.redirectDo(s, i, depth); patches != nil {
+			return patches
 		}
 	} else if p, f := w.redirectCall(s, i); f != nil {
 		otherwise := fmt.Sprintf(" IF mtm.resolution(%s, pg_catalog.current_schemas(true)) OPERATOR(pg_catalog.<>) '%d' THEN BEGIN %s%s ELSE ",

@@ -23,13 +23,13 @@ func rewritten(text string) (string, bool) {
 		return map[string][]original{
 			"commits": {procedureOf("BEGIN COMMIT; END")}, `s."commits"`: {procedureOf("BEGIN COMMIT; END")}, "plain": {procedureOf("BEGIN END")},
 			"pg_advisory_lock": {procedureOf("BEGIN COMMIT; END")},
-			"mixed": {procedureOf("BEGIN COMMIT; END"), {Schema: "s", Procedure: true, Source: "x"}},
+			"mixed":            {procedureOf("BEGIN COMMIT; END"), {Schema: "s", Procedure: true, Source: "x"}},
 		}[written]
 	}).statement()
 	if !ok {
 		return text, false
 	}
-	return statement.Apply(text, []statement.Patch{p}), true
+	return statement.Apply(text, p), true
 }
 
 func TestOnlyWhatCanCommitIsRewritten(t *testing.T) {

@@ -102,10 +102,11 @@ func (s source) isBlock() bool {
 	return s.at(last) == t.Token_END_P || s.at(last-1) == t.Token_END_P && s.isName(last)
 }
 
-// controls reports whether the code has a statement that ends a transaction, or may lead to one.
+// controls reports whether the code has a statement that ends a transaction, may lead to one, or works otherwise in a subtransaction.
 func (s source) controls() bool {
 	for i := range s.tokens {
-		if s.begins(i) && (s.ends(i) || s.leads(i)) {
+		if s.begins(i) && (s.ends(i) || s.leads(i)) || s.at(i) == t.Token_FREEZE ||
+			slices.Contains([]string{"transaction", "transaction_read_only", "pg_export_snapshot"}, sqltoken.Fold(s.word(i))) {
 			return true
 		}
 	}

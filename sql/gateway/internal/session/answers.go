@@ -269,6 +269,8 @@ func (s answers) cause(e backend.Expect, code string, instead *mtm.Error) (cause
 		c.noteLoss(cause, s.micros(), s.env.Now())
 	case code == mtm.CodeQueryCanceled && s.calling != nil && s.calling.cancelled != nil && !s.cancel.byClient:
 		cause = s.calling.cancelled
+	case code == "2D000" && s.request.unhooked != nil:
+		cause, s.request.unhooked = s.request.unhooked, nil
 	case e.Err != nil:
 		cause = e.Err
 	case instead != nil:

@@ -76,7 +76,9 @@ func (s *Session) hook(m *message, next func()) {
 	text, position := patched(st.Source, 0, len(st.Source), s.plan.Patches(st))
 	call, ok := procedure.Read(text, st.Kind != statement.Unknown)
 	without := func(e *mtm.Error) {
-		if s.pg.Enclose(); e != nil {
+		if s.pg.Enclose(); e != nil && mtm.SafeToRetry(e) {
+			s.request.unhooked = e
+		} else if e != nil {
 			s.pg.AddError(e, backend.Client)
 		}
 		next()
@@ -107,7 +109,7 @@ func (s *Session) hook(m *message, next func()) {
 				return
 			}
 			s.add(backend.Exposed, procedure.SeeCopies)
-			text, inner := patched(text, 0, len(text), []statement.Patch{r.Hooks.Patch})
+			text, inner := patched(text, 0, len(text), r.Hooks.Patches)
 			if m.hooked = (&hooked{r.Hooks, text, inner}); position != nil {
 				m.hooked.position = func(n int) int { return position(inner(n)) }
 			}
@@ -139,7 +141,7 @@ func (s sender) sendHooked(m *message, e backend.Expect) bool {
 		}
 		return false
 	}
-	if r.hooks, e.Position = h.Hooks, h.position; m.typ == 'Q' {
+	if r.hooks = h.Hooks; m.typ == 'Q' {
 		delete(s.names.statements, "")
 		s.pg.AddSingle(h.text, e)
 		return true

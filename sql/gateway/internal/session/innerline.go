@@ -22,6 +22,7 @@ type innerLine struct {
 
 	steps   []plan.Step // that the session has added since the last answer
 	awaited bool        // an order is given, or an error has come without its ReadyForQuery
+	commits bool        // the hook was told to let its COMMIT proceed
 	// failure is the error that has ended the client's statement, and with it the transaction. Each later step gets it too.
 	failure *innerError
 }
@@ -60,6 +61,7 @@ func (l *innerLine) relay() bool {
 	case is(plan.Rollback), refused >= 0:
 		l.give(procedure.Order{})
 	case is(plan.End):
+		l.commits, s.plan.Lingered = true, true // an error may now come after the COMMIT
 		l.give(procedure.Order{Do: procedure.Commit})
 	default:
 		o := procedure.Order{Do: procedure.Run, Steps: []procedure.Step{}}

@@ -142,7 +142,7 @@ func (s *Session) Abort(by Winner) bool {
 	switch {
 	case s.end.cause != nil:
 		return false
-	case d != nil && d.beyondAbort() && !d.stuck(now), s.trial.absorbs(by):
+	case d != nil && d.beyondAbort() && !d.stuck(now), s.trial.absorbs(by), s.inner() != nil && s.inner().commits:
 		return true
 	case s.pg.Idle():
 		// The remote transaction needs this one's locks, and there is no statement to cancel, so have the session roll the block back. Even a failed

@@ -33,6 +33,8 @@ type request struct {
 	// hookedPortals has the portals that are bound to code with hooks, by name. hooks are those of the statement that was sent last.
 	hookedPortals map[string]*hooked
 	hooks         *procedure.Hooks
+	// unhooked is the passing reason why a call has got no hooks. The client gets it only if the call tries to commit.
+	unhooked *mtm.Error
 
 	// bare is true while the request is sent outside a transaction block, with no statement that is allowed to write.
 	bare bool
@@ -92,7 +94,7 @@ func (r *request) sent() {
 func (r *request) reset() {
 	r.sent()
 	r.begun, r.script, r.finally, r.apart, r.bare = false, nil, nil, false, false
-	r.hookedPortals, r.hooks = nil, nil
+	r.hookedPortals, r.hooks, r.unhooked = nil, nil, nil
 }
 
 // guarded reports whether only the read-only default keeps the next message from writing.

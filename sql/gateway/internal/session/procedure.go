@@ -9,6 +9,7 @@ import (
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
 )
 
 // calling runs a CALL or DO that has hooks (hooks.go). Each time a hook reports a COMMIT, the session sets the statement aside, and commits as it
@@ -254,6 +255,8 @@ func (c *calling) abandon() {
 }
 
 func (c *calling) end() {
-	c.s.calling = nil
+	if c.s.calling = nil; c.s.plan.Facts(c.plan.Statement.Statement).May(statement.Lingers) {
+		c.s.pg.Forget() // it may have run DEALLOCATE, and after a commit no retry can make up for a missing statement
+	}
 	c.s.call(Run{func(context.Context, plan.Conn) *mtm.Error { return wire.AsError(c.call.Close()) }}, func(Result) { c.next() })
 }

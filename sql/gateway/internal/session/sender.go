@@ -49,6 +49,9 @@ func (s sender) send(m *message) {
 	} else if m.prepared != nil && !m.executed && s.plan.Status != plan.Failed {
 		s.plan.Readies(m.prepared.Statement)
 	}
+	if h := s.hooksOf(m); h != nil {
+		e.Position = h.position
+	}
 	if m.prepared != nil && isBrief(m.prepared.Statement) {
 		e.Traits |= backend.Brief
 	}
