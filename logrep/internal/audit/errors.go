@@ -64,7 +64,7 @@ func refusal(writes []*write, f facts) *mtm.Error {
 		return refuse("this change of a tablespace's owner or privileges cannot be replicated", "Run the statement by itself, outside any function or DO.")
 	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
 		return refuse("a change of roles, or of a replicated database's properties, in a function cannot be replicated",
-			"Run the statement by itself, or directly in a DO block that does not commit.")
+			"Run the statement by itself, or directly in a DO block, before any COMMIT.")
 	case find(func(w *write) bool { return w.catalog == pgIndex && w.updates() }) != "":
 		return refuse("the index that CLUSTER has marked cannot be replicated", "Run CLUSTER ... USING by itself, in a transaction that is not read-only.")
 	case f.writing[writes[0].catalog] && writes[0].catalog != pgShdepend:
