@@ -13,7 +13,7 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-//go:embed testdata/hard_to_copy.sql
+//go:embed testdata/copy/hard_to_copy.sql
 var hardToCopy string
 
 // TestEveryDatabaseThatRunsIsCopied: functions need a search_path, a setting or another table, and rows no longer satisfy their constraints.
