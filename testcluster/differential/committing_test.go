@@ -3,6 +3,7 @@ package differential
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -29,12 +30,18 @@ func (g *generator) committing(ctx context.Context) transaction {
 	for n := range 2 + g.rand.IntN(3) {
 		g.control(ctx, "SAVEPOINT part")
 		inner := append(g.fromTemplate(ctx, anywhere), g.fromTemplate(ctx, anywhere)...)
+		if n == 0 {
+			inner = append(inner, g.onLargeObject(ctx)...)
+		}
 		code, mark := plpgsql(inner), literal(fmt.Sprint(call.mark, n))
 		if hidesQuote(code) || g.oneIn(4) {
 			g.control(ctx, "ROLLBACK TO part")
 			code += "ROLLBACK; "
 		} else {
 			code = "INSERT INTO fixture.journal (c1) VALUES (" + mark + "); " + code + pick(g.rand, []string{"COMMIT; ", "COMMIT; ", "COMMIT AND CHAIN; "})
+			for _, s := range inner {
+				features = append(features, s.features...)
+			}
 		}
 		if !hidesQuote(code) {
 			call.parts = append(call.parts, fmt.Sprintf("IF NOT EXISTS (SELECT FROM fixture.journal WHERE %s AND c1 >= %s) THEN %sEND IF; ", call.marks(), mark, code))
@@ -64,6 +71,16 @@ func (g *generator) committing(ctx context.Context) transaction {
 	end := &txn[len(txn)-1]
 	end.statements[0].features, end.call = features, call
 	return txn
+}
+
+// onLargeObject gives statements that chance alone makes too seldom, and whose changes a commit sends in a way of their own.
+func (g *generator) onLargeObject(ctx context.Context) []statement {
+	all := g.features
+	defer func() { g.features = all }()
+	if g.features = slices.DeleteFunc(slices.Clone(all), func(f feature) bool { return f.name != largeObjects }); len(g.features) == 0 {
+		return nil
+	}
+	return g.fromTemplate(ctx, anywhere)
 }
 
 // hidesQuote reports whether code has a backslash before a quote, with which it may not commit.
