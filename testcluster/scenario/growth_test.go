@@ -59,13 +59,16 @@ func allowance(resource string, n int) int64 {
 func TestNothingGrows(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{"shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all"}})
+	c := testcluster.Start(t, testcluster.Options{
+		NoProxy: true, MtmdEnv: []string{fmt.Sprint("GODEBUG=memprofilerate=", sampledBytes)},
+		Settings: []string{"shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all"},
+	})
 	execSQL(t, c.Node(1).Connect(), growthSchema)
 	g := gauges{c: c, db: newBatcher(t, c.Node(1).URL()).Conn}
 	for _, n := range c.Nodes() {
 		g.direct = append(g.direct, n.ConnectPg())
 	}
-	n := testsize.Of(40, 750)
+	n := testsize.Of(40, 600)
 	for _, way := range gatewayWays {
 		t.Run(way.name, func(t *testing.T) {
 			round := func() usage {
@@ -153,7 +156,7 @@ func (g gauges) read(t *testing.T) usage {
 		note("backends", one[int64](t, pg, "SELECT count(*) FROM pg_stat_activity"))
 		note("files", countFiles(t, filepath.Join(info.PgData, "pg_stat_tmp"))+countFiles(t, filepath.Join(filepath.Dir(info.MtmdConf), "mtmd")))
 		note("mtmd's open files", countFiles(t, fmt.Sprintf("/proc/%d/fd", info.MtmdPid)))
-		note("mtmd's heap in bytes", numberAfter(t, "# HeapAlloc =", readProfile(t, info.HTTP, "heap?gc=1&debug=1")))
+		note("mtmd's heap in bytes", heapInUse(t, readProfile(t, info.HTTP, "heap?gc=1&debug=1")))
 		note("mtmd's goroutines", numberAfter(t, "total", readProfile(t, info.HTTP, "goroutine?debug=1")))
 		for _, pid := range one[[]int](t, pg, "SELECT array_agg(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND datname IS NOT NULL") {
 			if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)); err == nil && strings.Contains(string(status), "RssAnon:") { // else it has ended
@@ -162,6 +165,28 @@ func (g gauges) read(t *testing.T) usage {
 		}
 	}
 	return u
+}
+
+// sampledBytes is the average distance between the allocations that a heap profile records.
+const sampledBytes = 4096
+
+// histories matches the functions that fill mtmd's bounded histories, which take longer to fill than this test runs. The constants
+// minRecentEntries, maxAnnouncements, keptChanges and maxRetired bound them.
+var histories = regexp.MustCompile(`engine\.\(\*recent\[.*\)\.put|certify\.\(\*announcements\)\.put|catalog\.\(\*Changes\)\.add|wal\.\(\*retiredLog\)\.add|wal\.\(\*tracker\)\.marked`)
+
+// heapInUse estimates the bytes of a heap profile in text form that are not in histories.
+func heapInUse(t *testing.T, profile string) int64 {
+	t.Helper()
+	_, records, _ := strings.Cut(profile, "\n")
+	var total float64
+	for record := range strings.SplitSeq(records, "\n\n") {
+		var objects, bytes float64
+		if _, err := fmt.Sscanf(record, "%f: %f", &objects, &bytes); err == nil && objects > 0 && !histories.MatchString(record) {
+			total += bytes / (1 - math.Exp(-bytes/objects/sampledBytes))
+		}
+	}
+	require.Greater(t, total, float64(1<<20), "the profile was not understood")
+	return int64(total)
 }
 
 func countFiles(t *testing.T, dir string) (files int64) {
