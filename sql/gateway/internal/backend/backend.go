@@ -161,8 +161,7 @@ func (l *Line) AddStandIn(text string, types []byte, e Expect) {
 	l.AddClose(once, Exposed)
 	l.Add(wire.AppendParse(nil, once, text), Expect{Op: 'P', Owner: Exposed, Prepared: e.Prepared})
 	l.AddClose(once, Exposed)
-	b, at := wire.Begin(nil, 'P')
-	l.Add(wire.End(append(wire.CString(wire.CString(b, e.Name), standIn), types...), at), e)
+	l.Add(wire.AppendTypedParse(nil, e.Name, standIn, types), e)
 }
 
 // AddCommit appends the client's Execute e of a portal that holds standIn. It runs text instead.

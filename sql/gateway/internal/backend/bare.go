@@ -44,9 +44,8 @@ func (l *Line) AddRebound(text string, types []byte, position func(int) int, bin
 	name, values, _ := wire.Cut(rest)
 	l.Add(wire.AppendDescribe(nil, 'S', string(name)), Expect{Op: 'D', Owner: Exposed}) // fails if DEALLOCATE has removed the statement
 	l.AddClose(once, Exposed)
-	b, at := wire.Begin(nil, 'P')
-	l.Add(wire.End(append(wire.CString(wire.CString(b, once), text), types...), at), Expect{Op: 'P', Owner: Exposed, Position: position})
+	l.Add(wire.AppendTypedParse(nil, once, text, types), Expect{Op: 'P', Owner: Exposed, Position: position})
 
-	b = binary.BigEndian.AppendUint32([]byte{'B'}, binary.BigEndian.Uint32(bind[1:])+uint32(len(once)-len(name)))
+	b := binary.BigEndian.AppendUint32([]byte{'B'}, binary.BigEndian.Uint32(bind[1:])+uint32(len(once)-len(name)))
 	l.Add(append(wire.CString(wire.CString(b, string(portal)), once), values...), e)
 }

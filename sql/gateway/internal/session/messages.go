@@ -127,8 +127,7 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 	case m.typ == 'P':
 		var text string
 		if m.prepared, text = prepare(string(second), types[2:], pl, split); text != string(second) {
-			b, at := wire.Begin(nil, 'P')
-			msg = wire.End(append(wire.CString(wire.CString(b, m.name), text), types...), at)
+			msg = wire.AppendTypedParse(nil, m.name, text, types)
 		}
 		if m.prepared.Source != "" {
 			m.prepared.ParameterTypes, m.prepared.Lexing = slices.Clone(types), pl.Settings.Lexing()

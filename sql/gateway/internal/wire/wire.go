@@ -25,9 +25,13 @@ func End(b []byte, at int) []byte {
 func CString(b []byte, s string) []byte { return append(append(b, s...), 0) }
 
 func AppendParse(b []byte, name, text string) []byte {
+	return AppendTypedParse(b, name, text, []byte{0, 0}) // no parameter types
+}
+
+// AppendTypedParse appends a Parse that ends with types, the count and the OIDs of the parameters' types.
+func AppendTypedParse(b []byte, name, text string, types []byte) []byte {
 	b, at := Begin(b, 'P')
-	b = CString(CString(b, name), text)
-	return End(append(b, 0, 0), at) // no parameter types
+	return End(append(CString(CString(b, name), text), types...), at)
 }
 
 // AppendBind binds text parameters; results come as text.
