@@ -35,7 +35,7 @@ func (s direct) start() {
 
 func (s direct) send() {
 	s.result = result{catch: s.way == plan.Guarded}
-	s.request.bare = s.way == plan.Guarded || s.way == plan.Forward && s.plan.Status == plan.Idle
+	s.request.underGuard = s.way == plan.Guarded || s.way == plan.Forward && s.plan.Status == plan.Idle
 	switch s.way {
 	case plan.Guarded:
 		s.out.Hold(reply.Answer)
@@ -98,7 +98,7 @@ func (s *Session) sendMessages(messages []message, next func()) {
 
 func (s direct) answered() {
 	r := s.result
-	s.request.bare = false
+	s.request.underGuard = false
 	if s.way == plan.Guarded && r.err != nil && r.err.Code == mtm.CodeReadOnly {
 		for _, st := range s.request.stmts {
 			if st.Kind == statement.Read {

@@ -36,8 +36,8 @@ type request struct {
 	// unhooked is the passing reason why a call has got no hooks. The client gets it only if the call tries to commit.
 	unhooked *mtm.Error
 
-	// bare is true while the request is sent outside a transaction block, with no statement that is allowed to write.
-	bare bool
+	// underGuard is true while the request is sent outside a transaction block, with no statement that is allowed to write.
+	underGuard bool
 
 	// apart is true if the request is a pipeline's first statement, such as VACUUM, that must run outside a transaction block, or the Parse messages
 	// before it. The gateway adds a Sync of its own, so the client gets no ReadyForQuery.
@@ -93,7 +93,7 @@ func (r *request) sent() {
 // reset forgets the client's Query, or its messages up to a Sync, so that the next message begins a new request.
 func (r *request) reset() {
 	r.sent()
-	r.begun, r.script, r.finally, r.apart, r.bare = false, nil, nil, false, false
+	r.begun, r.script, r.finally, r.apart, r.underGuard = false, nil, nil, false, false
 	r.hookedPortals, r.hooks, r.unhooked = nil, nil, nil
 }
 
@@ -102,7 +102,7 @@ func (r *request) guarded() bool {
 	if r.script != nil {
 		return r.script.where == plan.Outside
 	}
-	return r.bare
+	return r.underGuard
 }
 
 // add parses an extended-protocol message, and appends it to the request. It returns false if the message is malformed.
