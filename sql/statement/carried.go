@@ -124,12 +124,12 @@ func (f *flow) followInsert(i int) {
 		f.inserting = ""
 	case f.is(i, t.Token_INSERT, t.Token_INTO) && (i == 0 || f.beginsCommand(i)):
 		at := f.lastPart(i + 2)
-		names := []string{CodeName(f.nameAt(at))}
-		for at++; f.among(at, '(', ',') && f.nameAt(at+1) != "" && len(names) <= maxColumns; at += 2 {
-			names = append(names, CodeName(f.nameAt(at+1)))
-		}
-		if text := strings.Join(names, " "); f.among(at, ')', t.Token_DEFAULT) && f.at(at+1) == t.Token_VALUES && !strings.Contains(text, computedName) {
-			f.inserting = text
+		switch columns, next := f.columnList(at + 1); {
+		case strings.Contains(f.nameAt(at), computedName):
+		case f.is(next, t.Token_DEFAULT, t.Token_VALUES):
+			f.inserting = CodeName(f.nameAt(at))
+		case f.at(next) == t.Token_VALUES && next > at+1:
+			f.inserting = CodeName(f.nameAt(at)) + " " + strings.Join(columns, " ")
 		}
 	}
 }

@@ -91,7 +91,9 @@ func (c *Code) read(w words, depth int) {
 			c.readCommand(rest, depth)
 		}
 	}
-	c.readCarried(w, depth)
+	if c.readCarried(w, depth); depth > 0 {
+		c.readCollisions(w)
+	}
 }
 
 func (w words) upToSemicolon(i int) words {

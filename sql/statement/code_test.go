@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/sql/internal/command"
 )
 
 var spellings = map[string]Effects{
@@ -84,7 +86,9 @@ func TestValuesThatCodeTakesOver(t *testing.T) {
 		"begin if a then x := nextval('s'); else x := lastval(); end if; end":       "(currval)(last)",
 		"begin while a loop x := nextval('s'); end loop; x := lastval(); end":       "(currval)(last)",
 	} {
-		values := slices.DeleteFunc(ReadCode(source).Fields, func(name string) bool { return !strings.HasPrefix(name, "(") })
+		values := slices.DeleteFunc(ReadCode(source).Fields, func(name string) bool {
+			return !strings.HasPrefix(name, command.Currval) && !strings.HasPrefix(name, command.SerialOf)
+		})
 		require.Equal(t, want, strings.Join(values, " "), source)
 	}
 }

@@ -147,6 +147,9 @@ func effects(w words, s *Statement) {
 		if c.read(w, 0); s.Kind == DDL && w.has(t.Token_NOTIFY) { // a rule
 			c.Effects |= Unpreparable
 		}
+		if s.Kind != Read || w.at(0) == t.Token_DECLARE { // any other Read has an insert or a locking clause only behind a plain EXPLAIN
+			c.readCollisions(w)
+		}
 	}
 	if c.tidy(); s.Kind != Read {
 		c.Targets, c.Names = c.Names, nil

@@ -171,7 +171,7 @@ func TestRepeatsCostLinearly(t *testing.T) {
 	}
 	for _, shape := range [][3]string{
 		{"", "((explain analyze) ", "select 1"}, {"select * from a", ".a", " for update"}, {"select from pg_class", ", pg_class", " WHERE relreplident"},
-		{"create subscription s with (", "a, ", "a)"}, {"", "then set A ", ""},
+		{"create subscription s with (", "a, ", "a)"}, {"", "then set A ", ""}, {"", "insert into a (b) values (default, ", ""},
 	} {
 		text := func(n int) string { return shape[0] + strings.Repeat(shape[1], n) + shape[2] }
 		require.Less(t, allocated(text(4000)), 3*allocated(text(2000)), shape[1])

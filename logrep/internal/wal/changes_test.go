@@ -1,6 +1,7 @@
 package wal_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,6 +25,10 @@ func TestACommitNamesTheObjectsThatItHasChanged(t *testing.T) {
 		{"ALTER TABLE t ALTER v SET DEFAULT nextval('s')", "'t'::regclass"},
 		{"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION fired()", "'t'::regclass"},
 		{"CREATE RULE r AS ON DELETE TO t DO NOTIFY x", "'t'::regclass"},
+		{"ALTER TABLE t ADD CONSTRAINT u UNIQUE (v)", "'t'::regclass"},
+		{"ALTER TABLE t ADD CONSTRAINT k FOREIGN KEY (v) REFERENCES t (v)", "'t'::regclass"},
+		{"ALTER TABLE t DROP CONSTRAINT k", "'t'::regclass"},
+		{"ALTER TABLE t DROP CONSTRAINT u", "'t'::regclass"},
 		{"ALTER SEQUENCE s CACHE 5", "'s'::regclass"},
 		{"CREATE OR REPLACE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 2'", "'f'::regproc"},
 		{"SAVEPOINT p; ALTER DOMAIN d SET DEFAULT f(1); RELEASE p", "'d'::regtype"},
@@ -46,6 +51,13 @@ func TestACommitNamesTheObjectsThatItHasChanged(t *testing.T) {
 			require.Contains(t, changes, mtm.CatalogChange{Database: database, XID: xid, OID: l.number(conn, "SELECT "+c.object+"::oid")}, c.sql)
 			require.NotContains(t, changes, mtm.CatalogChange{Database: database, XID: xid, OID: bystander}, c.sql)
 		}
+	}
+	table := l.number(conn, "SELECT 't'::regclass::oid")
+	for _, sql := range []string{"CREATE UNIQUE INDEX CONCURRENTLY i ON t (v)", "DROP INDEX CONCURRENTLY i"} {
+		changes = nil
+		l.run(conn, sql)
+		l.read(0)
+		require.True(t, slices.ContainsFunc(changes, func(c mtm.CatalogChange) bool { return c.OID == table }), sql)
 	}
 	xid := l.begin(conn, "DROP TABLE bystander")
 	l.run(conn, "COMMIT")

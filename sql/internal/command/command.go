@@ -16,6 +16,11 @@ const (
 	// After follows such a name once for each INSERT of values that has certainly run before. The INSERT's table and columns come next,
 	// separated by blanks.
 	After = ";"
+	// Inserts precedes the table of an INSERT or COPY FROM and the columns to which it gives values, separated by blanks. statement.AnyName stands
+	// for all columns.
+	Inserts = "(insert)"
+	// Waits marks code with a locking clause that has neither NOWAIT nor SKIP LOCKED.
+	Waits = "(waits)"
 	// Seed marks code that may set the seed of random() as a setting.
 	Seed = "(seed)"
 	// LockTimeout marks code that may change lock_timeout, if only for the transaction.

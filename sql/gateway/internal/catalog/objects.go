@@ -43,10 +43,8 @@ const (
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
 
 	// serialsSQL is an expression for graph.Object.Serials of the object id, with NULL for any other default that names a relation. It scans the
-	// table's columns and defaults, by index. 1574 is nextval, 480 and 714 are the casts from bigint, and 2205 is regclass.
-	serialsSQL = `(SELECT ARRAY(SELECT CASE WHEN attidentity <> '' OR tree ~ '^([{]FUNCEXPR :funcid (480|714) [^{]*)?[{]FUNCEXPR :funcid 1574 [^{]*[{]CONST [^{]*$'
-				THEN attname::text END
-			FROM pg_attribute, LATERAL (SELECT (SELECT adbin::text COLLATE "C" FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum) AND atthasdef) OFFSET 0) d (tree)
+	// table's columns and defaults, by index. 2205 is regclass.
+	serialsSQL = `(SELECT ARRAY(SELECT CASE WHEN ` + onlyDrawsSQL + ` THEN attname::text END FROM ` + defaultsSQL + `
 			WHERE attrelid = id AND attnum > 0 AND NOT attisdropped AND (attidentity <> '' OR strpos(tree, ':consttype 2205 ') > 0) ORDER BY attnum)
 		FROM pg_class WHERE oid = id AND relkind IN ('r', 'p') AND NOT relhasrules)`
 
@@ -174,12 +172,14 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 	if err != nil {
 		return err
 	}
-	var found, functions, sequences []uint32
+	var found, functions, sequences, relations []uint32
 	for _, n := range names {
 		if found, r.objects[n.OID] = append(found, n.OID), (&graph.Object{}); graph.Kind(n.Kind) == graph.Call {
 			functions = append(functions, n.OID)
 		} else if n.Sequence && !n.Cached {
 			sequences = append(sequences, n.OID)
+		} else if graph.Kind(n.Kind) == graph.Use {
+			relations = append(relations, n.OID)
 		}
 	}
 	if err := r.addFunctions(ctx, functions); err != nil {
@@ -189,6 +189,9 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 		n.addTo(r.objects[n.OID])
 	}
 	if err := r.addModes(ctx, sequences); err != nil {
+		return err
+	}
+	if err := r.addTables(ctx, relations); err != nil {
 		return err
 	}
 	edges, err := collect[edgeRow](ctx, r.conn, edgesSQL, found, slices.Collect(maps.Keys(r.builtins)), withZero)

@@ -6,7 +6,7 @@
 --   l  the rule of the relation has a locking clause
 --   D  the relation has a trigger of the user's that can be deferred
 --   V  the table has a virtual generated column, and REPLICA IDENTITY FULL
--- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1, 2 and 5 are those of graph.Given.
+-- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1, 2, 5 and 7 are those of graph.Given.
 WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs for its owner
     SELECT tableoid, oid, CASE WHEN ev_type = '1' AND (SELECT relkind FROM pg_class WHERE oid = ev_class) <> 'm' THEN 'u' ELSE 'w' END, ev_class,
         replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite WHERE ev_class = ANY ($1) -- 3036 is pg_notify
@@ -40,6 +40,7 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
             OR class = 'pg_policy'::regclass AND strpos(tree, '{SUBLINK') > 0) -- each part depends on its own table, but only these may read it
     UNION SELECT owner, e.* FROM part p, LATERAL (VALUES (kind, owner, 'f', 5::oid), ('l', 0, 'u', owner)) e (kind, id, used_kind, used)
         WHERE strpos(tree, '{ROWMARKCLAUSE') > 0 AND (e.kind <> 'l' OR class = 'pg_rewrite'::regclass)
+    UNION SELECT owner, kind, owner, 'f', 7::oid FROM part WHERE strpos(tree, ':waitPolicy 0') > 0
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
     UNION SELECT oid, 'V', 0, 'u', oid FROM pg_class c WHERE oid = ANY ($1) AND relreplident = 'f'
         AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v' OFFSET 0)

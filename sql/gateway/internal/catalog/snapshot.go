@@ -105,6 +105,16 @@ func (r *Snapshot) Of(code statement.Code) graph.Facts {
 	return facts
 }
 
+// Risk returns the findings about whether code may collide, including those about the functions, views and triggers that it reaches.
+func (r *Snapshot) Risk(code *statement.Code) graph.Risk {
+	risk := r.OwnRisk(code, func(table string) graph.FreshKeys { return r.Reach(graph.Node{Kind: graph.Fill, Name: table}).Keys })
+	graph.Roots(code, func(n graph.Node, _ bool) { risk |= r.Reach(n).Risk })
+	if r.unread {
+		risk |= graph.Unreadable
+	}
+	return risk
+}
+
 // Settings returns the sorted names of the settings that code is known to change for the session, directly or through what it calls.
 func (r *Snapshot) Settings(code statement.Code) []string {
 	names := slices.Clone(code.Settings)

@@ -106,6 +106,8 @@ type Object struct {
 	Name    string  // of a sequence
 	// Serials has the columns of a table whose defaults use sequences, if each of them does nothing but draw, and no rule replaces an INSERT.
 	Serials []string
+	Table   *Table // nil for any other object, such as a view
+	Risk    Risk   // of a function, beyond what its Code shows
 }
 
 // Replaces reports whether putting o in the place of old, the cached object with the same OID, redefines a user's function, type or operator.

@@ -24,6 +24,9 @@ type Reach struct {
 	// Traits is the union of the properties of all relations that may be accessed. From it a commit learns whether a temporary table prevents PREPARE
 	// TRANSACTION, or deferred triggers must be fired. Those count only if their table may be written.
 	Traits Traits
+	Risk   Risk
+	// Keys has the keys that an insert must satisfy, for a table's name of kind Fill. Risk does not cover them, since its columns decide.
+	Keys FreshKeys
 }
 
 // Roots calls visit for each name in the SQL code that may mean a function, relation or operator. Following the dependencies of these objects yields
@@ -87,7 +90,9 @@ func (g *Graph) Walk(n Node) *Reach {
 	w := walker{Graph: g, found: &Reach{Relations: map[Kind][]uint32{}}, seen: map[Node]way{}}
 	w.visit(n, direct)
 	w.drain()
-	w.found.Bare = g.bareDraws(n)
+	if w.found.Bare = g.bareDraws(n); n.Kind == Fill && n.OID == 0 {
+		w.found.Keys = g.freshKeys(n.Name)
+	}
 	for kind, oids := range w.found.Relations {
 		w.found.Relations[kind] = sorted(oids)
 	}
@@ -195,6 +200,7 @@ func (w *walker) anyRelation(kind Kind) {
 
 func (w *walker) relation(n Node, by way) {
 	traits := w.Traits(n.OID)
+	w.found.Risk |= w.riskOfAccess(n)
 	if w.found.Traits |= traits &^ Defers; traits&Sequence != 0 {
 		w.found.Sequences = append(w.found.Sequences, n.OID)
 	} else if traits&Temporary == 0 {
@@ -218,6 +224,7 @@ func (w *walker) function(oid uint32, by way) {
 		return
 	}
 	w.found.Traits |= o.Traits & Commits
+	w.found.Risk |= o.Risk | w.OwnRisk(o.Code, w.freshKeys)
 	facts := Own(o.Code).And(Facts{Refused: o.Refused, Session: o.Session})
 	if facts.Session&ReadsValue != 0 {
 		w.found.Values = append(w.found.Values, Values(o.Code)...)

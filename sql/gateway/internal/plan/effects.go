@@ -151,6 +151,7 @@ func (s *State) noteEffects(st Statement) {
 	}
 	s.noteFacts(facts)
 	s.noteReach(st, facts)
+	s.noteCursor(st)
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
 		if st.Kind != statement.Session {
@@ -258,6 +259,9 @@ type privateCode struct {
 	// traps is true if the session has a temporary function. That may trap the read-only error by which the gateway notices that a SELECT writes,
 	// or write catalogs by a command that raises none, such as CLUSTER. All of the session's reads then run in writable transactions.
 	traps bool
+	// prepared has the code of each PREPARE by its name, so that a session's prepared UPDATE does not make its prepared queries collide. DISCARD
+	// ALL removes these too.
+	prepared map[string]*statement.Code
 }
 
 func (s *State) notePrivate(st *statement.Statement) {

@@ -59,10 +59,13 @@ func (s *State) ChecksLarge(shown bool) bool {
 // largeFunctions are the OIDs of PostgreSQL's functions that drivers call for large objects.
 var largeFunctions = []uint32{715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172}
 
+// largeChangers are those of them that may change an object that exists: lowrite, lo_unlink, lo_truncate and lo_truncate64.
+var largeChangers = []uint32{955, 964, 1004, 3172}
+
 // FastPath returns the Statement that represents a fast-path FunctionCall of the function with the given OID.
 func FastPath(oid uint32) Statement {
 	if slices.Contains(largeFunctions, oid) {
-		return LargeCall
+		return Statement{Statement: LargeCall.Statement, changesLarge: slices.Contains(largeChangers, oid)}
 	}
 	return Unread
 }

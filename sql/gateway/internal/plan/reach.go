@@ -42,6 +42,8 @@ type ran struct {
 	keyShares bool
 	// movedPath is true if search_path may have changed since the first query.
 	movedPath bool
+	// cursorCollides is true if the block has declared a cursor whose query may collide.
+	cursorCollides bool
 }
 
 // addSnapshot records a version of the cached catalog whose functions and triggers the transaction may run. Concurrent DDL can change them while it

@@ -17,6 +17,8 @@ type Statement struct {
 	Types []uint32
 	// Writable is true for a BEGIN without an access mode to which the gateway appends READ WRITE, since it keeps the session's default read-only.
 	Writable bool
+
+	changesLarge bool // it is a LargeCall that may change a large object that exists
 }
 
 // Placeholders that stand in for a classified statement where there is none: for an empty query, a text that the lexer cannot read, or a fast-path
@@ -72,6 +74,7 @@ func (pl *Planner) Read(stmts []Statement, text string, split Splitter) (_ []Sta
 		if st.Timing == statement.Stored && st.Kind == statement.Session {
 			// Record what a PREPARE's query may do now, since an EXECUTE in the same request may be planned before the PREPARE has run.
 			pl.Prepares(st.Body)
+			pl.private.notePrepared(st)
 		}
 		stmts = append(stmts, Statement{Statement: st, Source: text})
 	}
