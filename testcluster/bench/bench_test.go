@@ -64,7 +64,7 @@ func TestReportComparesWithStock(t *testing.T) {
 	}
 	var out strings.Builder
 	writeReport(&out, "host", p, cells, nil, time.Minute)
-	require.Contains(t, out.String(), "| 1 | **1000** 1.00 / 1.00 / 1.00 | **200** (0.20) 5.00 / 5.00 / 5.00; 2 retries, 0 failed | – |")
+	require.Contains(t, out.String(), "| 1 | **1000** 1.00 / 1.00 / 1.00 | **200** (0.20) 5.00 / 5.00 / 5.00; 66.7 % failed, 0 given up | – |")
 	require.Contains(t, out.String(), "| N | 1 | 1.000 (2.00) |")
 }
 

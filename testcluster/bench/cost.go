@@ -45,13 +45,16 @@ func (l *lab) cost(ctx context.Context) (goals []goal, err error) {
 	}
 	table := section("What a commit costs each node", fmt.Sprintf("`oltp_update_index` on one node, in turns of %d s. All figures are per commit; the last four "+
 		"are of mtmd. System calls are counted only for root.", l.turnSeconds(5)),
-		"clients | system | node | tps | PostgreSQL, ms | mtmd, ms | system calls | sleeps | messages | syncs", 3)
+		"clients | system | node | "+rateColumns+" | PostgreSQL, ms | mtmd, ms | system calls | sleeps | messages | syncs", 3)
 	for c, n := range clients {
 		for i, s := range systems {
 			cell := column(turns[i], c)
-			rate := seriesOf(cell, func(t costTurn) float64 { return t.rate })
-			table += fmt.Sprintf("| %d | %s | origin | %s | %s |\n", n, s.title, rate, partCells(cell, func(t costTurn) part { return t.origin }))
-			table += fmt.Sprintf("| | | each other | | %s |\n", partCells(cell, func(t costTurn) part { return t.peer }))
+			var samples []sample
+			for _, t := range cell {
+				samples = append(samples, t.sample)
+			}
+			table += fmt.Sprintf("| %d | %s | origin | %s | %s |\n", n, s.title, rateCells(samples), partCells(cell, func(t costTurn) part { return t.origin }))
+			table += fmt.Sprintf("| | | each other | | | %s |\n", partCells(cell, func(t costTurn) part { return t.peer }))
 		}
 	}
 	l.print(table)

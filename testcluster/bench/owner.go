@@ -33,7 +33,7 @@ func (l *lab) compareOwners(ctx context.Context, clusters []*system) ([]goal, er
 		systems = append(systems, one)
 	}
 	heading := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in turns of %d s. "+
-		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | tps | "+cpuColumns, 2)
+		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | "+rateColumns+" | "+cpuColumns, 2)
 	return l.compareWrites(ctx, systems, heading, "as an ordinary role", ownerTarget)
 }
 
@@ -58,7 +58,7 @@ func (l *lab) compareWrites(ctx context.Context, systems []sysbenchSystem, table
 		for i, s := range systems {
 			samples := column(turns[i], c)
 			rates = append(rates, seriesOf(samples, rateOf))
-			table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell, s.title, rates[i], cpuCells(samples))
+			table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell, s.title, rateCells(samples), cpuCells(samples))
 		}
 		if len(systems) > 1 {
 			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s, %s", cell, how), want, "tps", rates[0], systems[1].title, rates[1]))

@@ -79,6 +79,11 @@ func (r *result) merge(o result) {
 	r.retries += o.retries
 }
 
+// sample counts each try that did not commit as a failure.
+func (r *result) sample() sample {
+	return sample{count: len(r.latencies), failed: r.retries + r.failed, rate: r.tps}
+}
+
 // percentile is the latency in milliseconds that a share p (0 to 1) of all transactions did not exceed.
 func (r *result) percentile(p float64) float64 {
 	if len(r.latencies) == 0 {

@@ -88,7 +88,7 @@ func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
 
 func (l *lab) pgbenchTurn(ctx context.Context, url string, w workload, clients, seconds int) (sample, error) {
 	r, err := pgbench(ctx, testcluster.Program(l.pgBin, "pgbench"), l.dir, url, w, clients, seconds, l.scale)
-	return sample{count: len(r.latencies), retries: r.retries, rate: r.tps}, err
+	return r.sample(), err
 }
 
 // startPgBouncer puts PgBouncer in front of a node's PostgreSQL, and gives the URL for its clients.

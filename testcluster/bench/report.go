@@ -61,7 +61,7 @@ func cellText(cells []cell, system, workload string, clients int) string {
 	}
 	text += fmt.Sprintf(" %.2f / %.2f / %.2f", c.percentile(0.5), c.percentile(0.95), c.percentile(0.99))
 	if c.retries > 0 || c.failed > 0 {
-		text += fmt.Sprintf("; %d retries, %d failed", c.retries, c.failed)
+		text += fmt.Sprintf("; %s %% failed, %d given up", percentText(failedPercent(c.sample())), c.failed)
 	}
 	return text
 }

@@ -49,8 +49,8 @@ func (l *lab) scrub(ctx context.Context) (_ []goal, err error) {
 	}
 	paused, working := seriesOf(turns[0], rateOf), seriesOf(turns[1], rateOf)
 	l.print(section("The scrub", fmt.Sprintf("The shop's orders, %s, in turns of %d s. Processor time is per commit, over all nodes.", clientsText(clients), seconds),
-		"the scrub | tps | "+cpuColumns, 1) +
-		fmt.Sprintf("| is paused | %s | %s |\n| works all the time | %s | %s |\n", paused, cpuCells(turns[0]), working, cpuCells(turns[1])))
+		"the scrub | "+rateColumns+" | "+cpuColumns, 1) +
+		fmt.Sprintf("| is paused | %s | %s |\n| works all the time | %s | %s |\n", rateCells(turns[0]), cpuCells(turns[0]), rateCells(turns[1]), cpuCells(turns[1])))
 	return []goal{{
 		target: scrubTarget, what: fmt.Sprintf("percent of its rate that a load loses to a scrub that works %d %% of the time", usual.Percent),
 		ours: number(median(working)) + " tps", beside: "paused: " + number(median(paused)) + " tps",

@@ -183,12 +183,11 @@ func (l *lab) shopTurn(ctx context.Context, s *shopSystem) error {
 
 func (l *lab) reportShops(shops []*shopSystem) (goals []goal) {
 	table := section("A shop", fmt.Sprintf("sysbench, as a role that owns its tables. %s on one node, turns of %d s. "+
-		"Processor time is per commit, over all nodes.", clientsText(l.clientCounts(16)[0]), l.turnSeconds(4)), "transaction | system | tps | retries | "+cpuColumns, 2)
+		"Processor time is per commit, over all nodes.", clientsText(l.clientCounts(16)[0]), l.turnSeconds(4)), "transaction | system | "+rateColumns+" | "+cpuColumns, 2)
 	for c, cell := range shopCells {
 		for _, s := range shops {
 			if turns := column(s.turns, c); cell.nodes <= len(s.nodes) {
-				retries := median(seriesOf(turns, func(s sample) float64 { return float64(s.retries) }))
-				table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", cell.title, s.title, s.rates(c), retries, cpuCells(turns))
+				table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell.title, s.title, rateCells(turns), cpuCells(turns))
 			}
 		}
 	}

@@ -73,6 +73,12 @@ func TestGoalsCompareMedians(t *testing.T) {
 	require.False(t, goal{target: pauseTarget(20), figure: 4.1}.met())
 }
 
+func TestTheFailedShareIsOverAllTurns(t *testing.T) {
+	require.Equal(t, "20.0 (10.0 to 30.0) | 2.00", rateCells([]sample{{count: 100, rate: 10}, {count: 200, rate: 20}, {count: 288, failed: 12, rate: 30}}))
+	require.Equal(t, "10.0 | 0", rateCells([]sample{{count: 100, rate: 10}}))
+	require.Equal(t, "10.0 | 0.001", rateCells([]sample{{count: 1_000_000, failed: 1, rate: 10}}))
+}
+
 func TestAFailedSubjectStopsNoOtherAndCheckSeesAMiss(t *testing.T) {
 	missing := subject{name: "slow", measure: func(*lab, context.Context) ([]goal, error) {
 		return []goal{{what: "slow", target: target{atLeast, 1, 0}, figure: 0.5}}, nil
@@ -104,7 +110,7 @@ Latency (ms):
 `
 	got, err := parseSysbench(report)
 	require.NoError(t, err)
-	require.Equal(t, sample{count: 1500, rate: 299.71, retries: 3, latency: 3250 * time.Microsecond}, got)
+	require.Equal(t, sample{count: 1500, rate: 299.71, failed: 3, latency: 3250 * time.Microsecond}, got)
 	for _, bad := range []string{"", "FATAL: a thread failed\n" + report, strings.Replace(report, "1500", "0", 1)} {
 		_, err := parseSysbench(bad)
 		require.Error(t, err)

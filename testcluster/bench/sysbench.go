@@ -106,14 +106,13 @@ func (l *lab) reportSysbench(versions string, systems []sysbenchSystem, cells []
 		where = "on all three nodes"
 	}
 	table := section("sysbench", fmt.Sprintf("%s. %d rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
-		versions, l.tableRows, where, l.turnSeconds(5)), "test | system | tps | retries | "+cpuColumns, 2)
+		versions, l.tableRows, where, l.turnSeconds(5)), "test | system | "+rateColumns+" | "+cpuColumns, 2)
 	for c, cell := range cells {
 		var rates []series
 		for i, s := range systems {
 			turns := column(samples[i], c)
 			rates = append(rates, seriesOf(turns, rateOf))
-			retries := median(seriesOf(turns, func(s sample) float64 { return float64(s.retries) }))
-			table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", cell, s.title, rates[i], retries, cpuCells(turns))
+			table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell, s.title, rateCells(turns), cpuCells(turns))
 		}
 		if !l.alone {
 			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s %s", cell, where), sysbenchTargets[cell.clients], "tps", rates[0], "Galera", rates[1]))
@@ -251,6 +250,7 @@ const sysbenchStarted = "Threads started!"
 var sysbenchTotals = regexp.MustCompile(`(?s)` + sysbenchStarted + `.*transactions: +(\d+) +\(([0-9.]+) per sec.*ignored errors: +(\d+) .*avg: +([0-9.]+)`)
 
 // parseSysbench reads sysbench's report. A client that fails ends only its own thread, so the exit code does not tell.
+// Its "ignored errors" are the attempts that lost a conflict.
 func parseSysbench(out string) (sample, error) {
 	m := sysbenchTotals.FindStringSubmatch(out)
 	if m == nil || m[1] == "0" || strings.Contains(out, "FATAL") {
@@ -258,7 +258,7 @@ func parseSysbench(out string) (sample, error) {
 	}
 	count, err1 := strconv.Atoi(m[1])
 	rate, err2 := strconv.ParseFloat(m[2], 64)
-	retries, err3 := strconv.Atoi(m[3])
+	failed, err3 := strconv.Atoi(m[3])
 	latency, err4 := time.ParseDuration(m[4] + "ms")
-	return sample{count: count, rate: rate, retries: retries, latency: latency}, errors.Join(err1, err2, err3, err4)
+	return sample{count: count, rate: rate, failed: failed, latency: latency}, errors.Join(err1, err2, err3, err4)
 }

@@ -30,7 +30,7 @@ func (l *lab) compareTPCB(ctx context.Context, systems []*system) (goals []goal,
 	}
 	seconds := l.turnSeconds(5)
 	table := section("TPC-B", fmt.Sprintf("`pgbench -M prepared` at scale %d, with clients on all three nodes, in turns of %d s. "+
-		"Processor time is per commit, over all nodes, connecting included.", l.scale, seconds), "clients | system | tps | retries per commit | "+cpuColumns, 2)
+		"Processor time is per commit, over all nodes, connecting included.", l.scale, seconds), "clients | system | "+rateColumns+" | "+cpuColumns, 2)
 	for _, clients := range l.clientCounts(16) {
 		turns, err := alternate(l.rounds, len(systems), func(i, _ int) (sample, error) {
 			s, err := systems[i].metered(func() (sample, error) { return l.tpcbTurn(ctx, systems[i], clients, seconds) })
@@ -41,8 +41,7 @@ func (l *lab) compareTPCB(ctx context.Context, systems []*system) (goals []goal,
 			return nil, err
 		}
 		for i, s := range systems {
-			retries := median(seriesOf(turns[i], func(s sample) float64 { return float64(s.retries) / float64(s.count) }))
-			table += fmt.Sprintf("| %d | %s | %s | %.2f | %s |\n", clients, s.title, seriesOf(turns[i], rateOf), retries, cpuCells(turns[i]))
+			table += fmt.Sprintf("| %d | %s | %s | %s |\n", clients, s.title, rateCells(turns[i]), cpuCells(turns[i]))
 		}
 		if !l.alone {
 			goals = append(goals, ratioGoal("TPC-B on three nodes, "+clientsText(clients), tpcbTarget, "tps", seriesOf(turns[0], rateOf), systems[1].title, seriesOf(turns[1], rateOf)))

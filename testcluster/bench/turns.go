@@ -10,8 +10,8 @@ import (
 // sample is what one turn of one system gave.
 type sample struct {
 	count   int           // transactions that succeeded
-	retries int           // conflicts, after which the client tried again
-	rate    float64       // transactions per second
+	failed  int           // attempts that ended in an error, whether or not the client tried again
+	rate    float64       // of count, per second
 	latency time.Duration // the median of the turn, or sysbench's mean; 0 if the client does not tell
 	cpu     usage
 }
@@ -80,6 +80,28 @@ func number(v float64) string {
 	return fmt.Sprintf("%.3f", v)
 }
 
+// failedPercent is over the attempts of all turns. A median would hide the failures of one bad turn.
+func failedPercent(turns ...sample) float64 {
+	sum := together(turns)
+	return 100 * float64(sum.failed) / float64(sum.count+sum.failed)
+}
+
+// rateColumns heads the cells of rateCells.
+const rateColumns = "tps | failed, %"
+
+// rateCells is the rate of the transactions that succeeded, and the share of those that did not.
+func rateCells(turns []sample) string {
+	return seriesOf(turns, rateOf).String() + " | " + percentText(failedPercent(turns...))
+}
+
+// percentText is "0" only if nothing failed.
+func percentText(percent float64) string {
+	if percent == 0 {
+		return "0"
+	}
+	return number(max(percent, 0.001))
+}
+
 // cpuColumns heads the cells of cpuCells.
 const cpuColumns = "CPU, ms | servers | mtmd | client"
 
@@ -118,7 +140,7 @@ func clientsText(n int) string {
 // together joins the counts and rates of clients that ran at the same time.
 func together(parts []sample) (sum sample) {
 	for _, p := range parts {
-		sum.count, sum.retries, sum.rate = sum.count+p.count, sum.retries+p.retries, sum.rate+p.rate
+		sum.count, sum.failed, sum.rate = sum.count+p.count, sum.failed+p.failed, sum.rate+p.rate
 	}
 	return sum
 }
