@@ -157,6 +157,15 @@ bench_programs() {
 	exports="PATH=\"\$PATH:$tools/root/usr/bin:$tools/root/bin\""
 	provide pgbouncer pgbouncer
 	provide "mariadbd mariadb-install-db mariadb wsrep_sst_rsync" mariadb-server mariadb-server-core mariadb-client-core galera-4
+	go_tpc
+}
+
+# go_tpc builds the client of TPC-C, outside this module. The benchmark reads its output, so the version is pinned.
+go_tpc() {
+	local module=github.com/pingcap/go-tpc version=v1.0.12
+	go version -m "$tools/bin/go-tpc" 2>/dev/null | grep -F "$module	$version	" >/dev/null && return 0
+	echo "building go-tpc $version into $tools" >&2
+	GOBIN=$tools/bin go install "$module/cmd/go-tpc@$version" || echo "warning: could not provide go-tpc" >&2
 }
 
 if [ "${1:-}" = docs ]; then

@@ -102,16 +102,25 @@ func (s *system) checkGeneration(ctx context.Context) error {
 	return err
 }
 
-// ordinaryRole makes the role app as docs/install.md does, unless it exists, and gives its URL on node 1.
+const ordinaryUser = "app"
+
+// ordinaryRole makes ordinaryUser as docs/install.md does, unless it exists, and gives its URL on node 1.
 func (s *system) ordinaryRole(ctx context.Context) (string, error) {
-	u, err := url.Parse(s.urls[0])
+	if !s.hasRole {
+		if err := execute(ctx, s.urls[0], "CREATE ROLE "+ordinaryUser+" LOGIN", "GRANT CREATE ON SCHEMA public TO "+ordinaryUser); err != nil {
+			return "", err
+		}
+		s.hasRole = true
+	}
+	return s.ordinaryURL(0)
+}
+
+// ordinaryURL is urls[node] for ordinaryUser.
+func (s *system) ordinaryURL(node int) (string, error) {
+	u, err := url.Parse(s.urls[node])
 	if err != nil {
 		return "", err
 	}
-	u.User = url.User("app")
-	if !s.hasRole {
-		err = execute(ctx, s.urls[0], "CREATE ROLE app LOGIN", "GRANT CREATE ON SCHEMA public TO app")
-		s.hasRole = err == nil
-	}
-	return u.String(), err
+	u.User = url.User(ordinaryUser)
+	return u.String(), nil
 }

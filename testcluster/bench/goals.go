@@ -11,6 +11,7 @@ type direction string
 const (
 	atLeast direction = "≥"
 	atMost  direction = "≤"
+	below   direction = "<"
 )
 
 // target is what is asked of a figure. A limit of 0 asks nothing.
@@ -38,10 +39,14 @@ func ratioGoal(what string, t target, unit string, ours series, other string, th
 
 // within reports whether the figure, unrounded, is on the right side of limit. One that is not a number never is.
 func (g goal) within(limit float64) bool {
-	if g.direction == atMost {
+	switch g.direction {
+	case atMost:
 		return g.figure <= limit
+	case below:
+		return g.figure < limit
+	default:
+		return g.figure >= limit
 	}
-	return g.figure >= limit
 }
 
 func (g goal) met() bool { return g.required == 0 || g.within(g.required) }

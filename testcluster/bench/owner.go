@@ -26,7 +26,7 @@ func (l *lab) compareOwners(ctx context.Context, clusters []*system) ([]goal, er
 		if _, err := s.ordinaryRole(ctx); err != nil {
 			return nil, err
 		}
-		one, err := sysbenchOn(s, "app")
+		one, err := sysbenchOn(s, ordinaryUser)
 		if err != nil {
 			return nil, err
 		}

@@ -43,7 +43,7 @@ func measureForPage(ctx context.Context, path string, chosen []subject, c choice
 	if err != nil {
 		return err
 	}
-	page, err := fillPage(string(old), strings.ReplaceAll(kept.String(), newestRelease, newestReleaseName))
+	page, err := fillPage(string(old), kept.String())
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}

@@ -31,53 +31,49 @@ var shopCells = []shopCell{
 	{"plain", "insert with a given key", 1},
 }
 
-var (
-	// ordinaryTarget is for a transaction's ratio to Galera, divided by that of the plain insert.
-	ordinaryTarget = target{direction: atLeast, required: 0.8}
-	// The targets of the plain insert and of the order on all nodes are ratios to the newest release.
-	plainTarget  = target{direction: atLeast, required: 1}
-	spreadTarget = target{direction: atLeast, required: 2}
-)
+// ordinaryTarget is for a transaction's ratio to Galera, divided by that of the plain insert.
+var ordinaryTarget = target{direction: atLeast, required: 0.8}
 
 // shopSystem is a contender with the samples of its turns, by round and cell.
 type shopSystem struct {
 	sysbenchSystem
-	ours  *system // nil unless it runs mtmd
 	turns [][]sample
 }
 
 func (s *shopSystem) rates(cell int) series { return seriesOf(column(s.turns, cell), rateOf) }
 
 // shop measures the transactions of an ordinary application, which an ordinary role runs on its own tables.
-func (l *lab) shop(ctx context.Context) ([]goal, error) {
-	return l.besideEarlier(ctx, newestRelease, func(clusters []*system) (_ []goal, err error) {
-		all := slices.Clone(clusters)
-		defer func() {
-			for _, s := range all[len(clusters):] {
-				err = errors.Join(err, s.stop(ctx))
-			}
-		}()
-		if l.alone {
-			return l.compareShops(ctx, all, nil)
+func (l *lab) shop(ctx context.Context) (_ []goal, err error) {
+	ours, err := l.start(ctx, "mtm", devcluster.Options{Nodes: 3, NoProxy: true})
+	if err != nil {
+		return nil, err
+	}
+	all := []*system{ours}
+	defer func() {
+		for _, s := range all {
+			err = errors.Join(err, s.stop(ctx))
 		}
-		for i, title := range []string{"one server", "two standbys, `remote_apply`"} {
-			s, err := l.start(ctx, title, devcluster.Options{Nodes: 1, PostgresOnly: true, Settings: []string{"wal_level=replica"}})
-			if err != nil {
-				return nil, err
-			}
-			if all = append(all, s); i == 1 {
-				if err := s.addStandbys(ctx); err != nil {
-					return nil, err
-				}
-			}
-		}
-		g, err := startGalera(ctx, filepath.Join(l.dir, "shop"))
+	}()
+	if l.alone {
+		return l.compareShops(ctx, all, nil)
+	}
+	for i, title := range []string{"one server", "two standbys, `remote_apply`"} {
+		s, err := l.start(ctx, title, devcluster.Options{Nodes: 1, PostgresOnly: true, Settings: []string{"wal_level=replica"}})
 		if err != nil {
 			return nil, err
 		}
-		defer g.stop()
-		return l.compareShops(ctx, all, g)
-	})
+		if all = append(all, s); i == 1 {
+			if err := s.addStandbys(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	g, err := startGalera(ctx, filepath.Join(l.dir, "shop"))
+	if err != nil {
+		return nil, err
+	}
+	defer g.stop()
+	return l.compareShops(ctx, all, g)
 }
 
 // addStandbys gives a single server two synchronous standbys, whose processor time counts with its own.
@@ -97,11 +93,8 @@ func (l *lab) openShop(ctx context.Context, s *system) (_ *shopSystem, err error
 		return nil, err
 	}
 	shop := &shopSystem{}
-	if shop.sysbenchSystem, err = sysbenchOn(s, "app"); err != nil {
+	if shop.sysbenchSystem, err = sysbenchOn(s, ordinaryUser); err != nil {
 		return nil, err
-	}
-	if len(s.daemons) > 0 {
-		shop.ours = s
 	}
 	return shop, l.fillShop(ctx, shop)
 }
@@ -120,7 +113,7 @@ func (s *shopSystem) order(ctx context.Context, script string, clients, seconds 
 	return s.run(ctx, 1, clients, seconds, "--kind=order", script)
 }
 
-// compareShops gives turns to the systems, of which the first two run mtmd, and to g. g is nil if mtm is measured alone.
+// compareShops gives turns to the systems, of which the first is mtm, and to g. g is nil if mtm is measured alone.
 func (l *lab) compareShops(ctx context.Context, systems []*system, g *galera) ([]goal, error) {
 	var shops []*shopSystem
 	for _, s := range systems {
@@ -139,23 +132,17 @@ func (l *lab) compareShops(ctx context.Context, systems []*system, g *galera) ([
 		shops = append(shops, shop)
 	}
 	for range l.rounds {
-		for _, s := range shops {
-			if err := whileOthersFrozen(ctx, shops, s, func() error { return l.shopTurn(ctx, s) }); err != nil {
+		if err := l.shopTurn(ctx, shops[0]); err != nil {
+			return nil, err
+		}
+		// An idle mtmd exchanges heartbeats and leases. The others must not lose the processor time that this takes.
+		for _, s := range shops[1:] {
+			if err := systems[0].whileFrozen(ctx, func() error { return l.shopTurn(ctx, s) }); err != nil {
 				return nil, err
 			}
 		}
 	}
 	return l.reportShops(shops), nil
-}
-
-// whileOthersFrozen runs f while no mtmd but those of running gets any processor time. An idle mtmd exchanges heartbeats and leases.
-func whileOthersFrozen(ctx context.Context, all []*shopSystem, running *shopSystem, f func() error) error {
-	for _, s := range all {
-		if inner := f; s != running && s.ours != nil {
-			f = func() error { return s.ours.whileFrozen(ctx, inner) }
-		}
-	}
-	return f()
 }
 
 // shopTurn measures every cell once, after a run that does not count, in which workers start and caches fill.
@@ -194,14 +181,12 @@ func (l *lab) reportShops(shops []*shopSystem) (goals []goal) {
 	if l.print(table); l.alone {
 		return nil
 	}
-	ours, earlier, galera, plain := shops[0], shops[1], shops[len(shops)-1], len(shopCells)-1
+	ours, galera, plain := shops[0], shops[len(shops)-1], len(shopCells)-1
 	share := func(c int) series { return series{median(ours.rates(c)) / median(galera.rates(c))} }
 	for c, cell := range shopCells[:plain] {
-		if cell.nodes > 1 {
-			goals = append(goals, ratioGoal("an order, clients on all nodes", spreadTarget, "tps", ours.rates(c), earlier.title, earlier.rates(c)))
-		} else {
+		if cell.nodes == 1 {
 			goals = append(goals, ratioGoal(cell.title, ordinaryTarget, "of Galera", share(c), "with a given key", share(plain)))
 		}
 	}
-	return append(goals, ratioGoal(shopCells[plain].title, plainTarget, "tps", ours.rates(plain), earlier.title, earlier.rates(plain)))
+	return goals
 }

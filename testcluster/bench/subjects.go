@@ -51,6 +51,11 @@ var subjects = []subject{
 	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true, optional: true},
 	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true, optional: true},
 	{name: "release", measure: (*lab).release, ownClusters: true},
+	{name: "tpcc", measure: (*lab).tpcc, programs: tpccPrograms, ownClusters: true},
+	{name: "one-node", measure: (*lab).oneNode, programs: ownerPrograms, ownClusters: true},
+	{name: "all-nodes", measure: (*lab).allNodes, programs: ownerPrograms, ownClusters: true},
+	{name: "far-nodes", measure: (*lab).farNodes, programs: ownerPrograms, ownClusters: true},
+	{name: "contend", measure: (*lab).contend, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
 	{name: "growth", measure: (*lab).growth, ownClusters: true, optional: true},
 }
