@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"net/url"
 	"os/exec"
 	"path/filepath"
@@ -222,7 +224,9 @@ func shareOut(clients, nodes int) []int {
 func runSysbench(ctx context.Context, args []string, length time.Duration, connected func()) (sample, error) {
 	ctx, cancel := context.WithTimeout(ctx, length+statementWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sysbench", args...)
+	// By default sysbench is seeded with the current second, so that the clients of all nodes would choose the same rows.
+	seed := "--rand-seed=" + strconv.Itoa(1+rand.IntN(math.MaxInt32))
+	cmd := exec.CommandContext(ctx, "sysbench", append([]string{seed}, args...)...)
 	pipe, err := cmd.StdoutPipe()
 	if err != nil {
 		return sample{}, err
