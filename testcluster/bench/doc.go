@@ -6,6 +6,9 @@
 // lines in the table of goals. Its targets stand at the top of its file. Everything listens on loopback, lives in one
 // temporary directory, and ends with the run. A run fails if a cluster's nodes differ afterwards, or one was excluded.
 //
+// A contest (contest.go) is a load that this tree and an earlier mtmd (earlier.go) run in turns, with goals for its rate and for the
+// share that fails. The subjects tpcc, contend, one-node, all-nodes, far-nodes and release are lists of contests.
+//
 // The subject "pgbench" (systems.go, report.go) has no goals. Its systems: one
 // stock PostgreSQL; a primary with two streaming standbys that both must have applied a commit
 // (synchronous_standby_names = ANY 2, synchronous_commit = remote_apply); mtm with three nodes, with all clients on
