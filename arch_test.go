@@ -28,6 +28,7 @@ var layers = []struct {
 	{"", 0, "mtm"},
 	{"generations", 1, "generations"},
 	{"proto", 1, "proto"},
+	{"internal/base/turns", 0, "turns"},
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/base", 2, "base"},
@@ -51,7 +52,7 @@ var layers = []struct {
 }
 
 // pure are the folders that decide: no clock, no socket, no goroutine's tools, no chance, no log.
-var pure = []string{"", "generations", "coordinator", "coordinator/certify", "coordinator/locks"}
+var pure = []string{"", "generations", "coordinator", "coordinator/certify", "coordinator/locks", "internal/base/turns"}
 
 var impure = []string{"time", "net", "os", "sync", "log", "math/rand", "io/ioutil", "syscall", "runtime", "context"}
 

@@ -157,7 +157,7 @@ type LockReply struct {
 	Poll    bool   // asks for a full report
 	Probe   uint64 // asks for a report that repeats this number; 0: does not
 	Granted []LockTicket
-	Denied  []LockTicket
+	Denied  []LockTicket // tries that have failed, and granted turns that another node waits for
 }
 
 func (LockReport) body() {}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/internal/base/turns"
 	"mtm/proto/mtmpb"
 )
 
@@ -25,7 +26,9 @@ const (
 )
 
 // Supported is the features of this daemon.
-func Supported() Features { return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote }
+func Supported() Features {
+	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature
+}
 
 // Has reports whether f includes all of need.
 func (f Features) Has(need Features) bool { return f&need == need }

@@ -9,6 +9,8 @@
 // A try is a request that does not wait. Before the master denies a blocked try, it probes the nodes in the way: it asks them to report again, since
 // a release may be on its way (K6).
 //
+// A node's turn at writing is a key like any other, except that the master recalls it from its holders when a request waits (package turns).
+//
 // # Rules, each kept by the line that names it
 //
 //   - K1: a master grants nothing until every member has reported in full, in this generation and to this incarnation of the master.

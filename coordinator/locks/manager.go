@@ -39,7 +39,7 @@ type Request struct {
 }
 
 // Answer is the result of a Request that was not withdrawn. If Granted is false and Err is nil, the request was a try, and conflicts with another
-// session.
+// session; or it is a granted turn, which the master recalls.
 type Answer struct {
 	Ticket  mtm.LockTicket
 	Granted bool

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/turns"
 )
 
 // master is the master's state during one generation. It knows only the claims that the members report.
@@ -81,6 +82,9 @@ func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
 		if e.Held && !c.Held {
 			s.tellGranted(e)
 		}
+		if !c.Held && turns.IsKey(c.Key) {
+			s.recallAgain(c.Key)
+		}
 		return
 	}
 	e := &entry{LockClaim: c, node: from}
@@ -154,9 +158,33 @@ func (s *master) grant() {
 				s.probe(q, e)
 			}
 		}
+		if turns.IsKey(key) {
+			s.recall(q)
+		}
 	}
 	s.tries = slices.DeleteFunc(s.tries, s.endTry)
 	s.touched = nil // Removing a denied try unblocks no claim, since none queues behind a try.
+}
+
+// recall tells the holders of a turn that a request waits for it (T3 of package turns).
+func (s *master) recall(q queue) {
+	if !slices.ContainsFunc(q, func(e *entry) bool { return !e.Held }) {
+		return
+	}
+	for _, e := range q {
+		if e.Held && !e.recalled {
+			r := s.replyTo(e.node)
+			e.recalled, r.Denied = true, append(r.Denied, e.Ticket)
+		}
+	}
+}
+
+// recallAgain follows a repeated request for a turn: the recall may be lost, or have come before its grant.
+func (s *master) recallAgain(key mtm.LockKey) {
+	for _, e := range s.queues[key] {
+		e.recalled = false
+	}
+	s.touched = append(s.touched, key)
 }
 
 // probe asks the nodes that block the try e to report again (K6). It skips the node of e, which has just reported, and the master, whose own reports

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/turns"
 )
 
 // This file is a member's side of the lock manager: its sessions' requests, and its reports to the master.
@@ -48,7 +49,7 @@ var errTooMany = &mtm.Error{
 	Detail: fmt.Sprintf("The sessions of one node may hold or wait for %d of them.", MaxClaims), Hint: "Release locks sooner, or use fewer keys.",
 }
 
-// Acquire requests a lock. Exactly one Answer follows, unless the request is withdrawn first.
+// Acquire requests a lock. Exactly one Answer follows, unless the request is withdrawn first. A granted turn gets another one for each recall.
 func (m *Manager) Acquire(r Request) {
 	if err := m.unavailable(); err != nil {
 		m.answer(Answer{Ticket: r.Ticket, Err: err})
@@ -236,9 +237,13 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		}
 	}
 	for _, ticket := range r.Denied {
-		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
+		switch c := m.own.byTicket[ticket]; {
+		case c == nil:
+		case c.state == waiting && c.Try:
 			// Fail the denied try, and also tell the master to drop the claim: the master may since have granted a retransmitted copy of it.
 			m.fail(c, nil)
+		case c.state == held && turns.IsKey(c.Key):
+			m.answer(Answer{Ticket: ticket})
 		}
 	}
 }

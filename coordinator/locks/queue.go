@@ -15,6 +15,8 @@ type entry struct {
 	probe uint64
 	// probed are the nodes that block this try, and must all answer the probe before the try is denied.
 	probed mtm.NodeSet
+	// recalled is true for a turn whose holder has been told that a request waits for it.
+	recalled bool
 }
 
 func (e *entry) owner() mtm.LockOwner { return mtm.LockOwner{Node: e.node, PID: e.PID} }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/turns"
 )
 
 // The transcripts in testdata: calls in, Ready out. Rewrite them with go test ./coordinator/locks -rewrite, and read the difference.
@@ -17,6 +18,7 @@ import (
 //	cluster                          three nodes in generation 1 that have reported
 //	lock node= pid= key= [row] [mode=] [try]    tickets count from 1 in each cluster; mode is as in pg_locks, by default ExclusiveLock
 //	unlock node= pid= [key= [mode=]] [after=]    without a key, all; after is the number of an unfinished transaction
+//	lock node= turn [mode=]          unlock node= turn [after=]    the node's turn; its recall shows as a denial
 //	withdraw node= ticket=           finish node= seq=
 //	enter nodes= gen= members= donors= [unsettled]    settle node=
 //	restart node= [unsettled]        older node= peer=    tick nodes=
@@ -118,6 +120,9 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 	if d.HasArg("row") {
 		key = mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "t"}, Row: mtm.RowID(key.Advisory.ObjID)}
 	}
+	if d.HasArg("turn") {
+		pid, key = turns.Owner, turns.Key(mtm.HomeDatabase)
+	}
 	switch d.Cmd {
 	case "lock":
 		s.ticket++
@@ -128,7 +133,7 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 			after = mtm.GID{Origin: id, Seq: uint64(seq)}
 			s.unfinished[after] = true
 		}
-		if d.HasArg("key") {
+		if d.HasArg("key") || d.HasArg("turn") {
 			m.Release(pid, key, mode, after)
 		} else {
 			m.ReleaseAll(pid, after)

@@ -1,6 +1,9 @@
 package locks
 
-import "mtm"
+import (
+	"mtm"
+	"mtm/internal/base/turns"
+)
 
 // MaxBlockers bounds how many blockers Manager.Waits lists for one waiting request.
 const MaxBlockers = 64
@@ -17,15 +20,18 @@ type Wait struct {
 	Ticket          mtm.LockTicket // Ticket identifies the waiter's request.
 }
 
-// Claims lists this node's claims, the oldest first.
+// Claims lists the claims of this node, but for turns, the oldest first.
 func (m *Manager) Claims() (list []Claim) {
 	for _, c := range m.own.all() {
-		list = append(list, Claim{Request: c.Request, Granted: c.granted()})
+		if !turns.IsKey(c.Key) {
+			list = append(list, Claim{Request: c.Request, Granted: c.granted()})
+		}
 	}
 	return list
 }
 
-// Waits lists which session waits for which in the whole cluster. It returns nil unless this node is the lock master.
+// Waits lists which session waits for which in the whole cluster. It returns nil unless this node is the lock master. A wait for a turn
+// ends by itself, and is left out.
 func (m *Manager) Waits() (list []Wait) {
 	s := m.master
 	if s == nil {
@@ -33,7 +39,7 @@ func (m *Manager) Waits() (list []Wait) {
 	}
 	for _, id := range s.reported.IDs() {
 		for _, e := range s.entriesOf(id) {
-			if e.Held || e.Try {
+			if e.Held || e.Try || turns.IsKey(e.Key) {
 				continue
 			}
 			full := len(list) + MaxBlockers

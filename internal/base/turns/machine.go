@@ -1,0 +1,397 @@
+package turns
+
+import (
+	"maps"
+	"slices"
+
+	"mtm"
+)
+
+// The limits for a session that is not strict.
+const (
+	minSlice, maxSlice = 20 * Millisecond, 100 * Millisecond
+	// HoldLimit is the age at which an admitted transaction lapses, if another node waits.
+	HoldLimit = 900 * Millisecond
+	// WaitLimit bounds a wait for the turn. It lets several other nodes reach HoldLimit first.
+	WaitLimit  = 3000 * Millisecond
+	briefLimit = 250 * Millisecond // for Request.Brief
+	// shortLimit replaces HoldLimit for waryFor after a transaction has delayed the other nodes in vain. It is also the limit for transactions
+	// that all wait for cluster-wide locks.
+	shortLimit, waryFor = 100 * Millisecond, 5000 * Millisecond
+	strictFactor        = 10
+	askAgainAfter       = 100 * Millisecond // a refusal
+
+	// TickEvery is how often Tick is due while Busy.
+	TickEvery = 25 * Millisecond
+)
+
+// Ready is the output of a Machine, in the order in which it is due.
+type Ready struct {
+	Withdraw bool         // withdraw the node's last request from the lock manager, granted or not
+	Release  mtm.LockMode // unless 0, release the key, which the node has in this mode, after the transaction After
+	After    mtm.GID
+	Ask      mtm.LockMode // unless 0, request the key in this mode. Answers to earlier requests must be ignored from now on
+	Answers  []Answer
+	Lapsed   int // how many transactions have lapsed
+}
+
+// Answer ends the wait of a transaction.
+type Answer struct {
+	PID      uint32
+	Standing Standing
+}
+
+// Plant holds bugs that the simulator can inject, to check that it finds them.
+type Plant struct {
+	HandsOverEarly bool // the node gives the key up while transactions are admitted (breaks T1)
+	ForgetsCommits bool // the release does not wait for the node's commits (breaks T2)
+}
+
+// Machine is one node's part in the turn of one database. It is not safe for concurrent use.
+type Machine struct {
+	plant     Plant
+	available bool
+	refusedTo Time
+
+	claim    claim
+	txns     map[uint32]*txn
+	queue    []*txn // those that wait, in order of arrival
+	admitted int
+	last     mtm.GID // the latest commit of a transaction that was admitted under the claim
+
+	usual    average // how long transactions stay admitted, unless they lapse
+	waryTo   Time
+	strictTo Time // the node shares no turn until then
+	sharing  sharing
+	ready    Ready
+}
+
+// claim is the node's request for the key. Its zero value means that there is none.
+type claim struct {
+	mode     mtm.LockMode
+	granted  bool
+	asked    Time
+	sliceEnd Time
+	recalled bool
+	// recalledAt is the time of the first recall.
+	recalledAt Time
+	// stretched is true while an unusually long transaction delays the handover, so that others may as well run.
+	stretched bool
+}
+
+type txn struct {
+	Request
+	standing Standing
+	asked    Time
+	since    Time // of its first admission; 0 before
+	blocked  Time // since when it waits for a cluster-wide lock, or 0
+	late     bool // it was admitted after the slice
+}
+
+func (t *txn) scale(limit Time) Time {
+	if t.Strict {
+		return strictFactor * limit
+	}
+	return limit
+}
+
+// New returns a Machine that gives no turns until SetAvailable. All times that it is told must be above 0.
+func New(plant Plant) *Machine { return &Machine{plant: plant, txns: map[uint32]*txn{}} }
+
+// Ready returns and clears the output. It must be called after each input.
+func (m *Machine) Ready() Ready {
+	r := m.ready
+	m.ready = Ready{}
+	return r
+}
+
+// Enter asks for the turn, before each statement that may collide. Only a transaction's first request counts, unless it stands Aside.
+func (m *Machine) Enter(now Time, r Request) Standing {
+	t := m.txns[r.PID]
+	switch {
+	case t == nil:
+		t = &txn{}
+		m.txns[r.PID] = t
+	case t.standing != Aside:
+		return t.standing
+	case now-t.since >= t.scale(HoldLimit):
+		t.standing = Lapsed
+		return Lapsed
+	}
+	m.notePause(now)
+	if r.Strict {
+		m.strictTo = now + strictFactor*WaitLimit
+	}
+	t.Request, t.asked, t.blocked = r, now, 0
+	switch {
+	case !m.available || now < m.refusedTo:
+		t.standing = Unavailable
+	case m.admits(now, t):
+		m.admit(now, t)
+	case m.overdue(now, t):
+		t.standing = Overdue
+	default:
+		t.standing, m.queue = Waiting, append(m.queue, t)
+		m.advance(now)
+	}
+	return t.standing
+}
+
+// Leave ends a transaction's wait, or its use of the turn. last is the session's last transaction that may have committed.
+func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
+	t := m.txns[pid]
+	if t == nil {
+		return
+	}
+	delete(m.txns, pid)
+	switch took := now - t.since; {
+	case t.standing == Waiting:
+		m.queue = slices.DeleteFunc(m.queue, func(o *txn) bool { return o == t })
+	case t.standing.admitted():
+		m.admitted--
+		m.claim.stretched = m.claim.stretched && t.late
+		m.usual.add(min(took, HoldLimit))
+		m.sharing.took(min(took, HoldLimit), max(t.since-t.asked, 0))
+		if last.Seq > m.last.Seq && !m.plant.ForgetsCommits {
+			m.last = last
+		}
+	case t.standing == Lapsed && took < HoldLimit:
+		m.waryTo = 0
+	}
+	m.advance(now)
+}
+
+// SetBlocked tells whether the transaction of process pid, if it has asked for the turn, is waiting for a cluster-wide lock.
+func (m *Machine) SetBlocked(now Time, pid uint32, blocked bool) {
+	if t := m.txns[pid]; t != nil && blocked {
+		t.blocked = now
+	} else if t != nil {
+		t.blocked = 0
+	}
+}
+
+// Granted tells that the lock manager has granted the node's last request.
+func (m *Machine) Granted(now Time) {
+	c := &m.claim
+	c.granted, c.sliceEnd = true, now+min(max((now-c.asked)/4, minSlice), maxSlice)
+	m.admitWaiting(now)
+	m.advance(now)
+}
+
+// Recalled tells that another node waits for the key.
+func (m *Machine) Recalled(now Time) {
+	if c := &m.claim; c.granted && !c.recalled {
+		c.recalled, c.recalledAt = true, now
+		m.Tick(now)
+	}
+}
+
+// Refused tells that the lock manager has failed the node's last request.
+func (m *Machine) Refused(now Time) {
+	m.claim, m.refusedTo = claim{}, now+askAgainAfter
+	m.dismiss(func(*txn) bool { return true }, Unavailable)
+}
+
+// Lost tells that the node may have lost the key in a change of generation.
+func (m *Machine) Lost(now Time) {
+	for _, t := range m.txns {
+		if t.standing.admitted() {
+			t.standing = Unavailable
+		}
+	}
+	m.ready.Withdraw = m.claim.mode != 0
+	m.claim, m.admitted = claim{}, 0
+	m.advance(now)
+}
+
+// SetAvailable tells whether the lock master recalls turns.
+func (m *Machine) SetAvailable(now Time, available bool) {
+	if m.available = available; !available {
+		m.dismiss(func(*txn) bool { return true }, Unavailable)
+		m.Lost(now)
+	}
+}
+
+// Busy reports whether a limit may expire, so that Tick is due.
+func (m *Machine) Busy() bool { return len(m.queue) > 0 || m.claim.recalled }
+
+// Tick applies the limits. It takes time in proportion to the open transactions.
+func (m *Machine) Tick(now Time) {
+	m.dismiss(func(t *txn) bool { return m.overdue(now, t) }, Overdue)
+	if m.claim.granted && m.Busy() {
+		m.lapse(now)
+		m.admitWaiting(now)
+	}
+	m.advance(now)
+}
+
+// overdue reports whether t has waited for too long, or whether the node has.
+func (m *Machine) overdue(now Time, t *txn) bool {
+	limit, since := t.scale(WaitLimit), t.asked
+	if c := &m.claim; c.mode != 0 && !c.granted {
+		since = min(since, c.asked)
+	}
+	return now-since >= limit || t.Brief && now-t.asked >= t.scale(briefLimit)
+}
+
+// lapse stops counting the admitted transactions that have delayed a handover for too long.
+func (m *Machine) lapse(now Time) {
+	c, limit, allBlocked := &m.claim, HoldLimit, true
+	wary := now < m.waryTo
+	if wary {
+		limit = min(max(shortLimit, 8*m.usual.value), HoldLimit)
+	}
+	c.stretched = false
+	for _, t := range m.txns {
+		switch age := now - t.since; {
+		case !t.standing.admitted():
+		case t.Strict && age >= t.scale(HoldLimit), !t.Strict && age >= limit:
+			t.standing = Lapsed
+			m.ready.Lapsed++
+			if m.admitted--; c.recalled && (wary && age < HoldLimit || now-c.recalledAt >= HoldLimit/2) {
+				m.waryTo = now + waryFor
+			}
+		default:
+			allBlocked = allBlocked && t.blocked != 0 && now-t.blocked >= t.scale(shortLimit)
+			c.stretched = c.stretched || !t.late && age >= shortLimit/2+4*m.usual.value
+		}
+	}
+	if !allBlocked {
+		return
+	}
+	for _, t := range m.txns {
+		if t.standing.admitted() {
+			t.standing = Aside
+			m.ready.Lapsed++
+		}
+	}
+	m.admitted, c.stretched = 0, false
+}
+
+// mode returns the mode in which the node now wants the key.
+func (m *Machine) mode(now Time) mtm.LockMode {
+	if m.sharing.on && now >= m.strictTo {
+		return mtm.LockShare
+	}
+	return mtm.LockExclusive
+}
+
+// admits reports whether t may begin to use the turn (T1, T4).
+func (m *Machine) admits(now Time, t *txn) bool {
+	c := &m.claim
+	if !c.granted || c.mode == mtm.LockShare && (t.Strict || !c.stretched && m.mode(now) != mtm.LockShare) {
+		return false
+	}
+	return !c.recalled || now < c.sliceEnd || c.stretched
+}
+
+func (m *Machine) admit(now Time, t *txn) {
+	c := &m.claim
+	if t.standing, t.late = Alone, c.stretched; c.mode == mtm.LockShare {
+		t.standing = Shared
+	}
+	if m.admitted++; t.since == 0 {
+		t.since = now
+	}
+}
+
+func (m *Machine) admitWaiting(now Time) {
+	var still []*txn
+	for _, t := range m.queue {
+		if !m.admits(now, t) {
+			still = append(still, t)
+			continue
+		}
+		m.admit(now, t)
+		m.ready.Answers = append(m.ready.Answers, Answer{t.PID, t.standing})
+	}
+	m.queue = still
+}
+
+// dismiss lets the waiting transactions for which goes returns true run without the turn.
+func (m *Machine) dismiss(goes func(*txn) bool, as Standing) {
+	m.queue = slices.DeleteFunc(m.queue, func(t *txn) bool {
+		if !goes(t) {
+			return false
+		}
+		t.standing, m.ready.Answers = as, append(m.ready.Answers, Answer{t.PID, as})
+		return true
+	})
+}
+
+// advance gives up a key that is unused and in somebody's way, and asks for it if a transaction waits.
+func (m *Machine) advance(now Time) {
+	c := &m.claim
+	if c.granted && m.Busy() && (m.admitted == 0 || m.plant.HandsOverEarly && c.recalled) {
+		m.ready.Release, m.ready.After = c.mode, m.last // T2
+		m.claim = claim{}
+	}
+	if c.mode == 0 && len(m.queue) > 0 {
+		m.claim = claim{mode: m.mode(now), asked: now}
+		m.ready.Ask = c.mode
+	}
+}
+
+// Saw tells of count transactions of node origin, this one included, that are being committed. rows has hashes of the rows that they write, or is
+// nil if those are not known.
+func (m *Machine) Saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
+	m.notePause(now)
+	m.sharing.saw(now, origin, count, rows)
+}
+
+// notePause precedes a transaction. It is no pause if commits only stall.
+func (m *Machine) notePause(now Time) {
+	if m.admitted+len(m.queue) == 0 {
+		m.sharing.resume(now)
+	}
+}
+
+// Met tells of a sign that a transaction of this node wanted the same row as another.
+func (m *Machine) Met(now Time) {
+	if s := &m.sharing; !s.on || now-s.sawMeeting > s.window() { // else it is likely the meeting that Saw has counted
+		s.met(now)
+	}
+}
+
+// Standing returns the standing of the transaction of process pid.
+func (m *Machine) Standing(pid uint32) Standing {
+	if t := m.txns[pid]; t != nil {
+		return t.standing
+	}
+	return None
+}
+
+// Held returns the mode in which the node has the key, or 0.
+func (m *Machine) Held() mtm.LockMode {
+	if !m.claim.granted {
+		return 0
+	}
+	return m.claim.mode
+}
+
+// Use is a transaction that is admitted, or has waited since Asked.
+type Use struct {
+	PID      uint32
+	Standing Standing
+	Asked    Time
+}
+
+// Uses lists the transactions that are admitted or wait, by process ID.
+func (m *Machine) Uses() (list []Use) {
+	for _, pid := range slices.Sorted(maps.Keys(m.txns)) {
+		if t := m.txns[pid]; t.standing == Waiting || t.standing.admitted() {
+			list = append(list, Use{pid, t.standing, t.asked})
+		}
+	}
+	return list
+}
+
+// average is a moving average of durations.
+type average struct{ value Time }
+
+func (a *average) add(sample Time) {
+	if a.value == 0 {
+		a.value = sample
+	}
+	a.value += (sample - a.value) / 8
+}

@@ -1,0 +1,184 @@
+package turns_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/internal/base/turns"
+)
+
+const ms = turns.Millisecond
+
+// node is a Machine with its clock.
+type node struct {
+	*turns.Machine
+	t   *testing.T
+	now turns.Time
+}
+
+func newNode(t *testing.T) *node {
+	t.Helper()
+	n := &node{Machine: turns.New(turns.Plant{}), t: t, now: 1000 * ms}
+	n.SetAvailable(n.now, true)
+	return n
+}
+
+// holding returns a node whose process 1 has just been admitted.
+func holding(t *testing.T, r turns.Request) *node {
+	t.Helper()
+	n := newNode(t)
+	r.PID = 1
+	require.Equal(t, turns.Waiting, n.Enter(n.now, r))
+	n.expect(turns.Ready{Ask: mtm.LockExclusive})
+	n.Granted(n.now)
+	n.expect(turns.Ready{Answers: []turns.Answer{{1, turns.Alone}}})
+	return n
+}
+
+func (n *node) expect(want turns.Ready) {
+	n.t.Helper()
+	require.Equal(n.t, want, n.Ready())
+}
+
+func (n *node) enter(pid uint32) turns.Standing { return n.Enter(n.now, turns.Request{PID: pid}) }
+func (n *node) leave(pid uint32)                { n.Leave(n.now, pid, mtm.GID{}) }
+
+// pass lets time go by, with the ticks that are due.
+func (n *node) pass(d turns.Time) {
+	for end := n.now + d; n.now < end; {
+		if n.now = min(n.now+turns.TickEvery, end); n.Busy() {
+			n.Tick(n.now)
+		}
+	}
+}
+
+var released = turns.Ready{Release: mtm.LockExclusive}
+
+func TestALoneWriterKeepsTheTurnWithoutAMessage(t *testing.T) {
+	n := holding(t, turns.Request{})
+	for range 100 {
+		n.leave(1)
+		n.pass(2000 * ms)
+		require.Equal(t, turns.Alone, n.enter(1))
+		require.False(t, n.Busy())
+		n.expect(turns.Ready{})
+	}
+}
+
+func TestARecalledNodeAdmitsUntilItsSliceEnds(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.Recalled(n.now)
+	n.pass(19 * ms)
+	require.Equal(t, turns.Alone, n.enter(2))
+	n.pass(1 * ms)
+	require.Equal(t, turns.Waiting, n.enter(3))
+	require.Equal(t, turns.Alone, n.enter(2), "its next statement")
+	last := mtm.GID{Origin: 1, Gen: 1, Seq: 9}
+	n.Leave(n.now, 2, last)
+	n.expect(turns.Ready{})
+	n.Leave(n.now, 1, mtm.GID{Origin: 1, Gen: 1, Seq: 8})
+	n.expect(turns.Ready{Release: mtm.LockExclusive, After: last, Ask: mtm.LockExclusive})
+}
+
+func TestAnUnusedTurnIsGivenUpAtOnce(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.leave(1)
+	n.Recalled(n.now)
+	n.expect(released)
+	require.False(t, n.Busy())
+}
+
+func TestAnOpenTransactionDelaysTheOthersOnce(t *testing.T) {
+	for strict, limit := range map[bool]turns.Time{false: turns.HoldLimit, true: 10 * turns.HoldLimit} {
+		n := holding(t, turns.Request{Strict: strict})
+		n.Recalled(n.now)
+		n.pass(limit - 1)
+		require.Equal(t, turns.Alone, n.enter(2), "this node's other writers go on meanwhile")
+		n.leave(2)
+		n.expect(turns.Ready{})
+		n.pass(1)
+		n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 1})
+		require.Equal(t, turns.Lapsed, n.enter(1))
+		n.expect(turns.Ready{})
+	}
+}
+
+func TestASeriesOfLongTransactionsDelaysTheOthersLess(t *testing.T) {
+	n := holding(t, turns.Request{})
+	delay := func(lasts turns.Time) (took turns.Time) {
+		began := n.now
+		for n.Recalled(n.now); n.Ready().Release == 0; {
+			n.pass(ms)
+		}
+		took = n.now - began
+		n.pass(lasts - took)
+		n.leave(1)
+		n.enter(1)
+		n.Granted(n.now)
+		return took
+	}
+	require.Equal(t, turns.HoldLimit, delay(2000*ms))
+	for range 10 {
+		require.Equal(t, 100*ms, delay(2000*ms))
+	}
+	require.Equal(t, 100*ms, delay(500*ms))
+	require.Equal(t, turns.HoldLimit, delay(2000*ms), "the last one would have ended in time")
+}
+
+func TestTransactionsThatAllWaitForLocksStandAside(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.enter(2)
+	n.Recalled(n.now)
+	n.SetBlocked(n.now, 1, true)
+	n.pass(300 * ms)
+	n.expect(turns.Ready{}) // the other one may hold the lock
+	n.leave(2)
+	n.pass(turns.TickEvery)
+	n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 1})
+	n.SetBlocked(n.now, 1, false)
+	require.Equal(t, turns.Waiting, n.enter(1))
+}
+
+func TestEveryWaitIsBounded(t *testing.T) {
+	n := newNode(t)
+	n.enter(1)
+	n.Enter(n.now, turns.Request{PID: 2, Strict: true})
+	n.Enter(n.now, turns.Request{PID: 3, Brief: true})
+	n.expect(turns.Ready{Ask: mtm.LockExclusive})
+	began := n.now
+	for _, due := range []struct {
+		pid   uint32
+		after turns.Time
+	}{{3, 250 * ms}, {1, turns.WaitLimit}, {2, 10 * turns.WaitLimit}} {
+		n.pass(began + due.after - 1 - n.now)
+		n.expect(turns.Ready{})
+		n.pass(1)
+		n.expect(turns.Ready{Answers: []turns.Answer{{due.pid, turns.Overdue}}})
+	}
+	require.Equal(t, turns.Overdue, n.enter(4), "nobody waits for a request that is overdue")
+	n.Granted(n.now)
+	require.Equal(t, turns.Alone, n.enter(5))
+}
+
+func TestALostTurnIsRequestedAnew(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.Lost(n.now)
+	n.expect(turns.Ready{Withdraw: true})
+	require.Equal(t, turns.Unavailable, n.enter(1))
+	require.Equal(t, turns.Waiting, n.enter(2))
+	n.expect(turns.Ready{Ask: mtm.LockExclusive})
+	n.Refused(n.now)
+	n.expect(turns.Ready{Answers: []turns.Answer{{2, turns.Unavailable}}})
+}
+
+func TestNobodyWaitsForAMasterThatRecallsNothing(t *testing.T) {
+	n := newNode(t)
+	n.enter(1)
+	n.Ready()
+	n.SetAvailable(n.now, false)
+	n.expect(turns.Ready{Withdraw: true, Answers: []turns.Answer{{1, turns.Unavailable}}})
+	require.Equal(t, turns.Unavailable, n.enter(2))
+	n.expect(turns.Ready{})
+}

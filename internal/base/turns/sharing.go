@@ -1,0 +1,157 @@
+package turns
+
+import "mtm"
+
+// This file decides whether the node shares the turn. Two transactions meet if they are of different nodes, and write one row at about the same
+// time. A run is a series of transactions without a meeting. The demand is the number of nodes that would write at a time if none had to wait.
+
+const (
+	firstRun, longestRun = 32, 8192
+	// Sharing begins at a demand of beginAt percent, and ends below endBelow.
+	beginAt, endBelow = 150, 110
+	// Sharing tolerates one meeting in meetEvery transactions, and spare of them in quick succession.
+	meetEvery, spare = 200, 2
+	// proven is the number of transactions after which sharing has been a success.
+	proven = 1000
+	// forgetAfter is the time after which a failed attempt no longer lengthens the run that the next one needs.
+	forgetAfter = 600_000 * Millisecond
+	pause       = 250 * Millisecond
+
+	maxWindow = 2000 * Millisecond
+	maxRows   = 8192 // in each of recentRows' maps
+)
+
+type sharing struct {
+	on     bool
+	clean  int // the length of the run or, while on, the number of transactions since sharing began
+	credit int // while on, for how many transactions no meeting is owed
+
+	longerRun int // what the next attempt needs, after failed ones
+	failedAt  Time
+
+	hold, wait average // of this node's transactions
+	period     period
+	seen       [mtm.MaxNodes + 1]Time // when each node's last transaction came
+	rows       recentRows
+	sawMeeting Time // when rows last showed one
+}
+
+// period counts transactions by node, to compute the demand.
+type period struct {
+	began Time
+	total int
+	of    [mtm.MaxNodes + 1]int
+}
+
+// demand is in percent.
+func (p *period) demand(now, latency Time) (sum Time) {
+	for _, count := range p.of {
+		sum += min(100*Time(count)*latency/max(now-p.began, 1), 100)
+	}
+	return sum
+}
+
+func (s *sharing) took(hold, wait Time) {
+	s.hold.add(hold)
+	s.wait.add(wait)
+}
+
+// window is the time within which two transactions would overlap. Turns keep them apart by a cycle of waits.
+func (s *sharing) window() Time {
+	if s.on {
+		return s.hold.value
+	}
+	return min(2*(s.hold.value+s.wait.value)+minSlice, maxWindow)
+}
+
+// latest returns when the last transaction came from a node other than except.
+func (s *sharing) latest(except mtm.NodeID) (at Time) {
+	for id, seen := range s.seen {
+		if mtm.NodeID(id) != except {
+			at = max(at, seen)
+		}
+	}
+	return at
+}
+
+// resume forgets the evidence if the load has paused, since another one may begin.
+func (s *sharing) resume(now Time) {
+	if now-s.latest(0) > pause+2*s.hold.value {
+		s.on, s.clean, s.period = false, 0, period{began: now}
+	}
+}
+
+func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
+	window := s.window()
+	meetings := s.rows.add(now, window, origin, rows)
+	for range min(meetings, count) {
+		s.sawMeeting = now
+		s.met(now)
+	}
+	// A transaction says nothing about meetings if its rows are not known, or if no other node was writing.
+	if meetings == 0 && len(rows) > 0 && (s.on || now-s.latest(origin) <= window) {
+		s.clean, s.credit = s.clean+count, min(s.credit+count, spare*meetEvery)
+	}
+	s.seen[origin] = now
+	s.period.of[origin] += count
+	if s.period.total += count; s.period.total >= firstRun {
+		s.decide(now)
+	}
+}
+
+// decide begins or ends sharing by the demand of the period.
+func (s *sharing) decide(now Time) {
+	if s.on && s.clean >= proven || now-s.failedAt > forgetAfter {
+		s.longerRun = 0
+	}
+	switch demand := s.period.demand(now, s.hold.value+s.wait.value); {
+	case s.on && demand < endBelow:
+		s.on, s.clean = false, 0
+	case !s.on && demand >= beginAt && s.clean >= max(firstRun, s.longerRun):
+		s.on, s.clean, s.credit = true, 0, meetEvery
+	case !s.on && demand >= beginAt && s.period.total < 2*firstRun:
+		return // the run may be complete with the next transaction
+	}
+	s.period = period{began: now}
+}
+
+func (s *sharing) met(now Time) {
+	if s.on {
+		if s.credit -= meetEvery; s.credit >= 0 {
+			return
+		}
+		if s.clean < proven {
+			s.longerRun, s.failedAt = min(4*max(firstRun, s.longerRun), longestRun), now
+		}
+	}
+	s.on, s.clean = false, 0
+}
+
+// recentRows knows which node has last written each row, for at least a window unless more than maxRows were written in it.
+type recentRows struct {
+	newer, older map[uint64]write
+	since        Time // of newer
+}
+
+type write struct {
+	origin mtm.NodeID
+	at     Time
+}
+
+// add records rows, and returns how many of them another node has written within the window.
+func (r *recentRows) add(now, window Time, origin mtm.NodeID, rows []uint64) (met int) {
+	if r.newer == nil || now-r.since > max(window, pause) || len(r.newer) >= maxRows {
+		r.newer, r.older, r.since = map[uint64]write{}, r.newer, now
+	}
+	for _, row := range rows {
+		last, found := r.newer[row]
+		if !found {
+			last, found = r.older[row]
+		}
+		if found && last.origin != origin && now-last.at <= window {
+			met++
+		}
+		r.newer[row] = write{origin, now}
+	}
+	return met
+}

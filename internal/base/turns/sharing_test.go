@@ -1,0 +1,93 @@
+package turns_test
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/internal/base/turns"
+)
+
+// load is what each of three nodes does in a round: one transaction of 10 ms, which writes one of so many rows.
+type load struct {
+	rows   uint64
+	think  turns.Time
+	strict bool
+	// unseen is true if a transaction that shares the turn loses a conflict that no payload shows.
+	unseen bool
+	missed bool // a statement finds no row
+}
+
+// run plays rounds of l, and returns in how many the node shared the turn.
+func (n *node) run(random *rand.Rand, l load, rounds int) (shared int) {
+	for range rounds {
+		if n.Enter(n.now, turns.Request{PID: 1, Strict: l.strict}) == turns.Waiting {
+			n.Granted(n.now)
+		}
+		shares := n.Standing(1) == turns.Shared
+		if shares {
+			shared++
+		}
+		n.now += 10 * ms
+		for origin := range mtm.NodeID(3) {
+			n.Saw(n.now, origin+1, 1, []uint64{random.Uint64N(l.rows)})
+		}
+		if l.missed || shares && l.unseen {
+			n.Met(n.now)
+		}
+		if n.leave(1); !shares {
+			n.Recalled(n.now)
+		}
+		n.now += l.think
+		n.Ready()
+	}
+	return shared
+}
+
+func TestWhenNodesShareTheTurn(t *testing.T) {
+	const rounds = 5000
+	for name, c := range map[string]struct {
+		load
+		least, most int
+	}{
+		"busy, rows apart":           {load{rows: 20_000}, rounds * 98 / 100, rounds},
+		"busy, hot rows":             {load{rows: 4}, 0, 0},
+		"busy, rows that often meet": {load{rows: 100}, 0, rounds / 20},
+		"light, rows apart":          {load{rows: 20_000, think: 20 * ms}, 0, 0},
+		"strict":                     {load{rows: 20_000, strict: true}, 0, 0},
+		"statements that find none":  {load{rows: 20_000, missed: true}, 0, 0},
+		"conflicts that show late":   {load{rows: 1 << 60, unseen: true}, 1, 12},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shared := newNode(t).run(rand.New(rand.NewPCG(1, 2)), c.load, rounds)
+			require.GreaterOrEqual(t, shared, c.least)
+			require.LessOrEqual(t, shared, c.most)
+		})
+	}
+}
+
+func TestSharingEnds(t *testing.T) {
+	apart := load{rows: 1 << 60}
+	for name, c := range map[string]struct {
+		pause turns.Time
+		next  load
+		most  int
+	}{
+		"when rows meet":      {0, load{rows: 4}, 3},
+		"at a light load":     {0, load{rows: 1 << 60, think: 50 * ms}, 22},
+		"after a pause":       {300 * ms, load{rows: 4}, 0},
+		"for a strict writer": {0, load{rows: 1 << 60, strict: true}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, random := newNode(t), rand.New(rand.NewPCG(1, 2))
+			require.Greater(t, n.run(random, apart, 500), 470)
+			n.now += c.pause
+			n.Saw(n.now, 2, 1, nil) // another node may be first
+			require.LessOrEqual(t, n.run(random, c.next, 500), c.most)
+			n.now += 31_000 * ms
+			require.Greater(t, n.run(random, apart, 500), 470, "and it begins again")
+		})
+	}
+}
