@@ -47,8 +47,11 @@ func (c *client) begin() {
 	n := w.pickNode(c)
 	if c.lock != nil {
 		n = c.lock.n
+	} else if waited := w.turns.nodeOf(c); waited != nil {
+		n = waited
 	}
 	if !n.alive || !n.pg.up || w.elections && !n.readable() {
+		w.turns.end(c, false)
 		w.after(w.between(5*ms, 60*ms)+w.locks.pause(c), c.begin)
 		return
 	}
@@ -56,7 +59,7 @@ func (c *client) begin() {
 		w.after(w.between(1*ms, 20*ms), c.begin)
 		return
 	}
-	if !w.locks.begin(c, n) {
+	if !w.locks.begin(c, n) || !w.turns.begin(c, n) {
 		return
 	}
 	c.left--
@@ -138,6 +141,7 @@ func (c *client) permitted(gid mtm.GID) {
 		return
 	}
 	w.check.begin(gid, c.x.images, c.local)
+	w.turns.permitted(c)
 	if c.lock != nil {
 		c.lock.gids = append(c.lock.gids, gid)
 	}
@@ -199,6 +203,7 @@ func (c *client) ended(e end) {
 func (c *client) replied(err *mtm.Error) {
 	if err == nil {
 		c.w.check.acknowledged(c.n, c.gid)
+		c.w.turns.end(c, !c.user && !c.orders)
 	} else {
 		c.w.check.failed(c.n, c.gid, err)
 	}
@@ -220,6 +225,7 @@ func (c *client) over() {
 }
 
 func (c *client) again() {
+	c.w.turns.end(c, false)
 	c.waits, c.gid = false, mtm.GID{}
 	c.turn++
 	if c.orders {

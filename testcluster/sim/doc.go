@@ -18,7 +18,8 @@
 // docs/design.md, see check.go) are made at each effect and at the end. Every mtmd crash loses the journal's unsynced
 // tail, or all but a few records of it.
 //
-// In two of five runs with elections, clients also take cluster-wide locks (locks.go). In six of seven, transactions leave in groups or
+// In two of five runs with elections, clients also take cluster-wide locks (locks.go), and in another fifth turns (turns.go).
+// In six of seven, transactions leave in groups or
 // commit in one round trip (group.go).
 //
 // What it does not model: a referee that loses its disk; changes of the configured nodes; a journal that is too short for who comes

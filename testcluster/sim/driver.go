@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/turns"
 )
 
 // act does what the drivers do.
@@ -53,9 +54,15 @@ func (n *node) act(a coordinator.Action) {
 		n.pg.slot.renewing = true
 		n.recapture()
 	case coordinator.LockAnswered:
-		n.w.locks.answered(a.Answer)
+		if a.Ticket > firstTurnTicket {
+			n.w.turns.answered(n, a.Answer)
+		} else {
+			n.w.locks.answered(a.Answer)
+		}
 	case coordinator.LocksLost:
-		n.w.locks.lost(n, a.PIDs)
+		if n.w.locks.lost(n, a.PIDs); slices.Contains(a.PIDs, turns.Owner) {
+			n.w.turns.lost(n)
+		}
 	case coordinator.Outdated:
 		n.w.fail("n%d takes itself for an older copy", n.id)
 	case coordinator.Gone:

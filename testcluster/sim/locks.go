@@ -86,6 +86,7 @@ func (l *lockWorkload) begin(c *client, n *node) bool {
 	c.lock, l.sessions = s, append(l.sessions, s)
 	n.push(coordinator.AcquireLock{Request: s.Request})
 	l.watch(s)
+	w.turns.blocked(c, true)
 	return false
 }
 
@@ -113,6 +114,7 @@ func (l *lockWorkload) answered(a locks.Answer) {
 	case a.Granted:
 		l.counts.granted++
 		s.state = lockHeld
+		l.w.turns.blocked(s.c, false)
 		s.c.begin()
 	case a.Err == nil && !s.Try:
 		l.w.fail("%v is denied, and was no try", s)
@@ -125,6 +127,7 @@ func (l *lockWorkload) answered(a locks.Answer) {
 // end closes the session. A client that was waiting for the lock goes on.
 func (l *lockWorkload) end(s *lockSession) {
 	if s.state == lockWaits {
+		l.w.turns.blocked(s.c, false)
 		l.w.after(l.w.between(1*ms, 50*ms), s.c.begin)
 	}
 	s.state, s.c.lock = lockOver, nil

@@ -124,6 +124,7 @@ func (n *node) crash() {
 		w.check.durable(n, r) // it reached the disk after all
 	}
 	n.pg.clientsGone()
+	w.turns.crashed(n)
 	w.locks.crashed(n)
 	for _, c := range append([]*client(nil), n.sessions...) {
 		c.lost()

@@ -132,7 +132,7 @@ func (t *network) look(i, j mtm.NodeID, d uint64) {
 		if inc := w.node(j).life; up && t.told[i][j] != inc {
 			t.told[i][j] = inc
 			knows := w.shortcuts.knownTo(w.node(j))
-			n.met[j] = coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0, Groups: knows, OneTrip: knows, Carry: knows, Pledges: knows, Outvotes: knows}
+			n.met[j] = coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0 || w.turns.on, Groups: knows, OneTrip: knows, Carry: knows, Pledges: knows, Outvotes: knows}
 			n.push(n.met[j])
 		}
 	})

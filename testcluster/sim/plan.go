@@ -67,7 +67,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants, groupPlants, steadyPlants, pledgePlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, turnPlants, forcePlants, groupPlants, steadyPlants, pledgePlants)
 
 const (
 	ms     = 1000

@@ -30,6 +30,7 @@ type world struct {
 	users    users
 	steady   steady
 	locks    lockWorkload
+	turns    turnWorkload
 	payloads [][]image // what Payload.Data and Payload.Spill stand for
 	calm     bool      // the second phase: no more faults
 	done     bool
@@ -85,7 +86,8 @@ func newWorld(seed uint64, o options) *world {
 	}
 	o = steadyOptions(seed, o)
 	w := &world{seed: seed, rng: rng, curious: rand.New(rand.NewPCG(seed, 1)), plan: newPlan(rng, nodesFor(seed, o.nodes), o.plant, o.mode), out: o.trace}
-	if o.elections || o.mode == modeRolling || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) {
+	if o.elections || o.mode == modeRolling || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) ||
+		slices.Contains(turnPlants, o.plant) {
 		w.setElections(rng)
 	}
 	if o.referee {
@@ -109,8 +111,12 @@ func newWorld(seed uint64, o options) *world {
 	if w.elections && (o.plant == "" && seed%5 < 2 || o.plant == plantNoDonor) && w.mode != modeSteady || slices.Contains(lockPlants, o.plant) {
 		w.locks.chance = 0.6
 		if w.shortcuts.crowd {
-			w.locks.chance = 0.15 // its clients would take turns
+			w.locks.chance = 0.15 // its clients would wait for each other
 		}
+	}
+	w.turns.init(w)
+	if w.turns.on = w.elections && o.plant == "" && seed%5 == 2 && w.mode != modeSteady || slices.Contains(turnPlants, o.plant); w.turns.on && seed%3 == 1 {
+		w.locks.chance = 0.15
 	}
 	w.check = newChecker(w)
 	for i := 1; i <= w.plan.nodes; i++ {

@@ -1,0 +1,261 @@
+package main
+
+import (
+	"fmt"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/locks"
+	"mtm/internal/base/turns"
+)
+
+// Faults of turns.
+const (
+	plantTurnEarly  = "turn-handed-over-early" // a node gives the turn up while its transactions use it
+	plantTurnUnseen = "turn-forgets-commits"   // … or before its commits are visible on the others
+)
+
+var turnPlants = []string{plantTurnEarly, plantTurnUnseen}
+
+// firstTurnTicket is above the tickets of lockWorkload.
+const firstTurnTicket mtm.LockTicket = 1 << 32
+
+// turnWorkload has most transactions wait for their node's turn, and asserts what turns promise. A transaction that has the turn alone overlaps
+// with no admitted one of another node, and sees the commits of those before it. Every wait is bounded, and the turn moves on once the faults have
+// ended. All other assertions hold with or without turns.
+type turnWorkload struct {
+	w     *world
+	on    bool
+	apart bool // the nodes are told that their rows never meet, so that they share the turn
+	nodes map[*node]*turnNode
+	uses  map[*client]*turnUse
+	ended []*turnUse // those that were admitted until their commit was acknowledged
+	last  mtm.LockTicket
+	moved uint64 // when a node last got the turn
+	count map[turns.Standing]int
+}
+
+// turnNode drives the machine of one incarnation of a node.
+type turnNode struct {
+	*turns.Machine
+	n      *node
+	ticket mtm.LockTicket
+	ticks  bool
+}
+
+// turnUse is one transaction's request.
+type turnUse struct {
+	turns.Request
+	c        *client
+	on       *turnNode
+	asked    uint64
+	calm     bool           // the cluster was whole when it asked
+	standing turns.Standing // when it ended
+	gid      mtm.GID
+}
+
+func (u *turnUse) String() string { return fmt.Sprintf("client %d on n%d", u.c.id, u.on.n.id) }
+
+func (l *turnWorkload) init(w *world) {
+	l.w, l.apart = w, w.seed%4 == 0
+	l.nodes, l.uses, l.count, l.last = map[*node]*turnNode{}, map[*client]*turnUse{}, map[turns.Standing]int{}, firstTurnTicket
+}
+
+func (l *turnWorkload) now() turns.Time { return turns.Time(l.w.now + 1) }
+
+func (l *turnWorkload) of(n *node) *turnNode {
+	if l.nodes[n] == nil {
+		l.nodes[n] = &turnNode{n: n, Machine: turns.New(turns.Plant{HandsOverEarly: l.w.plant == plantTurnEarly, ForgetsCommits: l.w.plant == plantTurnUnseen})}
+		l.nodes[n].SetAvailable(l.now(), true)
+	}
+	return l.nodes[n]
+}
+
+// nodeOf returns the node on which c has asked for the turn, or nil.
+func (l *turnWorkload) nodeOf(c *client) *node {
+	if u := l.uses[c]; u != nil {
+		return u.on.n
+	}
+	return nil
+}
+
+// begin is asked before a client's transaction on n. false: the client waits, and its begin is called again.
+func (l *turnWorkload) begin(c *client, n *node) bool {
+	w, u := l.w, l.uses[c]
+	if u == nil {
+		if !l.on || w.chance(0.1) {
+			return true
+		}
+		u = &turnUse{c: c, on: l.of(n), Request: turns.Request{PID: uint32(c.id + 1), Strict: !l.apart && w.chance(0.05), Brief: w.chance(0.02)}}
+		l.uses[c] = u
+	}
+	u.asked, u.calm = w.now, l.whole()
+	standing := u.on.Enter(l.now(), u.Request)
+	if l.carry(u.on); standing == turns.Waiting {
+		return false
+	}
+	if l.count[standing]++; standing == turns.Alone || standing == turns.Shared {
+		l.rely(u, standing)
+	}
+	return true
+}
+
+// whole reports whether the faults have ended, and all nodes serve.
+func (l *turnWorkload) whole() bool {
+	for _, id := range l.w.all.IDs() {
+		if !l.w.calm || !l.w.node(id).readable() {
+			return false
+		}
+	}
+	return true
+}
+
+// rely checks a transaction that begins, on a node that serves, with the given standing.
+func (l *turnWorkload) rely(u *turnUse, standing turns.Standing) {
+	w, n := l.w, u.on.n
+	excludes := func(o *turnUse, its turns.Standing) bool {
+		return o.on.n != n && !o.on.n.lost && (its == turns.Alone || its == turns.Shared && standing == turns.Alone)
+	}
+	for _, c := range w.clients {
+		if o := l.uses[c]; o != nil && excludes(o, o.on.Standing(o.PID)) && o.on.n.readable() {
+			w.fail("%v has the turn beside %v", u, o)
+		}
+	}
+	for _, o := range l.ended {
+		if r := w.check.txns[o.gid]; excludes(o, o.standing) && r.committed != 0 && len(r.images) > 0 && !r.committed.Has(n.id) {
+			w.fail("%v has the turn, and its node lacks %s of the former holder, %v", u, o.gid, o)
+		}
+	}
+}
+
+// permitted tells all nodes which rows c writes.
+func (l *turnWorkload) permitted(c *client) {
+	if !l.on {
+		return
+	}
+	count, rows := 1, []uint64{}
+	for _, image := range c.x.images {
+		rows = append(rows, uint64(image.key))
+	}
+	if l.apart {
+		count, rows = 16, []uint64{l.w.rng.Uint64()}
+	}
+	for _, n := range l.w.nodes {
+		if on := l.nodes[n]; on != nil {
+			on.Saw(l.now(), c.n.id, count, rows)
+		}
+	}
+}
+
+// end follows c's transaction, or its giving up. acknowledged is true if it has committed.
+func (l *turnWorkload) end(c *client, acknowledged bool) {
+	u := l.uses[c]
+	if u == nil {
+		return
+	}
+	delete(l.uses, c)
+	if u.standing = u.on.Standing(u.PID); u.standing == turns.Lapsed || u.standing == turns.Aside {
+		l.count[turns.Lapsed]++
+	}
+	if acknowledged {
+		u.gid, l.ended = c.gid, append(l.ended, u)
+	}
+	u.on.Leave(l.now(), u.PID, u.gid)
+	l.carry(u.on)
+}
+
+// blocked tells that c begins or ends a wait for a cluster-wide lock.
+func (l *turnWorkload) blocked(c *client, waits bool) {
+	if u := l.uses[c]; u != nil {
+		u.on.SetBlocked(l.now(), u.PID, waits)
+	}
+}
+
+// carry carries out the machine's output.
+func (l *turnWorkload) carry(on *turnNode) {
+	r, n, key := on.Ready(), on.n, turns.Key(mtm.HomeDatabase)
+	if r.Withdraw {
+		n.push(coordinator.WithdrawLock{Ticket: on.ticket})
+	}
+	if r.Release != 0 {
+		n.push(coordinator.ReleaseLock{PID: turns.Owner, Key: key, Mode: r.Release, After: r.After})
+	}
+	if r.Withdraw || r.Release != 0 {
+		on.ticket = 0
+	}
+	if r.Ask != 0 {
+		l.last++
+		on.ticket = l.last
+		n.push(coordinator.AcquireLock{Request: locks.Request{Ticket: on.ticket, PID: turns.Owner, Key: key, Mode: r.Ask}})
+	}
+	for _, a := range r.Answers {
+		l.wake(on, a)
+	}
+	if !on.ticks && on.Busy() {
+		on.ticks = true
+		l.w.after(uint64(turns.TickEvery), func() {
+			if on.ticks = false; l.nodes[n] == on {
+				on.Tick(l.now())
+				l.carry(on)
+			}
+		})
+	}
+}
+
+func (l *turnWorkload) wake(on *turnNode, a turns.Answer) {
+	for _, c := range l.w.clients {
+		u := l.uses[c]
+		if u == nil || u.on != on || u.PID != a.PID {
+			continue
+		}
+		switch waited := turns.Time(l.w.now - u.asked); {
+		case waited > turns.WaitLimit+turns.TickEvery && !u.Strict:
+			l.w.fail("%v has waited for the turn for %d ms", u, waited/turns.Millisecond)
+		case a.Standing == turns.Overdue && waited >= turns.WaitLimit && l.moved < u.asked && u.calm && l.whole() && !l.anyStrict():
+			l.w.fail("%v has waited for a turn that did not move, although all nodes serve", u)
+		}
+		l.w.after(1, c.begin)
+	}
+}
+
+func (l *turnWorkload) anyStrict() bool {
+	for _, u := range l.uses {
+		if u.Strict {
+			return true
+		}
+	}
+	return false
+}
+
+func (l *turnWorkload) answered(n *node, a locks.Answer) {
+	on := l.of(n)
+	switch {
+	case a.Ticket != on.ticket:
+	case a.Err != nil:
+		on.Refused(l.now())
+	case a.Granted:
+		l.moved = l.w.now
+		on.Granted(l.now())
+	default:
+		on.Recalled(l.now())
+	}
+	l.carry(on)
+}
+
+func (l *turnWorkload) lost(n *node) {
+	on := l.of(n)
+	on.Lost(l.now())
+	l.carry(on)
+}
+
+// crashed forgets n's machine. Its clients that were waiting go elsewhere.
+func (l *turnWorkload) crashed(n *node) {
+	for _, c := range l.w.clients {
+		if u := l.uses[c]; u != nil && u.on.n == n {
+			if delete(l.uses, c); u.on.Standing(u.PID) == turns.Waiting {
+				l.w.after(l.w.between(1*ms, 50*ms), c.begin)
+			}
+		}
+	}
+	delete(l.nodes, n)
+}
