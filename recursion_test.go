@@ -56,6 +56,7 @@ var recursions = map[string]string{
 
 	"internal/base/socket: side.expireIfDue":                      byTimer,
 	"internal/node/engine: actor.hurry":                           byTimer,
+	"internal/node/engine: turnDriver.input":                      byTimer,
 	"internal/node/engine: gate.limitOpenCommit":                  byTimer,
 	"sql/gateway/internal/feature/advisory: Feature.releaseEnded": byTimer,
 	"sql/gateway: driver.watchHangUp.look":                        byTimer,
@@ -65,7 +66,6 @@ var recursions = map[string]string{
 	"sql/gateway/internal/session: Session.chain.try":    asNextState,
 	"sql/gateway/internal/session: Session.chores":       asNextState,
 	"sql/gateway/internal/session: Session.run":          asNextState,
-	"sql/gateway/internal/session: Session.yield":        asNextState,
 	"sql/gateway/internal/session: commit.abort":         asNextState,
 	"sql/gateway/internal/session: commit.lastWrites":    asNextState,
 	"sql/gateway/internal/session: commit.sendParts":     asNextState,

@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -94,6 +95,9 @@ type applyWorker struct {
 
 // NewApplier makes an Applier; nothing happens before Run.
 func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
+	if w, watches := sink.(catalog.Watcher); watches && cfg.Catalog != nil {
+		cfg.Catalog.Rivals.Watch(w)
+	}
 	return &Applier{
 		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
 		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{}, in: map[mtm.DatabaseID]int{},

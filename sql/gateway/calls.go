@@ -109,9 +109,8 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		if r.Err = commits.Wait(ctx, c.GID); r.Err == nil {
 			srv.commitTime.Store(int64(srv.pace().After(time.Since(c.Since))))
 		}
-	case session.Yield:
-		quiet, limit := srv.pace().Turn()
-		r.OK = commits.Yield(ctx, c.GID, quiet, limit)
+	case session.AwaitTurn:
+		r.OK, r.Err = awaitTurn(ctx, jobConn{d}, c)
 	case session.Pause:
 		if time.Sleep(c.For); c.Refill {
 			db.conf.Numbers.Refill(context.Background())

@@ -293,6 +293,9 @@ func (d *driver) run() error {
 	}
 	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)
 	<-backendEnded
+	d.mu.Lock()
+	d.session.Close()
+	d.mu.Unlock()
 	d.features.close()
 	return cause
 }

@@ -127,7 +127,9 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	add(f.databaseFeature(), srv.databases != nil)
 	add(f, true)
 
-	d.session = session.New(session.Config{Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit})
+	d.session = session.New(session.Config{
+		Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit, Turns: turnsOf(conf.Commits, l),
+	})
 	d.timer = time.AfterFunc(time.Hour, d.tick)
 	if d.timer.Stop(); l.Defaults.ChecksClient {
 		f.hangUp.Do(d.watchHangUp)

@@ -67,10 +67,8 @@ type fakeCommits struct {
 	seq      atomic.Uint64
 	permits  atomic.Int64 // out
 	mu       sync.Mutex
-	refuse   *mtm.Error    // of Admit
-	yields   []mtm.GID     // asked for
-	calm     bool          // what Yield answers
-	yielding chan struct{} // if not nil, Yield says here that it begins, and waits to be cancelled
+	refuse   *mtm.Error // of Admit
+	turns    fakeTurns
 	conflict int           // how many of the next Waits say 40001
 	hold     chan struct{} // if not nil, Wait blocks until it is closed or Cancel comes
 	waits    chan mtm.GID  // if not nil, told when Wait begins
@@ -160,17 +158,7 @@ func (f *fakeCommits) cancelOf(gid mtm.GID) chan struct{} {
 	return f.canceled[gid]
 }
 
-func (f *fakeCommits) Yield(ctx context.Context, gid mtm.GID, _, _ time.Duration) bool {
-	f.mu.Lock()
-	f.yields = append(f.yields, gid)
-	calm, yielding := f.calm, f.yielding
-	f.mu.Unlock()
-	if yielding != nil {
-		yielding <- struct{}{}
-		<-ctx.Done()
-	}
-	return calm
-}
+func (f *fakeCommits) Yield(context.Context, mtm.GID, time.Duration, time.Duration) bool { return true }
 
 func (f *fakeCommits) Cancel(gid mtm.GID) {
 	c := f.cancelOf(gid)

@@ -51,7 +51,9 @@ func (w *Watcher) list(ctx context.Context, database mtm.DatabaseID, req *mtmpb.
 	if err != nil {
 		return nil, fmt.Errorf("read pg_locks: %w", err)
 	}
-	w.addGatewayWaits(n)
+	if w.addGatewayWaits(n); !req.GetWaitsOnly() {
+		n.Rows = append(n.Rows, turnRows(state.Turns)...)
+	}
 	for pid, owner := range w.cfg.Core.Reservations() {
 		n.Reserved[pid] = processOf(owner)
 	}

@@ -63,6 +63,7 @@ func (w *Watcher) publish(ctx context.Context, database mtm.DatabaseID) (missing
 			gaps = append(gaps, fmt.Sprintf("node %d: only %d locks are listed", n.Node, maxRows))
 		}
 	}
+	joinTurns(rows)
 	if err := w.use(ctx, database, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
 		return "", viewFailure(err)
 	}

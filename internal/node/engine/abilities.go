@@ -50,6 +50,13 @@ func (a *abilities) known() (all []coordinator.PeerUp) {
 	return all
 }
 
+// of returns the features that peer id had when it was last connected.
+func (a *abilities) of(id mtm.NodeID) proto.Features {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.peers[id]
+}
+
 // note records the features of peer id. It writes to disk only if they have changed.
 func (a *abilities) note(id mtm.NodeID, features proto.Features) {
 	a.mu.Lock()

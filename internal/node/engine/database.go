@@ -45,7 +45,7 @@ func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Ca
 // Commits returns the interface through which the database's sessions commit.
 func (d Database) Commits() gateway.Commits {
 	if d.id == mtm.HomeDatabase {
-		return d.gate
+		return d.Engine.Commits()
 	}
 	return commitsIn{d.gate, d}
 }
@@ -150,6 +150,7 @@ func (d Database) Vacate() {
 
 // Forget closes mtmd's idle connections to a dropped database, and discards the objects that decoded and finished its transactions.
 func (d Database) Forget() {
+	d.locks.turns.forget(d.id)
 	if m := d.current.Load(); m != nil {
 		d.Vacate()
 		m.others.mu.Lock()

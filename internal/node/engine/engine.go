@@ -81,7 +81,7 @@ func New(cfg Config) *Engine {
 }
 
 // Commits returns the interface through which sessions commit in the cluster's main (home) database, the one that holds mtm's own state.
-func (e *Engine) Commits() gateway.Commits { return e.gate }
+func (e *Engine) Commits() gateway.Commits { return homeCommits{e.gate, e.locks.turns} }
 
 // Post queues an event for the state machine. It never blocks.
 func (e *Engine) Post(ev coordinator.Event) { e.mail.post(ev) }

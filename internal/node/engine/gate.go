@@ -34,9 +34,8 @@ type gate struct {
 	serial     *certifier
 	large      largeTransactions
 	lease      *lease
-	ordered    atomic.Pointer[func(mtm.GID, mtm.Order)]                                          // has capture deliver an order without a slot
-	announce   atomic.Pointer[func(mtm.GID, bool)]                                               // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
-	yield      atomic.Pointer[func(context.Context, mtm.GID, time.Duration, time.Duration) bool] // nil before the node serves
+	ordered    atomic.Pointer[func(mtm.GID, mtm.Order)] // has capture deliver an order without a slot
+	announce   atomic.Pointer[func(mtm.GID, bool)]      // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 
 	mu         sync.Mutex
 	open       bool
@@ -347,11 +346,8 @@ func (g *gate) tellSlow(gid mtm.GID, c *commit) {
 	g.log.Info("slow commit", attrs...)
 }
 
-// Yield implements gateway.Commits.
-func (g *gate) Yield(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool {
-	yield := g.yield.Load()
-	return yield == nil || (*yield)(ctx, gid, quiet, limit)
-}
+// Yield implements gateway.Commits. The gateway does not call it.
+func (g *gate) Yield(context.Context, mtm.GID, time.Duration, time.Duration) bool { return true }
 
 // Cancel implements gateway.Commits.
 func (g *gate) Cancel(gid mtm.GID) { g.post(coordinator.Cancelled{GID: gid}) }

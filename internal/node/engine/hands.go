@@ -22,6 +22,8 @@ type sink struct {
 	large     *largeTransactions
 	mail      *mailbox
 	readers   *readers
+	turns     *allTurns
+	status    func() *coordinator.Status
 	streams   *journal.Streamer
 	gateway   *gateway.Server
 	ages      *ages
@@ -130,6 +132,7 @@ func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
 	features := s.features(id)
 	s.mail.post(peerUp(id, incarnation, features))
 	s.abilities.note(id, features)
+	s.followMaster(s.status())
 	s.peerUp(id)
 }
 
@@ -247,8 +250,8 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.LockAnswered:
 		a.locks.answered(x.Answer)
 	case coordinator.LocksLost:
-		a.locks.metrics.Lost.Add(float64(len(x.PIDs)))
-		for _, pid := range x.PIDs {
+		for _, pid := range a.locks.turns.lost(x.PIDs) {
+			a.locks.metrics.Lost.Inc()
 			a.gateway.LocksLost(int32(pid))
 		}
 	case coordinator.Outdated:

@@ -19,10 +19,12 @@ type lockClient struct {
 	post    func(coordinator.Event)
 	lease   *lease
 	metrics *metrics.Locks
+	turns   *allTurns
 
 	mu      sync.Mutex
 	last    mtm.LockTicket
 	waiting map[mtm.LockTicket]lockWait
+	turnOf  map[mtm.LockTicket]*turnDriver
 	tables  map[uint32]map[mtm.TableLock]bool // tables holds the cluster-wide table locks of each session, by process ID.
 	// tablesSince is since when sessions of this node have held cluster-wide table locks without a break. After a long time, a check for deadlocks
 	// across nodes is worthwhile.
@@ -40,7 +42,12 @@ type lockWait struct {
 const leaseCheckEvery = 250 * time.Millisecond
 
 func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lockClient {
-	return &lockClient{post: post, lease: l, metrics: m, waiting: map[mtm.LockTicket]lockWait{}, tables: map[uint32]map[mtm.TableLock]bool{}}
+	c := &lockClient{
+		post: post, lease: l, metrics: m, waiting: map[mtm.LockTicket]lockWait{}, turnOf: map[mtm.LockTicket]*turnDriver{},
+		tables: map[uint32]map[mtm.TableLock]bool{},
+	}
+	c.turns = &allTurns{locks: c, zero: time.Now(), drivers: map[mtm.DatabaseID]*turnDriver{}}
+	return c
 }
 
 // Locks returns the cluster-wide lock manager.
@@ -60,6 +67,9 @@ func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mo
 		defer c.metrics.Wait(metrics.WaitAdvisory)()
 	default:
 		defer c.metrics.Wait(metrics.WaitTable)()
+	}
+	if !try {
+		defer c.turns.blocked(key.Database, uint32(pid))()
 	}
 	answers, e := c.await(ctx, []locks.Request{{PID: uint32(pid), Key: key, Mode: mode, Try: try}})
 	if e != nil {
@@ -146,9 +156,14 @@ func (c *lockClient) postAll(batch coordinator.LockBatch) {
 	}
 }
 
-// answered passes the lock manager's answer (coordinator.LockAnswered) to the waiting session, and records a granted table lock.
+// answered passes the lock manager's answer (coordinator.LockAnswered) to the turn or the session that waits, and records a granted table lock.
 func (c *lockClient) answered(a locks.Answer) {
 	c.mu.Lock()
+	if d := c.turnOf[a.Ticket]; d != nil {
+		c.mu.Unlock()
+		d.answered(a)
+		return
+	}
 	defer c.mu.Unlock()
 	w, ok := c.waiting[a.Ticket]
 	if !ok {

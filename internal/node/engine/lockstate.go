@@ -18,6 +18,7 @@ type LockState struct {
 	Since  map[mtm.LockTicket]time.Time // Since is when each of this node's waiting requests for a cluster-wide lock was made.
 	// Waits lists which session waits for which in the whole cluster. It is empty except on the node that grants the locks (the lock master).
 	Waits []locks.Wait
+	Turns []TurnUse
 }
 
 // lockQuestion asks the event loop for a LockState, which the loop reads from the state machine between two steps.
@@ -42,7 +43,7 @@ func (e *Engine) LockState(ctx context.Context) (state LockState, err error) {
 	case <-ctx.Done():
 		return state, fmt.Errorf("node %d does not answer: %w", e.cfg.NodeID, ctx.Err())
 	}
-	state.Since = map[mtm.LockTicket]time.Time{}
+	state.Since, state.Turns = map[mtm.LockTicket]time.Time{}, e.locks.turns.uses()
 	e.locks.mu.Lock()
 	defer e.locks.mu.Unlock()
 	for ticket, w := range e.locks.waiting {

@@ -57,6 +57,7 @@ type Member struct {
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
 	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
+	sink.turns, sink.status = e.locks.turns, e.Status
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err
@@ -124,6 +125,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		m.Capture.Rest(s.Rests)
 		renew.follow(s.NoSlot)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
+		sink.followMaster(&s)
 		links.Status(s)
 		if c := e.stirred.Swap(nil); c != nil {
 			close(*c)
@@ -143,14 +145,10 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 }
 
 // attach gives the commit gate, which admits the sessions' commits, its callbacks into logical decoding (package logrep). They tell
-// decoding which transactions to expect. One also lets a session that has lost a conflict wait until other nodes stop changing the
-// contested rows, which logrep tracks.
+// decoding which transactions to expect.
 func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
 	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
 	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }
-	yield := func(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool {
-		return catalog.Yield(ctx, g.id, gid, quiet, limit)
-	}
 	announce := func(gid mtm.GID, does bool) {
 		if does {
 			catalog.Announces(gid)
@@ -161,7 +159,6 @@ func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.C
 	ordered := func(gid mtm.GID, o mtm.Order) { captureOf(gid).Ordered(gid, o) }
 	g.ordered.Store(&ordered)
 	g.expect.Store(&expect)
-	g.yield.Store(&yield)
 	g.announce.Store(&announce)
 	g.expectOpen.Store(&expectOpen)
 	g.holds.catalog.Store(catalog)

@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mtm"
@@ -24,7 +25,17 @@ type Rivals struct {
 	past    [rivalPast]pastRival // the last that are over, in a ring
 	newest  int
 	waiters map[*rowWaiter]bool
+	watcher atomic.Pointer[Watcher]
 }
+
+// Watcher is told which rows each transaction in flight writes, inserts included. rows has their hashes, or some of them, and is nil if none
+// is known. It must not block.
+type Watcher interface {
+	Writes(gid mtm.GID, p mtm.Payload, rows []uint64)
+}
+
+// Watch has w told of the transactions that enter from now on.
+func (r *Rivals) Watch(w Watcher) { r.watcher.Store(&w) }
 
 // pastRival is a transaction that is over.
 type pastRival struct {
@@ -57,8 +68,11 @@ var rivalSeed = maphash.MakeSeed()
 
 // Enter notes what gid changes and gives the others' transactions in flight that change a row of it, each once.
 func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
-	rows := changedRows(p)
-	if len(rows) == 0 {
+	rows, inserted := writtenRows(p)
+	if w := r.watcher.Load(); w != nil {
+		(*w).Writes(gid, p, append(inserted, rows...))
+	}
+	if len(rows) == 0 || len(rows) > rivalRows {
 		return nil
 	}
 	for i := range rows {
@@ -227,14 +241,14 @@ func (c *Catalog) Yield(ctx context.Context, node mtm.NodeID, gid mtm.GID, quiet
 	}
 }
 
-// changedRows hashes the keys of the rows that p updates or deletes; nil if it does not say, or they are too many.
-func changedRows(p mtm.Payload) (rows []uint64) {
+// writtenRows hashes the keys of the rows that p updates or deletes, and of those that it inserts. It stops each list beyond rivalRows.
+func writtenRows(p mtm.Payload) (rows, inserted []uint64) {
 	if p.Spill != "" || len(p.Data) > rivalBytes || p.Has(mtm.PayloadDDL) || p.Has(mtm.PayloadEmpty) {
-		return nil
+		return nil, nil
 	}
 	in, err := payload.OpenInline(p.Data)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 	var parser pgoutput.Parser
 	rels := map[uint32]pgoutput.Relation{}
@@ -243,17 +257,21 @@ func changedRows(p mtm.Payload) (rows []uint64) {
 		if err != nil || len(rows) > rivalRows {
 			break
 		}
-		if f.Kind == 'I' {
+		if f.Kind == 'I' && len(inserted) > rivalRows {
 			continue
 		}
 		m, err := parser.Parse(f.Kind, f.Body)
 		if err != nil {
-			return nil
+			return nil, nil
 		}
 		row, ok := uint64(0), false
 		switch m := m.(type) {
 		case pgoutput.Relation:
 			rels[m.ID] = m
+		case *pgoutput.Insert:
+			if key, known := hashKey(rels[m.Relation], 0, m.New); known {
+				inserted = append(inserted, key)
+			}
 		case *pgoutput.Update:
 			key := m.New
 			if m.OldKind != 0 {
@@ -267,10 +285,7 @@ func changedRows(p mtm.Payload) (rows []uint64) {
 			rows = append(rows, row)
 		}
 	}
-	if len(rows) > rivalRows {
-		return nil
-	}
-	return rows
+	return rows, inserted
 }
 
 // hashKey hashes a table's name and the values of its key. A row without a key, which comes whole, is not told from its

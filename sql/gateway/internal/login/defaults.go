@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/turns"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -22,10 +23,12 @@ const (
 	settingClientCheck setting = "client_connection_check_interval"
 	settingIsolation   setting = "default_transaction_isolation"
 	settingSequences   setting = "mtm.sequence_mode"
+	settingTurns       setting = turns.Setting
 )
 
 var knownSettings = []string{
 	string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute), string(settingSequences),
+	string(settingTurns),
 }
 
 // ClusterDefaults are the cluster-wide values of settings, for sessions in which neither the server, the database, the role nor the client sets
@@ -189,6 +192,7 @@ type Defaults struct {
 	// Virtual is set if the gateway must call mtm.allow_changes before writes, and that function is installed. Without the call, PostgreSQL 18
 	// refuses UPDATE and DELETE of a published table that has a virtual generated column and no key.
 	Virtual bool
+	Turns   string // the value of mtm.turns
 }
 
 // applyDefaults sets a.Defaults from the session's initial settings, and returns the startup packet for PostgreSQL.
@@ -197,6 +201,7 @@ func (a *Login) applyDefaults(st *startup) []byte {
 	a.Defaults = Defaults{
 		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: strings.EqualFold(a.values[settingIsolation], "serializable"),
 		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true", Virtual: a.values[settingVirtual] == "true",
+		Turns: a.values[settingTurns],
 	}
 	if a.who.User == ownSchema {
 		path, set := a.values[settingSearchPath]

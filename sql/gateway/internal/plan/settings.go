@@ -63,6 +63,13 @@ func (s *State) noteSettings(names ...string) {
 	}
 }
 
+// MaySet reports whether st, which has just been passed to Runs, may change the custom setting name, if only for its transaction. It serves to
+// know when to read the setting.
+func (s *State) MaySet(st Statement, name string) bool {
+	return slices.Contains(s.Block.sets, name) ||
+		(st.Kind == statement.Session || slices.Contains(st.Body.Calls, "set_config")) && strings.Contains(strings.ToLower(st.Own()), name)
+}
+
 // CustomSettings returns the names of the custom settings (with a dot and without a blank) that the session is known to have set.
 func (s *State) CustomSettings() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.saved.values)), func(name string) bool {

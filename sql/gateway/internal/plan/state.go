@@ -155,11 +155,10 @@ func (s *State) Completed(tag string, chain bool) (begun bool) {
 // nodes. read tells COPY TO from COPY FROM, whose tags are the same.
 func (s *State) NoteTag(tag string, read bool) {
 	seen := tagRan
-	switch word, count, _ := strings.Cut(tag, " "); word {
-	case "INSERT", "UPDATE", "DELETE", "MERGE":
-		if !strings.HasSuffix(count, " 0") && count != "0" {
-			seen |= tagWrote
-		}
+	if Changes(tag) && !strings.HasSuffix(tag, " 0") {
+		seen |= tagWrote
+	}
+	switch word, _, _ := strings.Cut(tag, " "); word {
 	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK", "COMMIT", "DECLARE", "CLOSE", "":
 		return
 	case "PREPARE", "DEALLOCATE", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY":
@@ -182,6 +181,12 @@ func (s *State) NoteTag(tag string, read bool) {
 		}
 	}
 	s.Block.tags |= seen
+}
+
+// Changes reports whether tag is the command tag of an INSERT, UPDATE, DELETE or MERGE.
+func Changes(tag string) bool {
+	word, _, _ := strings.Cut(tag, " ")
+	return word == "INSERT" || word == "UPDATE" || word == "DELETE" || word == "MERGE"
 }
 
 // Runs records the possible effects of st, which is about to be sent to PostgreSQL.

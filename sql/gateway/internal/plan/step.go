@@ -152,8 +152,8 @@ type Conn interface {
 	Commit(Request) *mtm.Error
 	// Rollback ends the open block, if there is one.
 	Rollback()
-	// Restart must precede each attempt of a transaction that the gateway runs for itself in the session, as for CREATE INDEX CONCURRENTLY. It waits
-	// for the transactions that won against the last attempt, and returns an error if the node may not run statements now.
+	// Restart must precede each attempt of a transaction that the gateway runs for itself in the session, as for CREATE INDEX CONCURRENTLY. It
+	// returns an error if the node may not run statements now.
 	Restart() *mtm.Error
 	// Await runs w, a wait that happens outside PostgreSQL. The wait ends early on a cancel request, an abort or the end of the session. It also
 	// ends with ctx, whose cause is then the error.
@@ -175,11 +175,14 @@ type Wait struct {
 	Check func() *mtm.Error
 }
 
+// CodeLockTimeout is the SQLSTATE lock_not_available.
+const CodeLockTimeout = "55P03"
+
 // Timeout is the error of a statement that exceeded lock_timeout ("lock") or statement_timeout ("statement").
 func Timeout(which, detail string) *mtm.Error {
 	code := mtm.CodeQueryCanceled
 	if which == "lock" {
-		code = "55P03"
+		code = CodeLockTimeout
 	}
 	return &mtm.Error{Code: code, Msg: "canceling statement due to " + which + " timeout", Detail: detail}
 }

@@ -174,6 +174,7 @@ func (s answers) completed(tag string) {
 	}
 	s.result.done = true
 	s.plan.NoteTag(tag, e.Traits&backend.Reads != 0)
+	s.turn.noteTag(tag)
 	s.plan.Observe(plan.Event{Kind: plan.Completed, Text: tag})
 	if tag == "DISCARD ALL" || tag == "DEALLOCATE ALL" {
 		s.pg.Forget()
@@ -250,6 +251,7 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 		s.names.portals[e.Name] = e.Prepared
 	}
 	s.plan.Undone = true
+	s.turn.noteError(code)
 	s.keep(e.Owner, s.cause(e, code, instead), msg)
 }
 

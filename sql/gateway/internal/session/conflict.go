@@ -42,12 +42,8 @@ type conflict struct {
 	// losses counts the conflicts with other nodes that the client has lost in a row. After several, a remote transaction that needs its locks must
 	// wait a few milliseconds for each loss before aborting it.
 	losses int
-	// lostTo identifies, by a transaction that changed them, the rows over which the client lost a conflict: the remote winner, or its own failed
-	// commit. The retry first waits for remote transactions that change those rows (Session.yield), and then clears lostTo.
-	lostTo mtm.GID
-	// yieldTimedOut is true if other nodes kept changing the client's rows for as long as its retry could wait. The retry is then briefly protected
-	// from aborts.
-	yieldTimedOut bool
+	// retries is true from a lost conflict until the client's next block, which takes the turn before its snapshot.
+	retries bool
 	// sparedTo is the time until which remote transactions may not abort the open one. A client that keeps losing conflicts gets this time to reach
 	// its commit.
 	sparedTo time.Time
@@ -83,17 +79,15 @@ func (c *conflict) noteLoss(e *mtm.Error, age uint64, now time.Time) {
 	if !c.lostLately(now) {
 		c.since, c.losses = age, 0
 	}
-	c.lostAt = now
+	c.lostAt, c.retries = now, true
 	c.losses++
 }
 
-// noteOutcome updates the client's record of lost conflicts after the commit of gid; e is nil if it committed. Success clears the record. After a
-// conflict, the retry will keep the timestamp age as its priority, and first wait for the remote transactions that change the same rows.
-func (c *conflict) noteOutcome(gid mtm.GID, age uint64, e *mtm.Error, now time.Time) {
+// noteOutcome updates the client's record of lost conflicts after a commit; e is nil if it succeeded. Success clears the record. After a conflict,
+// the retry will keep the timestamp age as its priority.
+func (c *conflict) noteOutcome(age uint64, e *mtm.Error, now time.Time) {
 	if c.noteLoss(e, age, now); e == nil {
-		c.since, c.lostTo, c.yieldTimedOut = 0, mtm.GID{}, false
-	} else if mtm.SafeToRetry(e) {
-		c.lostTo = gid
+		c.since, c.retries = 0, false
 	}
 }
 
@@ -102,10 +96,9 @@ func (c *conflict) lostLately(now time.Time) bool {
 }
 
 // spared reports whether the transaction may run up to patienceMax longer, although the remote transaction by needs its locks, to reach its commit,
-// where the older one wins. The client's first attempt must be older than by. It must also have lost repeatedly, or its retry must have begun while
-// other nodes were still changing the same rows.
+// where the older one wins. The client's first attempt must be older than by. It must also have lost repeatedly.
 func (c *conflict) spared(by Winner, now time.Time) bool {
-	if c.losses < 2 && !c.yieldTimedOut || !c.lostLately(now) || c.since >= by.Age {
+	if c.losses < 2 || !c.lostLately(now) || c.since >= by.Age {
 		return false
 	}
 	if c.sparedTo.IsZero() {
@@ -156,6 +149,7 @@ func needsNoCancel(owed []backend.Expect, again bool) bool {
 // modes. The client gets the conflict's error with its next statement; a Parse or Describe still succeeds, since in PostgreSQL those never fail for a
 // conflict. If the old block had failed, the new one is made to fail too.
 func (s receiver) replaceBlock(cause *mtm.Error) {
+	s.leaveTurn()
 	b, failed := &s.plan.Block, s.plan.Status == plan.Failed
 	*b = plan.Block{ReadOnly: b.ReadOnly && s.plan.Status == plan.InBlock, Native: b.Native || s.plan.Status == plan.InBlock, Chain: b.Chain}
 	if s.result = (result{}); b.Native {
@@ -176,27 +170,6 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 
 var errCanceled = wire.AsError(context.Canceled)
 
-// yield delays a client's retry after a lost conflict until no other node is changing the same rows, since an earlier retry would only lose again. On
-// a hot row, the other node's clients thus keep committing undisturbed. If the wait times out, the retry runs anyway, and remote transactions may not
-// abort it for a moment (see conflict.spared). next receives an error only if the client has cancelled.
-func (s *Session) yield(next func(*mtm.Error)) {
-	gid := s.conflict.lostTo
-	s.conflict.lostTo = mtm.GID{}
-	switch {
-	case s.end.cause != nil:
-		s.then(closer{s}.lost)
-	case s.cancel.byClient:
-		next(errCanceled)
-	case gid.IsZero() || !s.conflict.lostLately(s.env.Now()):
-		next(nil)
-	default:
-		s.call(Yield{gid}, func(r Result) {
-			s.conflict.yieldTimedOut = !r.OK
-			s.yield(next)
-		})
-	}
-}
-
 // Pace measures how long commits take on the node, from the response to PREPARE TRANSACTION to the outcome. The session's timeouts scale with it,
 // so that they span a few commits on a slow machine too.
 type Pace struct {
@@ -208,16 +181,6 @@ type Pace struct {
 
 // After returns the new moving average for p.Commit, after one more commit that took d.
 func (p Pace) After(d time.Duration) time.Duration { return p.Commit + (d-p.Commit)/16 }
-
-// yieldQuiet and yieldMax delay the retry after a lost conflict, which would only lose again if it ran at once. It waits until no remote transaction
-// on the same rows has been in progress here for yieldQuiet, but at most for yieldMax. Both times grow if commits are slow.
-const yieldQuiet, yieldMax = 10 * time.Millisecond, 200 * time.Millisecond
-
-// Turn returns how long the gateway delays the retry of a transaction that has lost a conflict: until no other node has changed the same rows for the
-// time quiet, but no longer than limit.
-func (p Pace) Turn() (quiet, limit time.Duration) {
-	return min(max(2*p.Commit, yieldQuiet), 10*yieldQuiet), min(max(10*p.Commit, yieldMax), 5*yieldMax)
-}
 
 // Long returns how long a transaction must have run to count as long-running. In conflicts, where the older transaction wins, such a transaction is
 // ranked by its start instead of by its commit.

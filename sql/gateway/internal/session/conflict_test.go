@@ -9,24 +9,14 @@ import (
 	"mtm"
 )
 
-// TestTurnsFollowThePaceOfCommits: a turn is a few commits, on a fast machine and, up to a limit, on a slow one.
-func TestTurnsFollowThePaceOfCommits(t *testing.T) {
+func TestASlowStatementFollowsThePaceOfCommits(t *testing.T) {
 	var p Pace
-	for _, c := range []struct{ commit, quiet, limit time.Duration }{
-		{0, yieldQuiet, yieldMax},
-		{4 * time.Millisecond, yieldQuiet, yieldMax},
-		{30 * time.Millisecond, 60 * time.Millisecond, 300 * time.Millisecond},
-		{time.Minute, 10 * yieldQuiet, 5 * yieldMax},
-	} {
+	for _, commit := range []time.Duration{0, 4 * time.Millisecond, 30 * time.Millisecond, time.Minute} {
 		for range 1000 {
-			p.Commit = p.After(c.commit)
+			p.Commit = p.After(commit)
 		}
-		quiet, limit := p.Turn()
-		require.InDelta(t, c.quiet, quiet, float64(time.Millisecond))
-		require.InDelta(t, c.limit, limit, float64(time.Millisecond))
-		require.InDelta(t, min(max(c.commit, 20*time.Millisecond), 500*time.Millisecond), p.slow(20*time.Millisecond), float64(time.Millisecond))
+		require.InDelta(t, min(max(commit, 20*time.Millisecond), 500*time.Millisecond), p.slow(20*time.Millisecond), float64(time.Millisecond))
 	}
-	require.LessOrEqual(t, 5*yieldMax, time.Second, "nobody waits long for others, whatever they do")
 }
 
 func TestWaitsForOneWinnerAddUp(t *testing.T) {

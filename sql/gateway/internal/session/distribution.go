@@ -288,9 +288,9 @@ func (d *distribution) awaitOutcome() {
 }
 
 func (d *distribution) decided(r Result) {
-	s, e := d.s, d.explain(r.Err)
+	s, e := d.s, d.s.explainLoss(d.explain(r.Err))
 	s.commit, s.out.Leased = nil, false // the outcome is final, so the client may learn it even if the node may no longer serve reads
-	s.conflict.noteOutcome(d.gid, d.Age, e, s.env.Now())
+	s.conflict.noteOutcome(d.Age, e, s.env.Now())
 	if e == nil || !mtm.SafeToRetry(e) {
 		s.history.live = d.gid
 	}

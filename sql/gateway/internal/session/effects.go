@@ -128,9 +128,11 @@ type (
 		Since time.Time // when the wait for the cluster's decision began, for the average duration of commits
 	}
 
-	// Yield waits for the transactions of other nodes that change the same rows as GID did. Result.OK is true if they have finished, and false
-	// after a timeout.
-	Yield struct{ GID mtm.GID }
+	// AwaitTurn waits for the node's turn at writing. Result.OK is true if Answered was closed.
+	AwaitTurn struct {
+		Answered <-chan struct{}
+		MayAsk   bool // the gateway may run SQL in the session meanwhile
+	}
 	// Pause sleeps before a request or statement is retried.
 	Pause struct {
 		For time.Duration
@@ -166,7 +168,7 @@ func (Report) call()         {}
 func (Held) call()           {}
 func (Obeyed) call()         {}
 func (Outcome) call()        {}
-func (Yield) call()          {}
+func (AwaitTurn) call()      {}
 func (Pause) call()          {}
 func (AwaitWinner) call()    {}
 func (Run) call()            {}
@@ -175,7 +177,7 @@ func (Run) call()            {}
 // (View.Interrupted).
 func Interruptible(c Call) bool {
 	switch c.(type) {
-	case CatchUp, Permit, Yield:
+	case CatchUp, Permit:
 		return true
 	}
 	return false

@@ -148,7 +148,7 @@ func (s *Session) Abort(by Winner) bool {
 		// The remote transaction needs this one's locks, and there is no statement to cancel, so have the session roll the block back. Even a failed
 		// block still holds the locks that it took before a savepoint.
 		if s.plan.Began && !c.rollbackDue && !c.spared(by, now) {
-			c.cause, c.rollbackDue, c.lostTo = by.Cause, true, by.GID
+			c.cause, c.rollbackDue = s.causeOf(by), true
 			s.env.Count(Conflicts)
 			defer s.advance()
 		}
@@ -157,19 +157,27 @@ func (s *Session) Abort(by Winner) bool {
 		return true
 	}
 	again := c.cause != nil
-	c.cause, c.lostTo = by.Cause, by.GID
+	c.cause = s.causeOf(by)
 	switch {
 	case needsNoCancel(s.pg.Owed(), again):
 		// Do not cancel quick messages such as a BEGIN or a Parse. Once they are answered, the session rolls the transaction back, which frees its
 		// locks for the other node's transaction.
 	case s.pg.Mode == backend.CopyIn && c.stalls(now):
-		closer{s}.cut(by.Cause)
+		closer{s}.cut(c.cause)
 		s.advance()
 	default:
 		s.env.Count(Conflicts)
-		s.Fail(by.Cause)
+		s.Fail(c.cause)
 	}
 	return true
+}
+
+// causeOf returns the error with which by aborts the transaction.
+func (s *Session) causeOf(by Winner) *mtm.Error {
+	if by.GID.IsZero() {
+		return by.Cause
+	}
+	return s.explainLoss(by.Cause)
 }
 
 // AbortIfStuck aborts the session's transaction with cause if its PREPARE TRANSACTION is taking too long.

@@ -83,18 +83,16 @@ func (j Jobs) Commit(r plan.Request) {
 // Rollback starts plan.Conn.Rollback: it rolls back the open block, if there is one.
 func (j Jobs) Rollback() { j.serve(func() { j.s.rollback(func() { j.answerWith(nil) }) }) }
 
-// Restart precedes each attempt of a transaction that the gateway runs for itself (plan.Conn.Restart). It waits for remote transactions on the rows
-// of the last lost conflict, and fails if the node may not serve clients now.
+// Restart precedes each attempt of a transaction that the gateway runs for itself (plan.Conn.Restart). It fails if the client has
+// cancelled, or the node may not serve clients now.
 func (j Jobs) Restart() {
 	j.serve(func() {
 		j.s.conflict.cause, j.s.plan.Block = nil, plan.Block{}
-		j.s.yield(func(e *mtm.Error) {
-			if e != nil {
-				j.answerWith(e)
-				return
-			}
-			j.s.admit(Admit{Lease: true}, j.answerWith)
-		})
+		if j.s.cancel.byClient {
+			j.answerWith(errCanceled)
+			return
+		}
+		j.s.admit(Admit{Lease: true}, j.answerWith)
 	})
 }
 

@@ -158,13 +158,17 @@ func (c *calling) proceed(o outcome) {
 		c.fail(e)
 		return
 	}
-	c.prepare(func(e *mtm.Error) {
+	c.nextTurn(c.unlessFailed(func() { c.prepare(c.unlessFailed(c.admit)) }))
+}
+
+func (c *calling) unlessFailed(next func()) func(*mtm.Error) {
+	return func(e *mtm.Error) {
 		if e != nil {
 			c.fail(e)
 		} else {
-			c.admit()
+			next()
 		}
-	})
+	}
 }
 
 func (c *calling) admit() {

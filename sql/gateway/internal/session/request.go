@@ -147,6 +147,8 @@ func (s receiver) route() {
 		startWrapped(s.Session)
 	case way == plan.Forward && s.plan.Status == plan.Idle && len(r.stmts) == 1 && r.stmts[0].SetsMode() && r.analyzesOthers():
 		startWrapped(s.Session) // likewise, after SET TRANSACTION READ WRITE
+	case way == plan.Forward && s.plan.Status == plan.InBlock && s.anyCollides(r.plans):
+		s.takeTurn(atOnce, s.forward)
 	case way != plan.Stepwise:
 		direct{s.Session, way}.start()
 	case len(r.plans) == 1 && r.plans[0].Alone && r.plans[0].Action == plan.Replace && r.vetoes == nil && r.messages[len(r.messages)-1].to == 1:
@@ -158,7 +160,16 @@ func (s receiver) route() {
 	}
 }
 
-// refuse answers a Query with e.
+// forward sends a request in the client's block, unless its wait for the turn has failed with e.
+func (s receiver) forward(e *mtm.Error) {
+	if e != nil {
+		s.refuse(e)
+	} else {
+		direct{s.Session, plan.Forward}.start()
+	}
+}
+
+// refuse answers a request with e.
 func (s receiver) refuse(e *mtm.Error) {
 	s.env.Count(Refused)
 	s.fail(e)
@@ -209,6 +220,9 @@ func (s receiver) finished() {
 		r.finally = r.finally[1:]
 		s.call(Run{job}, func(Result) { s.finish() })
 		return
+	}
+	if s.plan.Status == plan.Idle {
+		s.leaveTurn()
 	}
 	s.out.Hold(reply.None)
 	if s.request.apart {

@@ -234,7 +234,11 @@ func (sc *script) statement(st plan.Statement) {
 			sc.refuse(denied)
 			return
 		}
-		sc.act()
+		if sc.where.Open() && s.collides(&sc.plan) {
+			sc.takeTurn()
+		} else {
+			sc.act()
+		}
 	})
 }
 
@@ -389,10 +393,11 @@ func (sc *script) begin() {
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
 		sc.send()
 	}
-	if p.SaysReadOnly() {
+	if c := &s.conflict; p.SaysReadOnly() || !c.retries || !c.lostLately(s.env.Now()) {
 		begin(nil)
 	} else {
-		s.yield(begin)
+		c.retries = false
+		s.takeTurn(nil, begin)
 	}
 }
 
@@ -418,6 +423,7 @@ func (sc *script) passEnd() {
 		*b = plan.Block{Native: true, ReadOnly: b.ReadOnly}
 	}
 	sc.ended = true
+	sc.s.leaveTurn()
 	sc.send()
 }
 

@@ -124,6 +124,7 @@ func (s sender) runs(stmts []plan.Statement) backend.Traits {
 	for _, st := range stmts {
 		if s.plan.Status != plan.Failed || st.Controls() || s.request.script != nil && s.request.script.where != plan.FailedOne {
 			s.plan.Runs(st)
+			s.noteRun(st)
 		}
 		if st.Kind != statement.Read && st.Kind != statement.Session {
 			traits = 0

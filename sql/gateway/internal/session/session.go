@@ -37,6 +37,7 @@ type Config struct {
 	ReadOnly bool // the client's default_transaction_read_only
 	// Retries is how often an autocommit request is run again after it has lost a conflict, before the client gets the error.
 	Retries int
+	Turns   Turns
 }
 
 // Session is the state machine for one client and its connection to PostgreSQL. It is not safe for concurrent use.
@@ -59,6 +60,7 @@ type Session struct {
 	request  request
 	result   result
 	conflict conflict
+	turn     turn
 	cancel   cancellation
 	// commit is the commit on all nodes that is in progress, from when the node permits it until its outcome is known. Otherwise it is nil.
 	commit *distribution
@@ -80,7 +82,7 @@ type bound struct {
 
 // New returns a session whose client has just got its first ReadyForQuery.
 func New(c Config) *Session {
-	s := &Session{env: c.Env, retries: c.Retries, names: newNames()}
+	s := &Session{env: c.Env, retries: c.Retries, names: newNames(), turn: turn{Turns: c.Turns}}
 	s.plan.State = plan.State{Status: plan.Idle, Settings: c.Settings, ReadOnly: plan.NewReadOnlyDefault(c.ReadOnly)}
 	s.plan.Features = c.Features
 	s.bound = bound{receive: receiver{s}.receive, finished: receiver{s}.finished, planAll: receiver{s}.planAll}
@@ -290,6 +292,7 @@ func (s *Session) rollback(next func()) {
 
 // chores runs the housekeeping that the session's plug-ins, from index first on, have to do after a transaction has ended, and then calls next.
 func (s *Session) chores(first int, next func()) {
+	s.leaveTurn()
 	for i := first; i < len(s.plan.Features); i++ {
 		if job := s.plan.Features[i].Chore(&s.plan.State, plan.AfterTransaction); job != nil {
 			s.call(Run{job}, func(Result) { s.chores(i+1, next) })

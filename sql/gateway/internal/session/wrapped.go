@@ -12,13 +12,13 @@ import (
 )
 
 // wrapped runs an autocommit request in a transaction block that the gateway opens and commits. While the whole response is held back, the request
-// can be retried after a conflict. A retry first waits for the transaction that won, then for other nodes to stop changing the same rows (yield), and
+// can be retried after a conflict. A retry first waits for the transaction that won, then for the node's turn, and
 // checks that the node may still run the request (admit):
 //
 //	start → try → ran → committed → finish
 //	         ↑     ↓        ↓
 //	         │   failed → again? → finish
-//	         └─ wait for the winner, yield, admit ─┘
+//	         └─ wait for the winner, turn, admit ──┘
 type wrapped struct {
 	s          *Session
 	attempt    plan.Attempt
@@ -42,10 +42,24 @@ func startWrapped(s *Session) {
 func (w *wrapped) start() {
 	s, r := w.s, &w.s.request
 	s.env.Count(Wrapped)
-	s.yield(func(e *mtm.Error) {
+	w.takeTurn(func(e *mtm.Error) {
 		w.began, w.attempt = s.env.Now(), s.plan.FirstAttempt(r.plans, r.repeatable())
 		w.try(e)
 	})
+}
+
+// takeTurn precedes each attempt. It must come before the permit, for which a change of generation waits.
+func (w *wrapped) takeTurn(next func(*mtm.Error)) {
+	switch s := w.s; {
+	case s.end.cause != nil:
+		s.then(closer{s}.lost)
+	case s.cancel.byClient:
+		next(errCanceled)
+	case s.anyCollides(s.request.plans):
+		s.takeTurn(atOnce, next)
+	default:
+		next(nil)
+	}
 }
 
 // try runs one attempt of the request or, if refusal is not nil, answers with that error.
@@ -271,7 +285,7 @@ func (w *wrapped) repeat() {
 			w.try(e)
 			return
 		}
-		s.yield(func(e *mtm.Error) {
+		w.takeTurn(func(e *mtm.Error) {
 			if e != nil {
 				w.try(e)
 				return

@@ -1,0 +1,257 @@
+package engine
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/locks"
+	"mtm/internal/base/turns"
+	"mtm/internal/node/metrics"
+)
+
+// This file drives the turns.Machine of each database in which a session of this node has written.
+
+// allTurns has the node's turnDrivers. Its mutex comes before a driver's, and that before lockClient.mu.
+type allTurns struct {
+	locks *lockClient
+	zero  time.Time
+
+	mu        sync.RWMutex
+	drivers   map[mtm.DatabaseID]*turnDriver
+	available bool
+}
+
+// turnDriver implements turns.Taker for one database.
+type turnDriver struct {
+	all      *allTurns
+	database mtm.DatabaseID
+	metrics  *metrics.Locks
+
+	mu      sync.Mutex
+	machine *turns.Machine
+	ticket  mtm.LockTicket // of the node's last request, until it is given up
+	waits   map[uint32]turnWait
+	ticks   bool // a Tick is scheduled
+}
+
+type turnWait struct {
+	answered chan struct{}
+	measured func()
+}
+
+// in returns the driver of a database, which it makes if need be.
+func (a *allTurns) in(database mtm.DatabaseID) *turnDriver {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.drivers[database] == nil {
+		d := &turnDriver{all: a, database: database, metrics: a.locks.metrics, machine: turns.New(turns.Plant{}), waits: map[uint32]turnWait{}}
+		d.input(func(now turns.Time) { d.machine.SetAvailable(now, a.available) })
+		a.drivers[database] = d
+	}
+	return a.drivers[database]
+}
+
+// with passes an input to the machine of a database, if there is one.
+func (a *allTurns) with(database mtm.DatabaseID, give func(*turns.Machine, turns.Time)) {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	if d := a.drivers[database]; d != nil {
+		d.input(func(now turns.Time) { give(d.machine, now) })
+	}
+}
+
+// setAvailable tells whether the lock master recalls turns.
+func (a *allTurns) setAvailable(available bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.available == available {
+		return
+	}
+	a.available = available
+	for _, d := range a.drivers {
+		d.input(func(now turns.Time) { d.machine.SetAvailable(now, available) })
+	}
+}
+
+// lost handles coordinator.LocksLost, and returns those of its processes that are sessions.
+func (a *allTurns) lost(pids []uint32) []uint32 {
+	if !slices.Contains(pids, turns.Owner) {
+		return pids
+	}
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	for _, d := range a.drivers {
+		d.input(d.machine.Lost)
+	}
+	return slices.DeleteFunc(slices.Clone(pids), func(pid uint32) bool { return pid == turns.Owner })
+}
+
+// forget gives up the turn of a dropped database.
+func (a *allTurns) forget(database mtm.DatabaseID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if d := a.drivers[database]; d != nil {
+		d.input(func(now turns.Time) { d.machine.SetAvailable(now, false) })
+		delete(a.drivers, database)
+	}
+}
+
+// blocked records that the session of process pid waits for a cluster-wide lock, until done is called.
+func (a *allTurns) blocked(database mtm.DatabaseID, pid uint32) (done func()) {
+	a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, true) })
+	return func() { a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, false) }) }
+}
+
+// TurnUse is a session that is admitted to its node's turn, or waits for it.
+type TurnUse struct {
+	turns.Use
+	Since time.Time // when it asked
+}
+
+func (a *allTurns) uses() (list []TurnUse) {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	for _, d := range a.drivers {
+		d.input(func(turns.Time) {
+			for _, u := range d.machine.Uses() {
+				list = append(list, TurnUse{u, a.zero.Add(time.Duration(u.Asked) * time.Microsecond)})
+			}
+		})
+	}
+	return list
+}
+
+// input calls give, which passes an input to the machine, and carries out what follows from it.
+func (d *turnDriver) input(give func(now turns.Time)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	give(turns.Time(time.Since(d.all.zero).Microseconds() + 1))
+	r, client, key := d.machine.Ready(), d.all.locks, turns.Key(d.database)
+	var batch coordinator.LockBatch
+	if r.Withdraw {
+		batch = append(batch, coordinator.WithdrawLock{Ticket: d.ticket})
+	}
+	if r.Release != 0 {
+		batch = append(batch, coordinator.ReleaseLock{PID: turns.Owner, Key: key, Mode: r.Release, After: r.After})
+		d.metrics.Handovers.Inc()
+	}
+	if len(batch) > 0 || r.Ask != 0 {
+		d.ticket = client.renewTurn(d, batch, r.Ask)
+	}
+	for _, a := range r.Answers {
+		d.metrics.Turn(a.Standing)
+		d.endWait(a.PID)
+	}
+	for range r.Lapsed {
+		d.metrics.Turn(turns.Lapsed)
+	}
+	if !d.ticks && d.machine.Busy() {
+		d.ticks = true
+		time.AfterFunc(time.Duration(turns.TickEvery)*time.Microsecond, d.tick)
+	}
+}
+
+func (d *turnDriver) tick() {
+	d.input(func(now turns.Time) {
+		d.ticks = false
+		d.machine.Tick(now)
+	})
+}
+
+func (d *turnDriver) endWait(pid uint32) {
+	if w, waits := d.waits[pid]; waits {
+		delete(d.waits, pid)
+		close(w.answered)
+		w.measured()
+	}
+}
+
+// answered handles the lock manager's answer to one of the driver's requests.
+func (d *turnDriver) answered(a locks.Answer) {
+	d.input(func(now turns.Time) {
+		switch {
+		case a.Ticket != d.ticket:
+		case a.Err != nil:
+			d.machine.Refused(now)
+		case a.Granted:
+			d.machine.Granted(now)
+		default:
+			d.machine.Recalled(now)
+		}
+	})
+}
+
+// Enter implements turns.Taker.
+func (d *turnDriver) Enter(r turns.Request) (standing turns.Standing, answered <-chan struct{}) {
+	d.input(func(now turns.Time) {
+		before := d.machine.Standing(r.PID)
+		switch standing = d.machine.Enter(now, r); {
+		case standing == before:
+		case standing == turns.Waiting:
+			d.waits[r.PID] = turnWait{make(chan struct{}), d.metrics.Wait(metrics.WaitTurn)}
+		default:
+			d.metrics.Turn(standing)
+		}
+		answered = d.waits[r.PID].answered
+	})
+	return standing, answered
+}
+
+// Leave implements turns.Taker.
+func (d *turnDriver) Leave(pid uint32, last mtm.GID) {
+	d.input(func(now turns.Time) {
+		d.machine.Leave(now, pid, last)
+		d.endWait(pid)
+	})
+}
+
+// Standing implements turns.Taker.
+func (d *turnDriver) Standing(pid uint32) turns.Standing {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.machine.Standing(pid)
+}
+
+// Met implements turns.Taker.
+func (d *turnDriver) Met() { d.input(d.machine.Met) }
+
+// renewTurn posts batch, and then a request for d's turn unless mode is 0. It returns the ticket that replaces d's, or 0.
+func (c *lockClient) renewTurn(d *turnDriver, batch coordinator.LockBatch, mode mtm.LockMode) (ticket mtm.LockTicket) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if delete(c.turnOf, d.ticket); mode != 0 {
+		c.last++
+		ticket, c.turnOf[c.last] = c.last, d
+		batch = append(batch, coordinator.AcquireLock{Request: locks.Request{Ticket: ticket, PID: turns.Owner, Key: turns.Key(d.database), Mode: mode}})
+	}
+	c.postAll(batch)
+	return ticket
+}
+
+// homeCommits is the gate as the sessions of the main database use it.
+type homeCommits struct {
+	*gate
+	turns *allTurns
+}
+
+// Turns gives the gateway the turn of the database.
+func (c homeCommits) Turns() turns.Taker { return c.turns.in(mtm.HomeDatabase) }
+
+// Turns gives the gateway the turn of the database.
+func (c commitsIn) Turns() turns.Taker { return c.database.locks.turns.in(c.database.id) }
+
+// Writes learns from logrep which rows the transactions of all nodes write.
+func (s *sink) Writes(gid mtm.GID, p mtm.Payload, rows []uint64) {
+	s.turns.with(p.Database, func(m *turns.Machine, now turns.Time) { m.Saw(now, gid.Origin, max(p.Parts.Len(), 1), rows) })
+}
+
+// followMaster lets the sessions take turns while the lock master, which is the lowest member, recalls them.
+func (s *sink) followMaster(status *coordinator.Status) {
+	if status != nil && status.Generation.Members != 0 {
+		master := status.Generation.Members.IDs()[0]
+		s.turns.setAvailable(master == s.node || s.abilities.of(master).Has(turns.Feature))
+	}
+}

@@ -1,0 +1,217 @@
+package session
+
+import (
+	"cmp"
+	"strings"
+
+	"mtm"
+	"mtm/internal/base/turns"
+	"mtm/sql/gateway/internal/plan"
+)
+
+// This file has a transaction wait for its node's turn before its first statement that may collide with another node's (docs/design-turns.md).
+
+// Turns is how a session takes turns. With the zero value it takes none.
+type Turns struct {
+	Taker func() turns.Taker // is called before the session's first write
+	PID   uint32
+	Mode  string // the value of turns.Setting at login
+}
+
+type turn struct {
+	Turns
+	taker turns.Taker
+	// entered is true from the transaction's request for the turn to its end.
+	entered bool
+	// gaveUp is true if the transaction's lock_timeout has ended its wait, so that it runs without the turn.
+	gaveUp bool
+	// touched is true if the session may have changed the setting, which is then read again after any SET. touchedNow is true if the open
+	// transaction may have, whose end can change it back.
+	touched, touchedNow bool
+	readAt              int // the State.SetCount at which Mode was read, or unread
+}
+
+const unread = -1
+
+// speech says whether the gateway may run SQL in a session that waits for the turn.
+type speech func(next func())
+
+// atOnce is the speech of a session that has no answer outstanding.
+func atOnce(next func()) { next() }
+
+var readTurns = plan.Declare("turns", "SELECT pg_catalog.current_setting('"+turns.Setting+"', true)")
+
+// noteRun records whether st, which is about to run, may change the setting.
+func (s *Session) noteRun(st plan.Statement) {
+	if t := &s.turn; s.plan.MaySet(st, turns.Setting) {
+		t.touched, t.touchedNow, t.readAt = true, true, unread
+	}
+}
+
+func (s *Session) collides(p *plan.Plan) bool {
+	return s.turn.Taker != nil && s.plan.MayCollide(p.Statement)
+}
+
+func (s *Session) anyCollides(plans []plan.Plan) bool {
+	for i := range plans {
+		if s.collides(&plans[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// takeTurn precedes a statement that may collide. A transaction that has no BEGIN yet, for a procedure's sake, would get one by the gateway's SQL.
+func (sc *script) takeTurn() {
+	confirm := func(next func()) { sc.confirm(true, next) }
+	if sc.s.pg.Bare() {
+		confirm = nil
+	}
+	sc.s.takeTurn(confirm, func(e *mtm.Error) {
+		if e != nil {
+			sc.refuse(e)
+		} else {
+			sc.act()
+		}
+	})
+}
+
+// nextTurn ends the turn of a procedure's transaction, and takes that of its next one.
+func (c *calling) nextTurn(next func(*mtm.Error)) {
+	if c.s.leaveTurn(); c.s.collides(c.plan) {
+		c.s.takeTurn(nil, next)
+	} else {
+		next(nil)
+	}
+}
+
+// takeTurn calls next when the transaction may write, with or without the turn, or with the error that has ended its wait. confirm must precede
+// any SQL of the gateway's. If it is nil, none may run, so that only a cancel request and the turn's own limit end the wait.
+func (s *Session) takeTurn(confirm speech, next func(*mtm.Error)) {
+	switch t := &s.turn; {
+	case t.Taker == nil || t.gaveUp:
+		next(nil)
+	case confirm != nil && !t.entered && t.touched && t.readAt != s.plan.SetCount:
+		confirm(func() { s.readTurnMode(func(e *mtm.Error) { s.enterTurn(e, atOnce, next) }) })
+	default:
+		s.enterTurn(nil, confirm, next)
+	}
+}
+
+func (s *Session) readTurnMode(next func(*mtm.Error)) {
+	s.history.opening = plan.Step{}
+	s.ask(func() {
+		answer := s.result
+		if s.result = (result{}); answer.err == nil {
+			s.turn.Mode, s.turn.readAt = answer.value, s.plan.SetCount
+		}
+		next(plan.Bare(answer.err))
+	}, readTurns)
+}
+
+// enterTurn is takeTurn once the setting is known, or could not be read because of e.
+func (s *Session) enterTurn(e *mtm.Error, confirm speech, next func(*mtm.Error)) {
+	t := &s.turn
+	mode, invalid := turns.ParseMode(t.Mode)
+	if e = cmp.Or(e, invalid); e != nil || mode == turns.Off {
+		next(e)
+		return
+	}
+	if t.taker == nil {
+		t.taker = t.Taker()
+	}
+	t.entered = true
+	standing, answered := t.taker.Enter(turns.Request{PID: t.PID, Strict: mode == turns.Strict, Brief: s.plan.Block.LocksTables()})
+	switch {
+	case standing != turns.Waiting:
+		next(nil)
+	case confirm == nil:
+		s.awaitTurn(AwaitTurn{Answered: answered}, next)
+	default:
+		confirm(func() { s.awaitTurn(AwaitTurn{Answered: answered, MayAsk: true}, next) })
+	}
+}
+
+func (s *Session) awaitTurn(call AwaitTurn, next func(*mtm.Error)) {
+	s.call(call, func(r Result) {
+		e := r.Err
+		if s.result = (result{}); e == nil && s.cancel.byClient {
+			e = errCanceled
+		}
+		if t := &s.turn; !r.OK {
+			t.taker.Leave(t.PID, mtm.GID{})
+			t.entered, t.gaveUp = false, e == nil
+		}
+		if s.end.cause != nil {
+			s.then(closer{s}.lost)
+			return
+		}
+		next(e)
+	})
+}
+
+// leaveTurn follows the end of a transaction.
+func (s *Session) leaveTurn() {
+	t := &s.turn
+	if t.entered {
+		t.taker.Leave(t.PID, s.history.live)
+	}
+	if t.touchedNow {
+		t.readAt = unread
+	}
+	t.entered, t.gaveUp, t.touchedNow = false, false, false
+}
+
+// Close gives up what the closed session has of its node's turn.
+func (s *Session) Close() { s.leaveTurn() }
+
+// noteTag and noteError tell the turn of a statement that may have come second at a row or a key, which its commit would not show.
+func (t *turn) noteTag(tag string) {
+	if t.entered && strings.HasSuffix(tag, " 0") && plan.Changes(tag) {
+		t.taker.Met()
+	}
+}
+
+func (t *turn) noteError(code string) {
+	if t.entered && (code == "23505" || code == "23P01" || code == "23503") {
+		t.taker.Met()
+	}
+}
+
+var aConflict = mtm.Conflict("")
+
+// explainLoss returns e, the error of the open transaction, with the reason why no turn has prevented it, if it is that of a conflict.
+func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
+	t := &s.turn
+	if e == nil || t.Taker == nil {
+		return e
+	}
+	if t.noteError(e.Code); e.Msg != aConflict.Msg || e.Code != aConflict.Code || e.NodeFault {
+		return e
+	}
+	standing := turns.None
+	if t.entered {
+		standing = t.taker.Standing(t.PID)
+		t.taker.Met()
+	}
+	why := whyNoTurn[standing]
+	if mode, _ := turns.ParseMode(t.Mode); mode == turns.Off {
+		why = "It took no turn, because mtm.turns is off."
+	} else if t.gaveUp {
+		why = "It had no turn, because lock_timeout ended its wait for one."
+	}
+	explained := *e
+	explained.Detail = strings.TrimSuffix(e.Detail, ".") + ". " + why
+	return &explained
+}
+
+var whyNoTurn = map[turns.Standing]string{
+	turns.None:        "It took no turn, because none of its statements needs one.",
+	turns.Waiting:     "It had no turn yet, because its earlier statements need none.",
+	turns.Alone:       "It had its node's turn, which does not hold back DDL or a transaction that runs without one, such as one that is open for long.",
+	turns.Shared:      "The nodes shared the turn, because their rows had not met. With mtm.turns = strict they never do.",
+	turns.Aside:       "It gave up its turn while it waited for a lock. With mtm.turns = strict it keeps the turn longer.",
+	turns.Lapsed:      "It gave up its turn, because it was open for too long. With mtm.turns = strict it keeps the turn longer.",
+	turns.Overdue:     "It had no turn, because it waited for one in vain. With mtm.turns = strict it waits longer.",
+	turns.Unavailable: "It had no turn, because the cluster's members changed, or the lowest of them runs an older release.",
+}
