@@ -31,7 +31,7 @@ func withCounterparts(systems []string) (all []string) {
 // comparison is a table of the median rates of this tree and of commit.
 func comparison(commit string, cells []cell) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n### Against %s\n\nMedians of the turns, in tps.\n\n| workload | clients | system | this tree | %[1]s | ratio |\n|---|---:|---|---:|---:|---:|\n", commit)
+	fmt.Fprintf(&b, "\n### Against %s\n\nMedians of the runs, in tps.\n\n| workload | clients | system | this tree | %[1]s | ratio |\n|---|---:|---|---:|---:|---:|\n", commit)
 	for _, c := range cells {
 		other := find(cells, counterpart[c.system], c.workload, c.clients)
 		if other == nil || median(other.turns) == 0 {

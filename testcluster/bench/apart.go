@@ -26,7 +26,7 @@ func (l *lab) oneNode(ctx context.Context) ([]goal, error) {
 			contests = append(contests, l.shopContest(ctx, cell, clients, seconds, oneNodeTarget))
 		}
 	}
-	method := fmt.Sprintf("The shop, as a role that owns its tables. %s on one node, turns of %d s.", clientsText(clients), seconds)
+	method := fmt.Sprintf("The shop, as a role that owns its tables. %s on one node, runs of %d s.", clientsText(clients), seconds)
 	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {
 			if err := l.openWarmShop(ctx, s, 1, clients); err != nil {
@@ -57,7 +57,7 @@ func (l *lab) writeApart(ctx context.Context, title string, link time.Duration) 
 		{title: apartBlock.title, rate: allNodesTarget, turn: func(s *system) (sample, error) { return apartBlock.turn(ctx, s, seconds, 0) }},
 	}
 	method := fmt.Sprintf("The shop's orders have %s, shared among the nodes. For rows apart, %d sessions on each node update two of %d rows in a block. "+
-		"An ordinary role runs both, in turns of %d s.", clientsText(clients), sessionsPerNode, blockAccounts, seconds)
+		"An ordinary role runs both, in runs of %d s.", clientsText(clients), sessionsPerNode, blockAccounts, seconds)
 	if link > 0 {
 		method += fmt.Sprintf(" Each link takes %d ms one way.", link.Milliseconds())
 	}

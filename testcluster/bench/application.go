@@ -96,8 +96,8 @@ func (l *lab) application(ctx context.Context) (_ []goal, err error) {
 func (l *lab) reportApplication(all []*application, turns [][]sample) ([]goal, error) {
 	large := all[1]
 	table := section("A large application", fmt.Sprintf("On one node, %d clients each insert a row with a foreign key, update it, and insert an event into a partitioned table, "+
-		"in turns of %d s. The small application has one table and one partition. The large one has %d tables and %d partitions, and %d more sessions "+
-		"whose open transactions have read %d tables each. Before its first turn, each has run %d transactions per table. The share is the large application's rate divided by the small one's.",
+		"in runs of %d s. The small application has one table and one partition. The large one has %d tables and %d partitions, and %d more sessions "+
+		"whose open transactions have read %d tables each. Before its first run, each has run %d transactions per table. The share is the large application's rate divided by the small one's.",
 		len(large.writers), l.turnSeconds(10), large.size.tables, large.size.partitions, large.size.waiting, tablesRead, warmPerTable), "system | small, tps | large, tps | share", 1)
 	var shares []series
 	for i := 0; i < len(all); i += 2 {

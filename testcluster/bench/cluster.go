@@ -97,7 +97,7 @@ func (s *system) awaitAllNodes(ctx context.Context) error {
 func (s *system) checkGeneration(ctx context.Context) error {
 	st, err := s.cluster.Status(ctx, 1)
 	if err == nil && st.GenNum != s.generation && !s.elections {
-		return fmt.Errorf("%s went from generation %d to %d, so some turns may have run without a node: measure again, on a quieter machine", s.title, s.generation, st.GenNum)
+		return fmt.Errorf("%s went from generation %d to %d, so some runs may have lacked a node: measure again, on a quieter machine", s.title, s.generation, st.GenNum)
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func (l *lab) contend(ctx context.Context) ([]goal, error) {
 			contest{title: b.title + ", busy", failed: contendTarget, turn: func(s *system) (sample, error) { return b.turn(ctx, s, busy, 0) }},
 			contest{title: b.title + ", light", failed: contendTarget, turn: func(s *system) (sample, error) { return b.turn(ctx, s, light, lightThinking) }})
 	}
-	method := fmt.Sprintf("%d sessions on each node run blocks of two statements, as an ordinary role, and never retry. A busy turn takes %d s. "+
+	method := fmt.Sprintf("%d sessions on each node run blocks of two statements, as an ordinary role, and never retry. A busy run takes %d s. "+
 		"A light one takes %d s, and a session waits a mean of %d ms after each success.", sessionsPerNode, busy, light, lightThinking.Milliseconds())
 	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {

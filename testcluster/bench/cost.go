@@ -43,7 +43,7 @@ func (l *lab) cost(ctx context.Context) (goals []goal, err error) {
 	if err != nil {
 		return nil, err
 	}
-	table := section("What a commit costs each node", fmt.Sprintf("`oltp_update_index` on one node, in turns of %d s. All figures are per commit; the last four "+
+	table := section("What a commit costs each node", fmt.Sprintf("`oltp_update_index` on one node, in runs of %d s. All figures are per commit; the last four "+
 		"are of mtmd. System calls are counted only for root.", l.turnSeconds(5)),
 		"clients | system | node | "+rateColumns+" | PostgreSQL, ms | mtmd, ms | system calls | sleeps | messages | syncs", 3)
 	for c, n := range clients {

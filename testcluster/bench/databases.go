@@ -34,7 +34,7 @@ func (l *lab) databases(ctx context.Context) (_ []goal, err error) {
 		}
 		systems = append(systems, baseline)
 	}
-	heading := section("Several databases", fmt.Sprintf("sysbench in a database that is not the home, in turns of %d s. "+
+	heading := section("Several databases", fmt.Sprintf("sysbench in a database that is not the home, in runs of %d s. "+
 		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | "+rateColumns+" | "+cpuColumns, 2)
 	return l.compareWrites(ctx, systems, heading, "beside nine idle databases", databasesTarget)
 }

@@ -30,7 +30,7 @@ func (l *lab) ddl(ctx context.Context) (goals []goal, err error) {
 		}
 		superusers, ordinary = append(superusers, s.urls[0]), append(ordinary, app)
 	}
-	table := section("CREATE TABLE", fmt.Sprintf("One client runs `CREATE TABLE t %s` %d times in a turn, whose median counts. "+
+	table := section("CREATE TABLE", fmt.Sprintf("One client runs `CREATE TABLE t %s` %d times in a run, whose median counts. "+
 		"Processor time is per table, over all nodes.", tableColumns, tablesPerTurn), "by | system | ms | "+cpuColumns, 2)
 	for _, by := range []struct {
 		role string

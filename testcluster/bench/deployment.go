@@ -35,7 +35,7 @@ func (l *lab) deployment(ctx context.Context) (goals []goal, err error) {
 	if err != nil {
 		return nil, err
 	}
-	table := section("Slow disks and links", fmt.Sprintf("Every sync takes %s ms longer. One client runs `oltp_update_index` on one of three nodes, in turns of %d s: "+
+	table := section("Slow disks and links", fmt.Sprintf("Every sync takes %s ms longer. One client runs `oltp_update_index` on one of three nodes, in runs of %d s: "+
 		"alone, and beside %d point selects a second on each other node. Figures are mean latencies.", number(milliseconds(usualSync)), l.turnSeconds(2), readRate),
 		"each link, one way | system | commit, ms | beside readers, ms | their read, ms", 2)
 	for _, link := range linkDelays {

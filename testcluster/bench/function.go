@@ -40,7 +40,7 @@ func (l *lab) function(ctx context.Context) (goals []goal, err error) {
 		}
 	}
 	seconds := l.turnSeconds(2)
-	table := section("A role's own function in a CHECK", fmt.Sprintf("An ordinary role inserts single rows into its own table on one node, in turns of %d s. "+
+	table := section("A role's own function in a CHECK", fmt.Sprintf("An ordinary role inserts single rows into its own table on one node, in runs of %d s. "+
 		"The function is in PL/pgSQL. Processor time is per commit, over all nodes.", seconds), "clients | the CHECK calls | tps | "+cpuColumns, 2)
 	for _, clients := range counts {
 		turns, err := alternate(l.rounds, len(inserts), func(i, _ int) (sample, error) {

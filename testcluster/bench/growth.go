@@ -31,11 +31,11 @@ func (l *lab) growth(ctx context.Context) (goals []goal, err error) {
 	for _, clients := range counts {
 		columns = append(columns, clientsText(clients))
 	}
-	small := section("Growth", fmt.Sprintf("Clients on one node update single rows of 100,000, in turns of %d s. All links pass through a proxy, in which an echo takes %s ms. "+
+	small := section("Growth", fmt.Sprintf("Clients on one node update single rows of 100,000, in runs of %d s. All links pass through a proxy, in which an echo takes %s ms. "+
 		"Each cell has commits a second, the median latency, and the processor time per commit of PostgreSQL and mtmd on all nodes.", seconds, strings.Join(echoes, ", ")),
 		"nodes | round trip, ms | "+strings.Join(columns, " | "), 2)
 	sizes := section("A transaction ten times as large", "One `INSERT`, without delay. Memory is the largest resident size of any mtmd; "+
-		"for the smaller transaction it is that of the first turn, because a process keeps memory for a while.", "nodes | rows | time, s | memory, MiB", 2)
+		"for the smaller transaction it is that of the first run, because a process keeps memory for a while.", "nodes | rows | time, s | memory, MiB", 2)
 	defer func() { l.print(small + sizes) }() // what was measured, also after a failure
 	for _, nodes := range growthNodes {
 		s, err := l.startLinked(ctx, nodes)

@@ -47,7 +47,7 @@ func (l *lab) introduce(ctx context.Context) (err error) {
 	if l.mtmd, err = devcluster.FindMtmd(ctx); err != nil {
 		return err
 	}
-	l.print(fmt.Sprintf("%s, %s.\nMedians of %d alternating turns; the lowest and the highest are in brackets.\n",
+	l.print(fmt.Sprintf("%s, %s.\nMedians of %d alternating runs; the lowest and the highest are in brackets.\n",
 		machine(l.dir), versionOf(ctx, filepath.Join(l.pgBin, "postgres")), l.rounds))
 	if changed := slices.Concat(l.settings, l.mtmdSet); len(changed) > 0 {
 		l.print("Settings: " + strings.Join(changed, ", ") + ".\n")

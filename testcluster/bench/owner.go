@@ -32,7 +32,7 @@ func (l *lab) compareOwners(ctx context.Context, clusters []*system) ([]goal, er
 		}
 		systems = append(systems, one)
 	}
-	heading := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in turns of %d s. "+
+	heading := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in runs of %d s. "+
 		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | "+rateColumns+" | "+cpuColumns, 2)
 	return l.compareWrites(ctx, systems, heading, "as an ordinary role", ownerTarget)
 }

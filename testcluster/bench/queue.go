@@ -37,7 +37,7 @@ func (l *lab) queue(ctx context.Context) (goals []goal, err error) {
 	defer workers.close(ctx)
 	seconds, settings := l.turnSeconds(2), []string{"on", "off"}
 	table := section("A job queue", fmt.Sprintf("Workers of an ordinary role on one node each take a job with `FOR UPDATE SKIP LOCKED` and delete it, "+
-		"in turns of %d s. Processor time is per job, over all nodes.", seconds), "workers | `cluster_locks` | jobs a second | "+cpuColumns, 2)
+		"in runs of %d s. Processor time is per job, over all nodes.", seconds), "workers | `cluster_locks` | jobs a second | "+cpuColumns, 2)
 	for _, n := range counts {
 		turns, err := alternate(l.rounds, len(settings), func(i, _ int) (sample, error) {
 			s, err := ours.workQueue(ctx, workers[:n], settings[i] == "on", seconds)

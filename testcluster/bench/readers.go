@@ -23,7 +23,7 @@ func (l *lab) readers(ctx context.Context) ([]goal, error) {
 		if err != nil {
 			return nil, err
 		}
-		table := section("Readers on all nodes", fmt.Sprintf("One client on each node selects single rows, while %d on one node update them, in turns of %d s.",
+		table := section("Readers on all nodes", fmt.Sprintf("One client on each node selects single rows, while %d on one node update them, in runs of %d s.",
 			mixedWriters, l.turnSeconds(5)), "kind | system | per second", 2)
 		for k, kind := range []string{"reads", "writes"} {
 			rates := func(i int) series { return seriesOf(column(turns[i], k), rateOf) }

@@ -52,7 +52,7 @@ func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
 		proxies = append(proxies, proxy{processes{ours.servers[:1], []int{bouncer.cmd.Process.Pid}}, versionOf(ctx, bouncer.cmd.Path), address})
 	}
 	seconds := l.turnSeconds(3)
-	table := section("Reads", fmt.Sprintf("`pgbench -M prepared` selects one of 100,000 rows by its key, in turns of %d s. "+
+	table := section("Reads", fmt.Sprintf("`pgbench -M prepared` selects one of 100,000 rows by its key, in runs of %d s. "+
 		"Both proxies reach the same PostgreSQL by its Unix socket; PgBouncer is in session mode. A block has `BEGIN` and `COMMIT` around the `SELECT`. "+
 		"Processor time is per read, connecting included.", seconds),
 		"clients | through | reads a second | CPU, ms | server | proxy | client", 2)

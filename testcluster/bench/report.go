@@ -18,7 +18,7 @@ import (
 
 // writeReport writes Markdown.
 func writeReport(w io.Writer, host string, p plan, cells []cell, equal error, took time.Duration) {
-	fmt.Fprintf(w, "%s. pgbench -M prepared, scale %d, %d turns of %d s per cell, %s in all.\n", host, p.scale, p.rounds, p.seconds, took.Round(time.Second))
+	fmt.Fprintf(w, "%s. pgbench -M prepared, scale %d, %d runs of %d s per cell, %s in all.\n", host, p.scale, p.rounds, p.seconds, took.Round(time.Second))
 	fmt.Fprintf(w, "Latencies in ms: p50 / p95 / p99. In brackets: share of the stock single system's rate.\n")
 	for _, load := range p.workloads {
 		fmt.Fprintf(w, "\n### %s\n\n| clients | %s |\n|---:|%s\n", load.title, titles(p.systems), strings.Repeat("---|", len(p.systems)))

@@ -24,7 +24,7 @@ func (l *lab) roundTrips(ctx context.Context) (goals []goal, err error) {
 	}
 	defer func() { err = errors.Join(err, s.stop(ctx)) }()
 	seconds := l.turnSeconds(2)
-	table := section("Round trips", fmt.Sprintf("One client updates single rows on one of three nodes, in turns of %d s, whose median latency counts. "+
+	table := section("Round trips", fmt.Sprintf("One client updates single rows on one of three nodes, in runs of %d s, whose median latency counts. "+
 		"The delay adds %s ms to the round trip of an echo.", seconds, number(added)), "`mtm.wait_peer_commits` | latency without delay, ms | with delay, ms | round trips", 1)
 	for _, mode := range []struct {
 		wait   string

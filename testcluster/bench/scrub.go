@@ -48,7 +48,7 @@ func (l *lab) scrub(ctx context.Context) (_ []goal, err error) {
 		return nil, err
 	}
 	paused, working := seriesOf(turns[0], rateOf), seriesOf(turns[1], rateOf)
-	l.print(section("The scrub", fmt.Sprintf("The shop's orders, %s, in turns of %d s. Processor time is per commit, over all nodes.", clientsText(clients), seconds),
+	l.print(section("The scrub", fmt.Sprintf("The shop's orders, %s, in runs of %d s. Processor time is per commit, over all nodes.", clientsText(clients), seconds),
 		"the scrub | "+rateColumns+" | "+cpuColumns, 1) +
 		fmt.Sprintf("| is paused | %s | %s |\n| works all the time | %s | %s |\n", rateCells(turns[0]), cpuCells(turns[0]), rateCells(turns[1]), cpuCells(turns[1])))
 	return []goal{{

@@ -169,7 +169,7 @@ func (l *lab) shopTurn(ctx context.Context, s *shopSystem) error {
 }
 
 func (l *lab) reportShops(shops []*shopSystem) (goals []goal) {
-	table := section("A shop", fmt.Sprintf("sysbench, as a role that owns its tables. %s on one node, turns of %d s. "+
+	table := section("A shop", fmt.Sprintf("sysbench, as a role that owns its tables. %s on one node, runs of %d s. "+
 		"Processor time is per commit, over all nodes.", clientsText(l.clientCounts(16)[0]), l.turnSeconds(4)), "transaction | system | "+rateColumns+" | "+cpuColumns, 2)
 	for c, cell := range shopCells {
 		for _, s := range shops {

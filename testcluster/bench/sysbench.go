@@ -107,7 +107,7 @@ func (l *lab) reportSysbench(versions string, systems []sysbenchSystem, cells []
 	if l.spread {
 		where = "on all three nodes"
 	}
-	table := section("sysbench", fmt.Sprintf("%s. %d rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
+	table := section("sysbench", fmt.Sprintf("%s. %d rows, uniform keys, clients %s, runs of %d s. Processor time is per commit, over all nodes.",
 		versions, l.tableRows, where, l.turnSeconds(5)), "test | system | "+rateColumns+" | "+cpuColumns, 2)
 	for c, cell := range cells {
 		var rates []series

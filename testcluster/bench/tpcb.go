@@ -29,7 +29,7 @@ func (l *lab) compareTPCB(ctx context.Context, systems []*system) (goals []goal,
 		}
 	}
 	seconds := l.turnSeconds(5)
-	table := section("TPC-B", fmt.Sprintf("`pgbench -M prepared` at scale %d, with clients on all three nodes, in turns of %d s. "+
+	table := section("TPC-B", fmt.Sprintf("`pgbench -M prepared` at scale %d, with clients on all three nodes, in runs of %d s. "+
 		"Processor time is per commit, over all nodes, connecting included.", l.scale, seconds), "clients | system | "+rateColumns+" | "+cpuColumns, 2)
 	for _, clients := range l.clientCounts(16) {
 		turns, err := alternate(l.rounds, len(systems), func(i, _ int) (sample, error) {

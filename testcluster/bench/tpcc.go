@@ -22,7 +22,7 @@ const terminalsPerNode = 2
 // tpcc compares TPC-C on all nodes with the same under an earlier mtmd.
 func (l *lab) tpcc(ctx context.Context) ([]goal, error) {
 	seconds := l.turnSeconds(20)
-	method := fmt.Sprintf("go-tpc with %d warehouses, and %d terminals on each node, as an ordinary role, in turns of %d s. "+
+	method := fmt.Sprintf("go-tpc with %d warehouses, and %d terminals on each node, as an ordinary role, in runs of %d s. "+
 		"A terminal neither waits nor retries. The rate counts all five kinds of transaction.", warehouses, terminalsPerNode, seconds)
 	mix := contest{title: "the standard mix", rate: tpccRate, failed: tpccFailed, turn: func(s *system) (sample, error) {
 		return s.metered(func() (sample, error) { return s.tpccTurn(ctx, seconds) })
