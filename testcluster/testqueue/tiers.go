@@ -23,6 +23,7 @@ var mainFeatures = []string{
 	"TestNewNodeIsComparedWithAMember", // add-node
 	"TestLeaderAndClusterSettings",     // one writer
 	"TestAdvisoryLocksHoldAcrossNodes", // locks across nodes
+	"TestWritersTakeTurns",             // writers on different nodes wait for each other
 }
 
 // subjects say which jobs a changed file names. A path is the beginning of a file's path, and a job is a part of a job's name, as
@@ -32,7 +33,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"logrep/", "long-units/logrep"},
 	{"sql/", "long-units/sql/"},
 	{"cmd/ coordinator/journal/ dmq/ internal/ logrep/ sql/ docs/commands.md", "long-units/others"},
-	{"coordinator/ generations/ testcluster/sim/", "simulator planted-bugs"},
+	{"coordinator/ generations/ internal/base/turns/ testcluster/sim/", "simulator planted-bugs"},
 	{"coordinator/ dmq/ internal/node/engine/ logrep/recovery/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
 	{"coordinator/outvote.go internal/base/selfcheck/ logrep/apply/ logrep/internal/executor/", "Outvote UnlistedWays BrokenLeader UsersCode"},
 	{"coordinator/recapture.go internal/node/engine/renew.go logrep/capture/ logrep/internal/wal/publication.go", "CaptureIsRenewed"},

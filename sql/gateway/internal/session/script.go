@@ -393,12 +393,7 @@ func (sc *script) begin() {
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
 		sc.send()
 	}
-	if c := &s.conflict; p.SaysReadOnly() || !c.retries || !c.lostLately(s.env.Now()) {
-		begin(nil)
-	} else {
-		c.retries = false
-		s.takeTurn(nil, begin)
-	}
+	s.beforeBlock(p, begin)
 }
 
 func (sc *script) beginAgain() {

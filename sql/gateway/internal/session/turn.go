@@ -91,11 +91,25 @@ func (s *Session) takeTurn(confirm speech, next func(*mtm.Error)) {
 	switch t := &s.turn; {
 	case t.Taker == nil || t.gaveUp:
 		next(nil)
-	case confirm != nil && !t.entered && t.touched && t.readAt != s.plan.SetCount:
+	case confirm != nil && !t.entered && s.turnModeUnknown():
 		confirm(func() { s.readTurnMode(func(e *mtm.Error) { s.enterTurn(e, atOnce, next) }) })
 	default:
 		s.enterTurn(nil, confirm, next)
 	}
+}
+
+func (s *Session) turnModeUnknown() bool { return s.turn.touched && s.turn.readAt != s.plan.SetCount }
+
+// beforeBlock precedes a client's BEGIN. The block after a lost conflict is likely a retry, and takes the turn before its snapshot, which would
+// otherwise lack the commits that it waits for.
+func (s *Session) beforeBlock(p *plan.Plan, next func(*mtm.Error)) {
+	c := &s.conflict
+	if p.SaysReadOnly() || !c.retries || !c.lostLately(s.env.Now()) || s.turnModeUnknown() {
+		next(nil)
+		return
+	}
+	c.retries = false
+	s.takeTurn(nil, next)
 }
 
 func (s *Session) readTurnMode(next func(*mtm.Error)) {

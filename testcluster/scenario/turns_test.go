@@ -1,0 +1,262 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"mtm/testcluster"
+)
+
+const turnTables = `CREATE TABLE counters (id int PRIMARY KEY, n int DEFAULT 0); INSERT INTO counters SELECT generate_series(1, 200);
+	CREATE TABLE tags (id bigserial PRIMARY KEY, name text UNIQUE, n int DEFAULT 1);
+	CREATE TABLE parents (id int PRIMARY KEY); INSERT INTO parents VALUES (1), (2);
+	CREATE TABLE children (parent int REFERENCES parents ON DELETE CASCADE); INSERT INTO children VALUES (1);
+	CREATE TABLE log (id bigserial PRIMARY KEY, what text); CREATE TABLE sales (id bigserial PRIMARY KEY);
+	CREATE FUNCTION bump(which int) RETURNS void LANGUAGE sql AS 'UPDATE counters SET n = n + 1 WHERE id = which';
+	CREATE FUNCTION count_sale() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM bump(4); RETURN NULL; END';
+	CREATE TRIGGER counted AFTER INSERT ON sales FOR EACH ROW EXECUTE FUNCTION count_sale();
+	CREATE PROCEDURE bump_often() LANGUAGE plpgsql AS 'BEGIN FOR i IN 1..10 LOOP PERFORM bump(20); COMMIT; END LOOP; END'`
+
+func TestWritersTakeTurns(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE clerk LOGIN", "CREATE SCHEMA AUTHORIZATION clerk", "CREATE ROLE patient LOGIN IN ROLE clerk",
+		"ALTER ROLE patient SET mtm.turns = strict", "ALTER ROLE patient SET search_path = clerk")
+	execSQL(t, clerk(t, c, 1), turnTables)
+	for _, part := range []struct {
+		name string
+		run  func(*testing.T, *testcluster.Cluster)
+	}{
+		{"a lone writer keeps the turn", loneWriterKeepsTheTurn},
+		{"rows apart, and then a hot one", nodesShareUntilRowsMeet}, // before a strict session prevents that
+		{"the later writer waits", laterWriterWaits},
+		{"what cannot collide does not wait", harmlessWorkDoesNotWait},
+		{"an open transaction gives up its turn", openTransactionLapses},
+		{"a wait can be ended", waitForTheTurnEnds},
+		{"cycles with locks", turnsInCycles},
+		{"procedures", proceduresTakeTurns},
+		{"the holder freezes", holderOfTheTurnFreezes},
+	} {
+		t.Run(part.name, func(t *testing.T) { part.run(t, c.For(t)) })
+	}
+}
+
+func clerk(t *testing.T, c *testcluster.Cluster, node int) *pgx.Conn {
+	t.Helper()
+	return connectAs(t, c.Node(node), "clerk", nil, nil)
+}
+
+// holdTurn returns a session whose open transaction has run sql. It is strict, so that it keeps the turn on a slow machine too.
+func holdTurn(t *testing.T, c *testcluster.Cluster, node int, sql string) *pgx.Conn {
+	t.Helper()
+	conn := connectAs(t, c.Node(node), "patient", nil, nil)
+	execAll(t, conn, "BEGIN", sql)
+	return conn
+}
+
+// awaitTurnWaiter returns when mtm.locks shows that waiter waits for the turn of holder.
+func awaitTurnWaiter(t *testing.T, c *testcluster.Cluster, viewer, waiter, holder *pgx.Conn) {
+	t.Helper()
+	awaitRows(t, c, viewer, fmt.Sprint("SELECT blocking_pids::text FROM mtm.locks WHERE locktype = 'turn' AND NOT granted AND pid = ", waiter.PgConn().PID()),
+		fmt.Sprintf("{%d}", holder.PgConn().PID()))
+}
+
+// turnMetric adds up a metric over all nodes.
+func turnMetric(t *testing.T, c *testcluster.Cluster, name string) (sum int) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		found := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(name) + ` (\d+)$`).FindStringSubmatch(metricsOf(t, n))
+		require.NotNil(t, found, name)
+		value, err := strconv.Atoi(found[1])
+		require.NoError(t, err)
+		sum += value
+	}
+	return sum
+}
+
+const turnWaits = `mtm_lock_wait_seconds_count{kind="turn"}`
+
+func loneWriterKeepsTheTurn(t *testing.T, c *testcluster.Cluster) {
+	conn := clerk(t, c, 2)
+	execAll(t, conn, "SELECT bump(1)")
+	before := turnMetric(t, c, turnWaits)
+	for range 20 {
+		execAll(t, conn, "SELECT bump(1)")
+	}
+	require.Equal(t, before, turnMetric(t, c, turnWaits))
+}
+
+func laterWriterWaits(t *testing.T, c *testcluster.Cluster) {
+	viewer, later := c.Node(1).Connect(), connectAs(t, c.Node(3), "patient", nil, nil)
+	const upsert = "INSERT INTO tags (name) VALUES ('up') ON CONFLICT (name) DO UPDATE SET n = tags.n + 1"
+	const merge = "MERGE INTO tags USING (VALUES ('m')) v (name) ON tags.name = v.name WHEN MATCHED THEN UPDATE SET n = n + 1 WHEN NOT MATCHED THEN INSERT (name) VALUES (v.name)"
+	for _, k := range []struct {
+		first, second, code, query string
+		want                       int
+	}{
+		{first: "UPDATE counters SET n = n + 1 WHERE id = 2", query: "SELECT n FROM counters WHERE id = 2", want: 2},
+		{first: "SELECT bump(3)", query: "SELECT n FROM counters WHERE id = 3", want: 2},
+		{first: "INSERT INTO sales DEFAULT VALUES", query: "SELECT n FROM counters WHERE id = 4", want: 2},
+		{first: "DELETE FROM counters WHERE id = 5", query: "SELECT count(*) FROM counters WHERE id = 5"},
+		{first: "SELECT FROM counters WHERE id = 6 FOR UPDATE", second: "SELECT bump(6)", query: "SELECT n FROM counters WHERE id = 6", want: 1},
+		{first: upsert, query: "SELECT n FROM tags WHERE name = 'up'", want: 2},
+		{first: merge, query: "SELECT n FROM tags WHERE name = 'm'", want: 2},
+		{first: "INSERT INTO tags (name) VALUES ('once') ON CONFLICT DO NOTHING", query: "SELECT count(*) FROM tags WHERE name = 'once'", want: 1},
+		{first: "INSERT INTO tags (name) VALUES ('key')", code: "23505", query: "SELECT count(*) FROM tags WHERE name = 'key'", want: 1},
+		{first: "INSERT INTO children VALUES (1)", second: "DELETE FROM parents WHERE id = 1", query: "SELECT count(*) FROM children"},
+		{first: "DELETE FROM parents WHERE id = 2", second: "INSERT INTO children VALUES (2)", code: "23503", query: "SELECT count(*) FROM children"},
+	} {
+		if k.second == "" {
+			k.second = k.first
+		}
+		holder := holdTurn(t, c, 2, k.first)
+		execAll(t, later, "BEGIN")
+		done := inBackground(t, later, k.second)
+		awaitTurnWaiter(t, c, viewer, later, holder)
+		execAll(t, holder, "COMMIT")
+		require.Equal(t, k.code, sqlState(<-done), k.second)
+		execAll(t, later, "COMMIT")
+		require.Equal(t, k.want, one[int](t, holder, k.query), k.second)
+	}
+}
+
+func harmlessWorkDoesNotWait(t *testing.T, c *testcluster.Cluster) {
+	holder, other := holdTurn(t, c, 1, "SELECT bump(7)"), clerk(t, c, 2)
+	before := turnMetric(t, c, turnWaits)
+	execAll(t, other, "SELECT count(*) FROM counters", "INSERT INTO log (what) VALUES ('x')", "CREATE TEMP TABLE mine (id int PRIMARY KEY)",
+		"INSERT INTO mine VALUES (1)", "SELECT FROM counters WHERE id = 8 FOR UPDATE SKIP LOCKED", "SET mtm.turns = off", "SELECT bump(8)")
+	require.Equal(t, before, turnMetric(t, c, turnWaits))
+	execAll(t, holder, "COMMIT")
+}
+
+func openTransactionLapses(t *testing.T, c *testcluster.Cluster) {
+	open, other := clerk(t, c, 1), clerk(t, c, 2)
+	execAll(t, open, "BEGIN", "SELECT bump(9)")
+	before := turnMetric(t, c, turnWaits)
+	for range 5 {
+		execAll(t, other, "SELECT bump(10)")
+		execAll(t, open, "SELECT bump(9)")
+	}
+	require.Equal(t, before+1, turnMetric(t, c, turnWaits))
+	execAll(t, open, becomeLong)
+	err := execIn(t.Context(), other, true, "SELECT bump(9)")
+	require.Equal(t, "40001", sqlState(err))
+	require.Contains(t, detailOf(err), "It had its node's turn")
+	execAll(t, other, "SET mtm.turns = off")
+	require.Contains(t, detailOf(execIn(t.Context(), other, true, "SELECT bump(9)")), "because mtm.turns is off")
+	execAll(t, open, "COMMIT")
+	require.Equal(t, 6, one[int](t, other, "SELECT n FROM counters WHERE id = 9"))
+}
+
+func waitForTheTurnEnds(t *testing.T, c *testcluster.Cluster) {
+	viewer, waiter, holder := c.Node(3).Connect(), connectAs(t, c.Node(3), "patient", nil, nil), holdTurn(t, c, 1, "SELECT bump(11)")
+	done := inBackground(t, waiter, "SELECT bump(12)")
+	awaitRows(t, c, viewer, fmt.Sprint("SELECT pg_cancel_backend(pid)::text FROM pg_stat_activity WHERE wait_event = 'advisory' AND pid = ", waiter.PgConn().PID()), "true")
+	require.Equal(t, "57014", sqlState(<-done))
+	execAll(t, waiter, "SET statement_timeout = 200")
+	require.Equal(t, "57014", sqlState(<-inBackground(t, waiter, "SELECT bump(12)")))
+	execAll(t, holder, "COMMIT")
+	require.Zero(t, one[int](t, holder, "SELECT n FROM counters WHERE id = 12"))
+}
+
+// turnsInCycles has the holder of the turn wait for a lock whose holder waits for the turn. One server has no cycle here.
+func turnsInCycles(t *testing.T, c *testcluster.Cluster) {
+	locker, writer := clerk(t, c, 2), clerk(t, c, 3)
+	for _, lock := range [][2]string{
+		{"SELECT pg_advisory_xact_lock(1)", "SELECT pg_advisory_xact_lock(1)"},
+		{"SELECT FROM counters WHERE id = 15 FOR UPDATE NOWAIT", "SELECT FROM counters WHERE id = 15 FOR UPDATE"},
+		{"LOCK TABLE log", "SELECT FROM log"},
+	} {
+		execAll(t, locker, "BEGIN", lock[0])
+		execAll(t, writer, "BEGIN", "SELECT bump(13)")
+		done := inBackground(t, writer, lock[1]+"; SELECT bump(13); COMMIT")
+		execAll(t, locker, "SELECT bump(14)", "COMMIT")
+		require.NoError(t, <-done, lock[0])
+	}
+}
+
+func nodesShareUntilRowsMeet(t *testing.T, c *testcluster.Cluster) {
+	const shared, alone = `mtm_turns_total{result="shared"}`, `mtm_turns_total{result="alone"}`
+	var hot, stop atomic.Bool
+	var failed, hotCommits atomic.Int64
+	var clients errgroup.Group
+	for own := 1; own <= 6; own++ {
+		conn := clerk(t, c, own%3+1)
+		clients.Go(func() error {
+			for !stop.Load() {
+				id := 100 + own
+				if hot.Load() {
+					id = 100
+				}
+				switch err := execIn(t.Context(), conn, true, "UPDATE counters SET n = n + 1 WHERE id = $1", id); {
+				case sqlState(err) == "40001":
+					failed.Add(1)
+				case err != nil:
+					return err
+				case id == 100:
+					hotCommits.Add(1)
+				}
+			}
+			return nil
+		})
+	}
+	defer stop.Store(true)
+	grows := func(metric string, by int) {
+		from := turnMetric(t, c, metric)
+		await(t, c, metric, func() error {
+			if turnMetric(t, c, metric) < from+by {
+				return errors.New("too few")
+			}
+			return nil
+		})
+	}
+	grows(shared, 100)
+	require.Zero(t, failed.Load())
+	hot.Store(true)
+	grows(alone, 60)
+	failedFirst, sharedFirst := failed.Load(), turnMetric(t, c, shared)
+	grows(alone, 100)
+	stop.Store(true)
+	require.NoError(t, clients.Wait())
+	t.Logf("%d transactions failed when the rows began to meet", failedFirst)
+	require.Less(t, failedFirst, int64(15))
+	require.Equal(t, failedFirst, failed.Load())
+	require.Equal(t, sharedFirst, turnMetric(t, c, shared))
+	require.Equal(t, hotCommits.Load(), one[int64](t, clerk(t, c, 2), "SELECT n FROM counters WHERE id = 100"))
+}
+
+func proceduresTakeTurns(t *testing.T, c *testcluster.Cluster) {
+	var calls []<-chan error
+	for _, n := range c.Nodes() {
+		calls = append(calls, inBackground(t, connectAs(t, n, "patient", nil, nil), "CALL bump_often()"))
+	}
+	for _, done := range calls {
+		require.NoError(t, <-done)
+	}
+	require.Equal(t, 30, one[int](t, clerk(t, c, 1), "SELECT n FROM counters WHERE id = 20"))
+}
+
+// holderOfTheTurnFreezes loses the holder, which is the lock master too.
+func holderOfTheTurnFreezes(t *testing.T, c *testcluster.Cluster) {
+	holder, waiter := holdTurn(t, c, 1, "SELECT bump(21)"), connectAs(t, c.Node(2), "patient", nil, nil)
+	done := inBackground(t, waiter, "SELECT bump(21)")
+	awaitTurnWaiter(t, c, c.Node(3).Connect(), waiter, holder)
+	before := turnMetric(t, c, `mtm_turns_total{result="overdue"}`)
+	c.Node(1).Freeze()
+	require.NoError(t, <-done)
+	c.Node(1).Thaw()
+	c.WaitOnline()
+	require.Equal(t, before, turnMetric(t, c, `mtm_turns_total{result="overdue"}`))
+	require.Error(t, execIn(t.Context(), holder, false, "COMMIT"))
+	require.NoError(t, execIn(t.Context(), clerk(t, c, 1), true, "SELECT bump(21)"))
+	require.Equal(t, 2, one[int](t, waiter, "SELECT n FROM counters WHERE id = 21"))
+	c.RequireEqual()
+}
