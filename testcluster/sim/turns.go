@@ -209,7 +209,7 @@ func (l *turnWorkload) wake(on *turnNode, a turns.Answer) {
 			continue
 		}
 		switch waited := turns.Time(l.w.now - u.asked); {
-		case waited > turns.WaitLimit+turns.TickEvery && !u.Strict:
+		case waited > turns.MaxWait+turns.TickEvery && !u.Strict:
 			l.w.fail("%v has waited for the turn for %d ms", u, waited/turns.Millisecond)
 		case a.Standing == turns.Overdue && waited >= turns.WaitLimit && l.moved < u.asked && u.calm && l.whole() && !l.anyStrict():
 			l.w.fail("%v has waited for a turn that did not move, although all nodes serve", u)

@@ -10,11 +10,12 @@ import (
 // The limits for a session that is not strict.
 const (
 	minSlice, maxSlice = 20 * Millisecond, 100 * Millisecond
-	// HoldLimit is the age at which an admitted transaction lapses, if another node waits.
-	HoldLimit = 900 * Millisecond
-	// WaitLimit bounds a wait for the turn. It lets several other nodes reach HoldLimit first.
-	WaitLimit  = 3000 * Millisecond
-	briefLimit = 250 * Millisecond // for Request.Brief
+	// HoldLimit is how long an admitted transaction may stand, if another node waits, before it lapses. It stands from its admission, or from the
+	// end of a transaction behind which it may have queued. It lapses at the age maxHold in any case.
+	HoldLimit, maxHold = 900 * Millisecond, 3000 * Millisecond
+	// WaitLimit is how long the node waits for the turn while no node commits, and MaxWait how long a transaction waits in any case.
+	WaitLimit, MaxWait = 3000 * Millisecond, 10_000 * Millisecond
+	briefLimit         = 250 * Millisecond // for Request.Brief
 	// shortLimit replaces HoldLimit for waryFor after a transaction has delayed the other nodes in vain. It is also the limit for transactions
 	// that all wait for cluster-wide locks.
 	shortLimit, waryFor = 100 * Millisecond, 5000 * Millisecond
@@ -59,6 +60,9 @@ type Machine struct {
 	admitted int
 	last     mtm.GID // the latest commit of a transaction that was admitted under the claim
 
+	// left is when the last transaction ended that was admitted in a slice, and leftSince when it was admitted.
+	left, leftSince Time
+
 	usual    average // how long transactions stay admitted, unless they lapse
 	waryTo   Time
 	strictTo Time // the node shares no turn until then
@@ -71,6 +75,7 @@ type claim struct {
 	mode     mtm.LockMode
 	granted  bool
 	asked    Time
+	stalled  Time // the longest time without a commit, before the grant
 	sliceEnd Time
 	recalled bool
 	// recalledAt is the time of the first recall.
@@ -84,6 +89,7 @@ type txn struct {
 	standing Standing
 	asked    Time
 	since    Time // of its first admission; 0 before
+	stands   Time // see HoldLimit
 	blocked  Time // since when it waits for a cluster-wide lock, or 0
 	late     bool // it was admitted after the slice
 }
@@ -149,7 +155,9 @@ func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 		m.queue = slices.DeleteFunc(m.queue, func(o *txn) bool { return o == t })
 	case t.standing.admitted():
 		m.admitted--
-		m.claim.stretched = m.claim.stretched && t.late
+		if !t.late {
+			m.left, m.leftSince, m.claim.stretched = now, t.since, false
+		}
 		m.usual.add(min(took, HoldLimit))
 		m.sharing.took(min(took, HoldLimit), max(t.since-t.asked, 0))
 		if last.Seq > m.last.Seq && !m.plant.ForgetsCommits {
@@ -227,11 +235,13 @@ func (m *Machine) Tick(now Time) {
 
 // overdue reports whether t has waited for too long, or whether the node has.
 func (m *Machine) overdue(now Time, t *txn) bool {
-	limit, since := t.scale(WaitLimit), t.asked
 	if c := &m.claim; c.mode != 0 && !c.granted {
-		since = min(since, c.asked)
+		c.stalled = max(c.stalled, now-max(c.asked, m.sharing.latest(0)))
+		if now-c.asked >= t.scale(MaxWait) || c.stalled >= t.scale(WaitLimit) {
+			return true
+		}
 	}
-	return now-since >= limit || t.Brief && now-t.asked >= t.scale(briefLimit)
+	return now-t.asked >= t.scale(MaxWait) || t.Brief && now-t.asked >= t.scale(briefLimit)
 }
 
 // lapse stops counting the admitted transactions that have delayed a handover for too long.
@@ -243,17 +253,20 @@ func (m *Machine) lapse(now Time) {
 	}
 	c.stretched = false
 	for _, t := range m.txns {
-		switch age := now - t.since; {
+		if m.leftSince <= t.since+maxSlice {
+			t.stands = max(t.stands, m.left)
+		}
+		switch stood := now - max(t.stands, t.since); {
 		case !t.standing.admitted():
-		case t.Strict && age >= t.scale(HoldLimit), !t.Strict && age >= limit:
+		case t.Strict && stood >= t.scale(HoldLimit), !t.Strict && stood >= limit, now-t.since >= t.scale(maxHold):
 			t.standing = Lapsed
 			m.ready.Lapsed++
-			if m.admitted--; c.recalled && (wary && age < HoldLimit || now-c.recalledAt >= HoldLimit/2) {
+			if m.admitted--; c.recalled && (wary && stood < HoldLimit || now-c.recalledAt >= HoldLimit/2) {
 				m.waryTo = now + waryFor
 			}
 		default:
 			allBlocked = allBlocked && t.blocked != 0 && now-t.blocked >= t.scale(shortLimit)
-			c.stretched = c.stretched || !t.late && age >= shortLimit/2+4*m.usual.value
+			c.stretched = c.stretched || !t.late && stood >= shortLimit/2+4*m.usual.value
 		}
 	}
 	if !allBlocked {

@@ -105,6 +105,33 @@ func TestAnOpenTransactionDelaysTheOthersOnce(t *testing.T) {
 	}
 }
 
+func TestAQueueAtARowKeepsTheTurnWhileItMoves(t *testing.T) {
+	n := holding(t, turns.Request{})
+	for pid := range uint32(10) {
+		n.enter(pid + 2)
+	}
+	n.Recalled(n.now)
+	for pid := range uint32(5) {
+		n.pass(500 * ms)
+		n.leave(pid + 1)
+		n.expect(turns.Ready{})
+	}
+	n.pass(500 * ms)
+	n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 6})
+}
+
+func TestANodeWaitsLongerWhileOthersCommit(t *testing.T) {
+	n := newNode(t)
+	n.enter(1)
+	n.Ready()
+	for range turns.MaxWait / (1000 * ms) {
+		n.expect(turns.Ready{})
+		n.Saw(n.now, 2, 1, nil)
+		n.pass(1000 * ms)
+	}
+	n.expect(turns.Ready{Answers: []turns.Answer{{1, turns.Overdue}}})
+}
+
 func TestASeriesOfLongTransactionsDelaysTheOthersLess(t *testing.T) {
 	n := holding(t, turns.Request{})
 	delay := func(lasts turns.Time) (took turns.Time) {
@@ -157,6 +184,7 @@ func TestEveryWaitIsBounded(t *testing.T) {
 		n.pass(1)
 		n.expect(turns.Ready{Answers: []turns.Answer{{due.pid, turns.Overdue}}})
 	}
+	n.Saw(n.now, 1, 1, nil)
 	require.Equal(t, turns.Overdue, n.enter(4), "nobody waits for a request that is overdue")
 	n.Granted(n.now)
 	require.Equal(t, turns.Alone, n.enter(5))
