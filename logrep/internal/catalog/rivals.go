@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -24,7 +23,6 @@ type Rivals struct {
 	txns    map[mtm.GID]rival
 	past    [rivalPast]pastRival // the last that are over, in a ring
 	newest  int
-	waiters map[*rowWaiter]bool
 	watcher atomic.Pointer[Watcher]
 }
 
@@ -42,13 +40,6 @@ type pastRival struct {
 	gid  mtm.GID
 	rows []uint64
 	end  time.Time
-}
-
-// rowWaiter waits until nobody of another node changes one of rows.
-type rowWaiter struct {
-	node mtm.NodeID
-	rows []uint64
-	bell chan struct{} // something has changed
 }
 
 type rival struct {
@@ -94,7 +85,6 @@ func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
 		}
 	}
 	r.txns[gid] = rival{rows: rows, at: time.Now()}
-	defer r.ring(gid, rows)
 	var found []mtm.GID
 	for _, row := range rows {
 		for _, other := range r.rows[row] {
@@ -121,7 +111,6 @@ func (r *Rivals) remove(gid mtm.GID) {
 	}
 	r.newest = (r.newest + 1) % rivalPast
 	r.past[r.newest] = pastRival{gid, x.rows, time.Now()}
-	defer r.ring(gid, x.rows)
 	for _, row := range x.rows {
 		rest := slices.DeleteFunc(r.rows[row], func(g mtm.GID) bool { return g == gid })
 		if len(rest) == 0 {
@@ -154,20 +143,6 @@ func (r *Rivals) Contested(gid mtm.GID) bool {
 	return false
 }
 
-// ring tells those who wait for one of rows that gid came or went.
-func (r *Rivals) ring(gid mtm.GID, rows []uint64) {
-	for w := range r.waiters {
-		if w.meets(gid, rows) {
-			await.Signal(w.bell)
-		}
-	}
-}
-
-// meets reports whether gid, which changes rows, is of another node and changes one of w's.
-func (w *rowWaiter) meets(gid mtm.GID, rows []uint64) bool {
-	return w.node != gid.Origin && slices.ContainsFunc(w.rows, func(row uint64) bool { return slices.Contains(rows, row) })
-}
-
 // rowsOf is what gid changes, or changed if it was over not long ago.
 func (r *Rivals) rowsOf(gid mtm.GID) []uint64 {
 	if x, found := r.txns[gid]; found {
@@ -181,64 +156,31 @@ func (r *Rivals) rowsOf(gid mtm.GID) []uint64 {
 	return nil
 }
 
-// calmIn is how long it is until nobody of another node has changed one of w's rows for quiet; not known while one is in flight.
-func (r *Rivals) calmIn(w *rowWaiter, quiet time.Duration) (wait time.Duration, known bool) {
-	for _, row := range w.rows {
-		for _, gid := range r.rows[row] {
-			if gid.Origin != w.node {
-				return 0, false
-			}
-		}
-	}
-	for i := range r.past { // the last that ended comes first
-		x := &r.past[(r.newest-i+rivalPast)%rivalPast]
-		if wait = quiet - time.Since(x.end); wait <= 0 {
-			break
-		}
-		if w.meets(x.gid, x.rows) {
-			return wait, true
-		}
-	}
-	return 0, true
+// calm reports whether no node other than node has changed one of rows for the time quiet.
+func (r *Rivals) calm(node mtm.NodeID, rows []uint64, quiet time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	foreign := func(gid mtm.GID) bool { return gid.Origin != node }
+	return !slices.ContainsFunc(rows, func(row uint64) bool {
+		return slices.ContainsFunc(r.rows[row], foreign) ||
+			slices.ContainsFunc(r.past[:], func(x pastRival) bool {
+				return foreign(x.gid) && time.Since(x.end) < quiet && slices.Contains(x.rows, row)
+			})
+	})
 }
 
-// Yield waits until no transaction of another node than node is in flight here that changes a row that gid changes or changed,
-// and none was for quiet; for limit at most. It reports whether that is so.
+// Yield serves only the released logrep.Catalog.Yield.
 func (c *Catalog) Yield(ctx context.Context, node mtm.NodeID, gid mtm.GID, quiet, limit time.Duration) bool {
 	r := &c.Rivals
 	r.mu.Lock()
-	defer r.mu.Unlock() // but not while it waits
-	w := &rowWaiter{node: node, rows: r.rowsOf(gid), bell: make(chan struct{}, 1)}
-	if r.waiters == nil {
-		r.waiters = map[*rowWaiter]bool{}
-	}
-	r.waiters[w] = true
-	defer delete(r.waiters, w)
-	end := time.After(limit)
-	for {
-		wait, known := r.calmIn(w, quiet)
-		if known && wait <= 0 {
-			return true
-		}
-		var calm <-chan time.Time
-		if known {
-			calm = time.After(wait)
-		}
-		r.mu.Unlock()
-		over := false
-		select {
-		case <-w.bell:
-		case <-calm:
-		case <-end:
-			over = true
-		case <-ctx.Done():
-			over = true
-		}
-		r.mu.Lock()
-		if over {
+	rows := r.rowsOf(gid)
+	r.mu.Unlock()
+	for end := time.Now().Add(limit); !r.calm(node, rows, quiet); time.Sleep(time.Millisecond) {
+		if ctx.Err() != nil || !time.Now().Before(end) {
 			return false
 		}
 	}
+	return true
 }
 
 // writtenRows hashes the keys of the rows that p updates or deletes, and of those that it inserts. It stops each list beyond rivalRows.

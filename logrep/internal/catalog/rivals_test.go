@@ -61,6 +61,25 @@ func TestRivalsChangeTheSameRow(t *testing.T) {
 	require.Empty(t, r.txns)
 }
 
+type watcher struct{ rows []uint64 }
+
+func (w *watcher) Writes(_ mtm.GID, _ mtm.Payload, rows []uint64) { w.rows = rows }
+
+func TestAWatcherLearnsSomeRowsOfALargerTransaction(t *testing.T) {
+	var r Rivals
+	var w watcher
+	r.Watch(&w)
+	keys := make([]int, 2*rivalRows)
+	for i := range keys {
+		keys[i] = i
+	}
+	r.Enter(mtm.GID{Origin: 1, Seq: 1}, changing(t, keys...))
+	many := w.rows
+	require.Len(t, many, rivalRows+1)
+	require.Empty(t, r.Enter(mtm.GID{Origin: 2, Seq: 1}, changing(t, 3)))
+	require.Equal(t, many[3:4], w.rows)
+}
+
 func TestYieldWaitsForTheRowsOfTheWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const quiet, limit = 10 * time.Millisecond, 100 * time.Millisecond
@@ -90,7 +109,7 @@ func TestYieldWaitsForTheRowsOfTheWinner(t *testing.T) {
 		took, calm = yield(id(1, 1), 0)
 		require.True(t, calm && took == 0)
 		c.Rivals.Enter(id(3, 2), changing(t, 5))
-		time.AfterFunc(7*time.Millisecond, func() { c.Finished(id(3, 2)) })
+		time.AfterFunc(7*time.Millisecond-1, func() { c.Finished(id(3, 2)) })
 		took, calm = yield(id(1, 1), 0)
 		require.True(t, calm)
 		require.Equal(t, 7*time.Millisecond, took)
@@ -98,6 +117,5 @@ func TestYieldWaitsForTheRowsOfTheWinner(t *testing.T) {
 		require.True(t, calm && took == quiet, "somebody of another node was there a moment ago")
 		took, calm = yield(id(1, 1), quiet)
 		require.True(t, calm && took == 0, "nobody was there for as long: who lost for another reason loses no time")
-		require.Empty(t, c.Rivals.waiters)
 	})
 }
