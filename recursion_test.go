@@ -47,7 +47,7 @@ var recursions = map[string]string{
 	"sql/gateway/internal/login: Socket":             "the wrappers of one connection",
 	"sql/gateway/internal/plan: State.noteSettings":  "one level: no saved name is AllSettings",
 	"sql/gateway/internal/procedure: rewriter.hooks": "maxBlocks",
-	"sql/gateway/internal/session: commit.checkHere": "the number of features",
+	"sql/gateway/internal/session: commit.chores":    "the number of features",
 	"sql/gateway: driver.call":                       "one level: a call's input is a bystander's, which calls in a new goroutine",
 	"sql/statement: Code.read":                       "maxNesting",
 	"sql/statement: classify":                        "maxInner",

@@ -79,8 +79,11 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
 		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log}, Occupier: db.occupier,
 	}
-	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log, OldestUser: conf.OldestUser}
+	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Owner: lockOwner{d}, Own: db.lookups, Signals: db.signals, Log: conf.Log, OldestUser: conf.OldestUser}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
+	if conf.Reserve == nil {
+		f.tables.Locks = nil
+	}
 	f.rows = rowlock.Feature{
 		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
 		Parsed: func(name string) *statement.Query { return d.session.Parsed(name) },
@@ -162,6 +165,8 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 	conf, body := &f.d.db.conf, msg[5:]
 	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
+	case f.tables.Answer(msg):
+		return nil, true
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask":
 		// This notice (schema.AskNotice, AskMessage) means that an SQL function such as mtm.outcome() has written a request for mtmd into its
 		// application_name, and polls for the reply. Asked makes mtmd look for such requests at once. A forged notice only makes it look in vain.

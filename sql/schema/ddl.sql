@@ -241,6 +241,7 @@ DECLARE
     malformed regtype;
     n bigint;
     nth int;
+    ddl jsonb;
     state CONSTANT mtm.ddl_state := mtm.state();
     done text;
 BEGIN
@@ -297,10 +298,12 @@ BEGIN
         RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
+    ddl := jsonb_build_object('text', sent, 'counts_all', nth IS NOT NULL, 'nth', coalesce(nth, mtm.count_ddl(sent, stack)));
+    PERFORM mtm.await_locks(tg_tag, state.client, ddl);
     PERFORM mtm.change_state('{"announcer": "nested", "depth": 1, "scope": null}');
-    PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'counts_all', nth IS NOT NULL,
+    PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(ddl || jsonb_build_object('v', 1,
         'session_user', CASE WHEN mtm.client_role() IS NULL THEN state.client ->> 'role' ELSE session_user END, -- the replay could return to that user
-        'nth', coalesce(nth, mtm.count_ddl(sent, stack)), 'clauses', mtm.assumed_clauses(tg_tag, sent)) || state.client));
+        'clauses', mtm.assumed_clauses(tg_tag, sent)) || state.client));
     LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
 END $$;
 

@@ -34,8 +34,8 @@ const (
 	maxPassword = 64 << 10 // PG_MAX_AUTH_TOKEN_LENGTH
 )
 
-// guardOption is added to a client's startup options: the guard (package plan), and a sign for the event triggers of schema mtm.
-const guardOption = "-c default_transaction_read_only=on -c mtm.gateway=on"
+// guardOption is added to a client's startup options: the guard (package plan), and two signs for the event triggers of schema mtm.
+const guardOption = "-c default_transaction_read_only=on -c mtm.gateway=on -c mtm.gateway_locks=on"
 
 // Key is what a cancel request must know of a session: its BackendKeyData.
 type Key struct {

@@ -46,6 +46,8 @@ const (
 	BetweenRequests
 	// BeforeLocalCommit is when a transaction is about to commit on this node alone. An error of the Job rolls it back.
 	BeforeLocalCommit
+	// BeforeClusterCommit is when a transaction is about to commit on all nodes, and has no permit yet. An error of the Job rolls it back.
+	BeforeClusterCommit
 )
 
 // Passive is a Feature that adds nothing. A feature embeds it for the methods that it does not need.

@@ -111,6 +111,11 @@ func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
+// MayLockTables is like LocksTables, but also counts what the block's functions and triggers may have done.
+func (b *Block) MayLockTables() bool {
+	return b.LocksTables() || unlisted(graph.Facts{Direct: b.Effects, Fired: b.fired, Commands: b.Commands})
+}
+
 // MayChange returns the tables in which st may update or delete rows, and that have the property trait, such as a virtual generated column. If listed
 // is false, the tables cannot be predicted, and st may change any table.
 func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables []uint32, listed bool) {

@@ -180,13 +180,15 @@ func (c *commit) checkCursors(has bool, next func()) {
 
 // here commits on this node alone. If the gateway has made the block READ ONLY to prevent writes during COMMIT (plan.Sealed), a COMMIT AND CHAIN is
 // not forwarded, because the next block would be READ ONLY too. The gateway then sends its own COMMIT and BEGIN.
-func (c *commit) here(mode plan.Mode) { c.checkHere(0, func() { c.endHere(mode) }) }
+func (c *commit) here(mode plan.Mode) {
+	c.chores(plan.BeforeLocalCommit, 0, func() { c.endHere(mode) })
+}
 
-// checkHere lets the features, from index first on, refuse a local commit.
-func (c *commit) checkHere(first int, next func()) {
+// chores lets the features, from index first on, delay or refuse the commit.
+func (c *commit) chores(at plan.Moment, first int, next func()) {
 	for i, f := range c.s.plan.Features[first:] {
-		if job := f.Chore(&c.s.plan.State, plan.BeforeLocalCommit); job != nil {
-			c.call(Run{job}, func(Result) { c.checkHere(first+i+1, next) })
+		if job := f.Chore(&c.s.plan.State, at); job != nil {
+			c.call(Run{job}, func(Result) { c.chores(at, first+i+1, next) })
 			return
 		}
 	}
@@ -207,7 +209,9 @@ func (c *commit) endHere(mode plan.Mode) {
 
 // everywhere commits on all nodes. catalogs is true if the block may have written a system catalog, so that it is first searched for changed large
 // objects.
-func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
+func (c *commit) everywhere(catalogs bool) {
+	c.chores(plan.BeforeClusterCommit, 0, func() { c.sendLarge(catalogs, c.inspect) })
+}
 
 // inspect checks whether temporary objects or cursors would make PostgreSQL refuse to prepare the transaction. If so, it stays open while the other
 // nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.

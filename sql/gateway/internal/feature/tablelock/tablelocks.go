@@ -1,9 +1,12 @@
-// Package tablelock orders the waits for table locks across nodes.
+// Package tablelock orders the waits for table locks, and for the names of new objects, across nodes.
 //
 // Before a statement whose text shows which tables it locks, the session takes a lock on each table (the table's "key") from the cluster's lock
 // manager, so that statements of different nodes queue in one order. Then the session has the other members lock the tables (a Reservation), and last
 // the statement locks them on this node. This package only orders waits. Even without it, two transactions with conflicting table locks cannot both
 // commit: each node that applies a transaction locks the tables that it changed or locked explicitly.
+//
+// A statement that creates an object also takes a key for its name (namelocks.go). DDL in a function asks for both kinds while it runs (nested.go),
+// and a commit reserves the locks that no text has shown (late.go).
 package tablelock
 
 import (
@@ -19,7 +22,9 @@ import (
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
+	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -46,7 +51,9 @@ type Feature struct {
 	// the committing transaction.
 	Locks   advisory.Locks
 	Reserve func(pid int32) Reservation
+	Owner   advisory.Owner
 	Own     *own.Conn
+	Signals *own.Conn // holds the advisory locks by which the gateway answers a backend
 	Log     *slog.Logger
 	// OldestUser, which may be nil, is gateway.Config.OldestUser.
 	OldestUser func(context.Context, []mtm.TableName) time.Duration
@@ -55,8 +62,11 @@ type Feature struct {
 	reservation Reservation
 	// steps lists, for each locking statement of the transaction in order, the tables that were locked on the other nodes before the statement ran.
 	steps [][]lockedTable
-	gid   mtm.GID     // the transaction's GID, once it is committing
-	stale atomic.Bool // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
+	names []mtm.LockKey // the keys of the names that the transaction has given to objects
+	gid   mtm.GID       // the transaction's GID, once it is committing
+	stale atomic.Bool   // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
+	// serving, if not nil, stops the goroutine that serves DDL in a function, and waits for it.
+	serving func()
 }
 
 const (
@@ -68,35 +78,54 @@ const (
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	locks := p.Locks
-	if locks == nil || len(locks.Tables) == 0 || f.Locks == nil || !p.Where.Open() {
+	if f.Locks == nil || !p.Where.Open() || p.Locks == nil && p.Kind != statement.DDL {
 		return
 	}
-	gently := p.Has(statement.Concurrently)
+	n := needsOf(p.Statement.Statement, p.Own())
+	if n.none() || p.State.MayCommit(p.Statement) { // a wait would put the DO into a block, where it cannot commit
+		return
+	}
+	retreats := p.Has(statement.Concurrently)
 	p.Before = slices.Insert(p.Before, 0, plan.Step{Job: func(ctx context.Context, c plan.Conn) *mtm.Error {
-		want, e := f.planLocks(c, locks)
+		want, by, e := f.planLocks(c, n)
 		if e != nil {
 			return e
 		}
 		if f.stale.Swap(false) {
 			f.releaseEnded(c.State().Began)
 		}
-		if want.tables = f.withoutLocal(slices.DeleteFunc(want.tables, f.reserved)); len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
-			return nil
-		}
-		if gently {
-			return f.lockGently(ctx, c, want)
-		}
-		return f.lockStep(ctx, c, want)
+		want.retreats = retreats
+		return f.lockNeeds(ctx, c, n, by, want)
 	}})
+}
+
+// lockTables locks those tables of want that the other nodes do not hold for the transaction yet.
+func (f *Feature) lockTables(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
+	if want.tables = f.withoutLocal(slices.DeleteFunc(want.tables, f.reserved)); len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
+		return nil
+	}
+	if want.retreats {
+		return f.lockGently(ctx, c, want)
+	}
+	return f.lockStep(ctx, c, want)
+}
+
+// await is c.Await. c is nil if the backend waits in a statement meanwhile, whose end also ends ctx.
+func await(ctx context.Context, c plan.Conn, w plan.Wait) *mtm.Error {
+	if c != nil {
+		return c.Await(ctx, w)
+	}
+	return cmp.Or(w.Run(ctx), wire.AsError(context.Cause(ctx)))
 }
 
 // Closing implements plan.Feature. It tells the nodes that hold table locks for the transaction under which global ID it commits. It also writes into
 // a logical message the table locks that the transaction's changes do not imply, such as those of LOCK TABLE, so that the other nodes take them.
 func (f *Feature) Closing(c *plan.Closing) {
 	if r := f.reservation; r != nil && f.gid != c.GID {
-		f.gid = c.GID
 		c.Before = append(c.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error { r.Bind(f.gid); return nil }})
+	}
+	if f.holds() {
+		f.gid = c.GID
 	}
 	if b := &c.State.Block; b.Locked || b.Effects&statement.LocksTable != 0 || c.Reach.MayHave(statement.LocksTable, graph.LocksTables) {
 		c.Before = append(c.Before, tableFootprint)
@@ -111,8 +140,14 @@ func (f *Feature) Observe(e plan.Event) {
 }
 
 // Chore implements plan.Feature.
-func (f *Feature) Chore(s *plan.State, _ plan.Moment) plan.Job {
-	if len(f.steps) == 0 || !f.stale.Swap(false) {
+func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
+	if at == plan.BeforeClusterCommit {
+		if f.Locks == nil || f.Own == nil || !s.Block.MayLockTables() {
+			return nil
+		}
+		return f.lockLate
+	}
+	if !f.holds() || !f.stale.Swap(false) {
 		return nil
 	}
 	began := s.Began
@@ -120,15 +155,27 @@ func (f *Feature) Chore(s *plan.State, _ plan.Moment) plan.Job {
 }
 
 // Close releases all of the session's table locks in the cluster, at the end of the session.
-func (f *Feature) Close() { f.keep(0) }
+func (f *Feature) Close() {
+	f.stopServing()
+	f.releaseEnded(false)
+}
 
-// releaseEnded releases in the cluster the table locks that PostgreSQL has released on this node. PostgreSQL must have answered all that the
-// session sent.
+func (f *Feature) holds() bool { return len(f.steps) > 0 || len(f.names) > 0 }
+
+// releaseEnded releases in the cluster the locks of what PostgreSQL has ended or rolled back on this node. If the lookup fails, it keeps all.
 func (f *Feature) releaseEnded(inBlock bool) {
-	if inBlock && len(f.steps) > 0 {
-		f.keep(f.stepsHeld())
-	} else {
-		f.keep(0)
+	var held []heldLock
+	if inBlock && f.holds() {
+		var err error
+		if held, err = f.heldHere(); err != nil {
+			return
+		}
+	}
+	if f.keep(f.stepsHeld(held)); !defines(held) {
+		f.releaseNames()
+	}
+	if !f.holds() {
+		f.gid = mtm.GID{}
 	}
 }
 
@@ -155,14 +202,14 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 		defer cancel()
 	}
 	all, e := f.takeKeys(ctx, c, want)
-	if all {
+	if all = all && (want.moot == nil || !want.moot()); all {
 		locks := make([]mtm.TableLock, len(want.tables))
 		for i, table := range want.tables {
 			locks[i] = table.TableLock
 		}
 		wait := want.meanwhile
 		wait.Run = func(ctx context.Context) *mtm.Error { return f.reservation.Lock(ctx, step, locks, want.nowait) }
-		e = c.Await(ctx, wait)
+		e = await(ctx, c, wait)
 	}
 	if !all || e != nil {
 		f.keep(step)
@@ -177,10 +224,7 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 	for _, table := range slices.SortedFunc(slices.Values(want.tables), inKeyOrder) {
 		got := false
 		acquire := func(ctx context.Context, try bool) *mtm.Error {
-			return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
-				got, e = f.Locks.Acquire(ctx, f.PID, table.key(), table.Mode, try)
-				return e
-			}})
+			return await(ctx, c, plan.Wait{Run: f.acquiring(table.key(), table.Mode, try, &got)})
 		}
 		switch e = acquire(ctx, true); {
 		case e != nil && e.Code == mtm.CodeNotSupported: // a member runs an older release, without these locks
@@ -199,6 +243,8 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			cancel()
 		case want.gentle:
 			e = acquire(ctx, false)
+		case want.moot != nil: // a request in PostgreSQL's queue would fail the table's writers, although the statement may never need the lock
+			e = patience.Await(ctx, c, patience.Wait{Run: f.acquiring(table.key(), table.Mode, false, &got), Detail: waitedDetail})
 		default:
 			if e = f.queueBehindHolder(c, table); e == nil {
 				e = acquire(ctx, false)
@@ -209,6 +255,14 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 		}
 	}
 	return true, nil
+}
+
+// acquiring returns a wait for a key, which notes in got whether it was granted.
+func (f *Feature) acquiring(key mtm.LockKey, mode mtm.LockMode, try bool, got *bool) func(context.Context) *mtm.Error {
+	return func(ctx context.Context) (e *mtm.Error) {
+		*got, e = f.Locks.Acquire(ctx, f.PID, key, mode, try)
+		return e
+	}
 }
 
 // queueBehindHolder waits in PostgreSQL for the session that holds the cluster-wide lock on table. That session has the table locked on this node
@@ -244,7 +298,7 @@ func (f *Feature) keep(steps int) {
 		}
 	}
 	if f.steps = f.steps[:steps]; steps == 0 {
-		f.reservation, f.gid = nil, mtm.GID{}
+		f.reservation = nil
 	}
 }
 

@@ -29,6 +29,9 @@ type lockPlan struct {
 	expired *mtm.Error    // the client's error when timeout expires
 	// meanwhile has a Check that runs while the session waits for the other nodes, or is zero.
 	meanwhile plan.Wait
+	retreats  bool // the statement asks for its locks in short attempts (lockGently)
+	// moot, if not nil, reports that another transaction has created the statement's object meanwhile, so that the tables need no reservation.
+	moot func() bool
 }
 
 // lockedTable is a table that a statement will lock, as the query namedTables returns it.
@@ -104,17 +107,36 @@ var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALI
 SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || pg_catalog.json_build_object(
   'tables', pg_catalog.json_agg(found))::pg_catalog.text, 'UTF8')) FROM found HAVING pg_catalog.count(*) <> 0`)).Flagged(plan.Pinned)
 
-// planLocks resolves the table names in locks, and reads the session's timeouts, to build the statement's lockPlan.
-func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lockPlan, e *mtm.Error) {
+// namedParams returns the parameters of namedTables.
+func (f *Feature) namedParams(locks *statement.TableLocks) [5]string {
 	var columns [4][]string
 	for _, l := range locks.Tables {
 		for i, value := range []string{l.Name, l.Mode.String(), string(l.Reach), string(l.Privileges)} {
 			columns[i] = append(columns[i], value)
 		}
 	}
-	params := [5]string{plan.Array(columns[0]), plan.Array(columns[1]), plan.Array(columns[2]), plan.Array(columns[3]), strconv.Itoa(int(f.PID))}
+	return [5]string{plan.Array(columns[0]), plan.Array(columns[1]), plan.Array(columns[2]), plan.Array(columns[3]), strconv.Itoa(int(f.PID))}
+}
+
+// planLocks asks the session for what the locks of a client's statement depend on.
+func (f *Feature) planLocks(c plan.Conn, n needs) (want lockPlan, by creator, e *mtm.Error) {
+	var steps []plan.Step
+	if len(n.names) > 0 {
+		steps = append(steps, whoCreates.Noting(func(_ *plan.State, answer string) { _ = plan.Decode(answer, &by) })) // no role locks no name
+	}
+	if n.tables == nil {
+		_, e = c.Probe(steps...)
+	} else {
+		want, e = f.planTables(c, n.tables, steps)
+	}
+	return want, by, e
+}
+
+// planTables resolves the table names in locks, and reads the session's timeouts. steps are queries to run in the session first.
+func (f *Feature) planTables(c plan.Conn, locks *statement.TableLocks, steps []plan.Step) (want lockPlan, e *mtm.Error) {
+	params := f.namedParams(locks)
 	var found, statementTimeout, lockTimeout string
-	steps := []plan.Step{show("statement_timeout", &statementTimeout), show("lock_timeout", &lockTimeout)}
+	steps = append(steps, show("statement_timeout", &statementTimeout), show("lock_timeout", &lockTimeout))
 	if b := c.State().Block; locks.Explicit && !b.DDL && !b.Temporary {
 		found, e = f.resolveOutside(c, steps, params)
 	} else {
@@ -146,6 +168,11 @@ func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]strin
 	if role == "none" {
 		role = user
 	}
+	return f.resolveAs(role, path, params), nil
+}
+
+// resolveAs runs namedTables on the gateway's own connection. It returns "" if that fails.
+func (f *Feature) resolveAs(role, path string, params [5]string) string {
 	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (found string, err error) {
 		batch := &pgx.Batch{} // a batch runs as one transaction, so the local settings apply to the lookup and end with it
 		batch.Queue("SELECT set_config('role', $1, true), set_config('search_path', $2, true)", role, path)
@@ -154,9 +181,9 @@ func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]strin
 		return found, err
 	})
 	if err != nil {
-		f.Log.Debug("could not resolve the tables of LOCK TABLE", "err", err)
+		f.Log.Debug("could not resolve the tables that a statement locks", "err", err)
 	}
-	return found, nil
+	return found
 }
 
 // withoutLocal removes from tables those whose rows are not replicated (mtm.local_tables), or none if the lookup fails. It uses the gateway's
@@ -172,7 +199,7 @@ func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
 	return slices.DeleteFunc(tables, func(t lockedTable) bool { return err == nil && slices.Contains(local, t.OID) })
 }
 
-// heldLock is a lock on a table that PostgreSQL has granted the session.
+// heldLock is a lock on a table that the session has or awaits in PostgreSQL.
 type heldLock struct {
 	OID  uint32
 	Mode string
@@ -180,7 +207,7 @@ type heldLock struct {
 
 func (f *Feature) heldHere() ([]heldLock, error) {
 	return own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]heldLock, error) {
-		rows, _ := conn.Query(ctx, "SELECT relation, mode FROM pg_locks WHERE pid = $1 AND locktype = 'relation' AND granted", f.PID) // rows has the error
+		rows, _ := conn.Query(ctx, "SELECT relation, mode FROM pg_locks WHERE pid = $1 AND locktype = 'relation'", f.PID) // rows has the error
 		return pgx.CollectRows(rows, pgx.RowToStructByPos[heldLock])
 	})
 }
@@ -192,11 +219,10 @@ func (f *Feature) uses(table lockedTable) bool {
 }
 
 // stepsHeld returns how many of the transaction's locking statements must keep their cluster-wide table locks after a rollback to a savepoint. It
-// counts up to the last statement that still has a table locked in PostgreSQL. If the lookup fails, it counts all statements.
-func (f *Feature) stepsHeld() int {
-	held, err := f.heldHere()
+// counts up to the last statement that still has a table locked in PostgreSQL.
+func (f *Feature) stepsHeld(held []heldLock) int {
 	n := len(f.steps)
-	for err == nil && n > 0 && !slices.ContainsFunc(f.steps[n-1], func(t lockedTable) bool { return slices.Contains(held, heldLock{t.OID, t.Mode.String()}) }) {
+	for n > 0 && !slices.ContainsFunc(f.steps[n-1], func(t lockedTable) bool { return slices.Contains(held, heldLock{t.OID, t.Mode.String()}) }) {
 		n--
 	}
 	return n
