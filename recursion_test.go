@@ -56,7 +56,6 @@ var recursions = map[string]string{
 
 	"internal/base/socket: side.expireIfDue":                      byTimer,
 	"internal/node/engine: actor.hurry":                           byTimer,
-	"internal/node/engine: turnDriver.input":                      byTimer,
 	"internal/node/engine: gate.limitOpenCommit":                  byTimer,
 	"sql/gateway/internal/feature/advisory: Feature.releaseEnded": byTimer,
 	"sql/gateway: driver.watchHangUp.look":                        byTimer,

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"sync"
 	"testing"
 
@@ -40,6 +41,7 @@ func (f *fakeTurns) Enter(r turns.Request) (turns.Standing, <-chan struct{}) {
 }
 
 func (f *fakeTurns) Leave(pid uint32, _ mtm.GID) { f.with(func() { delete(f.has, pid) }) }
+func (f *fakeTurns) Block(uint32)                {}
 func (f *fakeTurns) Met()                        { f.with(func() { f.met++ }) }
 
 func (f *fakeTurns) Standing(pid uint32) (s turns.Standing) {
@@ -83,6 +85,7 @@ func TestWhichTransactionsTakeTheTurn(t *testing.T) {
 				{[]string{"set mtm.turns = off", write, "set mtm.turns = strict", write, "reset all", write}, []turns.Request{strict, plain}, 0},
 				{[]string{"begin", "set local mtm.turns = strict", write, "commit", write}, []turns.Request{strict, plain}, 0},
 				{[]string{"begin", "select set_config('mtm.turns', 'off', true)", write, "commit", write}, []turns.Request{plain}, 0},
+				{[]string{"select set_config('mtm.' || 'turns', 'off', false)", write, "reset all", write}, []turns.Request{plain}, 0},
 				{[]string{"begin", "set mtm.turns = off", write, "rollback", write}, []turns.Request{plain}, 0},
 			} {
 				for _, sql := range c.statements {
@@ -93,13 +96,19 @@ func TestWhichTransactionsTakeTheTurn(t *testing.T) {
 				require.Equal(t, c.met, met, c.statements)
 				require.Equal(t, turns.None, h.fake.turns.Standing(pid), c.statements)
 			}
+			for savepoint, want := range map[string]turns.Standing{"select 1": turns.None, "savepoint s": turns.Alone} {
+				require.NoError(t, errors.Join(exec("begin"), exec(write), exec(savepoint)))
+				require.Equal(t, "22012", code(exec("select 1 / 0")))
+				require.Equal(t, want, h.fake.turns.Standing(pid), "a failed block")
+				require.NoError(t, exec("rollback"))
+			}
 			require.NoError(t, exec("set mtm.turns = sometimes"))
 			require.Equal(t, "22023", code(exec(write)))
 		})
 	}
 }
 
-func TestARetryTakesTheTurnBeforeItsSnapshot(t *testing.T) {
+func TestALostConflictNamesTheTurn(t *testing.T) {
 	h := start(t)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -114,11 +123,9 @@ func TestARetryTakesTheTurnBeforeItsSnapshot(t *testing.T) {
 			require.ErrorAs(t, exec("select 1"), &lost)
 			require.Contains(t, lost.Detail, "was first. It had its node's turn")
 			require.NoError(t, exec("rollback"))
-			for _, want := range []turns.Standing{turns.Alone, turns.None} {
-				require.NoError(t, exec("begin"))
-				require.Equal(t, want, h.fake.turns.Standing(pid))
-				require.NoError(t, exec("rollback"))
-			}
+			require.NoError(t, exec("begin"))
+			require.Equal(t, turns.None, h.fake.turns.Standing(pid), "the next block may only read")
+			require.NoError(t, exec("rollback"))
 		})
 	}
 }

@@ -42,6 +42,8 @@ func TestWritersTakeTurns(t *testing.T) {
 		{"an open transaction gives up its turn", openTransactionLapses},
 		{"a wait can be ended", waitForTheTurnEnds},
 		{"cycles with locks", turnsInCycles},
+		{"a statement that runs again", repeatedStatementTakesTheTurn},
+		{"a serializable retry", serializableRetryTakesTheTurnFirst},
 		{"procedures", proceduresTakeTurns},
 		{"the holder freezes", holderOfTheTurnFreezes},
 	} {
@@ -181,6 +183,33 @@ func turnsInCycles(t *testing.T, c *testcluster.Cluster) {
 		execAll(t, locker, "SELECT bump(14)", "COMMIT")
 		require.NoError(t, <-done, lock[0])
 	}
+}
+
+func repeatedStatementTakesTheTurn(t *testing.T, c *testcluster.Cluster) {
+	locker, writer := clerk(t, c, 2), connectAs(t, c.Node(3), "patient", nil, nil)
+	execAll(t, locker, "CREATE FUNCTION guarded() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(2), bump(16); END'", "SELECT pg_advisory_lock(2)")
+	execAll(t, writer, "BEGIN")
+	done := inBackground(t, writer, "SELECT guarded()")
+	awaitRows(t, c, locker, "SELECT object FROM mtm.locks WHERE locktype = 'advisory' AND scope = 'cluster' AND NOT granted", "2")
+	execAll(t, locker, "SELECT pg_advisory_unlock(2)")
+	require.NoError(t, <-done)
+	awaitRows(t, c, locker, "SELECT pid::text FROM mtm.locks WHERE locktype = 'turn' AND granted", fmt.Sprint(writer.PgConn().PID()))
+	execAll(t, writer, "COMMIT")
+}
+
+func serializableRetryTakesTheTurnFirst(t *testing.T, c *testcluster.Cluster) {
+	const begin, write = "BEGIN ISOLATION LEVEL SERIALIZABLE", "UPDATE counters SET n = n + 1 WHERE id = "
+	loser, winner := connectAs(t, c.Node(3), "patient", nil, nil), connectAs(t, c.Node(2), "patient", nil, nil)
+	execAll(t, loser, begin, "SELECT count(*) FROM counters")
+	execAll(t, winner, begin, write+"17", "COMMIT")
+	require.Equal(t, "40001", sqlState(execIn(t.Context(), loser, false, write+"18; COMMIT")))
+	execAll(t, loser, "ROLLBACK")
+	execAll(t, winner, begin, write+"17")
+	begun := inBackground(t, loser, begin)
+	awaitTurnWaiter(t, c, c.Node(1).Connect(), loser, winner)
+	execAll(t, winner, "COMMIT")
+	require.NoError(t, <-begun)
+	execAll(t, loser, write+"17", "COMMIT")
 }
 
 func nodesShareUntilRowsMeet(t *testing.T, c *testcluster.Cluster) {

@@ -40,7 +40,7 @@ type turnNode struct {
 	*turns.Machine
 	n      *node
 	ticket mtm.LockTicket
-	ticks  bool
+	due    turns.Time // of the next Tick, or 0
 }
 
 // turnUse is one transaction's request.
@@ -191,10 +191,11 @@ func (l *turnWorkload) carry(on *turnNode) {
 	for _, a := range r.Answers {
 		l.wake(on, a)
 	}
-	if !on.ticks && on.Busy() {
-		on.ticks = true
-		l.w.after(uint64(turns.TickEvery), func() {
-			if on.ticks = false; l.nodes[n] == on {
+	if due := on.Due(l.now()); due != 0 && (on.due == 0 || due < on.due) {
+		on.due = due
+		l.w.after(uint64(due-l.now()), func() {
+			if l.nodes[n] == on && on.due == due {
+				on.due = 0
 				on.Tick(l.now())
 				l.carry(on)
 			}

@@ -1,6 +1,7 @@
 package turns
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -22,7 +23,7 @@ const (
 	strictFactor        = 10
 	askAgainAfter       = 100 * Millisecond // a refusal
 
-	// TickEvery is how often Tick is due while Busy.
+	// TickEvery is how often Tick is due while somebody waits.
 	TickEvery = 25 * Millisecond
 )
 
@@ -77,6 +78,7 @@ type claim struct {
 	asked    Time
 	stalled  Time // the longest time without a commit, before the grant
 	sliceEnd Time
+	linger   Time // see lingerEnd
 	recalled bool
 	// recalledAt is the time of the first recall.
 	recalledAt Time
@@ -119,6 +121,7 @@ func (m *Machine) Enter(now Time, r Request) Standing {
 		t = &txn{}
 		m.txns[r.PID] = t
 	case t.standing != Aside:
+		t.blocked = 0
 		return t.standing
 	case now-t.since >= t.scale(HoldLimit):
 		t.standing = Lapsed
@@ -163,16 +166,16 @@ func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 		if last.Seq > m.last.Seq && !m.plant.ForgetsCommits {
 			m.last = last
 		}
-	case t.standing == Lapsed && took < HoldLimit:
+	case t.standing == Lapsed && took < HoldLimit && m.sharing.metAt > t.since-HoldLimit:
 		m.waryTo = 0
 	}
 	m.advance(now)
 }
 
-// SetBlocked tells whether the transaction of process pid, if it has asked for the turn, is waiting for a cluster-wide lock.
+// SetBlocked tells whether the transaction of process pid, if it has asked for the turn, may be waiting for a cluster-wide lock.
 func (m *Machine) SetBlocked(now Time, pid uint32, blocked bool) {
 	if t := m.txns[pid]; t != nil && blocked {
-		t.blocked = now
+		t.blocked = cmp.Or(t.blocked, now)
 	} else if t != nil {
 		t.blocked = 0
 	}
@@ -181,7 +184,9 @@ func (m *Machine) SetBlocked(now Time, pid uint32, blocked bool) {
 // Granted tells that the lock manager has granted the node's last request.
 func (m *Machine) Granted(now Time) {
 	c := &m.claim
-	c.granted, c.sliceEnd = true, now+min(max((now-c.asked)/4, minSlice), maxSlice)
+	slice := min(max((now-c.asked)/4, minSlice), maxSlice)
+	c.granted, c.sliceEnd, c.linger = true, now+slice, slice/10
+	m.sharing.period.waited += now - max(c.asked, m.sharing.period.began)
 	m.admitWaiting(now)
 	m.advance(now)
 }
@@ -220,13 +225,27 @@ func (m *Machine) SetAvailable(now Time, available bool) {
 	}
 }
 
-// Busy reports whether a limit may expire, so that Tick is due.
-func (m *Machine) Busy() bool { return len(m.queue) > 0 || m.claim.recalled }
+// busy reports whether a transaction of this node, or another node, waits.
+func (m *Machine) busy() bool { return len(m.queue) > 0 || m.claim.recalled }
+
+// Due returns when Tick is due, or 0 if it is not.
+func (m *Machine) Due(now Time) Time {
+	switch {
+	case !m.busy():
+		return 0
+	case m.claim.granted && m.admitted == 0:
+		return m.lingerEnd()
+	}
+	return now + TickEvery
+}
+
+// lingerEnd returns until when a recalled key that is unused is kept, for the next transaction of a client that has just ended one.
+func (m *Machine) lingerEnd() Time { return min(m.claim.sliceEnd, m.left+m.claim.linger) }
 
 // Tick applies the limits. It takes time in proportion to the open transactions.
 func (m *Machine) Tick(now Time) {
 	m.dismiss(func(t *txn) bool { return m.overdue(now, t) }, Overdue)
-	if m.claim.granted && m.Busy() {
+	if m.claim.granted && m.busy() {
 		m.lapse(now)
 		m.admitWaiting(now)
 	}
@@ -249,7 +268,7 @@ func (m *Machine) lapse(now Time) {
 	c, limit, allBlocked := &m.claim, HoldLimit, true
 	wary := now < m.waryTo
 	if wary {
-		limit = min(max(shortLimit, 8*m.usual.value), HoldLimit)
+		limit = min(max(shortLimit, 8*m.usual.value), 3*shortLimit)
 	}
 	c.stretched = false
 	for _, t := range m.txns {
@@ -335,7 +354,8 @@ func (m *Machine) dismiss(goes func(*txn) bool, as Standing) {
 // advance gives up a key that is unused and in somebody's way, and asks for it if a transaction waits.
 func (m *Machine) advance(now Time) {
 	c := &m.claim
-	if c.granted && m.Busy() && (m.admitted == 0 || m.plant.HandsOverEarly && c.recalled) {
+	unused := m.admitted == 0 && (len(m.queue) > 0 || now >= m.lingerEnd())
+	if c.granted && m.busy() && (unused || m.plant.HandsOverEarly && c.recalled) {
 		m.ready.Release, m.ready.After = c.mode, m.last // T2
 		m.claim = claim{}
 	}

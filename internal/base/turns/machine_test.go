@@ -1,6 +1,7 @@
 package turns_test
 
 import (
+	"cmp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -48,7 +49,8 @@ func (n *node) leave(pid uint32)                { n.Leave(n.now, pid, mtm.GID{})
 // pass lets time go by, with the ticks that are due.
 func (n *node) pass(d turns.Time) {
 	for end := n.now + d; n.now < end; {
-		if n.now = min(n.now+turns.TickEvery, end); n.Busy() {
+		due := n.Due(n.now)
+		if n.now = min(cmp.Or(due, end), end); due != 0 {
 			n.Tick(n.now)
 		}
 	}
@@ -62,7 +64,7 @@ func TestALoneWriterKeepsTheTurnWithoutAMessage(t *testing.T) {
 		n.leave(1)
 		n.pass(2000 * ms)
 		require.Equal(t, turns.Alone, n.enter(1))
-		require.False(t, n.Busy())
+		require.Zero(t, n.Due(n.now))
 		n.expect(turns.Ready{})
 	}
 }
@@ -82,12 +84,23 @@ func TestARecalledNodeAdmitsUntilItsSliceEnds(t *testing.T) {
 	n.expect(turns.Ready{Release: mtm.LockExclusive, After: last, Ask: mtm.LockExclusive})
 }
 
-func TestAnUnusedTurnIsGivenUpAtOnce(t *testing.T) {
+func TestAnUnusedTurnIsKeptOnlyForABusyClient(t *testing.T) {
 	n := holding(t, turns.Request{})
+	n.Recalled(n.now)
 	n.leave(1)
+	n.pass(1 * ms)
+	require.Equal(t, turns.Alone, n.enter(1))
+	n.leave(1)
+	n.expect(turns.Ready{})
+	n.pass(2 * ms)
+	n.expect(released)
+
+	n = holding(t, turns.Request{})
+	n.leave(1)
+	n.pass(2 * ms)
 	n.Recalled(n.now)
 	n.expect(released)
-	require.False(t, n.Busy())
+	require.Zero(t, n.Due(n.now))
 }
 
 func TestAnOpenTransactionDelaysTheOthersOnce(t *testing.T) {
@@ -151,7 +164,9 @@ func TestASeriesOfLongTransactionsDelaysTheOthersLess(t *testing.T) {
 		require.Equal(t, 100*ms, delay(2000*ms))
 	}
 	require.Equal(t, 100*ms, delay(500*ms))
-	require.Equal(t, turns.HoldLimit, delay(2000*ms), "the last one would have ended in time")
+	n.Met(n.now)
+	require.Equal(t, 100*ms, delay(500*ms))
+	require.Equal(t, turns.HoldLimit, delay(2000*ms), "the last one would have ended in time, and rows meet")
 }
 
 func TestTransactionsThatAllWaitForLocksStandAside(t *testing.T) {

@@ -7,8 +7,9 @@ import "mtm"
 
 const (
 	firstRun, longestRun = 32, 8192
-	// Sharing begins at a demand of beginAt percent, and ends below endBelow.
-	beginAt, endBelow = 150, 110
+	// Sharing begins at a demand of beginAt percent, or if the node has waited for half of the time. It ends at a demand below endBelow, once it
+	// has lasted for atLeast: the demand does not show how long another node's transactions are.
+	beginAt, endBelow, atLeast = 150, 110, 10_000 * Millisecond
 	// Sharing tolerates one meeting in meetEvery transactions, and spare of them in quick succession.
 	meetEvery, spare = 200, 2
 	// proven is the number of transactions after which sharing has been a success.
@@ -23,6 +24,8 @@ const (
 
 type sharing struct {
 	on     bool
+	began  Time
+	metAt  Time
 	clean  int // the length of the run or, while on, the number of transactions since sharing began
 	credit int // while on, for how many transactions no meeting is owed
 
@@ -38,9 +41,10 @@ type sharing struct {
 
 // period counts transactions by node, to compute the demand.
 type period struct {
-	began Time
-	total int
-	of    [mtm.MaxNodes + 1]int
+	began  Time
+	waited Time // by this node, for the turn
+	total  int
+	of     [mtm.MaxNodes + 1]int
 }
 
 // demand is in percent.
@@ -104,19 +108,20 @@ func (s *sharing) decide(now Time) {
 	if s.on && s.clean >= proven || now-s.failedAt > forgetAfter {
 		s.longerRun = 0
 	}
-	switch demand := s.period.demand(now, s.hold.value+s.wait.value); {
-	case s.on && demand < endBelow:
+	demand := s.period.demand(now, s.hold.value+s.wait.value)
+	switch costly := demand >= beginAt || 2*s.period.waited >= now-s.period.began; {
+	case s.on && demand < endBelow && now-s.began >= atLeast:
 		s.on, s.clean = false, 0
-	case !s.on && demand >= beginAt && s.clean >= max(firstRun, s.longerRun):
-		s.on, s.clean, s.credit = true, 0, meetEvery
-	case !s.on && demand >= beginAt && s.period.total < 2*firstRun:
+	case !s.on && costly && s.clean >= max(firstRun, s.longerRun):
+		s.on, s.began, s.clean, s.credit = true, now, 0, meetEvery
+	case !s.on && costly && s.period.total < 2*firstRun:
 		return // the run may be complete with the next transaction
 	}
 	s.period = period{began: now}
 }
 
 func (s *sharing) met(now Time) {
-	if s.on {
+	if s.metAt = now; s.on {
 		if s.credit -= meetEvery; s.credit >= 0 {
 			return
 		}

@@ -38,7 +38,7 @@ func (n *node) run(random *rand.Rand, l load, rounds int) (shared int) {
 			n.Met(n.now)
 		}
 		if n.leave(1); !shares {
-			n.Recalled(n.now)
+			n.Recalled(n.now + 2*ms)
 		}
 		n.now += l.think
 		n.Ready()
@@ -68,6 +68,27 @@ func TestWhenNodesShareTheTurn(t *testing.T) {
 	}
 }
 
+// The demand is low, since this node does not know that the other one's transactions are long.
+func TestANodeSharesWithOneThatKeepsItWaiting(t *testing.T) {
+	n, row, alone := newNode(t), uint64(0), 0
+	for range 500 {
+		if n.enter(1) == turns.Waiting {
+			n.now += 400 * ms
+			n.Saw(n.now, 2, 1, []uint64{0})
+			if n.Granted(n.now); n.Standing(1) == turns.Alone {
+				n.Recalled(n.now)
+			}
+		}
+		if n.Standing(1) == turns.Alone {
+			alone++
+		}
+		n.now, row = n.now+10*ms, row+1
+		n.Saw(n.now, 1, 1, []uint64{row})
+		n.leave(1)
+	}
+	require.Less(t, alone, 70)
+}
+
 func TestSharingEnds(t *testing.T) {
 	apart := load{rows: 1 << 60}
 	for name, c := range map[string]struct {
@@ -76,7 +97,7 @@ func TestSharingEnds(t *testing.T) {
 		most  int
 	}{
 		"when rows meet":      {0, load{rows: 4}, 3},
-		"at a light load":     {0, load{rows: 1 << 60, think: 50 * ms}, 22},
+		"at a light load":     {0, load{rows: 1 << 60, think: 50 * ms}, 100},
 		"after a pause":       {300 * ms, load{rows: 4}, 0},
 		"for a strict writer": {0, load{rows: 1 << 60, strict: true}, 0},
 	} {

@@ -99,6 +99,8 @@ type Taker interface {
 	// Enter is Machine.Enter. If the result is Waiting, answered is closed when that ends.
 	Enter(Request) (_ Standing, answered <-chan struct{})
 	Leave(pid uint32, last mtm.GID)
+	// Block tells that the transaction may be waiting for table locks, until its next Enter.
+	Block(pid uint32)
 	Standing(pid uint32) Standing
 	Met()
 }

@@ -132,7 +132,7 @@ func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
 	features := s.features(id)
 	s.mail.post(peerUp(id, incarnation, features))
 	s.abilities.note(id, features)
-	s.followMaster(s.status())
+	s.followMaster()
 	s.peerUp(id)
 }
 

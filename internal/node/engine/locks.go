@@ -68,7 +68,7 @@ func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mo
 	default:
 		defer c.metrics.Wait(metrics.WaitTable)()
 	}
-	if !try {
+	if !try && (key.IsAdvisory() || key.Row != 0) {
 		defer c.turns.blocked(key.Database, uint32(pid))()
 	}
 	answers, e := c.await(ctx, []locks.Request{{PID: uint32(pid), Key: key, Mode: mode, Try: try}})

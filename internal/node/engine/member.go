@@ -125,7 +125,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		m.Capture.Rest(s.Rests)
 		renew.follow(s.NoSlot)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
-		sink.followMaster(&s)
+		sink.followMaster()
 		links.Status(s)
 		if c := e.stirred.Swap(nil); c != nil {
 			close(*c)

@@ -34,7 +34,8 @@ type turnDriver struct {
 	machine *turns.Machine
 	ticket  mtm.LockTicket // of the node's last request, until it is given up
 	waits   map[uint32]turnWait
-	ticks   bool // a Tick is scheduled
+	timer   *time.Timer
+	due     turns.Time // when timer fires, or 0
 }
 
 type turnWait struct {
@@ -48,6 +49,8 @@ func (a *allTurns) in(database mtm.DatabaseID) *turnDriver {
 	defer a.mu.Unlock()
 	if a.drivers[database] == nil {
 		d := &turnDriver{all: a, database: database, metrics: a.locks.metrics, machine: turns.New(turns.Plant{}), waits: map[uint32]turnWait{}}
+		d.timer = time.AfterFunc(time.Hour, d.tick)
+		d.timer.Stop()
 		d.input(func(now turns.Time) { d.machine.SetAvailable(now, a.available) })
 		a.drivers[database] = d
 	}
@@ -63,10 +66,11 @@ func (a *allTurns) with(database mtm.DatabaseID, give func(*turns.Machine, turns
 	}
 }
 
-// setAvailable tells whether the lock master recalls turns.
-func (a *allTurns) setAvailable(available bool) {
+// setAvailable asks whether the lock master recalls turns. It does so under the mutex, so that the latest answer counts.
+func (a *allTurns) setAvailable(recalls func() bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	available := recalls()
 	if a.available == available {
 		return
 	}
@@ -99,7 +103,7 @@ func (a *allTurns) forget(database mtm.DatabaseID) {
 	}
 }
 
-// blocked records that the session of process pid waits for a cluster-wide lock, until done is called.
+// blocked records that the session of process pid waits for an advisory lock or a row, until done is called.
 func (a *allTurns) blocked(database mtm.DatabaseID, pid uint32) (done func()) {
 	a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, true) })
 	return func() { a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, false) }) }
@@ -128,7 +132,8 @@ func (a *allTurns) uses() (list []TurnUse) {
 func (d *turnDriver) input(give func(now turns.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	give(turns.Time(time.Since(d.all.zero).Microseconds() + 1))
+	now := turns.Time(time.Since(d.all.zero).Microseconds() + 1)
+	give(now)
 	r, client, key := d.machine.Ready(), d.all.locks, turns.Key(d.database)
 	var batch coordinator.LockBatch
 	if r.Withdraw {
@@ -148,15 +153,15 @@ func (d *turnDriver) input(give func(now turns.Time)) {
 	for range r.Lapsed {
 		d.metrics.Turn(turns.Lapsed)
 	}
-	if !d.ticks && d.machine.Busy() {
-		d.ticks = true
-		time.AfterFunc(time.Duration(turns.TickEvery)*time.Microsecond, d.tick)
+	if due := d.machine.Due(now); due != 0 && (d.due == 0 || due < d.due) {
+		d.due = due
+		d.timer.Reset(time.Duration(due-now) * time.Microsecond)
 	}
 }
 
 func (d *turnDriver) tick() {
 	d.input(func(now turns.Time) {
-		d.ticks = false
+		d.due = 0
 		d.machine.Tick(now)
 	})
 }
@@ -208,6 +213,11 @@ func (d *turnDriver) Leave(pid uint32, last mtm.GID) {
 	})
 }
 
+// Block implements turns.Taker.
+func (d *turnDriver) Block(pid uint32) {
+	d.input(func(now turns.Time) { d.machine.SetBlocked(now, pid, true) })
+}
+
 // Standing implements turns.Taker.
 func (d *turnDriver) Standing(pid uint32) turns.Standing {
 	d.mu.Lock()
@@ -249,9 +259,13 @@ func (s *sink) Writes(gid mtm.GID, p mtm.Payload, rows []uint64) {
 }
 
 // followMaster lets the sessions take turns while the lock master, which is the lowest member, recalls them.
-func (s *sink) followMaster(status *coordinator.Status) {
-	if status != nil && status.Generation.Members != 0 {
+func (s *sink) followMaster() {
+	s.turns.setAvailable(func() bool {
+		status := s.status()
+		if status == nil || status.Generation.Members == 0 {
+			return false
+		}
 		master := status.Generation.Members.IDs()[0]
-		s.turns.setAvailable(master == s.node || s.abilities.of(master).Has(turns.Feature))
-	}
+		return master == s.node || s.abilities.of(master).Has(turns.Feature)
+	})
 }

@@ -66,7 +66,7 @@ func (s *State) noteSettings(names ...string) {
 // MaySet reports whether st, which has just been passed to Runs, may change the custom setting name, if only for its transaction. It serves to
 // know when to read the setting.
 func (s *State) MaySet(st Statement, name string) bool {
-	return slices.Contains(s.Block.sets, name) ||
+	return slices.Contains(s.Block.sets, name) || slices.Contains(st.Body.Settings, statement.AnyName) ||
 		(st.Kind == statement.Session || slices.Contains(st.Body.Calls, "set_config")) && strings.Contains(strings.ToLower(st.Own()), name)
 }
 

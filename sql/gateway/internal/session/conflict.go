@@ -42,7 +42,7 @@ type conflict struct {
 	// losses counts the conflicts with other nodes that the client has lost in a row. After several, a remote transaction that needs its locks must
 	// wait a few milliseconds for each loss before aborting it.
 	losses int
-	// retries is true from a lost conflict until the client's next block, which takes the turn before its snapshot.
+	// retries is true from a lost conflict until a block has taken the turn before its snapshot.
 	retries bool
 	// sparedTo is the time until which remote transactions may not abort the open one. A client that keeps losing conflicts gets this time to reach
 	// its commit.

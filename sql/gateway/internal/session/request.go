@@ -221,9 +221,7 @@ func (s receiver) finished() {
 		s.call(Run{job}, func(Result) { s.finish() })
 		return
 	}
-	if s.plan.Status == plan.Idle {
-		s.leaveTurn()
-	}
+	s.leaveTurnIfOver()
 	s.out.Hold(reply.None)
 	if s.request.apart {
 		s.request.skipped = s.out.Failed()

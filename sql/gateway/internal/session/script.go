@@ -234,11 +234,7 @@ func (sc *script) statement(st plan.Statement) {
 			sc.refuse(denied)
 			return
 		}
-		if sc.where.Open() && s.collides(&sc.plan) {
-			sc.takeTurn()
-		} else {
-			sc.act()
-		}
+		sc.takeTurn()
 	})
 }
 

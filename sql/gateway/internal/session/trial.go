@@ -291,12 +291,22 @@ func (t *trial) end() {
 func (t *trial) again(pause time.Duration) {
 	s := t.s
 	s.out.Discard()
+	repeat := t.repeat
+	if t.undo == byRestart && s.turn.entered { // the rollback gives up the turn, which the lock's holder may need
+		repeat = func(e *mtm.Error) {
+			if e != nil {
+				t.repeat(e)
+			} else {
+				s.takeTurn(atOnce, t.repeat)
+			}
+		}
+	}
 	undone := func(e *mtm.Error) {
 		if t.phase, s.history.retreated = settled, s.env.Now(); e != nil {
 			t.fail(e)
 			return
 		}
-		s.call(Pause{For: pause}, func(Result) { t.call(t.of.Prepare, t.repeat) })
+		s.call(Pause{For: pause}, func(Result) { t.call(t.of.Prepare, repeat) })
 	}
 	if t.undo == byRestart {
 		t.restart(func() { undone(nil) })

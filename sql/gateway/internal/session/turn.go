@@ -7,6 +7,7 @@ import (
 	"mtm"
 	"mtm/internal/base/turns"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
 )
 
 // This file has a transaction wait for its node's turn before its first statement that may collide with another node's (docs/design-turns.md).
@@ -25,6 +26,9 @@ type turn struct {
 	entered bool
 	// gaveUp is true if the transaction's lock_timeout has ended its wait, so that it runs without the turn.
 	gaveUp bool
+	// serializable is true if the session's last transaction that may collide may have had that level.
+	serializable bool
+	savepoint    bool // the transaction has set one, so that it may keep locks after an error
 	// touched is true if the session may have changed the setting, which is then read again after any SET. touchedNow is true if the open
 	// transaction may have, whose end can change it back.
 	touched, touchedNow bool
@@ -41,15 +45,20 @@ func atOnce(next func()) { next() }
 
 var readTurns = plan.Declare("turns", "SELECT pg_catalog.current_setting('"+turns.Setting+"', true)")
 
-// noteRun records whether st, which is about to run, may change the setting.
+// noteRun records whether st, which is about to run, sets a savepoint or may change the setting.
 func (s *Session) noteRun(st plan.Statement) {
-	if t := &s.turn; s.plan.MaySet(st, turns.Setting) {
+	t := &s.turn
+	if t.savepoint = t.savepoint || st.Kind == statement.Savepoint; s.plan.MaySet(st, turns.Setting) {
 		t.touched, t.touchedNow, t.readAt = true, true, unread
 	}
 }
 
 func (s *Session) collides(p *plan.Plan) bool {
-	return s.turn.Taker != nil && s.plan.MayCollide(p.Statement)
+	if s.turn.Taker == nil || !s.plan.MayCollide(p.Statement) {
+		return false
+	}
+	s.turn.serializable = p.Serializable
+	return true
 }
 
 func (s *Session) anyCollides(plans []plan.Plan) bool {
@@ -61,8 +70,15 @@ func (s *Session) anyCollides(plans []plan.Plan) bool {
 	return false
 }
 
-// takeTurn precedes a statement that may collide. A transaction that has no BEGIN yet, for a procedure's sake, would get one by the gateway's SQL.
+// takeTurn precedes each statement that is not refused. A transaction that has no BEGIN yet, for a procedure's sake, would get one by the gateway's SQL.
 func (sc *script) takeTurn() {
+	if t, p := &sc.s.turn, &sc.plan; !sc.where.Open() || !sc.s.collides(p) {
+		if t.entered && (p.Kind == statement.DDL || p.Locks != nil) {
+			t.taker.Block(t.PID)
+		}
+		sc.act()
+		return
+	}
 	confirm := func(next func()) { sc.confirm(true, next) }
 	if sc.s.pg.Bare() {
 		confirm = nil
@@ -100,16 +116,19 @@ func (s *Session) takeTurn(confirm speech, next func(*mtm.Error)) {
 
 func (s *Session) turnModeUnknown() bool { return s.turn.touched && s.turn.readAt != s.plan.SetCount }
 
-// beforeBlock precedes a client's BEGIN. The block after a lost conflict is likely a retry, and takes the turn before its snapshot, which would
-// otherwise lack the commits that it waits for.
+// beforeBlock precedes a client's BEGIN. The block after a serializable one that has lost is likely a retry, and takes the turn before its snapshot.
+// It would otherwise be concurrent with the commits that it waits for, and lose again.
 func (s *Session) beforeBlock(p *plan.Plan, next func(*mtm.Error)) {
-	c := &s.conflict
-	if p.SaysReadOnly() || !c.retries || !c.lostLately(s.env.Now()) || s.turnModeUnknown() {
+	c, confirm := &s.conflict, speech(atOnce)
+	if s.request.form == plan.Batch {
+		confirm = nil // a Sync would close the portal of the BEGIN
+	}
+	if p.SaysReadOnly() || !s.turn.serializable || !c.retries || !c.lostLately(s.env.Now()) || confirm == nil && s.turnModeUnknown() {
 		next(nil)
 		return
 	}
 	c.retries = false
-	s.takeTurn(nil, next)
+	s.takeTurn(confirm, next)
 }
 
 func (s *Session) readTurnMode(next func(*mtm.Error)) {
@@ -173,7 +192,14 @@ func (s *Session) leaveTurn() {
 	if t.touchedNow {
 		t.readAt = unread
 	}
-	t.entered, t.gaveUp, t.touchedNow = false, false, false
+	t.entered, t.gaveUp, t.touchedNow, t.savepoint = false, false, false, false
+}
+
+// leaveTurnIfOver follows a request. An error has released all locks of a block that has no savepoint.
+func (s *Session) leaveTurnIfOver() {
+	if s.plan.Status == plan.Idle || s.plan.Status == plan.Failed && !s.turn.savepoint && !s.turn.touchedNow {
+		s.leaveTurn()
+	}
 }
 
 // Close gives up what the closed session has of its node's turn.
@@ -205,8 +231,9 @@ func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
 	}
 	standing := turns.None
 	if t.entered {
-		standing = t.taker.Standing(t.PID)
-		t.taker.Met()
+		if standing = t.taker.Standing(t.PID); s.conflict.cause == nil { // an abort is repeated until it takes effect
+			t.taker.Met()
+		}
 	}
 	why := whyNoTurn[standing]
 	if mode, _ := turns.ParseMode(t.Mode); mode == turns.Off {
