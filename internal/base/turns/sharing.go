@@ -18,6 +18,10 @@ const (
 	forgetAfter = 600_000 * Millisecond
 	pause       = 250 * Millisecond
 
+	// Transactions are neighbours if fewer than so many came between them, within neighbourly. At a light load, rows that neighbours write show a
+	// hot row before any conflict does.
+	neighbours, neighbourly = 12, 1000 * Millisecond
+
 	maxWindow = 2000 * Millisecond
 	maxRows   = 8192 // in each of recentRows' maps
 )
@@ -87,7 +91,7 @@ func (s *sharing) resume(now Time) {
 
 func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 	window := s.window()
-	meetings := s.rows.add(now, window, origin, rows)
+	meetings := s.rows.add(now, window, origin, count, rows)
 	for range min(meetings, count) {
 		s.sawMeeting = now
 		s.met(now)
@@ -136,16 +140,18 @@ func (s *sharing) met(now Time) {
 type recentRows struct {
 	newer, older map[uint64]write
 	since        Time // of newer
+	count        int  // of all transactions
 }
 
 type write struct {
 	origin mtm.NodeID
 	at     Time
+	count  int // recentRows.count then
 }
 
-// add records rows, and returns how many of them another node has written within the window.
-func (r *recentRows) add(now, window Time, origin mtm.NodeID, rows []uint64) (met int) {
-	if r.newer == nil || now-r.since > max(window, pause) || len(r.newer) >= maxRows {
+// add records the rows of count transactions, and returns how many of them another node has written within the window, or in a neighbour.
+func (r *recentRows) add(now, window Time, origin mtm.NodeID, count int, rows []uint64) (met int) {
+	if r.count += count; r.newer == nil || now-r.since > max(window, neighbourly) || len(r.newer) >= maxRows {
 		r.newer, r.older, r.since = map[uint64]write{}, r.newer, now
 	}
 	for _, row := range rows {
@@ -153,10 +159,10 @@ func (r *recentRows) add(now, window Time, origin mtm.NodeID, rows []uint64) (me
 		if !found {
 			last, found = r.older[row]
 		}
-		if found && last.origin != origin && now-last.at <= window {
+		if found && last.origin != origin && (now-last.at <= window || r.count-last.count <= neighbours && now-last.at <= neighbourly) {
 			met++
 		}
-		r.newer[row] = write{origin, now}
+		r.newer[row] = write{origin, now, r.count}
 	}
 	return met
 }

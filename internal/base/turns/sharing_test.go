@@ -89,6 +89,19 @@ func TestANodeSharesWithOneThatKeepsItWaiting(t *testing.T) {
 	require.Less(t, alone, 70)
 }
 
+func TestAHotRowEndsSharingBeforeItsWritersOverlap(t *testing.T) {
+	n := newNode(t)
+	n.run(rand.New(rand.NewPCG(1, 2)), load{rows: 1 << 60}, 500)
+	for _, origin := range []mtm.NodeID{2, 3, 2, 3} {
+		require.Equal(t, turns.Shared, n.enter(1))
+		n.now += 10 * ms
+		n.leave(1)
+		n.now += 40 * ms
+		n.Saw(n.now, origin, 1, []uint64{7})
+	}
+	require.Equal(t, turns.Waiting, n.enter(1))
+}
+
 func TestSharingEnds(t *testing.T) {
 	apart := load{rows: 1 << 60}
 	for name, c := range map[string]struct {
