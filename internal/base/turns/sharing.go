@@ -16,7 +16,8 @@ const (
 	proven = 1000
 	// forgetAfter is the time after which a failed attempt no longer lengthens the run that the next one needs.
 	forgetAfter = 600_000 * Millisecond
-	pause       = 250 * Millisecond
+	// A load has paused if no transaction came for this time, and that of two transactions.
+	pause = 50 * Millisecond
 
 	// Transactions are neighbours if fewer than so many came between them, within neighbourly. At a light load, rows that neighbours write show a
 	// hot row before any conflict does.

@@ -110,8 +110,8 @@ func TestSharingEnds(t *testing.T) {
 		most  int
 	}{
 		"when rows meet":      {0, load{rows: 4}, 3},
-		"at a light load":     {0, load{rows: 1 << 60, think: 50 * ms}, 100},
-		"after a pause":       {300 * ms, load{rows: 4}, 0},
+		"at a light load":     {0, load{rows: 1 << 60, think: 40 * ms}, 110},
+		"after a pause":       {100 * ms, load{rows: 4}, 0},
 		"for a strict writer": {0, load{rows: 1 << 60, strict: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
