@@ -51,13 +51,13 @@ var cases = []useCase{
 		[]string{"cancel-by-pid: statement SELECT pg_cancel_backend(", "other-sessions: statement SELECT pg_backend_pid()", "other-sessions: statement SELECT pg_cancel"}, one},
 	{"hash-of-an-oid", []string{"CREATE TABLE h (r regclass) PARTITION BY HASH (r)"}, []string{"oid-dependent: partition key of table public.h"}, refused},
 	{"exported-snapshot", []string{"SELECT pg_export_snapshot()"}, []string{"exported-snapshot: statement SELECT pg_export_snapshot()"}, one},
-	{"get-or-create", []string{"BEGIN", "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "COMMIT"}, []string{"upsert: statement INSERT INTO t"}, withCare},
+	{"get-or-create", []string{"BEGIN", "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "COMMIT"}, nil, many},
 	{"ids-step-by-16", []string{"SELECT setval('t_id_seq', max(id)) FROM t"}, []string{"dense-ids: statement SELECT setval("}, withCare},
-	{"lock-row-claim", []string{"BEGIN", "UPDATE t SET taken = true WHERE NOT taken", "COMMIT"}, []string{"conditional-update: statement UPDATE t"}, withCare},
+	{"lock-row-claim", []string{"BEGIN", "UPDATE t SET taken = true WHERE NOT taken", "COMMIT"}, nil, many},
 	{"row-lock-as-mutex", []string{ // the client's own clause waits across nodes
 		"SELECT count(*) FROM (SELECT FROM t FOR NO KEY UPDATE SKIP LOCKED) s",
 		function("PERFORM FROM t FOR NO KEY UPDATE SKIP LOCKED"), "CREATE VIEW v AS SELECT id FROM t FOR UPDATE",
-	}, []string{"row-lock-in-function: function public.f()", "row-lock-in-function: view public.v"}, one},
+	}, []string{"row-lock-in-function: function public.f()", "row-lock-in-function: view public.v"}, withCare},
 	{"serializable-notify", []string{
 		"CREATE FUNCTION wake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NOTIFY jobs; RETURN NULL; END $$",
 		"CREATE TRIGGER wake AFTER INSERT ON t EXECUTE FUNCTION wake()", "BEGIN ISOLATION LEVEL SERIALIZABLE", "INSERT INTO t VALUES (1)", "COMMIT",
@@ -81,7 +81,7 @@ var cases = []useCase{
 	{"BEGIN ATOMIC", []string{"CREATE FUNCTION f() RETURNS xid BEGIN ATOMIC SELECT 1; SELECT xmax FROM t; END"},
 		[]string{"row-version: function public.f()"}, one},
 	{"dynamic SQL", []string{function(`q := 'SELECT ctid FROM ' || 't' || E' WHERE n = \'1'; EXECUTE q || format($$' LIMIT %1$s FOR UPDATE -- 5s$$, 1)`)},
-		[]string{"row-lock-in-function: function public.f()", "row-address: function public.f()"}, one},
+		[]string{"row-address: function public.f()", "row-lock-in-function: function public.f()"}, withCare},
 	{"policy, rule and trigger", []string{
 		"CREATE POLICY p ON t USING (pg_try_advisory_xact_lock(id))", "CREATE RULE r AS ON INSERT TO t DO ALSO SELECT pg_advisory_xact_lock(1)",
 		"CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW WHEN (pg_try_advisory_lock(1)) EXECUTE FUNCTION suppress_redundant_updates_trigger()",
@@ -150,7 +150,6 @@ var cases = []useCase{
 		RAISE NOTICE 'pg_advisory_lock(1)'; INSERT INTO log VALUES ('xmin'); CREATE TEMP TABLE s () ON COMMIT DROP; EXECUTE 'SELECT ''ctid'''`),
 		"CREATE FUNCTION g() RETURNS text LANGUAGE sql AS $$ SELECT 'txid_current()' $$",
 	}, nil, many},
-	{"xmax of an upsert", []string{"INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE t.n <> 1 RETURNING xmax = 0"},
-		[]string{"upsert: statement INSERT"}, withCare},
+	{"xmax of an upsert", []string{"INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE t.n <> 1 RETURNING xmax = 0"}, nil, many},
 	{"members of an extension", []string{"CREATE EXTENSION ltree", function("PERFORM txid_current()"), "ALTER EXTENSION ltree ADD FUNCTION f"}, nil, many},
 }

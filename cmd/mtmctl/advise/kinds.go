@@ -38,8 +38,6 @@ const (
 	TypeOID                Kind = "type-oid"
 	RowAddress             Kind = "row-address"
 	OtherSessions          Kind = "other-sessions"
-	Upsert                 Kind = "upsert"
-	ConditionalUpdate      Kind = "conditional-update"
 	DenseIDs               Kind = "dense-ids"
 	TableLock              Kind = "table-lock"
 
@@ -50,6 +48,10 @@ const (
 	ReservedName             Kind = "reserved-name"
 	SerializableUnpreparable Kind = "serializable-unpreparable"
 	LocalStatement           Kind = "local-statement"
+
+	// Upsert and ConditionalUpdate are never reported: such statements wait for their node's turn, like any other write.
+	Upsert            Kind = "upsert"
+	ConditionalUpdate Kind = "conditional-update"
 
 	// notifies is reported as SerializableNotify, and only if something is Serializable.
 	notifies Kind = "notifies"
@@ -68,10 +70,7 @@ func ofObstacle(kind obstacle.Kind, level Level) Finding {
 	return Finding{Kind: Kind(kind), Level: level, Cause: kind.Advice().Cause, Remedy: kind.Advice().Remedy}
 }
 
-const (
-	chooseOne  = "Choose one writer"
-	retryOrOne = "Retry the transaction on 40001, or send the statement outside a block, where the gateway retries it. Or choose one writer."
-)
+const chooseOne = "Choose one writer"
 
 // advice has a finding of each kind, without objects, in the order of a report.
 var advice = []Finding{
@@ -116,9 +115,6 @@ var advice = []Finding{
 	{Kind: AdvisoryLockInFunction, Level: OneWriter,
 		Cause:  "If another node has an advisory lock that a function, trigger, view or DO takes, the statement runs again, or gets 40001 if it cannot.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
-	{Kind: RowLockInFunction, Level: OneWriter,
-		Cause:  "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, do not wait for other nodes: both sessions get the row, and one gets 40001.",
-		Remedy: chooseOne + ". Or have the client send the locking clause, which then waits across nodes, or retry on 40001."},
 	{Kind: AdvisoryLockLookup, Level: OneWriter,
 		Cause:  "pg_locks shows the advisory locks of one node, so a holder on another node seems to be gone.",
 		Remedy: chooseOne + ". Or read mtm.locks, or test the lock with pg_try_advisory_lock."},
@@ -160,12 +156,10 @@ var advice = []Finding{
 	{Kind: OtherSessions, Level: Care,
 		Cause:  "pg_stat_activity, pg_locks and process ids describe one node. Sessions of other nodes are missing.",
 		Remedy: "Monitoring should ask each node, or read mtm.sessions and mtm.locks. If the application decides by them, choose one writer."},
-	{Kind: Upsert, Level: Care,
-		Cause:  "INSERT ... ON CONFLICT does not wait for other nodes. Of two transaction blocks that write the same key, one gets 40001.",
-		Remedy: retryOrOne},
-	{Kind: ConditionalUpdate, Level: Care,
-		Cause:  "An UPDATE that tests the column it sets succeeds on two nodes at once. In a transaction block, the loser gets 40001 instead of no row.",
-		Remedy: retryOrOne},
+	{Kind: RowLockInFunction, Level: Care,
+		Cause: "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, rely on the node's turn. If the transaction is long, " +
+			"or only locks with SKIP LOCKED or NOWAIT, sessions on two nodes can get the row, and one gets 40001.",
+		Remedy: "Have the client send the locking clause, which then holds across nodes, or retry on 40001. Or choose one writer."},
 	{Kind: DenseIDs, Level: Care,
 		Cause:  "These set a sequence, and may expect certain ids next. With many writers, ids ascend but step by 16.",
 		Remedy: "Read ids with RETURNING. Or choose one writer for the whole cluster before the sequences are created: their ids are then dense."},

@@ -46,8 +46,6 @@ var rules = []rule{
 	{OtherSessions, running, name("pg_stat_activity"), asksAboutItself},
 	{OtherSessions, running, name("pg_locks"), func(w words) bool { return w.some(advisoryKey) || asksAboutItself(w) }},
 	{OtherSessions, running, call("pg_backend_pid", "pg_blocking_pids"), mention("pg_stat_activity", "pg_locks")},
-	{Upsert, running, phrase("on", "conflict"), nil},
-	{ConditionalUpdate, running, testsWhatItSets, func(w words) bool { return w.some(lockingClause) }},
 	{DenseIDs, running, either(call("setval"), phrase("restart", "identity")), nil},
 	{DenseIDs, running, phrase("restart"), func(w words) bool { return !w.some(keyword("alter")) }},
 	{TableLock, running | defines, locksTable, nil},
@@ -133,32 +131,6 @@ func setsSerializable(w words, i int) bool { return setsIsolation(w, i) && w.say
 // setsUnknownIsolation matches a SET as PostgreSQL 18 records it, with a parameter for its value.
 func setsUnknownIsolation(w words, i int) bool {
 	return w.is(0, "set") && setsIsolation(w, i) && strings.HasPrefix(w.at(i+2).text, "$")
-}
-
-// testsWhatItSets matches an UPDATE whose WHERE names a column that it assigns, which is how a row is claimed.
-func testsWhatItSets(w words, i int) bool {
-	if !w.is(i, "update") || w.is(i-1, "for", "key", "do", "on") || w.is(i+1, "set") {
-		return false
-	}
-	assigned := map[string]bool{}
-	clause, depth := "update", 0
-	for j := i + 1; j < len(w) && depth >= 0; j++ {
-		switch {
-		case w.is(j, "(", "["):
-			depth++
-		case w.is(j, ")", "]"):
-			depth--
-		case w.is(j, "update") && (depth == 0 || !w.is(j-1, "for", "key")):
-			return false
-		case depth == 0 && w.is(j, "set", "where", "returning"):
-			clause = w[j].text
-		case clause == "set" && depth == 0 && w.is(j-1, "set", ",") && w.is(j+1, "="):
-			assigned[w[j].text] = true
-		case clause == "where" && w[j].form != literal && assigned[w[j].text]:
-			return true
-		}
-	}
-	return false
 }
 
 // locksTable matches the common statements whose table lock keeps writers out.

@@ -75,7 +75,7 @@ func TestLongStatementsAreRead(t *testing.T) {
 	for text, want := range map[string][]Kind{
 		strings.Repeat("then create index concurrently ", n/10) + strings.Repeat("then explain then grant ", n/10) + strings.Repeat(", ", n): nil,
 		strings.Repeat("update (", n): nil,
-		"update t set " + strings.Repeat("a = 1, ", n) + "c = 1 where " + strings.Repeat("b ", n) + "c": {ConditionalUpdate},
+		"update t set " + strings.Repeat("a = 1, ", n) + "c = 1 where " + strings.Repeat("b ", n) + "c": nil,
 	} {
 		statements, ok := storedStatements(text, routine)
 		require.True(t, ok)
