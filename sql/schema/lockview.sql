@@ -44,7 +44,7 @@ END $$;
 --- @node, @pid The node and the process that holds or awaits the lock. `pid` is NULL for a prepared transaction.
 --- @gid The GID of the prepared transaction that holds the lock. The origin usually shows a different one than its peers.
 --- @scope `cluster` for a lock that mtm manages for all nodes, `node` for one in a single PostgreSQL.
---- @locktype As in `pg_locks`, or `retry` for a statement that has lost a conflict and waits to run again.
+--- @locktype As in `pg_locks`, `turn` for a transaction that has or awaits its node's turn, or `retry` for a statement that has lost a conflict and waits to run again.
 --- @object A table's name, an advisory key, a transaction ID, or, for a cluster-wide row lock, a hash of the row's key.
 --- @mode, @granted As in `pg_locks`.
 --- @waited How long the request has been waiting.
