@@ -81,6 +81,7 @@ func newPairRunner(t *testing.T, s *servers) *pairRunner {
 		config, err := pgx.ParseConfig(url)
 		require.NoError(t, err)
 		config.RuntimeParams["application_name"] = "pair"
+		config.RuntimeParams["mtm.turns"] = "off" // the commit protocol alone must tell the pairs apart
 		db, err := pgx.ConnectConfig(t.Context(), config)
 		require.NoError(t, err)
 		t.Cleanup(func() { hangUp(db) })

@@ -141,7 +141,7 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("transfers between few accounts", func(t *testing.T) { transfers(t, c.For(t)) })
 	t.Run("crossed updates of two rows", func(t *testing.T) { crossed(t, c.For(t)) })
-	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t)) })
+	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t), "on") })
 	t.Run("both nodes update a row, then commit", func(t *testing.T) { rowAgainstRow(t, c.For(t)) })
 }
 
@@ -152,7 +152,7 @@ func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
 	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
 	jumped := make(chan error, 1)
 	time.AfterFunc(1500*time.Millisecond, func() { jumped <- c.Dev().SetDisk(3, "clock 3600") }) // when the others have the row
-	hotRow(t, c)
+	hotRow(t, c, "off") // turns would leave nothing for the ages to decide
 	require.NoError(t, <-jumped)
 }
 
@@ -203,7 +203,7 @@ func crossed(t *testing.T, c *testcluster.Cluster) {
 	var g errgroup.Group
 	end := time.Now().Add(conflictTime(t))
 	for _, n := range c.Nodes() {
-		db := n.Connect()
+		db := withoutTurns(t, n.Connect())
 		g.Go(func() error {
 			for time.Now().Before(end) {
 				began := time.Now()
@@ -246,16 +246,16 @@ func crossedOnce(t testing.TB, db *pgx.Conn, reverse bool) error {
 	})
 }
 
-// hotRow lets the clients of each node update a row of their own and then the same row, again until it is committed. Who loses
-// lets the winners pass first, so most tries end well: without that there were ten for each that did.
-func hotRow(t *testing.T, c *testcluster.Cluster) {
+// hotRow lets the clients of each node update a row of their own and then the same row, again until it is committed.
+// turns is their mtm.turns. With turns, most tries end well.
+func hotRow(t *testing.T, c *testcluster.Cluster, turns string) {
 	execSQL(t, c.Node(1).Connect(), `CREATE TABLE hot (id int PRIMARY KEY, n int NOT NULL); CREATE TABLE own (id int PRIMARY KEY, n int NOT NULL);
 		INSERT INTO hot VALUES (1, 0); INSERT INTO own SELECT i, 0 FROM generate_series(1, 100) i`)
 	var mu sync.Mutex
 	done, lost, slowest, who := make([]int, len(c.Nodes())+1), 0, time.Duration(0), ""
 	last, pause := make([]time.Time, len(done)), time.Duration(0) // the last commit of each node, and the longest time without one
 	var commits []span
-	// A wait counts if it is starvation, or the cluster stands still. In five turns of all clients it is only a slow machine.
+	// A wait counts if it is starvation, or the cluster stands still. In five rounds of all clients it is only a slow machine.
 	counted := func(since time.Time) time.Duration {
 		first, _ := slices.BinarySearchFunc(commits, since, func(s span, at time.Time) int { return s.ended.Compare(at) })
 		if len(commits)-first > 5*conflictClients*len(c.Nodes()) {
@@ -271,6 +271,7 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 	for _, n := range c.Nodes() {
 		for i := range conflictClients {
 			db, own := n.Connect(), n.ID*conflictClients+i
+			execSQL(t, db, "SET mtm.turns = "+turns)
 			g.Go(func() error {
 				<-start
 				for time.Now().Before(end) {
@@ -310,7 +311,9 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 	t.Logf("commits by node: %v; %d lost and tried again; the longest wait that counts took %v, %s; that of a node %v", done[1:], lost, slowest.Round(time.Millisecond), who, pause)
 	require.Less(t, pause, boundFor(longestPause, commits))
 	require.Less(t, slowest, boundFor(longestWait, commits), "retries included\n%s", logs(c))
-	require.Less(t, lost, 8*sum, "tries that lost, for %d commits", sum)
+	if turns != "off" {
+		require.Less(t, lost, 8*sum, "tries that lost, for %d commits", sum)
+	}
 	c.RequireEqual()
 	require.Equal(t, []int{sum, sum}, one[[]int](t, c.Node(2).Connect(), "SELECT ARRAY[(SELECT n FROM hot), (SELECT sum(n) FROM own)::int]"))
 }

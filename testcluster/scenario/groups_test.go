@@ -66,7 +66,7 @@ func groupsCommit(t *testing.T, c *testcluster.Cluster) {
 	holder := c.Node(2).ConnectPg()
 	execAll(t, holder, "BEGIN", "LOCK TABLE refused")
 	await(t, c, "that groups are taken apart", func() error {
-		loser := origin.Connect() // a session that has lost waits for the winner
+		loser := origin.Connect()
 		defer func() { _ = loser.Close(ctx) }()
 		await(t, c, "groups after a conflict", grows("mtm_groups_total"))
 		_, err := loser.Exec(ctx, "BEGIN; INSERT INTO refused VALUES (1); COMMIT")

@@ -72,6 +72,9 @@ func (g *guards) finish() {
 
 func (g *guards) client(node int, url string) {
 	s := session{url: url, app: "guards"}
+	if node > 1 { // turns on all nodes would hide a lock that fails to exclude
+		s.turns = "off"
+	}
 	defer s.close()
 	for !g.stop.Load() {
 		if !s.open() {

@@ -35,13 +35,16 @@ func TestKeysHoldAcrossNodes(t *testing.T) {
 
 const rounds = 100
 
-// race lets two nodes run a and b, each in a block of its own, at once; the start of one is at random up to 5 ms late.
+// race lets two nodes run a and b, each in a block of its own, at once and without turns; the start of one is at random up to 5 ms late.
 func race(t *testing.T, dbs [2]*pgx.Conn, sql [2][]string) (errs [2]error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	var g errgroup.Group
 	late, delay := rand.IntN(2), rand.N(5*time.Millisecond)
+	for _, db := range dbs {
+		withoutTurns(t, db)
+	}
 	for i, db := range dbs {
 		g.Go(func() error {
 			if i == late {

@@ -282,7 +282,7 @@ func largeConflicts(t *testing.T, c *testcluster.Cluster) {
 		{"SELECT lo_create(%d + 50)", "SELECT lo_create(%d + 50)"},
 		{"GRANT SELECT ON LARGE OBJECT %d TO reader", "GRANT SELECT ON LARGE OBJECT %d TO writer"},
 	} {
-		a, b, oid := c.Node(1).Connect(), c.Node(3).Connect(), 300+i
+		a, b, oid := c.Node(1).Connect(), withoutTurns(t, c.Node(3).Connect()), 300+i
 		execSQL(t, a, "SELECT lo_from_bytea($1, 'old')", oid)
 		execAll(t, a, "BEGIN", fmt.Sprintf(pair[0], oid))
 		execAll(t, b, "BEGIN", fmt.Sprintf(pair[1], oid))
@@ -303,7 +303,7 @@ func largeOIDs(t *testing.T, c *testcluster.Cluster) {
 	var lost atomic.Int32
 	var g errgroup.Group
 	for _, n := range c.Nodes() {
-		db := n.Connect()
+		db := withoutTurns(t, n.Connect())
 		g.Go(func() error {
 			for done := 0; done < each; {
 				err := execIn(t.Context(), db, true, "INSERT INTO doc VALUES ($1::int, lo_from_bytea(0, int4send($1::int)))", n.ID*1000+done)

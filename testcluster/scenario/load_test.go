@@ -67,6 +67,7 @@ const loadSchema = `DROP TABLE IF EXISTS entries, accounts, lists;
 
 // load is clients that write on all nodes at once: single inserts, and blocks that move money between two accounts and
 // append to a list, some of which PostgreSQL cannot prepare. Each transaction has an id, by which the check finds it again.
+// Every second client of a node takes no turns, so that transactions still conflict.
 type load struct {
 	urls    []string      // by node, from 0
 	clients int           // on each node
@@ -112,11 +113,11 @@ func (l *load) start(t testing.TB) {
 	l.runs = true
 	l.stop.Store(false)
 	for node := range l.urls {
-		for range l.clients {
+		for i := range l.clients {
 			l.running.Add(1)
 			go func() {
 				defer l.running.Done()
-				l.client(node)
+				l.client(node, []string{"", "off"}[i%2])
 			}()
 		}
 	}
@@ -140,11 +141,11 @@ func (l *load) finish() {
 }
 
 // client is one session after another on one node, with one on the next node to read what was written.
-func (l *load) client(node int) {
+func (l *load) client(node int, turns string) {
 	var write, read session
 	write.url, read.url = l.urls[node], l.urls[(node+1)%len(l.urls)]
 	write.app, read.app = l.app, l.app+"-reader"
-	write.pause = l.pause
+	write.pause, write.turns = l.pause, turns
 	defer write.close()
 	defer read.close()
 	for !l.stop.Load() {
@@ -291,6 +292,7 @@ func (l *load) readBack(read *session, id string) {
 type session struct {
 	url, app string
 	pause    time.Duration // after each transaction, on average
+	turns    string        // mtm.turns; "": the default
 	conn     *pgx.Conn
 	number   int // of transactions tried
 }
@@ -305,6 +307,9 @@ func (s *session) open() bool {
 	cfg, err := pgx.ParseConfig(s.url)
 	if err == nil {
 		cfg.RuntimeParams["application_name"] = s.app
+		if s.turns != "" {
+			cfg.RuntimeParams["mtm.turns"] = s.turns
+		}
 		s.conn, err = pgx.ConnectConfig(ctx, cfg)
 	}
 	if err != nil {

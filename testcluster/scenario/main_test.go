@@ -128,6 +128,13 @@ func execSQL(t testing.TB, db *pgx.Conn, sql string, args ...any) {
 	}
 }
 
+// withoutTurns lets db write beside other nodes at once, for a test that stages a conflict to check the commit protocol.
+func withoutTurns(t testing.TB, db *pgx.Conn) *pgx.Conn {
+	t.Helper()
+	execSQL(t, db, "SET mtm.turns = off")
+	return db
+}
+
 // execIn runs a statement once, in a block of its own or in none.
 func execIn(ctx context.Context, db *pgx.Conn, block bool, sql string, args ...any) error {
 	if block {

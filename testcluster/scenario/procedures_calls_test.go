@@ -230,7 +230,7 @@ func lostConflictsAre40001(t *testing.T, c *testcluster.Cluster, db *batcher) {
 		}
 	})
 	for i, sql := range []string{"CALL contest()", "CALL contest()", "UPDATE contested SET n = n + 1", "UPDATE contested SET n = n + 1"} {
-		conn := newBatcher(t, c.Node(max(i, 1)).URL()).PgConn()
+		conn := withoutTurns(t, newBatcher(t, c.Node(max(i, 1)).URL()).Conn).PgConn()
 		clients.Go(func() {
 			for goesOn() {
 				if err := conn.Exec(t.Context(), sql).Close(); err == nil {

@@ -82,7 +82,7 @@ func (r *registers) finish() {
 }
 
 func (r *registers) client(node, id int, op func(context.Context, *pgx.Conn, int, int) error) {
-	s := session{url: r.urls[node], app: "register", pause: soakPause}
+	s := session{url: r.urls[node], app: "register", pause: soakPause, turns: []string{"off", "strict", ""}[node%3]}
 	defer s.close()
 	for !r.stop.Load() {
 		if !s.open() {

@@ -139,7 +139,7 @@ var (
 func TestRowLocksHoldAcrossNodes(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	first, second := c.Node(1).Connect(), c.Node(2).Connect()
+	first, second := c.Node(1).Connect(), withoutTurns(t, c.Node(2).Connect())
 	execAll(t, first, rowLockTables, impliedLockTables)
 	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')")
 	execSQL(t, first, "INSERT INTO shades VALUES ('a'), ('b'), ('c')") // a new type cannot be decoded in its own transaction

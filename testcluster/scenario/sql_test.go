@@ -615,7 +615,7 @@ func scripts(t *testing.T, c *testcluster.Cluster) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			want := runScript(t, stock.Info().PgBin, stock.PgURL(), file)
 			nodes := c.Nodes()
-			if testing.Short() { // the nodes take turns
+			if testing.Short() { // one node for each script
 				nodes = nodes[i%len(nodes):][:1]
 			}
 			for _, n := range nodes {

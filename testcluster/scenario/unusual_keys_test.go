@@ -12,7 +12,7 @@ import (
 // unusualForeignKeys proves that two nodes cannot together violate a foreign key that appliers do not check by themselves. Its parent's row lock
 // is in the footprint.
 func unusualForeignKeys(t *testing.T, c *testcluster.Cluster) {
-	a, b := c.Node(1).Connect(), c.Node(2).Connect()
+	a, b := c.Node(1).Connect(), withoutTurns(t, c.Node(2).Connect())
 	execAll(t, a, "CREATE ROLE unusual; CREATE SCHEMA unusual AUTHORIZATION unusual; SET ROLE unusual")
 	execAll(t, b, "SET ROLE unusual")
 	const (
