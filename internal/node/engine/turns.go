@@ -193,9 +193,9 @@ func (d *turnDriver) answered(a locks.Answer) {
 func (d *turnDriver) Enter(r turns.Request) (standing turns.Standing, answered <-chan struct{}) {
 	d.input(func(now turns.Time) {
 		before := d.machine.Standing(r.PID)
-		switch standing = d.machine.Enter(now, r); {
-		case standing == before:
-		case standing == turns.Waiting:
+		switch standing = d.machine.Enter(now, r); standing {
+		case before:
+		case turns.Waiting:
 			d.waits[r.PID] = turnWait{make(chan struct{}), d.metrics.Wait(metrics.WaitTurn)}
 		default:
 			d.metrics.Turn(standing)
