@@ -127,7 +127,6 @@ var (
 		{"update of a row that is found by its content", "UPDATE named SET a = a WHERE a = 'a'", "SELECT FROM named WHERE a = 'a' FOR SHARE",
 			"SELECT FROM named WHERE a = 'a' FOR KEY SHARE"},
 		{"all keys NULL", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR UPDATE", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR SHARE", firstAccount},
-		{"in a file of the transaction's own", "CLUSTER small USING small_pkey; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
 		{"behind a locked index", "REINDEX TABLE small; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
 		{"key with a collation of its own", `SELECT FROM cased WHERE id COLLATE "C" = 'a' FOR UPDATE`, `SELECT FROM cased WHERE id COLLATE "C" = 'a' FOR SHARE`,
 			`SELECT FROM cased WHERE id COLLATE "C" = 'A' FOR UPDATE`},
@@ -156,6 +155,7 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 			require.True(t, bothCommit(t, first, second, locks, tc.spares), "conflict with %s", tc.spares)
 		})
 	}
+	t.Run("in a file of the transaction's own", func(t *testing.T) { lockInOwnFile(t, c.For(t), first, second) })
 	t.Run("reads of keys wait for no table", func(t *testing.T) { readsWaitForNoTable(t, c.For(t)) })
 	t.Run("keys are read aside", func(t *testing.T) { keysAreReadAside(t, c.For(t)) })
 	t.Run("skipped rows stay behind", func(t *testing.T) {
@@ -199,6 +199,21 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// lockInOwnFile is no rowLockCase, because a commit after CLUSTER waits for the table's readers on other nodes.
+func lockInOwnFile(t *testing.T, c *testcluster.Cluster, first, second *pgx.Conn) {
+	locks := func() { execAll(t, first, "CLUSTER small USING small_pkey", "SELECT FROM small FOR UPDATE") }
+	require.True(t, bothCommit(t, first, second, locks, firstAccount))
+
+	execSQL(t, first, "BEGIN")
+	locks()
+	execSQL(t, first, "INSERT INTO done DEFAULT VALUES")
+	execSQL(t, second, "BEGIN; DO 'BEGIN PERFORM FROM small FOR KEY SHARE; END'; INSERT INTO done DEFAULT VALUES")
+	done := sendAside(t, first, "COMMIT")
+	awaitRows(t, c, c.Node(2).ConnectPg(), "SELECT mode FROM pg_locks WHERE relation = 'small'::regclass AND NOT granted", "AccessExclusiveLock")
+	require.Equal(t, "40001", stateOf(t, second, "COMMIT"))
+	require.NoError(t, <-done)
 }
 
 // bothCommit reports whether both transactions of commitInTurn commit. One must.
