@@ -74,7 +74,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
 	cfg.OldestUser = d.locks.OldestUser(s.id)
-	d.locks.Observe(&cfg)
+	d.locks.Observe(&cfg, s.id)
 	return cfg
 }
 

@@ -79,7 +79,9 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
 		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log}, Occupier: db.occupier,
 	}
-	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Owner: lockOwner{d}, Own: db.lookups, Signals: db.signals, Log: conf.Log, OldestUser: conf.OldestUser}
+	f.tables = tablelock.Feature{
+		PID: pid, Locks: conf.Locks, Owner: lockOwner{d}, Winners: &srv.winners, Own: db.lookups, Signals: db.signals, Log: conf.Log, OldestUser: conf.OldestUser,
+	}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
 	if conf.Reserve == nil {
 		f.tables.Locks = nil

@@ -124,16 +124,17 @@ func nameWaitsEnd(t *testing.T, c lockedCluster) {
 
 func nestedDDLWaitsForReader(t *testing.T, c lockedCluster) {
 	db, reader, other := c.owners(t, "retirer")
-	sendEach(t, db, "CREATE TABLE beside (id serial PRIMARY KEY)")
+	sendEach(t, db, "CREATE TABLE beside (id serial PRIMARY KEY); CREATE MATERIALIZED VIEW sums AS SELECT 1; CREATE VIEW shown AS SELECT 1 n")
 	for _, code := range []string{
 		"DROP TABLE part", "ALTER TABLE report ADD v int", "TRUNCATE report", "LOCK report; INSERT INTO beside DEFAULT VALUES",
-		"DROP TYPE mood CASCADE", "EXECUTE 'INSERT INTO beside DEFAULT VALUES; COMMENT ON TABLE beside IS NULL; DROP TABLE ' || 'part'",
+		"DROP TYPE mood CASCADE", "REFRESH MATERIALIZED VIEW sums", "CREATE OR REPLACE VIEW shown AS SELECT 2 n",
+		"EXECUTE 'INSERT INTO beside DEFAULT VALUES; COMMENT ON TABLE beside IS NULL; DROP TABLE ' || 'part'",
 	} {
 		for _, end := range []string{"", "; COMMIT"} {
 			sendEach(t, db, `DROP TABLE IF EXISTS report; DROP TYPE IF EXISTS mood; CREATE TYPE mood AS ENUM ();
 				CREATE TABLE report (day int, m mood) PARTITION BY LIST (day); CREATE TABLE part PARTITION OF report DEFAULT`,
 				"CREATE OR REPLACE PROCEDURE retire() LANGUAGE plpgsql AS $$ BEGIN "+code+end+"; END $$")
-			sendEach(t, reader, "BEGIN", "TABLE report", becomeLong)
+			sendEach(t, reader, "BEGIN", "SELECT FROM report, sums, shown")
 			sendEach(t, db, "SET lock_timeout = 100")
 			require.Equal(t, "55P03", sqlState(sendOnce(t, db, "CALL retire()")), code+end)
 			sendEach(t, db, "RESET lock_timeout")
@@ -151,9 +152,9 @@ func nestedDDLWaitsForReader(t *testing.T, c lockedCluster) {
 
 func nestedDDLDeadlocks(t *testing.T, c lockedCluster) {
 	db, reader, _ := c.owners(t, "cyclist")
-	sendEach(t, db, "CREATE TABLE report (id int)")
-	for _, code := range []string{"TRUNCATE report", "ALTER TABLE report ADD v int"} {
-		sendEach(t, reader, "BEGIN", "TABLE report")
+	sendEach(t, db, "CREATE TABLE report (id int); CREATE MATERIALIZED VIEW sums AS SELECT 1")
+	for _, code := range []string{"TRUNCATE report", "ALTER TABLE report ADD v int", "REFRESH MATERIALIZED VIEW sums"} {
+		sendEach(t, reader, "BEGIN", "SELECT FROM report, sums")
 		done := c.sendQueued(t, db, "SELECT pg_advisory_xact_lock(87); "+inCode(code))
 		codes := []string{sqlState(sendOnce(t, reader, "SELECT pg_advisory_xact_lock(87)"))}
 		sendEach(t, reader, "ROLLBACK")

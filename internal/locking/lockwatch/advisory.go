@@ -9,10 +9,11 @@ import (
 	"mtm/sql/gateway"
 )
 
-// listedLocks is a lock manager that can also list the advisory locks of other nodes.
+// listedLocks is a lock manager that can also list the locks of other nodes.
 type listedLocks struct {
 	gateway.Locks
-	w *Watcher
+	w        *Watcher
+	database mtm.DatabaseID
 }
 
 // AdvisoryElsewhere returns the cluster-wide advisory locks of the other members' sessions, in all databases. It fails if it may have missed one.

@@ -149,7 +149,7 @@ func retryRows(waits map[int32]mtm.Winner) (rows []*mtmpb.LockRow) {
 }
 
 // locksSQL lists the waits in this database, or with $5 in all, and unless $1 the locks that explain them: advisory locks but for mtmd's own, locks on users'
-// tables, and whatever somebody waits for. A wait for a lock of the gateway's stands for one in the cluster, which has a row of its own.
+// tables and views, and whatever somebody waits for. A wait for a lock of the gateway's stands for one in the cluster, which has a row of its own.
 const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks),
 	l AS MATERIALIZED (SELECT * FROM every WHERE locktype <> 'advisory' OR (database, classid, objid, objsubid) NOT IN (
 		SELECT database, classid, objid, objsubid FROM every JOIN pg_stat_activity USING (pid)
@@ -169,7 +169,7 @@ const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks),
 	LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
 	WHERE ($5 OR coalesce(a.datname, p.database) = current_database()) AND (NOT l.granted OR NOT $1 AND (
 		l.locktype = 'advisory' AND (a.pid = ANY ($4::int4[]) AND a.application_name = 'mtm_status') IS NOT TRUE
-		OR c.relkind IN ('r', 'p', 'm', 'f') AND n.nspname NOT IN ('pg_catalog', 'mtm')
+		OR c.relkind IN ('r', 'p', 'm', 'v', 'f') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'mtm')
 		OR format('%s %s %s %s', l.locktype, l.relation, l.transactionid, l.virtualxid)
 			IN (SELECT format('%s %s %s %s', w.locktype, w.relation, w.transactionid, w.virtualxid) FROM l w WHERE NOT w.granted AND w.locktype <> 'advisory')))
 	ORDER BY l.granted, l.pid LIMIT $3`

@@ -11,11 +11,11 @@ import (
 )
 
 // Observe wraps the calls in which the gateway's sessions wait for other nodes, so that the waits are measured and searched for deadlocks.
-// The lock manager's driver observes its own. Observe also lets the sessions list the advisory locks of other nodes.
-func (w *Watcher) Observe(cfg *gateway.Config) {
+// The lock manager's driver observes its own. Observe also lets the sessions of the database list the locks of other nodes.
+func (w *Watcher) Observe(cfg *gateway.Config, database mtm.DatabaseID) {
 	reserve, await := cfg.Reserve, cfg.AwaitWinner
 	cfg.Reserve = func(pid int32) gateway.Reservation { return observedReservation{reserve(pid), w} }
-	cfg.Locks = listedLocks{cfg.Locks, w}
+	cfg.Locks = listedLocks{cfg.Locks, w, database}
 	cfg.Indexes = observedIndexes{cfg.Indexes, w}
 	cfg.AwaitWinner = func(ctx context.Context, winner mtm.Winner) error {
 		defer w.waiting(metrics.WaitRetry)()

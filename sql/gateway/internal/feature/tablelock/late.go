@@ -2,12 +2,14 @@ package tablelock
 
 import (
 	"context"
-	"slices"
+	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
@@ -21,11 +23,12 @@ import (
 var blocksReaders = plan.Declare("blocks_readers", plan.Qualify(`SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock')`))
 
-// lateSQL lists the replicated tables that process $1 has locked against readers, parents first. Another session runs it, and so sees the
-// tables as the other nodes do: with their committed names, also if they are dropped, and without new ones.
-var lateSQL = `SELECT c.oid, n.nspname::text, c.relname::text
+// lateSQL lists the replicated tables and the views that process $1 has locked against readers, parents first. Another session runs it, and so sees
+// them as the other nodes do: with their committed names, also if they are dropped, and without new ones.
+var lateSQL = `SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = ANY ('{v,m}')
 FROM pg_locks l, LATERAL (SELECT * FROM pg_class WHERE oid = l.relation OFFSET 0) c, LATERAL (SELECT * FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
-WHERE l.pid = $1 AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND l.granted AND n.nspname <> 'mtm' AND pg_relation_is_publishable(c.oid)
+WHERE l.pid = $1 AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND l.granted AND n.nspname <> 'mtm'
+  AND (pg_relation_is_publishable(c.oid) OR c.relkind = ANY ('{v,m}') AND c.relpersistence = 'p')
 ORDER BY c.relhassubclass DESC, c.oid LIMIT ` + strconv.Itoa(maxLockedTables)
 
 // lockLate reserves the late locks of a transaction that is about to commit on all nodes, within the session's timeouts.
@@ -35,18 +38,9 @@ func (f *Feature) lockLate(ctx context.Context, c plan.Conn) *mtm.Error {
 			return plan.Bare(e)
 		}
 	}
-	tables, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]lockedTable, error) {
-		rows, _ := conn.Query(ctx, lateSQL, f.PID) // rows has the error
-		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (t lockedTable, err error) {
-			t.Mode, err = mtm.LockAccessExclusive, row.Scan(&t.OID, &t.Schema, &t.Name)
-			return t, err
-		})
-	})
-	if err != nil {
-		f.Log.Debug("could not read the table locks of a commit", "err", err)
-	}
-	if tables = slices.DeleteFunc(tables, f.reserved); len(tables) == 0 {
-		return nil
+	tables, views := f.lateLocks()
+	if e := f.awaitReaders(ctx, c, views); e != nil || len(tables) == 0 {
+		return e
 	}
 	return patience.Await(ctx, c, patience.Wait{
 		Detail: waitedDetail,
@@ -54,4 +48,63 @@ func (f *Feature) lockLate(ctx context.Context, c plan.Conn) *mtm.Error {
 			return f.lockTables(ctx, nil, lockPlan{tables: tables, gentle: true})
 		},
 	})
+}
+
+// lateLocks returns what the transaction has locked against readers on this node only, or nothing if the lookup fails.
+func (f *Feature) lateLocks() (tables []lockedTable, views []mtm.TableName) {
+	type relation struct {
+		OID          uint32
+		Schema, Name string
+		View         bool
+	}
+	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]relation, error) {
+		rows, _ := conn.Query(ctx, lateSQL, f.PID) // rows has the error
+		return pgx.CollectRows(rows, pgx.RowToStructByPos[relation])
+	})
+	if err != nil {
+		f.Log.Debug("could not read the table locks of a commit", "err", err)
+	}
+	for _, r := range found {
+		table := lockedTable{OID: r.OID, TableLock: mtm.TableLock{TableName: mtm.TableName{Schema: r.Schema, Name: r.Name}, Mode: mtm.LockAccessExclusive}}
+		if r.View {
+			views = append(views, table.TableName)
+		} else if !f.reserved(table) {
+			tables = append(tables, table)
+		}
+	}
+	return tables, views
+}
+
+// readerLister is an optional interface of Feature.Locks.
+type readerLister interface {
+	// ReadersElsewhere returns the sessions of other nodes that have read one of the relations in their open transaction.
+	ReadersElsewhere(ctx context.Context, relations []mtm.TableName) []mtm.LockOwner
+}
+
+// readerRounds is how often a commit lists the readers of its views. New ones do not queue behind it, and must not delay it forever.
+const readerRounds = 3
+
+// awaitReaders waits for the transactions that read views on other nodes. No reservation can, because LOCK TABLE refuses a materialized view, and
+// would lock the tables of any other.
+func (f *Feature) awaitReaders(ctx context.Context, c plan.Conn, views []mtm.TableName) *mtm.Error {
+	nodes, lists := f.Locks.(readerLister)
+	if !lists || len(views) == 0 {
+		return nil
+	}
+	began := time.Now()
+	for range readerRounds {
+		readers := nodes.ReadersElsewhere(ctx, views)
+		if len(readers) == 0 {
+			break
+		}
+		for _, reader := range readers {
+			loss := winner.Loss{Waited: time.Since(began), Passed: time.Since(began), Err: &mtm.Error{
+				Winner: &mtm.Winner{LockOwner: reader}, Detail: fmt.Sprintf("It waited for %v, which reads a view that it changes.", reader),
+			}}
+			if _, e := f.Winners.Wait(ctx, c, f.PID, loss); e != nil {
+				return e
+			}
+		}
+	}
+	return nil
 }

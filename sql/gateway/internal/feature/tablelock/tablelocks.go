@@ -20,6 +20,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/feature/advisory"
+	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/patience"
@@ -52,6 +53,7 @@ type Feature struct {
 	Locks   advisory.Locks
 	Reserve func(pid int32) Reservation
 	Owner   advisory.Owner
+	Winners *winner.Waits
 	Own     *own.Conn
 	Signals *own.Conn // holds the advisory locks by which the gateway answers a backend
 	Log     *slog.Logger
