@@ -119,9 +119,9 @@ func nothingAlone(t *testing.T, c *testcluster.Cluster) {
 
 	older := c.Node(2).Connect()
 	execAll(t, older, "BEGIN", becomeLong)
-	execAll(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY", "SELECT * FROM lone_log", "LOCK lone_log IN ROW SHARE MODE")
+	execAll(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY", "SELECT * FROM lone_log", "DO 'BEGIN LOCK lone_log IN ROW SHARE MODE; END'")
 	// db is in the way. A plain LOCK, or a lock that blocks readers, would wait for it.
-	execAll(t, older, "DO 'BEGIN LOCK lone_log IN EXCLUSIVE MODE; INSERT INTO lone_new VALUES (2); END'", "COMMIT")
+	execOnce(t, older, "DO 'BEGIN LOCK lone_log IN EXCLUSIVE MODE; INSERT INTO lone_new VALUES (2); END'", "COMMIT")
 	execSQL(t, db, "ROLLBACK AND CHAIN")
 	require.Equal(t, "on repeatable read", one[string](t, db, "SELECT concat(current_setting('transaction_read_only'), ' ', current_setting('transaction_isolation'))"))
 	execSQL(t, db, "ROLLBACK")

@@ -26,7 +26,7 @@ func (c lockedCluster) owners(t *testing.T, role string) (first, second, third *
 func (c lockedCluster) sendQueued(t *testing.T, db *pgx.Conn, sql string) <-chan error {
 	t.Helper()
 	watcher, pid := c.Node(3).Connect(), db.PgConn().PID()
-	defer watcher.Close(t.Context())
+	defer func() { _ = watcher.Close(t.Context()) }()
 	done := sendAside(t, db, sql)
 	await(t, c.Cluster, "a wait", func() error {
 		if len(done) > 0 {
