@@ -32,12 +32,14 @@ func oneCreatorWins(t *testing.T, c *testcluster.Cluster) {
 func raceToCreate(t *testing.T, connect func(node int) *pgx.Conn) {
 	execSQL(t, connect(1), `CREATE SCHEMA race; CREATE TABLE race.old (a int);
 		CREATE TABLE race.parted (a int) PARTITION BY LIST (a); CREATE TABLE race.part PARTITION OF race.parted DEFAULT`)
+	// The sessions would wait for each other's names, but those of so long a statement are not locked.
+	unlocked := strings.NewReplacer("CREATE ", "CREATE /*"+strings.Repeat(" ", 256<<10)+"*/ ")
 	long := strings.Repeat("n", 60)
 	for _, ddl := range []string{
 		"CREATE TABLE race.item (id serial PRIMARY KEY, n bigserial UNIQUE)",
 		"CREATE TABLE race.ident (id int GENERATED ALWAYS AS IDENTITY)",
 		"CREATE TABLE IF NOT EXISTS race." + long + " (id serial)",
-		"DO $$ BEGIN CREATE INDEX ON race.old (a); CREATE INDEX ON race.old (a); END $$", // in DO nothing is locked in advance
+		"DO $$ BEGIN CREATE INDEX ON race.old (a); CREATE INDEX ON race.old (a); END $$",
 		"DO $$ BEGIN CREATE INDEX ON race.parted (a); END $$",
 		"CREATE SCHEMA race_2 CREATE TABLE t (id serial)",
 		"CREATE TYPE race.mood AS ENUM ('ok')",
@@ -46,7 +48,7 @@ func raceToCreate(t *testing.T, connect func(node int) *pgx.Conn) {
 		var sessions []*pgx.Conn
 		for id := 1; id <= 3; id++ {
 			db := connect(id)
-			execSQL(t, db, "BEGIN; "+ddl)
+			execSQL(t, db, "BEGIN; "+unlocked.Replace(ddl))
 			sessions = append(sessions, db)
 		}
 		var states []string
