@@ -111,9 +111,9 @@ func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
-// MayLockTables is like LocksTables, but also counts what the block's functions and triggers may have done.
-func (b *Block) MayLockTables() bool {
-	return b.LocksTables() || unlisted(graph.Facts{Direct: b.Effects, Fired: b.fired, Commands: b.Commands})
+// MayLockUnnamed reports whether the block's functions and triggers may have locked tables that no statement names.
+func (b *Block) MayLockUnnamed() bool {
+	return unlisted(graph.Facts{Direct: b.Effects, Fired: b.fired, Commands: b.Commands})
 }
 
 // MayChange returns the tables in which st may update or delete rows, and that have the property trait, such as a virtual generated column. If listed

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,6 +19,16 @@ import (
 // A late lock is one that no statement's text has shown, as with CASCADE, or with TRUNCATE in a function. A commit reserves those that block
 // readers before it asks for its permit, so that it waits for the readers of other nodes without delaying a change of generation. A weaker lock
 // would wait only for writers, whose commits it then refuses.
+
+// mayLockLate reports whether st, which is DDL or locks tables, may take a late lock. Only then does its commit read pg_locks, whose size depends on
+// the other sessions. A wrong false costs a conflict with a reader.
+func mayLockLate(st plan.Statement) bool {
+	text := strings.ToLower(st.Own())
+	if st.Verb == "create" {
+		return strings.Contains(text, "replace") && (strings.Contains(text, "view") || strings.Contains(text, "rule"))
+	}
+	return st.Locks == nil || st.Locks.Explicit || strings.Contains(text, "cascade")
+}
 
 // blocksReaders returns "t" if the transaction has a lock that blocks readers.
 var blocksReaders = plan.Declare("blocks_readers", plan.Qualify(`SELECT EXISTS (SELECT FROM pg_catalog.pg_locks

@@ -66,7 +66,9 @@ type Feature struct {
 	steps [][]lockedTable
 	names []mtm.LockKey // the keys of the names that the transaction has given to objects
 	gid   mtm.GID       // the transaction's GID, once it is committing
-	stale atomic.Bool   // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
+	// late is true if a statement since the last commit may have taken a late lock.
+	late  bool
+	stale atomic.Bool // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
 	// serving, if not nil, stops the goroutine that serves DDL in a function, and waits for it.
 	serving func()
 }
@@ -83,6 +85,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 	if f.Locks == nil || !p.Where.Open() || p.Locks == nil && p.Kind != statement.DDL {
 		return
 	}
+	f.late = f.late || mayLockLate(p.Statement)
 	n := needsOf(p.Statement.Statement, p.Own())
 	if n.none() || p.State.MayCommit(p.Statement) { // a wait would put the DO into a block, where it cannot commit
 		return
@@ -144,7 +147,8 @@ func (f *Feature) Observe(e plan.Event) {
 // Chore implements plan.Feature.
 func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	if at == plan.BeforeClusterCommit {
-		if f.Locks == nil || f.Own == nil || !s.Block.MayLockTables() {
+		late := f.late && s.Block.LocksTables() || s.Block.MayLockUnnamed()
+		if f.late = false; f.Locks == nil || f.Own == nil || !late {
 			return nil
 		}
 		return f.lockLate
