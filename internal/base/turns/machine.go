@@ -184,8 +184,8 @@ func (m *Machine) SetBlocked(now Time, pid uint32, blocked bool) {
 // Granted tells that the lock manager has granted the node's last request.
 func (m *Machine) Granted(now Time) {
 	c := &m.claim
-	slice := min(max((now-c.asked)/4, minSlice), maxSlice)
-	c.granted, c.sliceEnd, c.linger = true, now+slice, slice/10
+	fair := min(max((now-c.asked)/4, minSlice), maxSlice)
+	c.granted, c.sliceEnd, c.linger = true, now+min(max(fair, 8*m.usual.value), maxSlice), fair/10
 	m.sharing.period.waited += now - max(c.asked, m.sharing.period.began)
 	m.admitWaiting(now)
 	m.advance(now)
