@@ -143,6 +143,7 @@ func (l *turnWorkload) permitted(c *client) {
 	for _, n := range l.w.nodes {
 		if on := l.nodes[n]; on != nil {
 			on.Saw(l.now(), c.n.id, count, rows)
+			l.carry(on)
 		}
 	}
 }

@@ -351,7 +351,7 @@ func (m *Machine) dismiss(goes func(*txn) bool, as Standing) {
 	})
 }
 
-// advance gives up a key that is unused and in somebody's way, and asks for it if a transaction waits.
+// advance gives up a key that is unused and in somebody's way, and asks for it, in the mode that is now right, if a transaction waits.
 func (m *Machine) advance(now Time) {
 	c := &m.claim
 	unused := m.admitted == 0 && (len(m.queue) > 0 || now >= m.lingerEnd())
@@ -359,9 +359,12 @@ func (m *Machine) advance(now Time) {
 		m.ready.Release, m.ready.After = c.mode, m.last // T2
 		m.claim = claim{}
 	}
-	if c.mode == 0 && len(m.queue) > 0 {
-		m.claim = claim{mode: m.mode(now), asked: now}
-		m.ready.Ask = c.mode
+	switch mode := m.mode(now); {
+	case len(m.queue) == 0:
+	case c.mode == 0:
+		m.claim, m.ready.Ask = claim{mode: mode, asked: now}, mode
+	case !c.granted && c.mode != mode:
+		c.mode, m.ready.Withdraw, m.ready.Ask = mode, true, mode
 	}
 }
 
@@ -370,6 +373,7 @@ func (m *Machine) advance(now Time) {
 func (m *Machine) Saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 	m.notePause(now)
 	m.sharing.saw(now, origin, count, rows)
+	m.advance(now)
 }
 
 // notePause precedes a transaction. It is no pause if commits only stall.

@@ -6,7 +6,8 @@ import "mtm"
 // time. A run is a series of transactions without a meeting. The demand is the number of nodes that would write at a time if none had to wait.
 
 const (
-	firstRun, longestRun = 32, 8192
+	// Sharing needs a run of firstRun if the load has had no meeting, and else one of laterRun to longestRun.
+	firstRun, laterRun, longestRun = 16, 64, 8192
 	// Sharing begins at a demand of beginAt percent, or if the node has waited for half of the time. It ends at a demand below endBelow, once it
 	// has lasted for atLeast: the demand does not show how long another node's transactions are.
 	beginAt, endBelow, atLeast = 150, 110, 10_000 * Millisecond
@@ -28,11 +29,12 @@ const (
 )
 
 type sharing struct {
-	on     bool
-	began  Time
-	metAt  Time
-	clean  int // the length of the run or, while on, the number of transactions since sharing began
-	credit int // while on, for how many transactions no meeting is owed
+	on       bool
+	began    Time
+	metAt    Time
+	pausedAt Time // when the load began
+	clean    int  // the length of the run or, while on, the number of transactions since sharing began
+	credit   int  // while on, for how many transactions no meeting is owed
 
 	longerRun int // what the next attempt needs, after failed ones
 	failedAt  Time
@@ -86,7 +88,7 @@ func (s *sharing) latest(except mtm.NodeID) (at Time) {
 // resume forgets the evidence if the load has paused, since another one may begin.
 func (s *sharing) resume(now Time) {
 	if now-s.latest(0) > pause+2*s.hold.value {
-		s.on, s.clean, s.period = false, 0, period{began: now}
+		s.on, s.clean, s.pausedAt, s.period = false, 0, now, period{began: now}
 	}
 }
 
@@ -115,14 +117,23 @@ func (s *sharing) decide(now Time) {
 	}
 	demand := s.period.demand(now, s.hold.value+s.wait.value)
 	switch costly := demand >= beginAt || 2*s.period.waited >= now-s.period.began; {
+	case s.on && s.period.total < 2*firstRun:
+		return
 	case s.on && demand < endBelow && now-s.began >= atLeast:
 		s.on, s.clean = false, 0
-	case !s.on && costly && s.clean >= max(firstRun, s.longerRun):
+	case !s.on && costly && s.clean >= s.neededRun():
 		s.on, s.began, s.clean, s.credit = true, now, 0, meetEvery
 	case !s.on && costly && s.period.total < 2*firstRun:
 		return // the run may be complete with the next transaction
 	}
 	s.period = period{began: now}
+}
+
+func (s *sharing) neededRun() int {
+	if s.metAt < s.pausedAt {
+		return max(firstRun, s.longerRun)
+	}
+	return max(laterRun, s.longerRun)
 }
 
 func (s *sharing) met(now Time) {
@@ -131,7 +142,7 @@ func (s *sharing) met(now Time) {
 			return
 		}
 		if s.clean < proven {
-			s.longerRun, s.failedAt = min(4*max(firstRun, s.longerRun), longestRun), now
+			s.longerRun, s.failedAt = min(4*max(laterRun/2, s.longerRun), longestRun), now
 		}
 	}
 	s.on, s.clean = false, 0

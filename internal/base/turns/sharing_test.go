@@ -102,6 +102,17 @@ func TestAHotRowEndsSharingBeforeItsWritersOverlap(t *testing.T) {
 	require.Equal(t, turns.Waiting, n.enter(1))
 }
 
+func TestANodeThatWaitsAsksAgainWhenItBeginsToShare(t *testing.T) {
+	n := newNode(t)
+	n.run(rand.New(rand.NewPCG(1, 2)), load{rows: 1 << 60}, 3)
+	n.now += 5 * ms
+	n.Tick(n.now)
+	n.enter(1)
+	require.Equal(t, mtm.LockExclusive, n.Ready().Ask)
+	n.Saw(n.now, 2, 10, []uint64{1})
+	n.expect(turns.Ready{Withdraw: true, Ask: mtm.LockShare})
+}
+
 func TestSharingEnds(t *testing.T) {
 	apart := load{rows: 1 << 60}
 	for name, c := range map[string]struct {
