@@ -385,7 +385,7 @@ func (m *Machine) notePause(now Time) {
 
 // Met tells of a sign that a transaction of this node wanted the same row as another.
 func (m *Machine) Met(now Time) {
-	if s := &m.sharing; !s.on || now-s.sawMeeting > s.window() { // else it is likely the meeting that Saw has counted
+	if s := &m.sharing; !s.on || now-s.sawMeeting > 2*s.window() { // else it is likely the meeting that Saw has counted
 		s.met(now)
 	}
 }

@@ -94,8 +94,11 @@ func (s *sharing) resume(now Time) {
 
 func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 	window := s.window()
-	meetings := s.rows.add(now, window, origin, count, rows)
-	for range min(meetings, count) {
+	meetings, news := s.rows.add(now, window, origin, count, rows)
+	if !s.on {
+		news = meetings
+	}
+	for range min(news, count) {
 		s.sawMeeting = now
 		s.met(now)
 	}
@@ -122,7 +125,7 @@ func (s *sharing) decide(now Time) {
 	case s.on && demand < endBelow && now-s.began >= atLeast:
 		s.on, s.clean = false, 0
 	case !s.on && costly && s.clean >= s.neededRun():
-		s.on, s.began, s.clean, s.credit = true, now, 0, meetEvery
+		s.on, s.began, s.clean, s.credit = true, now, 0, spare*meetEvery
 	case !s.on && costly && s.period.total < 2*firstRun:
 		return // the run may be complete with the next transaction
 	}
@@ -142,7 +145,7 @@ func (s *sharing) met(now Time) {
 			return
 		}
 		if s.clean < proven {
-			s.longerRun, s.failedAt = min(4*max(laterRun/2, s.longerRun), longestRun), now
+			s.longerRun, s.failedAt = min(max(laterRun, 4*s.longerRun), longestRun), now
 		}
 	}
 	s.on, s.clean = false, 0
@@ -159,10 +162,15 @@ type write struct {
 	origin mtm.NodeID
 	at     Time
 	count  int // recentRows.count then
+	met    int // how often in succession the row has met
 }
 
-// add records the rows of count transactions, and returns how many of them another node has written within the window, or in a neighbour.
-func (r *recentRows) add(now, window Time, origin mtm.NodeID, count int, rows []uint64) (met int) {
+// echoes is how often one conflict can show again at its row, in transactions that are sent again or retried.
+const echoes = 3
+
+// add records the rows of count transactions, and returns how many of them another node has written within the window, or in a neighbour. news
+// leaves out what may be echoes.
+func (r *recentRows) add(now, window Time, origin mtm.NodeID, count int, rows []uint64) (met, news int) {
 	if r.count += count; r.newer == nil || now-r.since > max(window, neighbourly) || len(r.newer) >= maxRows {
 		r.newer, r.older, r.since = map[uint64]write{}, r.newer, now
 	}
@@ -171,10 +179,15 @@ func (r *recentRows) add(now, window Time, origin mtm.NodeID, count int, rows []
 		if !found {
 			last, found = r.older[row]
 		}
-		if found && last.origin != origin && (now-last.at <= window || r.count-last.count <= neighbours && now-last.at <= neighbourly) {
+		if !found || now-last.at > window && (r.count-last.count > neighbours || now-last.at > neighbourly) {
+			last.met = 0
+		} else if last.origin != origin {
 			met++
+			if last.met++; last.met == 1 || last.met > 1+echoes {
+				news++
+			}
 		}
-		r.newer[row] = write{origin, now, r.count}
+		r.newer[row] = write{origin, now, r.count, last.met}
 	}
-	return met
+	return met, news
 }

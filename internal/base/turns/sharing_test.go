@@ -58,7 +58,7 @@ func TestWhenNodesShareTheTurn(t *testing.T) {
 		"light, rows apart":          {load{rows: 20_000, think: 20 * ms}, 0, 0},
 		"strict":                     {load{rows: 20_000, strict: true}, 0, 0},
 		"statements that find none":  {load{rows: 20_000, missed: true}, 0, 0},
-		"conflicts that show late":   {load{rows: 1 << 60, unseen: true}, 1, 12},
+		"conflicts that show late":   {load{rows: 1 << 60, unseen: true}, 1, 18},
 	} {
 		t.Run(name, func(t *testing.T) {
 			shared := newNode(t).run(rand.New(rand.NewPCG(1, 2)), c.load, rounds)
@@ -92,7 +92,7 @@ func TestANodeSharesWithOneThatKeepsItWaiting(t *testing.T) {
 func TestAHotRowEndsSharingBeforeItsWritersOverlap(t *testing.T) {
 	n := newNode(t)
 	n.run(rand.New(rand.NewPCG(1, 2)), load{rows: 1 << 60}, 500)
-	for _, origin := range []mtm.NodeID{2, 3, 2, 3} {
+	for _, origin := range []mtm.NodeID{2, 3, 2, 3, 2, 3, 2} {
 		require.Equal(t, turns.Shared, n.enter(1))
 		n.now += 10 * ms
 		n.leave(1)
@@ -113,6 +113,16 @@ func TestANodeThatWaitsAsksAgainWhenItBeginsToShare(t *testing.T) {
 	n.expect(turns.Ready{Withdraw: true, Ask: mtm.LockShare})
 }
 
+func TestOneConflictDoesNotEndSharing(t *testing.T) {
+	n, random := newNode(t), rand.New(rand.NewPCG(1, 2))
+	n.run(random, load{rows: 1 << 60}, 10)
+	for _, origin := range []mtm.NodeID{2, 1, 2, 1, 2} { // both are sent again, and the loser is retried
+		n.Saw(n.now, origin, 1, []uint64{7})
+	}
+	n.Met(n.now)
+	require.Equal(t, 10, n.run(random, load{rows: 1 << 60}, 10))
+}
+
 func TestSharingEnds(t *testing.T) {
 	apart := load{rows: 1 << 60}
 	for name, c := range map[string]struct {
@@ -120,7 +130,7 @@ func TestSharingEnds(t *testing.T) {
 		next  load
 		most  int
 	}{
-		"when rows meet":      {0, load{rows: 4}, 3},
+		"when rows meet":      {0, load{rows: 4}, 4},
 		"at a light load":     {0, load{rows: 1 << 60, think: 40 * ms}, 110},
 		"after a pause":       {100 * ms, load{rows: 4}, 0},
 		"for a strict writer": {0, load{rows: 1 << 60, strict: true}, 0},
