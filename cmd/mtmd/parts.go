@@ -106,6 +106,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.soleLock = solelock.New(solelock.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Claim: func(ctx context.Context) { d.gateway.ClaimRows(ctx) }, Dial: d.members.Dial,
 	})
+	d.engine.OnHandover(d.soleLock.HandOver)
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
 		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,

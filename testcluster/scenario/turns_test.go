@@ -37,6 +37,7 @@ func TestWritersTakeTurns(t *testing.T) {
 	}{
 		{"a lone writer keeps the turn", loneWriterKeepsTheTurn},
 		{"rows apart, and then a hot one", nodesShareUntilRowsMeet}, // before a strict session prevents that
+		{"row locks outlast the turn", rowLocksOutlastTheTurn},      // before SKIP LOCKED keeps the nodes from being alone
 		{"the later writer waits", laterWriterWaits},
 		{"what cannot collide does not wait", harmlessWorkDoesNotWait},
 		{"an open transaction gives up its turn", openTransactionLapses},
@@ -210,6 +211,24 @@ func serializableRetryTakesTheTurnFirst(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, winner, "COMMIT")
 	require.NoError(t, <-begun)
 	execAll(t, loser, write+"17", "COMMIT")
+}
+
+// rowLocksOutlastTheTurn has a node lock a row while the turn lets it put off the row's key.
+func rowLocksOutlastTheTurn(t *testing.T, c *testcluster.Cluster) {
+	const lock = "SELECT n FROM counters WHERE id = 19 FOR UPDATE"
+	holder, waiter, third := clerk(t, c, 1), clerk(t, c, 2), clerk(t, c, 3)
+	for _, conn := range []*pgx.Conn{holder, waiter, third, holder} {
+		execAll(t, conn, "BEGIN", lock, "SELECT bump(19)", "COMMIT")
+	}
+	execAll(t, holder, "BEGIN", lock, "SELECT bump(19)")
+	execAll(t, waiter, "BEGIN")
+	done := inBackground(t, waiter, lock)
+	awaitRows(t, c, third, "SELECT pid::text FROM mtm.locks WHERE locktype = 'tuple' AND NOT granted", fmt.Sprint(waiter.PgConn().PID()))
+	require.Zero(t, one[int](t, third, "SELECT count(*) FROM ("+lock+" SKIP LOCKED) s"))
+	execAll(t, holder, "COMMIT")
+	require.NoError(t, <-done)
+	require.Equal(t, 5, one[int](t, waiter, lock))
+	execAll(t, waiter, "SELECT bump(19)", "COMMIT")
 }
 
 func nodesShareUntilRowsMeet(t *testing.T, c *testcluster.Cluster) {

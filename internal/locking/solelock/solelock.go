@@ -57,12 +57,16 @@ type Lease struct {
 	began time.Time
 	used  atomic.Int64 // how long after that a session last needed the key
 
+	users   atomic.Int64 // see Use
+	hurried atomic.Int64 // until how long after began the key stays when the turn goes
+
 	precedences precedences
 
-	mu   sync.RWMutex // only Run changes what follows
-	held bool         // in any mode, as far as is known
-	sole bool
-	gen  uint64 // in which that was true. A node can lose its locks in the next
+	changing sync.Mutex // is held by whoever changes what follows, for all its requests to the lock manager
+	mu       sync.RWMutex
+	held     bool // in any mode, as far as is known
+	sole     bool
+	gen      uint64 // in which that was true. A node can lose its locks in the next
 }
 
 // New makes a Lease. It starts no goroutine.
@@ -138,22 +142,32 @@ func (l *Lease) set(held, sole bool, gen uint64) {
 func (l *Lease) Run(ctx context.Context) error {
 	for {
 		var tend <-chan time.Time
-		if l.held {
-			tend = time.After(tendEvery)
-		}
+		l.change(func() {
+			if l.held {
+				tend = time.After(tendEvery)
+			}
+		})
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case answer := <-l.joins:
-			answer <- l.join(ctx)
+			l.change(func() { answer <- l.join(ctx) })
 		case <-l.asked:
-			if l.sole {
-				_ = l.share(ctx) // the other node asks again
-			}
+			l.change(func() {
+				if l.sole {
+					_ = l.share(ctx) // the other node asks again
+				}
+			})
 		case <-tend:
-			l.tend(ctx)
+			l.change(func() { l.tend(ctx) })
 		}
 	}
+}
+
+func (l *Lease) change(do func()) {
+	l.changing.Lock()
+	defer l.changing.Unlock()
+	do()
 }
 
 func (l *Lease) join(ctx context.Context) *mtm.Error {
@@ -220,6 +234,7 @@ func (l *Lease) tend(ctx context.Context) {
 		return time.Since(l.began)-time.Duration(l.used.Load()) > linger && l.precedences.own.Load() == 0
 	}
 	switch {
+	case !l.held:
 	case l.gen != l.generation().Num:
 		_ = l.share(ctx) // the next statement reports it
 	case l.sole:

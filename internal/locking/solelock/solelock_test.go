@@ -65,3 +65,43 @@ func TestAMemberThatReturnsIsAskedToShare(t *testing.T) {
 	defer cancel()
 	require.Nil(t, lease.join(ctx))
 }
+
+// free is a lock manager that grants everything, and counts the exclusive locks that are held.
+type free struct {
+	gateway.Locks
+	exclusive int
+}
+
+type freeCore struct {
+	Core
+	locks *free
+}
+
+func (freeCore) Status() *coordinator.Status { return nil }
+func (c freeCore) Locks() gateway.Locks      { return c.locks }
+
+func (f *free) Acquire(context.Context, int32, mtm.LockKey, mtm.LockMode, bool) (bool, *mtm.Error) {
+	f.exclusive++
+	return true, nil
+}
+
+func (f *free) Release(_ int32, _ mtm.LockKey, mode mtm.LockMode, _ mtm.GID) {
+	if mode == mtm.LockExclusive {
+		f.exclusive--
+	}
+}
+
+func TestTheKeyGoesWithTheTurnUnlessItIsNeeded(t *testing.T) {
+	for hurried, left := range map[bool]int{false: 0, true: 1} {
+		locks := &free{}
+		lease := New(Config{NodeID: 1, Core: freeCore{locks: locks}})
+		done := lease.Use(hurried)
+		require.Nil(t, lease.join(t.Context()))
+		lease.HandOver()
+		require.Equal(t, 1, locks.exclusive)
+		done()
+		lease.HandOver()
+		require.Equal(t, left, locks.exclusive)
+		require.Equal(t, hurried, lease.Alone(func() {}))
+	}
+}

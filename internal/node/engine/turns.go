@@ -18,6 +18,8 @@ import (
 type allTurns struct {
 	locks *lockClient
 	zero  time.Time
+	// handsOver is called before the node releases a turn. It is set before any session begins.
+	handsOver func()
 
 	mu        sync.RWMutex
 	drivers   map[mtm.DatabaseID]*turnDriver
@@ -42,6 +44,9 @@ type turnWait struct {
 	answered chan struct{}
 	measured func()
 }
+
+// OnHandover has do called before this node releases a turn. do must not block. Call OnHandover before any session begins.
+func (e *Engine) OnHandover(do func()) { e.locks.turns.handsOver = do }
 
 // in returns the driver of a database, which it makes if need be.
 func (a *allTurns) in(database mtm.DatabaseID) *turnDriver {
@@ -140,6 +145,7 @@ func (d *turnDriver) input(give func(now turns.Time)) {
 		batch = append(batch, coordinator.WithdrawLock{Ticket: d.ticket})
 	}
 	if r.Release != 0 {
+		d.all.handsOver()
 		batch = append(batch, coordinator.ReleaseLock{PID: turns.Owner, Key: key, Mode: r.Release, After: r.After})
 		d.metrics.Handovers.Inc()
 	}

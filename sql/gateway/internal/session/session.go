@@ -292,13 +292,13 @@ func (s *Session) rollback(next func()) {
 
 // chores runs the housekeeping that the session's plug-ins, from index first on, have to do after a transaction has ended, and then calls next.
 func (s *Session) chores(first int, next func()) {
-	s.leaveTurn()
 	for i := first; i < len(s.plan.Features); i++ {
 		if job := s.plan.Features[i].Chore(&s.plan.State, plan.AfterTransaction); job != nil {
 			s.call(Run{job}, func(Result) { s.chores(i+1, next) })
 			return
 		}
 	}
+	s.leaveTurn() // last, so that the next holder finds the transaction's locks free
 	s.then(next)
 }
 

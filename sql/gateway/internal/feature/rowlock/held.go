@@ -157,7 +157,7 @@ func (f *Feature) releaseRolledBack() {
 func (f *Feature) releaseAll() {
 	if f.release(func(step) bool { return true }) {
 		f.steps, f.held, f.unclaimed = nil, nil, logMark{}
-		f.holding.Store(false)
+		f.holding.Store(!f.use.end())
 	}
 }
 

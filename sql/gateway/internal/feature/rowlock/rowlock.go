@@ -91,11 +91,12 @@ type Feature struct {
 	stored  stored
 	trial   *trial // the session's latest statement with a locking clause
 	screens screens
+	use     use
 	// behind is the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
 	// kept losing its rows to other sessions.
 	behind atomic.Pointer[Precedence]
 
-	// holding is set if the transaction has cluster-wide row locks, or has put off taking some. While it is clear, a commit or a rollback has nothing
+	// holding is set if the transaction may have cluster-wide row locks, or have put off taking some. While it is clear, a commit or a rollback has nothing
 	// to release, and skips the mutex.
 	holding atomic.Bool
 	mu      sync.Mutex
@@ -203,4 +204,6 @@ func (f *Feature) Close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unclaimed = logMark{}
+	f.use.inTrial.Store(false)
+	f.use.end()
 }

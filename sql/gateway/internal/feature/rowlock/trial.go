@@ -62,6 +62,7 @@ func (t *trial) Steps() (before, behind plan.Step) {
 	if t.run.first.IsZero() {
 		t.f.trial, t.kept = t, map[claim]mtm.LockedRow{}
 	}
+	t.f.beginUse(t.skipsOrFails)
 	t.f.screens.begin(t)
 	return t.run.steps()
 }
@@ -75,6 +76,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	}
 	if e == nil && run != plan.Rehearsal {
 		t.starvation.end()
+		t.f.use.inTrial.Store(false)
 	}
 	return e
 }
@@ -258,6 +260,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 
 // Abandon implements plan.Trial.
 func (t *trial) Abandon(context.Context, plan.Conn) *mtm.Error {
+	defer t.f.use.inTrial.Store(false)
 	t.f.screens.end()
 	t.starvation.end()
 	t.vacate()
