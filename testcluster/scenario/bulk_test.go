@@ -152,7 +152,7 @@ func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
 	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
 	jumped := make(chan error, 1)
 	time.AfterFunc(1500*time.Millisecond, func() { jumped <- c.Dev().SetDisk(3, "clock 3600") }) // when the others have the row
-	hotRow(t, c, "off") // turns would leave nothing for the ages to decide
+	hotRow(t, c, "off")                                                                          // turns would leave nothing for the ages to decide
 	require.NoError(t, <-jumped)
 }
 
