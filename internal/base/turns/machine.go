@@ -8,25 +8,6 @@ import (
 	"mtm"
 )
 
-// The limits for a session that is not strict.
-const (
-	minSlice, maxSlice = 20 * Millisecond, 100 * Millisecond
-	// HoldLimit is how long an admitted transaction may stand, if another node waits, before it lapses. It stands from its admission, or from the
-	// end of a transaction behind which it may have queued. It lapses at the age maxHold in any case.
-	HoldLimit, maxHold = 900 * Millisecond, 3000 * Millisecond
-	// WaitLimit is how long the node waits for the turn while no node commits, and MaxWait how long a transaction waits in any case.
-	WaitLimit, MaxWait = 3000 * Millisecond, 10_000 * Millisecond
-	briefLimit         = 250 * Millisecond // for Request.Brief
-	// shortLimit replaces HoldLimit for waryFor after a transaction has delayed the other nodes in vain. It is also the limit for transactions
-	// that all wait for cluster-wide locks.
-	shortLimit, waryFor = 100 * Millisecond, 5000 * Millisecond
-	strictFactor        = 10
-	askAgainAfter       = 100 * Millisecond // a refusal
-
-	// TickEvery is how often Tick is due while somebody waits.
-	TickEvery = 25 * Millisecond
-)
-
 // Ready is the output of a Machine, in the order in which it is due.
 type Ready struct {
 	Withdraw bool         // withdraw the node's last request from the lock manager, granted or not
@@ -94,13 +75,6 @@ type txn struct {
 	stands   Time // see HoldLimit
 	blocked  Time // since when it waits for a cluster-wide lock, or 0
 	late     bool // it was admitted after the slice
-}
-
-func (t *txn) scale(limit Time) Time {
-	if t.Strict {
-		return strictFactor * limit
-	}
-	return limit
 }
 
 // New returns a Machine that gives no turns until SetAvailable. All times that it is told must be above 0.
@@ -252,54 +226,6 @@ func (m *Machine) Tick(now Time) {
 	m.advance(now)
 }
 
-// overdue reports whether t has waited for too long, or whether the node has.
-func (m *Machine) overdue(now Time, t *txn) bool {
-	if c := &m.claim; c.mode != 0 && !c.granted {
-		c.stalled = max(c.stalled, now-max(c.asked, m.sharing.latest(0)))
-		if now-c.asked >= t.scale(MaxWait) || c.stalled >= t.scale(WaitLimit) {
-			return true
-		}
-	}
-	return now-t.asked >= t.scale(MaxWait) || t.Brief && now-t.asked >= t.scale(briefLimit)
-}
-
-// lapse stops counting the admitted transactions that have delayed a handover for too long.
-func (m *Machine) lapse(now Time) {
-	c, limit, allBlocked := &m.claim, HoldLimit, true
-	wary := now < m.waryTo
-	if wary {
-		limit = min(max(shortLimit, 8*m.usual.value), 3*shortLimit)
-	}
-	c.stretched = false
-	for _, t := range m.txns {
-		if m.leftSince <= t.since+maxSlice {
-			t.stands = max(t.stands, m.left)
-		}
-		switch stood := now - max(t.stands, t.since); {
-		case !t.standing.admitted():
-		case t.Strict && stood >= t.scale(HoldLimit), !t.Strict && stood >= limit, now-t.since >= t.scale(maxHold):
-			t.standing = Lapsed
-			m.ready.Lapsed++
-			if m.admitted--; c.recalled && (wary && stood < HoldLimit || now-c.recalledAt >= HoldLimit/2) {
-				m.waryTo = now + waryFor
-			}
-		default:
-			allBlocked = allBlocked && t.blocked != 0 && now-t.blocked >= t.scale(shortLimit)
-			c.stretched = c.stretched || !t.late && stood >= shortLimit/2+4*m.usual.value
-		}
-	}
-	if !allBlocked {
-		return
-	}
-	for _, t := range m.txns {
-		if t.standing.admitted() {
-			t.standing = Aside
-			m.ready.Lapsed++
-		}
-	}
-	m.admitted, c.stretched = 0, false
-}
-
 // mode returns the mode in which the node now wants the key.
 func (m *Machine) mode(now Time) mtm.LockMode {
 	if m.sharing.on && now >= m.strictTo {
@@ -396,14 +322,6 @@ func (m *Machine) Standing(pid uint32) Standing {
 		return t.standing
 	}
 	return None
-}
-
-// Held returns the mode in which the node has the key, or 0.
-func (m *Machine) Held() mtm.LockMode {
-	if !m.claim.granted {
-		return 0
-	}
-	return m.claim.mode
 }
 
 // Use is a transaction that is admitted, or has waited since Asked.
