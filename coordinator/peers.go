@@ -25,6 +25,7 @@ func (n *Node) peerUp(id mtm.NodeID, incarnation uint64) {
 	}
 	for _, t := range sorted(n.txns) {
 		n.repeat(t) // what was said meanwhile was lost
+		n.resumeResolving(t)
 	}
 	n.checkGate()
 }

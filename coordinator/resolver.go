@@ -48,6 +48,14 @@ func (n *Node) nextAttempt(t *txn) uint64 {
 	return n.resolveAfter() * (1 + n.rank()) << min(t.attempts, 5)
 }
 
+// resumeResolving follows the return of a link. The attempts that failed without it are no sign of competition, so they delay the next no longer.
+func (n *Node) resumeResolving(t *txn) {
+	if t.orphan && t.outcome == undecided && t.attempts > 0 {
+		t.attempts = 0
+		t.retryAt = min(t.retryAt, n.now+n.resolveAfter()*n.rank())
+	}
+}
+
 func (n *Node) startAttempt(t *txn) {
 	t.retryAt = n.now + n.nextAttempt(t)
 	t.attempts++

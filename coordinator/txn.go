@@ -71,7 +71,7 @@ type txn struct {
 	stepAt    uint64 // when it was begun, sent, accepted or decided, whichever came last
 	recallEnd uint64 // until when a reader waits for its origin; 0: none has
 	seenN     uint64 // highest ballot number seen
-	attempts  uint64 // made by this node since it became an orphan here
+	attempts  uint64 // made by this node since it became an orphan here, or since a link returned
 }
 
 // coord is what the origin keeps of its own transaction.
