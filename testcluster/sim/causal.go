@@ -22,9 +22,9 @@ func (c *checker) inTurn(n *node, r *record) {
 	c.recent[n.id] = append(recent[max(0, len(recent)-recentCommits+1):], r)
 }
 
-// givenUp reports whether a forced quorum has rolled r back, as it may with what only the lost nodes had committed. The origin of a
-// group rolls back the parts of the group.
+// givenUp reports whether a forced quorum rolls r back, as it may with what only the lost nodes had committed. The source carries out its
+// verdicts in any order. The origin of a group rolls back the parts of the group.
 func (c *checker) givenUp(r *record) bool {
 	rolled := func(gid mtm.GID) bool { return c.txns[gid].rolled != 0 }
-	return r.forced && (r.rolled != 0 || slices.ContainsFunc(r.parts, rolled))
+	return r.forced && (r.forcedAbort || r.rolled != 0 || slices.ContainsFunc(r.parts, rolled))
 }

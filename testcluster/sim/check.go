@@ -30,6 +30,7 @@ type record struct {
 	lostCommitted bool        // by a node that is lost for good
 	lostAborted   bool
 	forced        bool // a forced quorum had a verdict on it
+	forcedAbort   bool // … and the last one was to abort it
 }
 
 // checker asserts S1 to S9 of docs/design.md at each effect, and at the end.

@@ -58,7 +58,7 @@ func (c *checker) planned(plan coordinator.ForcePlan) {
 				c.txns[part].failed = nil
 			}
 		}
-		r.forced = true
+		r.forced, r.forcedAbort = true, !v.Commit
 	}
 }
 
