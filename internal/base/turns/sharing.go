@@ -42,8 +42,16 @@ type sharing struct {
 	hold, wait average // of this node's transactions
 	period     period
 	seen       [mtm.MaxNodes + 1]Time // when each node's last transaction came
+	streak     streak
 	rows       recentRows
 	sawMeeting Time // when rows last showed one
+}
+
+// streak is a series of transactions of one node, as in a slice. Only its first ones can show a meeting with those of the slice before.
+type streak struct {
+	origin mtm.NodeID
+	count  int
+	absent Time // how long the load had gone on without the node, so that its first transactions may have waited
 }
 
 // period counts transactions by node, to compute the demand.
@@ -93,7 +101,15 @@ func (s *sharing) resume(now Time) {
 }
 
 func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
-	window := s.window()
+	if origin != s.streak.origin {
+		s.streak = streak{origin: origin, absent: now - max(s.seen[origin], s.pausedAt)}
+	}
+	window, telling := s.window(), s.on
+	if !s.on && s.streak.count < neighbours {
+		telling = now-s.latest(origin) <= window
+		window = max(window, min(s.streak.absent+s.hold.value+minSlice, maxWindow))
+	}
+	s.streak.count += count
 	meetings, news := s.rows.add(now, window, origin, count, rows)
 	if !s.on {
 		news = meetings
@@ -102,8 +118,8 @@ func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 		s.sawMeeting = now
 		s.met(now)
 	}
-	// A transaction says nothing about meetings if its rows are not known, or if no other node was writing.
-	if meetings == 0 && len(rows) > 0 && (s.on || now-s.latest(origin) <= window) {
+	// A transaction says nothing about meetings if its rows are not known, or if no other node was writing just before it.
+	if meetings == 0 && len(rows) > 0 && telling {
 		s.clean, s.credit = s.clean+count, min(s.credit+count, spare*meetEvery)
 	}
 	s.seen[origin] = now

@@ -1,6 +1,7 @@
 package turns_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"testing"
 
@@ -65,6 +66,52 @@ func TestWhenNodesShareTheTurn(t *testing.T) {
 			require.GreaterOrEqual(t, shared, c.least)
 			require.LessOrEqual(t, shared, c.most)
 		})
+	}
+}
+
+// cycle plays a slice of 100 ms for each of three nodes, with size transactions in it. The first three have waited for the other two slices. row
+// chooses a row by the node and by the time at which the transaction began. cycle reports whether node 1, which is n, shares the turn.
+func (n *node) cycle(size int, row func(mtm.NodeID, turns.Time) uint64) (shares bool) {
+	for i := range 3 * size {
+		origin, began := mtm.NodeID(i/size+1), n.now
+		if i%size < 3 {
+			began -= 200 * ms
+		}
+		if origin == 1 && n.enter(1) == turns.Waiting {
+			n.Granted(n.now)
+		}
+		shares = shares || n.Standing(1) == turns.Shared || n.Ready().Ask == mtm.LockShare
+		n.now += 100 * ms / turns.Time(size)
+		n.Saw(n.now, origin, 1, []uint64{row(origin, began)})
+		if origin == 1 {
+			n.leave(1)
+		}
+		if i == size-1 {
+			n.Recalled(n.now)
+			n.enter(1)
+		}
+	}
+	return shares
+}
+
+func TestASliceHidesNoMeeting(t *testing.T) {
+	for name, c := range map[string]struct {
+		row    func(mtm.NodeID, turns.Time) uint64
+		shares bool
+	}{
+		"one hot row":             {func(mtm.NodeID, turns.Time) uint64 { return 7 }, false},
+		"a new row every 50 ms":   {func(_ mtm.NodeID, at turns.Time) uint64 { return uint64(at / (50 * ms)) }, false},
+		"a hot row for each node": {func(origin mtm.NodeID, _ turns.Time) uint64 { return uint64(origin) }, true},
+	} {
+		for _, size := range []int{4, 25, 250} {
+			t.Run(fmt.Sprintf("%s, %d in a slice", name, size), func(t *testing.T) {
+				n, shares := newNode(t), false
+				for range 20 {
+					shares = n.cycle(size, c.row) || shares
+				}
+				require.Equal(t, c.shares, shares)
+			})
+		}
 	}
 }
 
