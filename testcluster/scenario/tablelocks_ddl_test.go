@@ -150,6 +150,18 @@ func nestedDDLWaitsForReader(t *testing.T, c lockedCluster) {
 	}
 }
 
+// The reader has locked the view on its node, and queues at the table.
+func viewDDLPassesQueuedReader(t *testing.T, c lockedCluster) {
+	db, reader, _ := c.owners(t, "viewer")
+	sendEach(t, db, "CREATE TABLE base (id int); CREATE VIEW shown AS TABLE base",
+		"BEGIN", "ALTER TABLE base ADD v int", "CREATE OR REPLACE VIEW shown AS TABLE base")
+	read := sendAside(t, reader, "SELECT FROM shown")
+	c.awaitRows(t, 2, "viewer.base", "AccessExclusiveLock AccessShareLock?")
+	sendEach(t, db, "COMMIT")
+	require.NoError(t, <-read)
+	sendEach(t, reader, "SELECT v FROM shown")
+}
+
 func nestedDDLDeadlocks(t *testing.T, c lockedCluster) {
 	db, reader, _ := c.owners(t, "cyclist")
 	sendEach(t, db, "CREATE TABLE report (id int); CREATE MATERIALIZED VIEW sums AS SELECT 1")

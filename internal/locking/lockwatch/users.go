@@ -36,22 +36,25 @@ func objectsOf(relations []mtm.TableName) map[string]bool {
 }
 
 // ReadersElsewhere returns the sessions of other nodes that have read one of the relations in their open transaction. It leaves out a node that does
-// not answer, and a session that has locked one of them against readers, which may be waiting for the caller in turn.
+// not answer, and a session that may be waiting for the caller in turn: one that waits for a lock, or has locked one of them against readers.
 func (l listedLocks) ReadersElsewhere(ctx context.Context, relations []mtm.TableName) []mtm.LockOwner {
 	wanted := objectsOf(relations)
-	readers, definers := map[mtm.LockOwner]bool{}, map[mtm.LockOwner]bool{}
+	readers, waiters := map[mtm.LockOwner]bool{}, map[mtm.LockOwner]bool{}
 	nodes, _ := l.w.collect(ctx, l.database, false)
 	for _, n := range nodes {
 		for _, row := range n.Rows {
 			owner := mtm.LockOwner{Node: mtm.NodeID(n.Node), PID: row.Pid}
 			switch {
-			case owner.Node == l.w.cfg.NodeID, owner.PID == 0, row.Source != mtmpb.LockSource_LOCK_SOURCE_POSTGRES, !row.Granted, !wanted[row.Object]:
+			case owner.Node == l.w.cfg.NodeID, owner.PID == 0, row.Source != mtmpb.LockSource_LOCK_SOURCE_POSTGRES:
+			case !row.Granted:
+				waiters[owner] = true
+			case !wanted[row.Object]:
 			case row.Mode == mtm.LockAccessShare.String():
 				readers[owner] = true
 			case row.Mode == mtm.LockAccessExclusive.String():
-				definers[owner] = true
+				waiters[owner] = true
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Collect(maps.Keys(readers)), func(o mtm.LockOwner) bool { return definers[o] })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(readers)), func(o mtm.LockOwner) bool { return waiters[o] })
 }
