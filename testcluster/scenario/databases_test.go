@@ -40,6 +40,7 @@ func TestEveryDatabase(t *testing.T) {
 		{"properties", databaseProperties},
 		{"an owner's settings", ownersSettingsSpareMtmd},
 		{"locks keep to their database", locksKeepToTheirDatabase},
+		{"each has its own turn", eachDatabaseHasATurn},
 		{"a direct write is reported and repaired", databaseIsRepaired},
 		{"no other is taken for the home", otherIsNoHome},
 		{"a node is away", databasesWhileAway},
@@ -239,6 +240,30 @@ func locksKeepToTheirDatabase(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, shop.Node(2).Connect(), "BEGIN", "TABLE scanned")
 	require.Equal(t, "2shop", one[string](t, shop.Node(3).Connect(), holders+"object = 'public.scanned'"))
 	require.Equal(t, 1, one[int](t, shop.Node(1).Connect(), "SELECT count(*) FROM mtm.list_locks() WHERE object = 'public.scanned'"))
+}
+
+func eachDatabaseHasATurn(t *testing.T, c *testcluster.Cluster) {
+	const bump = "UPDATE counted SET n = n + 1"
+	shop := c.In("shop")
+	for _, in := range []*testcluster.Cluster{c, shop} {
+		execSQL(t, in.Node(1).Connect(), "CREATE TABLE counted (id int PRIMARY KEY, n int); INSERT INTO counted VALUES (1, 0); GRANT ALL ON counted TO guest")
+	}
+	begin := func(n *testcluster.Node) *pgx.Conn {
+		db := connectAs(t, n, "guest", map[string]string{"mtm.turns": "strict"}, nil)
+		execSQL(t, db, "BEGIN")
+		return db
+	}
+	home, holder, later, viewer := begin(c.Node(1)), begin(shop.Node(2)), begin(shop.Node(3)), c.Node(3).Connect()
+	execSQL(t, home, bump)
+	execSQL(t, holder, bump)
+	require.Equal(t, "1postgres 2shop", one[string](t, viewer, "SELECT string_agg(node || database, ' ' ORDER BY node) FROM mtm.locks WHERE locktype = 'turn' AND granted"))
+	done := inBackground(t, later, bump)
+	awaitTurnWaiter(t, c, viewer, later, holder)
+	execSQL(t, holder, "COMMIT")
+	require.NoError(t, <-done)
+	execSQL(t, later, "COMMIT")
+	execSQL(t, home, "COMMIT")
+	require.Equal(t, 2, one[int](t, holder, "SELECT n FROM counted"))
 }
 
 func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
