@@ -144,13 +144,17 @@ func (b *bystanders) sustain(t *testing.T, in *faults.Injector, f faults.Fault) 
 // events have each warning that check has shown.
 func (b *bystanders) requireNamed(t *testing.T, h faults.Health, began time.Time) {
 	b.mu.Lock()
-	disturbed := slices.ContainsFunc(b.c.Dev().IDs(), func(id int) bool {
-		return slices.ContainsFunc(b.results[id], func(r bystanderResult) bool {
-			return r.began.After(began) && h.Protects(id, r.ended) && (r.err != nil || r.ended.Sub(r.began) > longPause)
-		})
-	})
+	var disturbed []string
+	for id, results := range b.results {
+		for _, r := range results {
+			if took := r.ended.Sub(r.began); r.began.After(began) && h.Protects(id, r.ended) && (r.err != nil || took > longPause) {
+				disturbed = append(disturbed, fmt.Sprintf("node %d, %v, error %v", id, took.Round(time.Millisecond), r.err))
+			}
+		}
+	}
 	b.mu.Unlock()
-	if disturbed {
+	if len(disturbed) > 0 {
+		t.Logf("disturbed bystanders: %q", disturbed[:min(5, len(disturbed))])
 		out, _ := mtmctl(t, "events", "--dev", b.c.Dev().Dir(), "--kind", "warning", "--kind", "link", "--since", time.Since(began).String())
 		require.Regexp(t, `node \d`, out, "S11: no warning names the cause of a pause")
 	}

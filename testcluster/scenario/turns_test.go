@@ -42,6 +42,7 @@ func TestWritersTakeTurns(t *testing.T) {
 		{"what cannot collide does not wait", harmlessWorkDoesNotWait},
 		{"an open transaction gives up its turn", openTransactionLapses},
 		{"a wait can be ended", waitForTheTurnEnds},
+		{"check names a slow turn", slowTurnIsNamed},
 		{"cycles with locks", turnsInCycles},
 		{"a statement that runs again", repeatedStatementTakesTheTurn},
 		{"a serializable retry", serializableRetryTakesTheTurnFirst},
@@ -168,6 +169,21 @@ func waitForTheTurnEnds(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, "57014", sqlState(<-inBackground(t, waiter, "SELECT bump(12)")))
 	execAll(t, holder, "COMMIT")
 	require.Zero(t, one[int](t, holder, "SELECT n FROM counters WHERE id = 12"))
+}
+
+func slowTurnIsNamed(t *testing.T, c *testcluster.Cluster) {
+	waiter, holder := connectAs(t, c.Node(3), "patient", nil, nil), holdTurn(t, c, 2, "SELECT bump(41)")
+	done := inBackground(t, waiter, "SELECT bump(42)")
+	awaitTurnWaiter(t, c, c.Node(1).Connect(), waiter, holder)
+	execAll(t, clerk(t, c, 2), "INSERT INTO log (what) VALUES ('meanwhile')")
+	await(t, c, "the warning", func() error {
+		if out, _ := mtmctl(t, "check", "--dev", c.Dev().Dir()); !regexp.MustCompile(`node 3: a write has waited \d+ s for the turn, while node 2 wrote`).MatchString(out) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	execAll(t, holder, "COMMIT")
+	require.NoError(t, <-done)
 }
 
 // turnsInCycles has the holder of the turn wait for a lock whose holder waits for the turn. One server has no cycle here.

@@ -25,6 +25,7 @@ type Core interface {
 	Began(age uint64) uint64
 	Progress(coordinator.Status) engine.Progress
 	Hang(coordinator.Status) engine.Hang
+	TurnDelay() engine.TurnDelay
 	Referee() *engine.RefereeReport
 }
 

@@ -1,6 +1,7 @@
 package reporting
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -23,7 +24,13 @@ var (
 			"warning](alerts.md#slow-commits); otherwise 0.", "node").Sampled()
 )
 
-// addPace adds to d the nodes that are slow or kept out, and the commits that hang.
+var kindSlowTurns = overview.Declare(overview.Declaration{
+	Section: overview.OfCommits, Code: "slow_turns", Page: "locks.md#writers-take-turns",
+	Meaning: "In the last 10 s, a write has waited for 2 s or more for its node's turn, while other nodes wrote. Their links are slow, or their transactions long.",
+	Remedy:  "Look for the holders in `mtm.locks`. Over slow links, use one writer, or set `mtm.turns = off` for programs that retry.",
+})
+
+// addPace adds to d the nodes that are slow or kept out, the commits that hang, and turns that come slowly.
 func (rep *Reporter) addPace(d *overview.Details, s coordinator.Status) {
 	for _, m := range s.Slow {
 		slow := engine.SlownessOf(m)
@@ -41,6 +48,11 @@ func (rep *Reporter) addPace(d *overview.Details, s coordinator.Status) {
 	if h := rep.cfg.Core.Hang(s); h.Waited > 0 {
 		d.Hang = &overview.Hang{Seconds: h.Waited.Seconds(), WaitsFor: store.Numbers(h.For), Step: h.Step, Large: h.Large}
 		d.Problems = append(d.Problems, d.Hang.Warning())
+	}
+	if delay := rep.cfg.Core.TurnDelay(); delay.Waited > 0 {
+		d.Problems = append(d.Problems, kindSlowTurns.New(
+			fmt.Sprintf("a write has waited %.0f s for the turn, while node %d wrote", delay.Waited.Seconds(), delay.Writer),
+			"mtm.locks shows who has the turn. Over slow links, use one writer, or set mtm.turns = off for programs that retry."))
 	}
 }
 

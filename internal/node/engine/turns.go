@@ -36,12 +36,14 @@ type turnDriver struct {
 	machine *turns.Machine
 	ticket  mtm.LockTicket // of the node's last request, until it is given up
 	waits   map[uint32]turnWait
+	delays  turnDelays
 	timer   *time.Timer
 	due     turns.Time // when timer fires, or 0
 }
 
 type turnWait struct {
 	answered chan struct{}
+	began    time.Time
 	measured func()
 }
 
@@ -63,11 +65,11 @@ func (a *allTurns) in(database mtm.DatabaseID) *turnDriver {
 }
 
 // with passes an input to the machine of a database, if there is one.
-func (a *allTurns) with(database mtm.DatabaseID, give func(*turns.Machine, turns.Time)) {
+func (a *allTurns) with(database mtm.DatabaseID, give func(*turnDriver, turns.Time)) {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	if d := a.drivers[database]; d != nil {
-		d.input(func(now turns.Time) { give(d.machine, now) })
+		d.input(func(now turns.Time) { give(d, now) })
 	}
 }
 
@@ -110,8 +112,10 @@ func (a *allTurns) forget(database mtm.DatabaseID) {
 
 // blocked records that the session of process pid waits for an advisory lock or a row, until done is called.
 func (a *allTurns) blocked(database mtm.DatabaseID, pid uint32) (done func()) {
-	a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, true) })
-	return func() { a.with(database, func(m *turns.Machine, now turns.Time) { m.SetBlocked(now, pid, false) }) }
+	a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetBlocked(now, pid, true) })
+	return func() {
+		a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetBlocked(now, pid, false) })
+	}
 }
 
 // TurnUse is a session that is admitted to its node's turn, or waits for it.
@@ -177,6 +181,7 @@ func (d *turnDriver) endWait(pid uint32) {
 		delete(d.waits, pid)
 		close(w.answered)
 		w.measured()
+		d.delays.measure(w.began)
 	}
 }
 
@@ -202,7 +207,7 @@ func (d *turnDriver) Enter(r turns.Request) (standing turns.Standing, answered <
 		switch standing = d.machine.Enter(now, r); standing {
 		case before:
 		case turns.Waiting:
-			d.waits[r.PID] = turnWait{make(chan struct{}), d.metrics.Wait(metrics.WaitTurn)}
+			d.waits[r.PID] = turnWait{make(chan struct{}), time.Now(), d.metrics.Wait(metrics.WaitTurn)}
 		default:
 			d.metrics.Turn(standing)
 		}
@@ -261,7 +266,11 @@ func (c commitsIn) Turns() turns.Taker { return c.database.locks.turns.in(c.data
 
 // Writes learns from logrep which rows the transactions of all nodes write.
 func (s *sink) Writes(gid mtm.GID, p mtm.Payload, rows []uint64) {
-	s.turns.with(p.Database, func(m *turns.Machine, now turns.Time) { m.Saw(now, gid.Origin, max(p.Parts.Len(), 1), rows) })
+	s.turns.with(p.Database, func(d *turnDriver, now turns.Time) {
+		if d.machine.Saw(now, gid.Origin, max(p.Parts.Len(), 1), rows); gid.Origin != s.node && len(d.waits) > 0 {
+			d.delays.writer, d.delays.wroteAt = gid.Origin, time.Now()
+		}
+	})
 }
 
 // followMaster lets the sessions take turns while the lock master, which is the lowest member, recalls them.
