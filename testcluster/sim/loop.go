@@ -241,6 +241,15 @@ func (n *node) turn() {
 	n.hand()
 }
 
+// checkpointChance is that of a checkpoint in a step. One in every step is a fault, and ends with the others: a node grants no long lease while a
+// generation's record is being written (L3), so that a distant peer would never serve.
+func (w *world) checkpointChance() float64 {
+	if w.calm && w.mode == modeAmnesia {
+		return 0.02
+	}
+	return w.compact
+}
+
 // hand starts what may start at once, and queues the rest; a crash may come before each single effect.
 func (n *node) hand() {
 	r := n.brain.Ready()
@@ -252,7 +261,7 @@ func (n *node) hand() {
 			n.w.check.voting(n, g.Vote)
 		}
 	}
-	if n.w.chance(n.w.compact) && len(n.disk.records) > 6 {
+	if n.w.chance(n.w.checkpointChance()) && len(n.disk.records) > 6 {
 		n.w.tracef("   n%d checkpoint", n.id)
 		r.Persist = append(r.Persist, n.brain.Checkpoint()...)
 	}
