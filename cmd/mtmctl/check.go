@@ -40,7 +40,7 @@ func newCheck() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "check", Short: "Check the cluster, as a plugin for Nagios or Icinga",
 		Long: `check prints one line with the state of the cluster, its gravest warning and performance data, and then one line
-for each further warning. The warnings are those of mtmctl status.
+for each further warning. The warnings are those of mtmctl status. Each ends with its code in brackets.
 
 Its exit codes are those of a Nagios plugin, not those of the other commands:
   0  OK        every node serves, none is slow, and no commit hangs
@@ -95,7 +95,7 @@ func judge(o overview.Overview) checkResult {
 	r := checkResult{Summary: fmt.Sprintf("%d of %d nodes serve", serving, nodes), Warnings: o.Warnings}
 	r.Code = map[overview.Severity]pluginState{overview.Warn: pluginWarning, overview.Critical: pluginCritical}[o.Health]
 	if r.Code != pluginOK {
-		r.Summary += "; " + o.Warnings[0].String()
+		r.Summary += "; " + o.Warnings[0].Line()
 	}
 	var lag uint64
 	doubts := map[string]bool{}
@@ -132,7 +132,7 @@ func (r checkResult) text(w io.Writer) {
 	printLine(w, line)
 	for i, warning := range r.Warnings {
 		if i > 0 || r.Code == pluginOK {
-			printLine(w, plain(string(warning.Severity)+": "+warning.String()))
+			printLine(w, plain(string(warning.Severity)+": "+warning.Line()))
 		}
 	}
 }

@@ -40,7 +40,19 @@ func TestCheckIsCriticalWithoutAnAnswer(t *testing.T) {
 	require.EqualValues(t, pluginCritical, code)
 	var r checkResult
 	require.NoError(t, json.Unmarshal([]byte(out), &r))
-	require.Equal(t, "CRITICAL: 0 of 1 nodes serve; no node answers", r.State+": "+r.Summary)
+	require.Equal(t, "CRITICAL: 0 of 1 nodes serve; no node answers [no_writes]", r.State+": "+r.Summary)
+}
+
+func TestStatusAndCheckPrintTheCodeOfEachWarning(t *testing.T) {
+	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "postgres": {"up": true}, "problems": [
+		{"severity": "critical", "code": "disk_space", "message": "full", "hint": "Free some."},
+		{"severity": "warning", "code": "configuration", "cause": "md5_passwords", "message": "old"}]}`)}}
+	var status, check bytes.Buffer
+	statusText(&status, all)
+	judge(overviewOf(all)).text(&check)
+	require.Contains(t, status.String(), "\nnode 1: full [disk_space]\n  hint: Free some.\n\nwarning:\nnode 1: old [configuration: md5_passwords]\n")
+	require.Equal(t, "MTM CRITICAL - 1 of 1 nodes serve; node 1: full [disk_space] | serving=1;1:;1:;0;1 generation=0 lag=0B;;;0 in_doubt=0;0;;0\n"+
+		"warning: node 1: old [configuration: md5_passwords]\n", check.String())
 }
 
 func TestExitCodesOfWaitEventsAndCrosscheck(t *testing.T) {

@@ -126,7 +126,7 @@ func TestStatusSaysWhy(t *testing.T) {
 		{Raw: []byte(`{"node_id": 1, "status": "online", "detail": "it goes on alone", "referee": {"address": "db3:7433"}}`)},
 		{Raw: []byte(`{"status": "granted"}`)},
 	})
-	require.Regexp(t, `(?s)1 +online.*referee +granted.*node 1: it goes on alone\nnode 1: the referee at db3:7433 does not answer`, out.String())
+	require.Regexp(t, `(?s)1 +online.*referee +granted.*node 1: it goes on alone \[older_node\]\nnode 1: the referee at db3:7433 does not answer`, out.String())
 }
 
 // TestOnlyWhatIsWrongIsPrinted of the prerequisites, with the way to mend it.

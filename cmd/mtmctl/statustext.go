@@ -150,7 +150,7 @@ func warningsText(w io.Writer, warnings []overview.Warning) {
 			printLine(w, "")
 			printLine(w, string(heading)+":")
 		}
-		printLine(w, warning.String())
+		printLine(w, warning.Line())
 		if warning.Hint != "" {
 			printLine(w, "  hint: "+warning.Hint)
 		}

@@ -19,7 +19,8 @@ func TestWarningsReference(t *testing.T) {
 
 const (
 	warningsIntro = "These are the warnings of [`mtmctl status`](monitoring.md#see-the-state-of-the-cluster) and " +
-		"[`mtmctl check`](monitoring.md#monitor-the-cluster). Each code links to its details.\n\n" +
+		"[`mtmctl check`](monitoring.md#monitor-the-cluster). Both print a warning's code in brackets at the end of its line. " +
+		"Here each code links to its details.\n\n" +
 		"`mtmctl status --output json` lists the current ones in `overview.warnings`, each with a `code`, a `severity` and a `message`, " +
 		"and most with a `node` and a `hint`. A node's warnings about itself are also in its metric `mtm_problem`, " +
 		"with the labels `code` and `severity`.\n\n" +
@@ -43,7 +44,8 @@ var warningSections = [...]string{
 		"The *consumers* of these slots are your subscribers, [change data capture tools](change-feeds.md) and standbys.\n\n" + codesHead,
 	overview.OfConfiguration: "## Configuration and certificates\n\n" + codesHead,
 	overview.OfCauses: "### Causes of the warning `configuration`\n\n" +
-		"In JSON, this warning also has the field `cause`. Nodes of older releases send only the message.\n\n" + causesHead,
+		"The cause follows the code, as in `[configuration: md5_passwords]`. In JSON, it is the field `cause`. " +
+			"Nodes of older releases send only the message.\n\n" + causesHead,
 }
 
 // glossaryTerms are the terms that the declarations use in the glossary's sense.

@@ -58,3 +58,19 @@ func (w Warning) String() string {
 	}
 	return fmt.Sprintf("node %d: %s", w.Node, w.Message)
 }
+
+// Label is what finds the warning in docs/warnings.md: its code, and after a colon its cause, if it has one. It is not escaped.
+func (w Warning) Label() string {
+	if w.Cause == "" {
+		return string(w.Code)
+	}
+	return fmt.Sprintf("%s: %s", w.Code, w.Cause)
+}
+
+// Line is String, followed by the label in brackets. The label comes last, because scripts match the beginning. It is not escaped.
+func (w Warning) Line() string {
+	if w.Code == "" {
+		return w.String()
+	}
+	return fmt.Sprintf("%s [%s]", w, w.Label())
+}
