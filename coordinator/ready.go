@@ -125,7 +125,7 @@ type TellOutcome struct {
 // recovered is of no interest to capture, but a slot delivers in order, so what sessions prepare from now on would wait
 // until all of it is decoded, and hold its rows everywhere meanwhile. Let the slot go on from here. → Recaptured, in a while.
 // It is asked for at the start, too, if there is no slot (Config.NoSlot), and after SlotLost: then it must make good every loss that was
-// reported before it, or fail. Only one is under way at a time.
+// reported before it, or fail. Only one is under way at a time. It waits for open transactions, so none of them may wait for capture meanwhile.
 type Recapture struct{}
 
 // Gone: this node has left the others, or as far as it could, and its process may end. It comes once, after Leave. No event comes

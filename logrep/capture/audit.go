@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -59,16 +60,8 @@ func afterWALFlush[T any](ctx context.Context, c *Capture, do func(context.Conte
 		}
 		answered <- answer{value, err}
 	}
-	for offer := c.audits; ; offer = nil {
-		select {
-		case offer <- request:
-		case a := <-answered:
-			return a.value, asAuditRefusal(a.err)
-		case <-ctx.Done():
-			var none T
-			return none, asAuditRefusal(ctx.Err())
-		}
-	}
+	a, err := askStream(ctx, c, request, answered)
+	return a.value, asAuditRefusal(cmp.Or(err, a.err))
 }
 
 // Audit checks that the open transaction xid, which has made its last change, has no catalog write that would make the nodes' catalogs differ. sends

@@ -34,15 +34,17 @@ type Capture struct {
 
 	home   *Capture // of a follower; else nil
 	others *others
-	losses *losses // the home's
+	losses *losses      // the home's
+	waits  *streamWaits // the home's
 
 	missedLarge atomic.Bool // see MissedLargeObjects
 
-	renewed  chan struct{}                 // the slot is another one
-	renewLag int64                         // see Renew
-	resting  atomic.Pointer[chan struct{}] // closed when the rest is over; nil: there is none
-	restWAL  int64                         // see Rest
-	restless atomic.Bool                   // the slot kept more than that: no rest until Renew
+	renewed   chan struct{}                 // the slot is another one
+	renewLag  int64                         // see Renew
+	announced []mtm.GID                     // see ownPrepared; only Renew touches it
+	resting   atomic.Pointer[chan struct{}] // closed when the rest is over; nil: there is none
+	restWAL   int64                         // see Rest
+	restless  atomic.Bool                   // the slot kept more than that: no rest until Renew
 
 	lists *pgconn.PgConn // Run's: where to ask which tables are local; nil: there is no list
 
@@ -114,7 +116,7 @@ func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 	}
 	c.namer, c.occupier = rowclaim.NewNamer(cfg), rowclaim.NewOccupier(cfg)
 	c.others = &others{home: c, unseen: map[uint32]span{}, running: map[*Capture]int{}}
-	c.losses = &losses{reporters: map[*Capture]bool{}}
+	c.losses, c.waits = &losses{reporters: map[*Capture]bool{}}, &streamWaits{}
 	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
 	return c
 }

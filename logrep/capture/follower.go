@@ -21,7 +21,7 @@ func (c *Capture) Follower(id mtm.DatabaseID, sink CaptureSink) *Capture {
 	cfg := c.cfg.In(id)
 	cfg.Ended, cfg.Follow, cfg.ReportOnce = nil, nil, nil
 	f := NewCapture(cfg, sink)
-	f.home, f.losses = c, c.losses
+	f.home, f.losses, f.waits = c, c.losses, c.waits
 	return f
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,6 +41,7 @@ var (
 // After an error the old slot may still have much to decode, or be lost. In the second case Renew gives the prepared transactions too. The caller
 // must roll back those that were not delivered, since PostgreSQL creates no slot before they have ended, and call Renew again.
 func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
+	defer c.waits.refuse()()
 	c.Rest(false)
 	defer c.restless.Store(false)
 	deadline := time.Now().Add(renewLimit)
@@ -156,14 +158,27 @@ func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) e
 }
 
 // ownPrepared lists what PostgreSQL holds prepared of this node's own, in all databases.
+//
+// For a user's transaction it lists the announcement, once, since no slot may be left to tell that the PREPARE has landed. The rollback of an
+// announcement rolls back the user's transaction too, unless mtm.prepared lists that.
 func (c *Capture) ownPrepared(ctx context.Context, conn *pgconn.PgConn) (own []mtm.GID, err error) {
 	rows, err := postgres.Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts ORDER BY prepared")
+	if err != nil {
+		return nil, err
+	}
+	var announced []mtm.GID
 	for _, row := range rows {
 		if gid, ours := mtm.ParseGID(string(row[0])); ours && gid.Origin == c.cfg.Node {
 			own = append(own, gid)
+		} else if gid, users := mtm.ParseUserName(string(row[0])); users && gid.Origin == c.cfg.Node {
+			if announced = append(announced, gid); !slices.Contains(c.announced, gid) {
+				c.cfg.Catalog.Announces(gid)
+				own = append(own, gid)
+			}
 		}
 	}
-	return own, err
+	c.announced = announced
+	return own, nil
 }
 
 func (c *Capture) slotNow() string {

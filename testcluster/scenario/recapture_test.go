@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -36,6 +37,7 @@ func TestCaptureIsRenewed(t *testing.T) {
 		{"undone before it is noticed", lossIsUndone}, {"again during the renewal", lossDuringRenewal},
 		{"beside a user's prepared transaction", lossBesidePrepared}, {"while mtmd is down", lossWhileDown},
 		{"beside a transaction that nobody waits for", lossBesideStray}, {"beside a read that takes a transaction ID", lossBesideLateWriter},
+		{"beside a user's transaction that nobody announces", lossBesideStrayUser}, {"beside commits that need the audit", lossBesideAudits},
 	} {
 		for i, name := range []string{"home", "shop"} {
 			t.Run(loss.name+"/"+name, func(t *testing.T) {
@@ -133,10 +135,18 @@ func lossWhileDown(t *testing.T, c, other *testcluster.Cluster) {
 }
 
 // lossBesideStray has the new slot wait for a PREPARE that arrived late from an earlier incarnation, and that no slot will deliver.
-func lossBesideStray(t *testing.T, c, _ *testcluster.Cluster) {
+func lossBesideStray(t *testing.T, c, _ *testcluster.Cluster) { prepareLate(t, c, mtm.GID.String) }
+
+// lossBesideStrayUser is lossBesideStray for a client's PREPARE TRANSACTION.
+func lossBesideStrayUser(t *testing.T, c, _ *testcluster.Cluster) {
+	prepareLate(t, c, mtm.GID.UserName)
+}
+
+func prepareLate(t *testing.T, c *testcluster.Cluster, name func(mtm.GID) string) {
+	t.Helper()
 	n := c.Node(1)
 	pg := writableDirectly(t, n)
-	stray := mtm.GID{Origin: 1, Gen: n.Status().GenNum, Seq: 1 << 40}
+	stray := name(mtm.GID{Origin: 1, Gen: n.Status().GenNum, Seq: 1 << 40})
 	execAll(t, pg, "BEGIN", "INSERT INTO filler VALUES ('stray')")
 	execSQL(t, writableDirectly(t, n), publishInserts)
 	awaitSlotCreation(t, c, n.ConnectPg())
@@ -158,4 +168,21 @@ func lossBesideLateWriter(t *testing.T, c, _ *testcluster.Cluster) {
 		return pg.QueryRow(t.Context(), "SELECT WHERE ("+creator+") > $1", written).Scan()
 	})
 	execSQL(t, blocker, "COMMIT")
+}
+
+// lossBesideAudits has a transaction need capture for its commit, while the new slot waits for that transaction.
+func lossBesideAudits(t *testing.T, c, _ *testcluster.Cluster) {
+	n := c.Node(1)
+	for _, work := range []string{"CREATE TEMPORARY TABLE report AS SELECT 1 AS n", "SELECT lo_from_bytea(0, 'x')"} {
+		db, pg := n.Connect(), writableDirectly(t, n)
+		execAll(t, db, "BEGIN", work)
+		await(t, c, "the loss of the slots", func() error {
+			return errOf(pg.Exec(t.Context(), "SELECT pg_terminate_backend(active_pid, 1000), CASE WHEN NOT temporary THEN pg_drop_replication_slot(slot_name) END FROM pg_replication_slots"))
+		})
+		var refusal *pgconn.PgError
+		require.ErrorAs(t, errOf(db.Exec(t.Context(), "COMMIT")), &refusal)
+		require.Contains(t, []string{mtm.CodeSerialization, mtm.CodeCannotConnect}, refusal.Code)
+		require.Contains(t, refusal.Detail, "is being recreated", "the renewal must end the wait, and not a timeout")
+		countsEverywhere(t, c)
+	}
 }

@@ -73,6 +73,9 @@ func (c *client) begin() {
 	c.x = n.pg.begin(true)
 	c.x.stmts = c.statements()
 	c.x.finished = c.commit
+	if w.slotEvery() != 0 && w.mode != modeSteady && w.chance(0.2) {
+		c.x.finished = func() { c.audit(c.commit) }
+	}
 	c.x.ended = c.ended
 	c.x.next(0)
 }

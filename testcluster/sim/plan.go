@@ -54,7 +54,7 @@ const (
 
 var refereePlants = []string{plantTwoGrants, plantGrantLost, plantEarlyClear, plantNoWait, plantSoft}
 
-var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn, plantOutOfTurn, plantForgetsLoss}
+var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn, plantOutOfTurn, plantForgetsLoss, plantAuditWaits}
 
 var plants = []string{plantMajority, plantStale, plantNoDeps, plantForget, plantSend, plantNoPromise}
 

@@ -16,6 +16,9 @@ import (
 // plantForgetsLoss ignores a loss that is reported during a renewal.
 const plantForgetsLoss = "second-loss-forgotten"
 
+// plantAuditWaits lets a transaction wait for capture during a renewal, which waits for that transaction.
+const plantAuditWaits = "renewal-waits-for-audit"
+
 // publication is the state of mtm's publication in one database.
 type publication struct {
 	harmed  bool // it leaves out rows
@@ -26,7 +29,7 @@ type publication struct {
 
 // slotEvery is about how often a loss happens; 0: never in this run.
 func (w *world) slotEvery() uint64 {
-	if w.elections && (w.plant == "" && w.seed%4 == 1 || w.plant == plantForgetsLoss) {
+	if w.elections && (w.plant == "" && w.seed%4 == 1 || w.plant == plantForgetsLoss || w.plant == plantAuditWaits) {
 		return 400 * ms
 	}
 	return 0
@@ -135,6 +138,25 @@ func (c *checker) whole(r *record, what string) {
 	}
 }
 
+// audit has capture check the client's open transaction, and then calls next. A broken slot checks nothing. Only a renewal ends the wait: it has no
+// timeout, and no abort reaches it.
+func (c *client) audit(next func()) {
+	w, n, x, turn := c.w, c.n, c.x, c.turn
+	x.audited = true
+	w.after(w.between(50, 5*ms), func() {
+		switch s := &n.pg.slot; {
+		case c.turn != turn || x.state != xactActive:
+		case s.renewing && w.plant != plantAuditWaits:
+			n.pg.kill(x, mtm.Conflict("The slot is being recreated."))
+		case s.broken():
+			c.audit(next)
+		default:
+			x.audited = false
+			next()
+		}
+	})
+}
+
 // replaceLostSlot repairs the publications that were reported, and begins a new slot.
 func (n *node) replaceLostSlot() {
 	pg := n.pg
@@ -157,10 +179,10 @@ func (n *node) awaitSlot(older []*xact) {
 			slices.ContainsFunc(older, func(x *xact) bool { return x.state != xactDead }) ||
 			slices.ContainsFunc(s.entries[s.acked:], func(gid mtm.GID) bool { return pg.prepared[gid] != nil })
 		for _, x := range slices.Clone(pg.live) {
-			if !slices.ContainsFunc(x.images, isOmitted) {
+			if !x.audited && !slices.ContainsFunc(x.images, isOmitted) {
 				continue
 			}
-			if waits = true; x.state == xactActive && w.chance(0.5) {
+			if waits = true; x.state == xactActive && !x.audited && w.chance(0.5) {
 				pg.kill(x, mtm.NotOnline(mtm.StatusRecovery, "Its slot is being recreated."))
 			}
 		}

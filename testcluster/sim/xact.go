@@ -35,6 +35,7 @@ type xact struct {
 	held     []int
 	finished func() // after the last statement
 	ended    func(end)
+	audited  bool          // it waits for capture
 	atMark   bool          // prepared by recovery, without a vote
 	life     uint64        // of the mtmd whose session holds it open
 	commit   bool          // … and what it was told to do
