@@ -98,8 +98,8 @@ func TestImportsFollowTheLayers(t *testing.T) {
 // levels orders the parts inside logrep. A part imports only parts of a lower level.
 var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
-	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
-	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
+	"logrep/internal/payload": 1, "logrep/internal/textform": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
+	"logrep/internal/slots": 4, "logrep/internal/readback": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
 	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5, "logrep/internal/rowclaim": 5,
 	"logrep/internal/largeobj": 6, "logrep/capture": 7, "logrep/apply": 7, "logrep/recovery": 7, "logrep/rowsync": 7,
 	"logrep": 8, "logrep/initcopy": 9, "logrep/internal/pgtest": 9,

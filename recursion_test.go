@@ -39,7 +39,7 @@ var recursions = map[string]string{
 	"internal/node/engine: certifier.observe":      "one level: a group holds no group",
 	"internal/node/engine: loop.carry":             "one level: the first part needs no sync",
 	"logrep/internal/executor: Session.endCall":    "one level: it first takes the collected statements",
-	"logrep/internal/executor: piece.dangling":     "the nesting of a value's type, which PostgreSQL has printed recursively",
+	"logrep/internal/textform: Part.at":            "the nesting of a value's type, which PostgreSQL has printed recursively",
 
 	"logrep/rowsync: Snapshot.unreadable":            "63 levels: each halves a range of 64-bit numbers",
 	"logrep/internal/ddl: WithoutRows":               "one level: the rest does not begin with EXPLAIN",

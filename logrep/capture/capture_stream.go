@@ -34,6 +34,7 @@ type captureStream struct {
 	serial  uint64                  // of the last relation message
 	auditor audit.Auditor
 	saidKey []byte // see unseal
+	types   fragileTypes
 
 	position mtm.LSN // of the WAL record from which the last message was decoded
 
@@ -310,6 +311,7 @@ func (s *captureStream) relation(ctx context.Context, subxid uint32, body []byte
 	name := m.Schema + "." + m.Name
 	s.serial++
 	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), naming: namingColumnsOf(m), serial: s.serial, subxid: subxid}
+	rel.columns = m.Columns
 	if rel.replicated {
 		local, err := isLocal(ctx, s.lists, m.ID)
 		if err != nil {
@@ -360,6 +362,9 @@ func (s *captureStream) row(ctx context.Context, subxid uint32, kind byte, body 
 		return nil
 	}
 	if err := t.names.add(&s.parser, rel.naming, kind, body); err != nil {
+		return err
+	}
+	if err := s.checkRow(ctx, t, subxid, rel, kind, body); err != nil {
 		return err
 	}
 	if kind == 'U' && t.out != nil && len(t.updates) < maxUpdates {

@@ -10,6 +10,7 @@ import (
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/largeobj"
 	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/readback"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/pgoutput"
 )
@@ -21,6 +22,8 @@ type relation struct {
 	replicated bool
 	own        *pgoutput.Relation // of a table of ours whose rows speak to the other nodes; else nil
 	naming     namingColumns
+	columns    []pgoutput.Column
+	fragile    fragileColumns
 	serial     uint64 // its place among the relation messages of the stream
 	subxid     uint32 // the subtransaction that a streamed one came with
 }
@@ -56,6 +59,7 @@ type capturedTxn struct {
 	ahead      yielding
 	large      largeobj.Tally
 	names      writtenNames
+	values     readback.Check
 	ddlMessage []byte         // the content of ddl
 	updates    []mtm.LSN      // see rowkeys.Payload
 	onlyChecks bool           // see rowkeys.Payload
@@ -247,6 +251,7 @@ func (t *capturedTxn) discard(subxid uint32) {
 	delete(t.orders, subxid)
 	delete(t.subxacts.open, subxid)
 	t.messages.abort(subxid)
+	t.values.Discard(subxid)
 	t.announced = slices.DeleteFunc(t.announced, func(a announcement) bool { return a.subxid == subxid })
 	t.aborted = append(t.aborted, subxid)
 	t.out.RolledBack(subxid)

@@ -98,7 +98,10 @@ func (s *captureStream) ownRow(ctx context.Context, t *capturedTxn, subxid uint3
 	if said.Prefix == prefixGateway {
 		return s.announced(t, subxid, said.Content)
 	}
-	return t.said(subxid, said)
+	if err := t.said(subxid, said); err != nil {
+		return err
+	}
+	return s.checkComputed(ctx, t, subxid, said)
 }
 
 // prefixGateway is that of a row which mtm.announce wrote: a prefix, a blank, and a message of the gateway, token first.

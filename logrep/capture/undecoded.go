@@ -119,6 +119,9 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mt
 	if err := s.checkNames(ctx, t, gid, xid, end); err != nil {
 		return err
 	}
+	if err := t.values.End(ctx, s.lists); err != nil {
+		return err
+	}
 	if err := s.awaitWriters(ctx, gid, xid); err != nil {
 		return err
 	}

@@ -231,6 +231,10 @@ func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
 	if p.Table == rowdigest.ObjectsTable {
 		return copyObjects(ctx, conn, r)
 	}
+	r, err := restoreXML(ctx, conn, p, r)
+	if err != nil {
+		return err
+	}
 	if err := run(ctx, conn, usualPath); err != nil { // for checks and generated columns; the rows cannot be read twice
 		return err
 	}

@@ -105,7 +105,7 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 
 // columnsSQL lists the columns of table $1 that a repair compares: all except generated columns that do not depend on settings. It marks the key,
 // which is the replica identity or else the primary key. An index with a generated column does not count as a key.
-const columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
+var columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
 	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]'
 FROM pg_attribute a LEFT JOIN (
 	SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS columns FROM pg_index i

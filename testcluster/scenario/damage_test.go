@@ -51,7 +51,7 @@ func runDamageSteps(t *testing.T, o testcluster.Options, steps ...func(*testing.
 func TestDamageIsRepairedByTheMajority(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	runDamageSteps(t, testcluster.Options{}, eachNodeIsWrong, twoNodesLoseTheSamePage, toastIsLost, aStuckNodeIsCopied)
+	runDamageSteps(t, testcluster.Options{}, eachNodeIsWrong, twoNodesLoseTheSamePage, toastIsLost, aStuckNodeIsCopied, xmlIsRepairedAndCopied)
 }
 
 func TestDamagedMajorityDestroysNothing(t *testing.T) {

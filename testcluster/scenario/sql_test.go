@@ -95,6 +95,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"peers derive what the origin derived", derivedAlike},
 		{"rows that name dropped objects", danglingAliases},
 		{"names that change before the commit", retiredNames},
+		{"values whose text loses something", fragileValues},
 		{"names that change during the commit", namesInFlight},
 		{"tables newer than the snapshot", tablesNewerThanTheSnapshot},
 		{"dependents newer than the snapshot", dependentsNewerThanTheSnapshot},

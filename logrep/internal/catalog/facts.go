@@ -1,5 +1,7 @@
 package catalog
 
+import "mtm/logrep/internal/textform"
+
 // TableFacts is what an apply worker reads from this node's catalog about a table, to write replicated rows and enforce their constraints.
 type TableFacts struct {
 	ForeignKeys []*ForeignKey `json:"fks"`
@@ -39,6 +41,9 @@ type TableFacts struct {
 	// Aliases maps a column's name to where it has regclass or similar values: itself, array elements or composite fields. If such a value's object
 	// is dropped, only the origin's OID is left, which the applier changes to a number that names no object on this node.
 	Aliases map[string][]TypePath `json:"aliases"`
+	XML     map[string][]TypePath `json:"xml"` // XML is the same for xml values.
+	// Reshaped has the columns whose values may be unequal to what is read from their text, as tsquery and xml may be.
+	Reshaped map[string][]TypePath `json:"reshaped"`
 }
 
 // UserCode is code whose result or duration says nothing about the node that runs it.
@@ -47,8 +52,8 @@ type UserCode struct {
 	Names []string // Names is as Rights.Code, and may be incomplete.
 }
 
-// TypePath locates nested parts of an array or composite value. Each step is a field's number, from 1, or 0 for all elements of an array.
-type TypePath []int
+// TypePath locates nested parts of a value.
+type TypePath = textform.Path
 
 // Rights names the non-superuser role with whose rights mtm plans, reads and writes a table, so that code attached to the table gains no
 // rights. That is the table's owner or, for a superuser's table, a role that could supply a function or type that it uses. The zero value

@@ -15,6 +15,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
 )
 
@@ -33,7 +34,7 @@ import (
 // Recovery checks nothing: what it applies was decided by those who did.
 
 // Foreign keys with PERIOD (18) are left out: a range is covered by several parents. The footprint has their locks.
-const factsSQL = `SELECT pg_catalog.json_build_object(
+var factsSQL = `SELECT (` + textform.TablePartsSQL + `SELECT pg_catalog.json_build_object(
   'fks', COALESCE((SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', c.conname,
       'parent', CASE p.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || pg_catalog.format('%I.%I', n.nspname, p.relname),
       'table', pg_catalog.format('%I.%I', n.nspname, p.relname), 'rights', mtm.rights_on(p.oid),
@@ -60,7 +61,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'rights', mtm.rights_on(r.oid), 'calls', ` + callsSQL + `,
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
       AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('mtm.tell_settings')),
-  'stored', ` + storedSQL + `, 'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + AliasesSQL + `,
+  'stored', ` + storedSQL + `, 'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + aliasPathsSQL + `,
+  'xml', ` + textform.XMLPathsSQL + `, 'reshaped', ` + reshapedSQL + `,
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
         'oid', y.oid::pg_catalog.int8, 'array', CASE y.typdelim WHEN ',' THEN y.typarray::pg_catalog.int8 ELSE 0 END)) FROM pg_catalog.pg_attribute a
       JOIN pg_catalog.pg_type y ON y.oid = a.atttypid JOIN pg_catalog.pg_namespace n ON n.oid = y.typnamespace
@@ -75,7 +77,7 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
   'virtual', EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated = 'v')
       AND (SELECT c.relreplident = 'f' FROM pg_catalog.pg_class c WHERE c.oid = r.oid) AND pg_catalog.to_regproc('mtm.allow_changes') IS NOT NULL,
-  'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
+  'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> '')))
 FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS NOT NULL`
 
 // planningSQL has factsSQL planned once instead of six times, with its joins as they are written. NULL resets a setting.
@@ -188,7 +190,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		}
 		rel.state = t.state
 		rel.leaveOut(facts.Generated)
-		rel.compareBy(facts.Equal)
+		rel.compareBy(facts)
 		rel.numberBy(facts.Identity)
 		rel.finder = rel.newFinder()
 		rel.fks = rel.fks[:0]

@@ -9,6 +9,7 @@ import (
 
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/textform"
 )
 
 // operandSQL is a query fragment, to be followed by the OID of an operand type of operator o. It selects the type's name if the operand needs a cast
@@ -37,10 +38,18 @@ const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     WHERE x.indrelid = r.oid AND x.indisvalid
     ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indisunique DESC, x.indexrelid) e)`
 
+// reshapedSQL selects catalog.TableFacts.Reshaped. The text of a tsquery does not show how a & b & c is nested, and "=" compares that.
+var reshapedSQL = textform.PathsSQL(`typ IN ('tsquery'::regtype, 'xml'::regtype)`)
+
 // compareBy sets the equality operators for rel's columns, and discards rel's cached statements if they have changed.
-func (rel *applyRel) compareBy(equal map[string]catalog.IndexEquality) {
-	if !maps.Equal(rel.equal, equal) {
-		rel.equal, rel.stmts = equal, map[string]*applyStmt{}
+func (rel *applyRel) compareBy(facts *catalog.TableFacts) {
+	if !maps.Equal(rel.equal, facts.Equal) {
+		rel.equal, rel.stmts = facts.Equal, map[string]*applyStmt{}
+	}
+	for _, c := range rel.Columns {
+		if _, indexed := rel.equal[c.Name]; indexed && c.Key && facts.Reshaped[c.Name] != nil {
+			rel.quirk |= quirkTextKey
+		}
 	}
 }
 

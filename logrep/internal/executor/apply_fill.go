@@ -9,6 +9,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
 )
 
@@ -187,11 +188,35 @@ func (t *applyTxn) fillMissing(content []byte) error {
 	if m.Value == "" {
 		t.sendOnce("UPDATE pg_catalog.pg_attribute SET atthasmissing = false, attmissingval = NULL WHERE attrelid = pg_catalog.to_regclass("+
 			table+") AND attname = "+column, sentStmt{})
-	} else {
-		t.runners.called = true
-		t.sendOnce("SELECT mtm.set_missing(pg_catalog.to_regclass("+table+"), "+column+", "+mtm.QuoteLiteral(m.Value)+")", sentStmt{})
+		return t.drain()
 	}
+	value, err := t.restoreMissing(m)
+	if err != nil {
+		return err
+	}
+	t.runners.called = true
+	t.sendOnce("SELECT mtm.set_missing(pg_catalog.to_regclass("+table+"), "+column+", "+mtm.QuoteLiteral(value)+")", sentStmt{})
 	return t.drain()
+}
+
+// restoreMissing is textform.Restore for the value of m.
+func (t *applyTxn) restoreMissing(m missingMessage) (string, error) {
+	if !textform.MayLoseNewline([]byte(m.Value)) {
+		return m.Value, nil
+	}
+	rows, err := t.rows(textform.TableXMLSQL("$1"), postgres.QuoteIdent(m.Schema, m.Name))
+	if err != nil {
+		return "", err
+	}
+	var columns map[string][]textform.Path
+	if err := json.Unmarshal([]byte(strings.Join(rows, "")), &columns); err != nil {
+		return "", fmt.Errorf("the type of column %s: %w", m.Column, err)
+	}
+	paths := columns[m.Column]
+	for i, path := range paths {
+		paths[i] = append(textform.Path{textform.Elements}, path...)
+	}
+	return string(textform.Restore([]byte(m.Value), paths)), nil
 }
 
 // boundsMessage is the content of a logical message "mtm.bounds": which rows belong to partitions.

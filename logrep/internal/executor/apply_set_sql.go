@@ -9,6 +9,7 @@ import (
 
 const (
 	int8OID      = 20
+	xmlOID       = 142
 	textArrayOID = 1009
 	equalOp      = " OPERATOR(pg_catalog.=) "
 	concatOp     = " OPERATOR(pg_catalog.||) "

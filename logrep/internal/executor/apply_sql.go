@@ -52,7 +52,7 @@ type applyStmt struct {
 type quirk uint8
 
 const (
-	// quirkTextKey: the parameter type that PostgreSQL infers for a key column is not the column's.
+	// quirkTextKey: the parameter type that PostgreSQL infers for a key column is not the column's, or the column's "=" may not find its text.
 	quirkTextKey quirk = 1 << iota
 	// quirkPath: a function that an index or a trigger calls names things without a schema.
 	quirkPath

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
 )
 
@@ -28,48 +29,10 @@ var temporaryName = regexp.MustCompile(`^pg_(toast_)?temp_[0-9]+(\.|$)`)
 const anyDangling = `(?:[0-9]{5,}|pg_temp_[0-9]+(?:\.\w+)?)`
 
 // AliasesSQL selects where the columns of table r contain regclass or another OID alias type, as catalog.TableFacts.Aliases.
-const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
-      SELECT attname, atttypid, '{}'::int[] FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0
-      UNION ALL SELECT col, p.typ, path || p.step FROM part, LATERAL (SELECT * FROM pg_type WHERE oid = typ OFFSET 0) t, LATERAL (
-        SELECT t.typbasetype, '{}'::int[] WHERE t.typtype = 'd'
-        UNION ALL SELECT t.typelem, '{0}' WHERE t.typoutput = 'array_out'::regproc AND t.typtype = 'b'
-        UNION ALL SELECT atttypid, ARRAY[row_number() OVER (ORDER BY attnum)::int] FROM pg_attribute
-          WHERE attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped) p (typ, step))
-    SELECT json_object_agg(col, paths) FROM (SELECT col, json_agg(path) AS paths FROM part
-      WHERE typ = ANY ('{regclass,regcollation,regconfig,regdictionary,regnamespace,regoper,regoperator,regproc,regprocedure,regrole,regtype}'::regtype[])
-      GROUP BY col) a)`
+var AliasesSQL = "(" + textform.TablePartsSQL + "SELECT " + aliasPathsSQL + ")"
 
-// piece is the text of a column value, or of an array element or composite field within it, with quoting removed. at[i] is the offset of text[i] in
-// the text of the whole column value.
-type piece struct {
-	text []byte
-	at   []int
-}
-
-// split returns the elements of p if array is set, and otherwise its fields as a composite value. For an array, the result may include empty pieces.
-func (p piece) split(array bool) []piece {
-	open, end := byte('('), byte(')')
-	if array {
-		open, end = '{', '}'
-	}
-	var parts []piece
-	var part piece
-	quoted := false
-	for i := slices.Index(p.text, open) + 1; i < len(p.text); i++ {
-		switch c := p.text[i]; {
-		case i+1 < len(p.text) && (c == '\\' || quoted && c == '"' && p.text[i+1] == '"'):
-			i++
-		case c == '"':
-			quoted = !quoted
-			continue
-		case !quoted && (c == ',' || c == open || c == end):
-			parts, part = append(parts, part), piece{}
-			continue
-		}
-		part.text, part.at = append(part.text, p.text[i]), append(part.at, p.at[i])
-	}
-	return parts
-}
+var aliasPathsSQL = textform.PathsSQL(`0 <= ALL (path) AND
+      typ = ANY ('{regclass,regcollation,regconfig,regdictionary,regnamespace,regoper,regoperator,regproc,regprocedure,regrole,regtype}'::regtype[])`)
 
 // danglingOID is the OID of a dropped or temporary object, found at text[from:to] of a value.
 type danglingOID struct {
@@ -77,22 +40,16 @@ type danglingOID struct {
 	from, to int
 }
 
-// dangling finds the regclass or similar values, at path within the column text p, that mean nothing on this node: OIDs of dropped objects, and names
+// dangling finds the regclass or similar values, at path within a column's text, that mean nothing on this node: OIDs of dropped objects, and names
 // of temporary ones. A name that consists of digits is quoted, and so is not mistaken for an OID.
-func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
-	if len(path) == 0 {
-		oid, err := strconv.ParseUint(string(p.text), 10, 32)
-		if temporaryName.Match(p.text) {
+func dangling(text []byte, path catalog.TypePath) (found []danglingOID) {
+	for _, p := range textform.Locate(text, path) {
+		oid, err := strconv.ParseUint(string(p.Text), 10, 32)
+		if temporaryName.Match(p.Text) {
 			oid, err = firstUserOID+rand.Uint64N(danglingOffset-firstUserOID), nil
 		}
 		if err == nil && oid >= firstUserOID {
-			found = append(found, danglingOID{oid, p.at[0], p.at[len(p.at)-1] + 1})
-		}
-		return found
-	}
-	for i, part := range p.split(path[0] == 0) {
-		if path[0] == 0 || path[0] == i+1 {
-			found = append(found, part.dangling(path[1:])...)
+			found = append(found, danglingOID{oid, p.At[0], p.At[len(p.At)-1] + 1})
 		}
 	}
 	return found
@@ -101,16 +58,9 @@ func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 // replaceDangling rewrites the regclass or similar values, at paths within a column's text, whose objects are dropped or temporary, because those
 // differ between nodes. Each becomes number(oid), and the text between them goes through rest. The result is nil if there is none.
 func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) string, rest func(string) string) []byte {
-	if len(paths) == 0 {
-		return nil
-	}
-	whole := piece{text, make([]int, len(text))}
-	for i := range whole.at {
-		whole.at[i] = i
-	}
 	var found []danglingOID
 	for _, path := range paths {
-		found = append(found, whole.dangling(path)...)
+		found = append(found, dangling(text, path)...)
 	}
 	if found == nil {
 		return nil
@@ -172,8 +122,11 @@ func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte)
 
 // stored returns the text to store for a new value of column i. A regclass or similar value of a dropped object arrives as another node's OID, and
 // gets its top bit set, lest it name an unrelated object here. Without REPLICA IDENTITY FULL a key column keeps the OID despite that risk, because
-// later changes find the row by it.
+// later changes find the row by it. An xml value gets back the newline that its next printing drops.
 func (rel *applyRel) stored(i int, text []byte) []byte {
+	if rel.facts.XML != nil {
+		text = textform.Restore(text, rel.facts.XML[rel.Columns[i].Name])
+	}
 	if rel.aliases == nil || rel.Identity != 'f' && rel.Columns[i].Key {
 		return text
 	}
@@ -190,10 +143,9 @@ func moveDangling(text []byte, paths []catalog.TypePath) []byte {
 	return replaceDangling(text, paths, move, func(s string) string { return s })
 }
 
-// store adjusts a new row's regclass and similar values, in place. A value whose object was dropped arrives as the origin's OID, which could name an
-// unrelated object on this node, so store sets a high bit in it (see stored).
+// store adjusts the values of a new row in place, as stored says.
 func (rel *applyRel) store(row pgoutput.Tuple) pgoutput.Tuple {
-	for i := 0; rel.aliases != nil && i < len(row); i++ {
+	for i := 0; (rel.aliases != nil || rel.facts.XML != nil) && i < len(row); i++ {
 		row[i].Data = rel.stored(i, row[i].Data)
 	}
 	return row

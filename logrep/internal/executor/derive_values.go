@@ -10,6 +10,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
 )
 
@@ -131,6 +132,11 @@ func (t *applyTxn) given(rel *applyRel) string {
 	}
 	var fields []string
 	for name, value := range t.waiting.made {
+		if paths := rel.facts.XML[name]; paths != nil && rel.facts.Types[name].OID != xmlOID { // a plain xml comes as it is stored
+			if text := jsonText(value); textform.MayLoseNewline(text) {
+				value, _ = json.Marshal(string(textform.Restore(text, paths))) // Marshaling a string cannot fail.
+			}
+		}
 		if paths := rel.aliases[name]; paths != nil {
 			if moved := moveDangling(jsonText(value), paths); moved != nil {
 				value, _ = json.Marshal(string(moved)) // Marshaling a string cannot fail.

@@ -58,7 +58,7 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 	// nodes by the exact text of such values, so the repaired rows would still differ.
 	rel.aliases = maps.Clone(rel.aliases)
 	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
-		return slices.ContainsFunc(paths[0], func(step int) bool { return step > 0 })
+		return paths[0].HasField()
 	})
 	err = t.overriding(rel, generated, func() error {
 		for _, row := range rows {

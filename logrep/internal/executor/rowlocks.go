@@ -98,7 +98,7 @@ func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 		return nil, err
 	}
 	t.mayRun(rel.facts.Code)
-	rel.compareBy(rel.facts.Equal)
+	rel.compareBy(rel.facts)
 	return rel, t.learnActor(rel)
 }
 

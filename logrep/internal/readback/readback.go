@@ -1,0 +1,210 @@
+// Package readback refuses the values that no other node could store. Functions can make values whose text their type's input function rejects,
+// or reads as another value. The origin's own PostgreSQL reads such texts back, so that the verdict needs no peer. No user's code runs.
+package readback
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/textform"
+)
+
+// fragileType is a built-in type that has such values. TestEveryBuiltInTypeSurvives has samples of all types.
+type fragileType struct {
+	name  string
+	array uint32
+	step  int                    // to the elements of array
+	lost  string                 // an SQL condition on the text v; empty: to read and print v gives another text
+	doubt func(text []byte) bool // nil: every value is checked
+}
+
+const (
+	textOID      = 25
+	xmlOID       = 142
+	textArrayOID = 1009
+	firstUserOID = 16384
+)
+
+var fragileTypes = map[uint32]fragileType{
+	xmlOID: {name: "xml", array: 143, lost: `concat((CASE WHEN starts_with(v, chr(10)) THEN chr(10) || v ELSE v END)::xml) <> v`}, // a control character
+	603:    {name: "box", array: 1020, step: textform.BoxElements},                                                                // swapped corners
+	718:    {name: "circle", array: 719},                                                                                          // a negative radius
+	1186:   {name: "interval", array: 1187, doubt: regexp.MustCompile(`[0-9]{9}`).Match},                                          // the least of a field
+	1266:   {name: "timetz", array: 1270},                                                                                         // an offset of 16 hours or more
+	3615:   {name: "tsquery", array: 3645},                                                                                        // an overflowed distance
+	4072:   {name: "jsonpath", array: 4073},                                                                                       // a method of a predicate
+	// These name objects, which the transaction itself may have made. So only overloaded names and dropped roles count.
+	24: {name: "regproc", array: 1008, doubt: regexp.MustCompile(`[^-0-9]`).Match,
+		lost: `(SELECT count(*) FROM pg_proc WHERE proname = ANY (parse_ident(v)::name[]) AND oid::regproc::text = v) > 1`},
+	2203: {name: "regoper", array: 2208,
+		lost: `(SELECT count(*) FROM pg_operator WHERE oprname = substring(v FROM '[^.]*$')::name AND oid::regoper::text = v) > 1`},
+	1033: {name: "aclitem", array: 1034, doubt: regexp.MustCompile(`^[0-9]+=|/[0-9]+$`).Match,
+		lost: `EXISTS (SELECT FROM regexp_matches(v, '^([0-9]+)=|/([0-9]+)$', 'g') m WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = coalesce(m[1], m[2])::name))`},
+}
+
+// Fragile locates parts of a fragile type within the values of another type.
+type Fragile struct {
+	Type uint32
+	Path textform.Path
+}
+
+// Types finds the fragile parts of types, and remembers them. Replace it after DDL.
+type Types map[uint32][]Fragile
+
+var typePartsSQL = textform.PartsSQL(`SELECT 0, $1::oid`) + `SELECT coalesce(json_agg(json_build_object('Type', typ::int8, 'Path', path)), '[]') FROM part`
+
+// Fragile returns the fragile parts of a type. A type that conn cannot see yet has none.
+func (known Types) Fragile(ctx context.Context, conn *pgconn.PgConn, typ uint32) ([]Fragile, error) {
+	parts, is := known[typ]
+	if is {
+		return parts, nil
+	}
+	for oid, t := range fragileTypes {
+		switch typ {
+		case oid:
+			parts = []Fragile{{Type: oid}}
+		case t.array:
+			parts = []Fragile{{oid, textform.Path{t.step}}}
+		}
+	}
+	if typ >= firstUserOID {
+		rows, err := postgres.Query(ctx, conn, typePartsSQL, postgres.Decimal(typ))
+		if err == nil {
+			err = json.Unmarshal(rows[0][0], &parts)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("look into type %d: %w", typ, err)
+		}
+		parts = slices.DeleteFunc(parts, func(f Fragile) bool { return fragileTypes[f.Type].name == "" })
+	}
+	known[typ] = parts
+	return parts, nil
+}
+
+// Column names where a transaction has written values.
+type Column struct {
+	Subxid      uint32
+	Table, Name string
+}
+
+// batchBytes bounds the texts that a Check holds, apart from the last value's.
+const batchBytes = 1 << 20
+
+type batchKey struct {
+	Column
+	typ uint32
+}
+
+// batch is the texts of one type in one column.
+type batch struct {
+	count    uint32
+	elements []byte // as in an array's binary form
+}
+
+// Check checks the values that one transaction writes. The zero value is ready.
+type Check struct {
+	batches  map[batchKey]batch
+	size     int
+	refusals map[uint32]*mtm.Error // by subtransaction
+}
+
+// Add takes a value of column c. The error is one of conn.
+func (k *Check) Add(ctx context.Context, conn *pgconn.PgConn, c Column, text []byte, parts []Fragile) error {
+	for _, f := range parts {
+		key, doubt := batchKey{c, f.Type}, fragileTypes[f.Type].doubt
+		for _, part := range textform.Parts(text, f.Path) {
+			if doubt != nil && !doubt(part.Text) {
+				continue
+			}
+			if k.batches == nil {
+				k.batches = map[batchKey]batch{}
+			}
+			b := k.batches[key]
+			b.count, b.elements = b.count+1, append(binary.BigEndian.AppendUint32(b.elements, uint32(len(part.Text))), part.Text...) //nolint:gosec // below 1 GB
+			k.batches[key], k.size = b, k.size+4+len(part.Text)
+		}
+	}
+	if k.size < batchBytes {
+		return nil
+	}
+	return k.flush(ctx, conn)
+}
+
+// Discard forgets the values of a subtransaction that was rolled back.
+func (k *Check) Discard(subxid uint32) {
+	for key := range k.batches {
+		if key.Subxid == subxid {
+			delete(k.batches, key)
+		}
+	}
+	delete(k.refusals, subxid)
+}
+
+// End returns an *mtm.Error if the transaction must be refused. Any other error is one of conn.
+func (k *Check) End(ctx context.Context, conn *pgconn.PgConn) error {
+	if err := k.flush(ctx, conn); err != nil {
+		return err
+	}
+	for _, refusal := range k.refusals {
+		return refusal
+	}
+	return nil
+}
+
+func (k *Check) flush(ctx context.Context, conn *pgconn.PgConn) error {
+	batches := k.batches
+	k.batches, k.size = nil, 0
+	for key, b := range batches {
+		refusal, err := b.verdict(ctx, conn, key)
+		if err != nil {
+			return fmt.Errorf("check the values of %s: %w", key.Table, err)
+		}
+		if refusal != nil {
+			if k.refusals == nil {
+				k.refusals = map[uint32]*mtm.Error{}
+			}
+			k.refusals[key.Subxid] = refusal
+		}
+	}
+	return nil
+}
+
+// verdict is nil if all texts of b survive.
+func (b batch) verdict(ctx context.Context, conn *pgconn.PgConn, key batchKey) (*mtm.Error, error) {
+	t := fragileTypes[key.typ]
+	if t.lost == "" {
+		t.lost = "concat(v::" + t.name + ") <> v"
+	}
+	var array []byte
+	for _, word := range []uint32{1, 0, textOID, b.count, 1} { // dimensions, NULLs, type, length, lower bound
+		array = binary.BigEndian.AppendUint32(array, word)
+	}
+	res := conn.ExecParams(ctx, "SELECT 1 FROM unnest($1) v WHERE "+t.lost+" LIMIT 1", [][]byte{append(array, b.elements...)},
+		[]uint32{textArrayOID}, []int16{1}, nil).Read()
+	where := fmt.Sprintf("a value of type %s in column %s of table %s", t.name, postgres.QuoteIdent(key.Name), key.Table)
+	detail := "PostgreSQL reads its text as another value."
+	switch pg, failed := errors.AsType[*pgconn.PgError](res.Err); {
+	case res.Err == nil && len(res.Rows) == 0:
+		return nil, nil
+	case res.Err == nil:
+	case !failed || conn.IsClosed():
+		return nil, res.Err
+	case slices.Contains([]string{"22", "42", "54"}, pg.Code[:2]): // its message would quote the value, which the client may not be allowed to read
+		detail = "PostgreSQL cannot read its text (SQLSTATE " + pg.Code + ")."
+	default:
+		return mtm.Conflict("The check of " + where + " has failed with SQLSTATE " + pg.Code + "."), nil
+	}
+	return &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "cannot replicate " + where, Detail: "Values are replicated as text. " + detail,
+		Hint: "Write a value that survives a cast to text and back, or use a column of type text.",
+	}, nil
+}
