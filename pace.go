@@ -19,6 +19,7 @@ const (
 	SlowFailing                 // the probe's writes in PostgreSQL fail
 	SlowOutvoted                // it cannot apply rows that a majority has prepared
 	SlowOverdue                 // it has returned, and commits wait for its backlog
+	SlowLogins                  // its PostgreSQL takes no login
 )
 
 var symptoms = [...]struct{ name, phrase string }{
@@ -34,6 +35,7 @@ var symptoms = [...]struct{ name, phrase string }{
 	SlowFailing:  {"failing", "writes in its PostgreSQL have failed for"},
 	SlowOutvoted: {"outvoted", "it cannot apply a transaction that a majority has prepared"},
 	SlowOverdue:  {"overdue", "it returned, and did not apply its backlog in time"},
+	SlowLogins:   {"logins", "its PostgreSQL takes no login"},
 }
 
 // String is one word, for labels and JSON.
@@ -55,6 +57,7 @@ type Pace struct {
 	UserCode bool    // they have spent time in users' code there; Blocked is set too, for older releases
 	Busy     bool    // its clients keep it working, while no other node commits
 	NoSlot   bool    // it has no replication slot, so it should not lead
+	NoLogin  bool    // its PostgreSQL takes no login
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
 	LateBy   uint64  // at least, for 25 % of the time
@@ -82,7 +85,7 @@ func (s Slowness) String() string {
 	if int(s.Symptom) < len(symptoms) {
 		phrase = symptoms[s.Symptom].phrase
 	}
-	if s.Symptom == SlowOutvoted || s.Symptom == SlowOverdue {
+	if s.Symptom == SlowOutvoted || s.Symptom == SlowOverdue || s.Symptom == SlowLogins {
 		return phrase
 	}
 	if s.Symptom == SlowLinks { // the others are only known to be below the threshold

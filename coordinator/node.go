@@ -242,6 +242,8 @@ func (n *Node) Step(ev Event) {
 		n.pace.probe.next(n.now)
 	case Probed:
 		n.probed(ev)
+	case LoginsTested:
+		n.pace.noLogin = ev.Failing
 	case Lost:
 		n.lost(ev.GID)
 	case Cancelled:

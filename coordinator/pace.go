@@ -30,6 +30,11 @@ type Probed struct {
 	UserCode bool
 }
 
+// LoginsTested reports that this node's PostgreSQL has stopped taking logins, or takes them again.
+type LoginsTested struct{ Failing bool }
+
+func (LoginsTested) event() {}
+
 func (Probe) action()  {}
 func (Probing) event() {}
 func (Probed) event()  {}
@@ -113,6 +118,7 @@ type pace struct {
 	frozenAt uint64
 	failedAt uint64 // failedAt is since when every probe has failed, or 0 if the last one succeeded.
 	busy     bool   // busy is true if the last probe found a client's statement running.
+	noLogin  bool   // noLogin is the last LoginsTested.Failing.
 	// othersAt is when another node last sent a transaction here, or 0. Clients' load excuses slowness only on a node that is the sole writer.
 	othersAt   uint64
 	switchedAt uint64 // switchedAt is when this node entered its current generation.
@@ -277,7 +283,7 @@ func (n *Node) summary() mtm.Pace {
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
 		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd, Busy: p.own.busy() && (p.othersAt == 0 || n.now >= p.othersAt+n.paceWindow()),
-		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot(), UserCode: n.now < p.codeEnd,
+		Outvoted: n.outvoted(), Overdue: n.overdue(), NoSlot: n.noSlot(), NoLogin: p.noLogin, UserCode: n.now < p.codeEnd,
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {

@@ -38,6 +38,9 @@ type Status struct {
 	Refusals   []Refusal
 	Overloaded mtm.Slowness // this node is slow, and stays a member because it is busy; zero: it is not
 	Slotless   mtm.NodeSet  // the members that have said that they have no slot
+
+	NoLogin       mtm.NodeSet // the members that have said that they take no login
+	LoginsSettled bool        // NoLogin is not empty, and any member with the same fault would have said so by now
 }
 
 // Doubt is a transaction that the resolver has to decide.
@@ -92,6 +95,7 @@ func (n *Node) Status() Status {
 		s.Donor = n.rec.donor
 		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
 		s.Refusals, s.Overloaded, s.Slotless = n.refusalsShown(), n.m.Overloaded(), n.m.Slotless()
+		s.NoLogin, s.LoginsSettled = n.m.NoLogin()
 		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()

@@ -264,6 +264,8 @@ func (s *stage) command(d *datadriven.TestData) {
 		s.stream(id, d)
 	case "probed":
 		s.step(id, Probed{UserCode: d.HasArg("usercode")})
+	case "logins":
+		s.step(id, LoginsTested{Failing: d.HasArg("failing")})
 	case "elapse":
 		s.elapse(strings.Split(argString(d, "nodes"), ","), uint64(argInt(d, "to", 0)))
 	case "up":

@@ -76,6 +76,7 @@ type Machine struct {
 	pace      mtm.Pace
 	slow      []mtm.Slowness
 	busyOut   busyOut
+	logins    logins
 
 	held     bool       // the operator wants no elections
 	leave    mtm.Leave  // this node is being stopped, or another is

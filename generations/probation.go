@@ -118,7 +118,7 @@ func (m *Machine) stillSlow(id mtm.NodeID) bool {
 		return false
 	}
 	_, beyond := m.beyond(id, m.paceOf(id).Peak)
-	return beyond
+	return beyond || m.paceOf(id).NoLogin
 }
 
 // linksAll reports whether node id and all members are connected to each other.

@@ -47,6 +47,7 @@ func (m *Machine) SetPace(own mtm.Pace) {
 		}
 	}
 	m.addAccusedMembers()
+	m.addMembersWithoutLogins()
 	m.addLateMembers(members.Minus(m.slowNodes()))
 	for _, s := range m.slow {
 		if p := m.peers[s.Node]; p != nil && m.MayExclude(mtm.Nodes(s.Node)) {
@@ -173,10 +174,13 @@ func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool)
 }
 
 // MayExclude reports whether nodes may be excluded as slow. The policy must allow it, elections must not be held (mtmctl pause), and the remaining
-// members that are online or donors, and not slow, must be able to go on without them.
+// members that are online or donors, and not slow, must be able to go on without them. One of two nodes that takes no login
+// is as good as down, and so needs no ExcludeAlways.
 func (m *Machine) MayExclude(nodes mtm.NodeSet) bool {
 	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Minus(nodes)
-	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
+	failing, settled := m.NoLogin()
+	byGrant := m.cfg.Slow == ExcludeAlways || settled && failing == nodes
+	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || byGrant && m.alone(healthy))
 }
 
 // suspects reports whether this node currently suspects all of nodes of being slow, and so would vote to exclude them.

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/jackc/pgx/v5"
+
 	"mtm"
 	"mtm/cert"
 	"mtm/coordinator"
@@ -85,6 +87,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Ends:          func(ctx context.Context) ([]mtm.Ended, error) { return logrep.PeekEnds(ctx, d.logrepConfig()) },
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
+		Peek:          func(ctx context.Context, query func(*pgx.Conn) error) error { return d.settings.Peek(ctx, query) },
 		Reloaded:      func() { d.pgConfig.Reloaded() },
 		PerNode:       func(name string) bool { return d.pgConfig.PerNode(name) },
 		ConnectTo:     func(id mtm.DatabaseID) localpg.ConnectFunc { return d.databases.Connect(id) },
@@ -143,7 +146,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
+		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
 		Damage: d.quarantine.Own,
@@ -260,6 +263,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
+			Logins: func(failing bool) { d.engine.Post(coordinator.LoginsTested{Failing: failing}) },
 		}, d.guard),
 		[]func(context.Context) error{
 			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run,

@@ -4821,6 +4821,7 @@ type Pace struct {
 	Overdue       uint64                 `protobuf:"varint,15,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	NoSlot        bool                   `protobuf:"varint,16,opt,name=no_slot,json=noSlot,proto3" json:"no_slot,omitempty"`
 	UserCode      bool                   `protobuf:"varint,17,opt,name=user_code,json=userCode,proto3" json:"user_code,omitempty"`
+	NoLogin       bool                   `protobuf:"varint,18,opt,name=no_login,json=noLogin,proto3" json:"no_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4970,6 +4971,13 @@ func (x *Pace) GetNoSlot() bool {
 func (x *Pace) GetUserCode() bool {
 	if x != nil {
 		return x.UserCode
+	}
+	return false
+}
+
+func (x *Pace) GetNoLogin() bool {
+	if x != nil {
+		return x.NoLogin
 	}
 	return false
 }
@@ -5341,7 +5349,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gen\x18\x02 \x01(\x04R\x03gen\"E\n" +
 	"\aRecHave\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\"\n" +
-	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xab\x03\n" +
+	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xc6\x03\n" +
 	"\x04Pace\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
@@ -5360,7 +5368,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\boutvoted\x18\x0e \x01(\x04R\boutvoted\x12\x18\n" +
 	"\aoverdue\x18\x0f \x01(\x04R\aoverdue\x12\x17\n" +
 	"\ano_slot\x18\x10 \x01(\bR\x06noSlot\x12\x1b\n" +
-	"\tuser_code\x18\x11 \x01(\bR\buserCode2d\n" +
+	"\tuser_code\x18\x11 \x01(\bR\buserCode\x12\x19\n" +
+	"\bno_login\x18\x12 \x01(\bR\anoLogin2d\n" +
 	"\x04Peer\x12.\n" +
 	"\x04Link\x12\x11.mtm.v1.LinkFrame\x1a\x0f.mtm.v1.LinkAck(\x010\x01\x12,\n" +
 	"\x04Bulk\x12\x11.mtm.v1.BulkChunk\x1a\x0f.mtm.v1.BulkAck(\x012t\n" +

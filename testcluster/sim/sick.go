@@ -26,6 +26,7 @@ const (
 	sickHangs    sickness = "hangs"    // it never ends the apply of one client's rows; only in a trial
 	sickComputes sickness = "computes" // likewise, because a user's function does not return there
 	sickFailing  sickness = "failing"  // its probes fail at once; only in a trial
+	sickLogins   sickness = "logins"   // its PostgreSQL takes no login, and its open sessions work; only in a trial
 	sickFrozen   sickness = "frozen"   // a worker does not run; only in a trial
 )
 
@@ -113,6 +114,9 @@ func (w *world) detour(m mtm.Message) (d uint64) {
 // probe carries out coordinator.Probe.
 func (n *node) probe() {
 	n.push(coordinator.Probing{})
+	if n.sickness == sickLogins {
+		n.push(coordinator.LoginsTested{Failing: !n.w.calm})
+	}
 	every := n.w.steady.trial.loadedEvery
 	found := coordinator.Probed{Loaded: every > 0 && n.w.now%every < 400*ms, Frozen: n.sickness == sickFrozen && !n.w.calm,
 		Failed: n.sickness == sickFailing && !n.w.calm, UserCode: n.sickness == sickComputes && !n.w.calm}

@@ -68,7 +68,7 @@ func TestProbesDoNotFallInStepWithAStutter(t *testing.T) {
 }
 
 func TestABrokenOrBehindNodeLeaves(t *testing.T) {
-	for _, sickness := range []sickness{sickBroken, sickBehind, sickFailing} {
+	for _, sickness := range []sickness{sickBroken, sickBehind, sickFailing, sickLogins} {
 		for seed := uint64(1); seed <= 3; seed++ {
 			w := newWorld(seed, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickness, stall: second}})
 			var members mtm.NodeSet

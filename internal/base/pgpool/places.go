@@ -84,3 +84,15 @@ func isClosed(c <-chan struct{}) bool {
 		return false
 	}
 }
+
+// IsOpen reports whether a session for u is open in one of the places that u has reserved.
+func IsOpen(u Use) (open bool) {
+	pools.Range(func(_, stored any) bool {
+		ps := stored.(*places)
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		open = slices.ContainsFunc(ps.taken, func(p *place) bool { return p.owner == u.id && p.closed != nil && !isClosed(p.closed) })
+		return !open
+	})
+	return open
+}

@@ -63,7 +63,6 @@ var (
 	Slot           = shared("mtm_slot")
 	Start          = shared("mtm_start")
 	Stop           = shared("mtm_stop")
-	Login          = shared("mtm_login")
 	Sessions       = shared("mtm_sessions")
 	IndexSweep     = shared("mtm_index")
 )
@@ -73,6 +72,7 @@ var (
 	Stream     = outside("mtm_capture")   // max_wal_senders
 	Apply      = outside("mtm_apply")     // max_workers
 	Probe      = outside("mtm_probe")     // one
+	Login      = outside("mtm_login")     // one, for a moment every few seconds
 	XIDs       = outside("mtm_xids")      // one, and only while the cluster's route is leader
 	Unlogged   = outside("mtm_unlogged")  // one, for a moment after a change of the leader
 	Registry   = outside("mtm_databases") // one, and only on a node with several databases

@@ -25,7 +25,7 @@ func (c *cluster) warnings(o Overview) []Warning {
 			all = append(all, c.aboutNode(s.report)...)
 		}
 	}
-	return slices.Concat(all, aboutSlowNodes(o), c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), c.aboutDrift(), aboutVersions(o))
+	return slices.Concat(all, c.aboutSlowNodes(o), c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), c.aboutDrift(), aboutVersions(o))
 }
 
 // whyNoWrites explains a cluster in which no node serves.
@@ -33,6 +33,10 @@ func (c *cluster) whyNoWrites(o Overview) Warning {
 	w := noWrites.New("no node accepts writes", "")
 	if c.current == nil {
 		w.Message = "no node answers"
+		return w
+	}
+	if c.current.online() && c.current.has(CodeNoLogin) {
+		w.Message = "no node takes a login, so only sessions that are open can write"
 		return w
 	}
 	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return !n.Answered() }) {
@@ -126,7 +130,7 @@ func (c *cluster) aboutNode(r *report) (all []Warning) {
 	for _, w := range r.Problems {
 		if w.Code != CodePaused && w.Code != CodeSlow && w.Code != CodeKeptOut { // said once, for the cluster
 			w.Node = r.ID
-			all = append(all, w)
+			all = append(all, c.explainHang(w, r.Hang))
 		}
 	}
 	if r.Postgres == nil { // an older release, which has no Problems

@@ -157,7 +157,7 @@ func (c *cluster) describe(s source) Node {
 	}
 	n.Name, n.Status, n.Version, n.Postgres, n.LastSeen = nameOf(s.Address, r.Host), r.Status, r.Version, r.Postgres, &c.now
 	n.Generation, n.Connected, n.Paused, n.InDoubt, n.Latency = r.generation(), r.Connected, r.Paused, r.Doubts, r.Latency
-	n.Serving, n.Draining, n.Databases = r.online() && !c.foreign(s.ID), r.has(CodeDraining), r.Databases
+	n.Serving, n.Draining, n.Databases = r.online() && !c.foreign(s.ID) && !r.has(CodeNoLogin), r.has(CodeDraining), r.Databases
 	n.Hang = r.Hang
 	if r.Drain != "" {
 		n.Status = r.Drain

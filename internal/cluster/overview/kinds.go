@@ -9,8 +9,8 @@ var (
 	})
 	KindKeptOut = Declare(Declaration{
 		Section: OfService, Code: CodeKeptOut, Page: "failing-nodes.md#when-an-excluded-node-may-return",
-		Meaning: "The node is kept out, because it was slow, could not apply a commit, or failed repeatedly. The message says how long it must run without faults.",
-		Remedy:  "Check its disks, load and network. It rejoins by itself.",
+		Meaning: "The node is kept out, because it was slow, took no login, could not apply a commit, or failed repeatedly. The message says how long it must run without faults.",
+		Remedy:  "Check what the hint names. The node rejoins by itself.",
 	})
 	KindDropped = Declare(Declaration{
 		Section: OfService, Code: CodeDropped, Page: "fresh-copy.md#give-a-node-a-fresh-copy",
@@ -28,7 +28,7 @@ var (
 	KindSlow = Declare(Declaration{
 		Section: OfCommits, Code: CodeSlow, Page: "failing-nodes.md#slow-nodes",
 		Meaning: "A slow node delays all commits, which wait for every member. The cluster has not excluded it yet, or cannot or may not.",
-		Remedy:  "Check its disks, load and network. The message names the slow operation, and the hint says whether the node will be excluded.",
+		Remedy:  "The message names the slow operation. The hint says what to check, and whether the node will be excluded.",
 	})
 	KindConfiguration = Declare(Declaration{
 		Section: OfConfiguration, Code: CodeConfiguration, Page: "#causes-of-the-warning-configuration",
@@ -41,7 +41,7 @@ var (
 var (
 	noWrites = Declare(Declaration{
 		Section: OfCluster, Code: CodeNoWrites, Severity: Critical, Page: "lost-majority.md#recover-from-a-lost-majority",
-		Meaning: "No node accepts writes, or none answers `mtmctl`. Usually half of the nodes or more are down.",
+		Meaning: "No node accepts writes or logins, or none answers `mtmctl`. Usually half of the nodes or more are down.",
 		Remedy: "Bring the missing nodes back. If elections are paused, run `mtmctl resume`. If the nodes are lost for good, [force a " +
 			"quorum](lost-majority.md#recover-from-a-lost-majority).",
 	})

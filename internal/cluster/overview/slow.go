@@ -22,6 +22,9 @@ type Slowness struct {
 
 // Message describes a member that is slow.
 func (s Slowness) Message() string {
+	if s.Symptom == mtm.SlowLogins.String() {
+		return "it is being excluded: " + s.Text
+	}
 	return "it is " + s.word() + ", and delays all commits: " + s.Text
 }
 
@@ -53,7 +56,9 @@ type Absence struct {
 // Message says why the node is kept out, and for how long.
 func (a Absence) Message() string {
 	why := "slow, or was lost repeatedly"
-	if a.Slow != nil {
+	if a.Slow != nil && a.Slow.Symptom == mtm.SlowLogins.String() {
+		return fmt.Sprintf("it is kept out because it took no login; it may return %s after logins work", seconds(a.Seconds))
+	} else if a.Slow != nil {
 		why = a.Slow.word() + ": " + a.Slow.Text
 	} else if a.Reason == ReasonLosses {
 		why = "lost repeatedly"
@@ -126,12 +131,12 @@ func (c *cluster) absence(id int) (all *Absence) {
 }
 
 // aboutSlowNodes has one warning for each node that is slow or kept out, however many nodes tell of it.
-func aboutSlowNodes(o Overview) (all []Warning) {
+func (c *cluster) aboutSlowNodes(o Overview) (all []Warning) {
 	for _, n := range o.Nodes {
 		if n.KeptOut != nil {
-			all = append(all, KindKeptOut.About(n.ID, n.KeptOut.Message(), "Check its disks, load and network. It returns by itself."))
+			all = append(all, KindKeptOut.About(n.ID, n.KeptOut.Message(), c.whatToCheck(n.ID, n.KeptOut.Slow)+" It returns by itself."))
 		} else if n.Slow != nil {
-			all = append(all, KindSlow.About(n.ID, n.Slow.Message(), "Check its disks, load and network. "+whyNotExcluded(o)))
+			all = append(all, KindSlow.About(n.ID, n.Slow.Message(), c.whatToCheck(n.ID, n.Slow)+" "+whyNotExcluded(o)))
 		}
 	}
 	return all

@@ -40,6 +40,7 @@ const (
 	CodeLinkDown      Code = "link_down"
 	CodeMtmdFailed    Code = "mtmd_failed"
 	CodeMtmdStopped   Code = "mtmd_stopped"
+	CodeNoLogin       Code = "no_login"
 	CodeNoSlot        Code = "no_slot"
 	CodeNoWrites      Code = "no_writes"
 	CodeNotInCluster  Code = "not_in_cluster"
@@ -53,6 +54,7 @@ const (
 	CodeRefused       Code = "commits_refused"
 	CodeRetrying      Code = "retrying"
 	CodeSlow          Code = "slow"
+	CodeStandby       Code = "standby_wait"
 	CodeTLSRefused    Code = "tls_refused"
 	CodeTooFarBehind  Code = "too_far_behind"
 	CodeUnreachable   Code = "unreachable"
@@ -83,6 +85,9 @@ func (w Warning) StopsNode() bool {
 
 // order puts a cause before what follows from it.
 func (c Code) order() int {
+	if c.explains() {
+		return -1
+	}
 	if c == CodeRecovering || c == CodeAlone || c == CodeKeptOut || c == CodeCommitsHang {
 		return 1
 	}

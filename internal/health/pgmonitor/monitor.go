@@ -15,6 +15,7 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/cluster/movein"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
@@ -31,7 +32,8 @@ type Config struct {
 	Store   *store.Store
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
-	Silence time.Duration // heartbeat_recv_timeout: PostgreSQL may pause for as long
+	Peek    func(context.Context, func(*pgx.Conn) error) error // lends a session that is open already
+	Silence time.Duration                                      // heartbeat_recv_timeout: PostgreSQL may pause for as long
 
 	Ends   func(context.Context) ([]mtm.Ended, error)      // logrep.PeekEnds
 	Undone func(prepared []mtm.GID, recovered uint64) bool // engine.Engine.Undone
@@ -60,6 +62,9 @@ type Monitor struct {
 	shared     atomic.Pointer[sharedLook]
 	outage     outage
 	collations collations
+	standbys   standbyWatch
+	noLogin    atomic.Pointer[error] // loginTest.verdict
+	loginLock  atomic.Pointer[loginLock]
 }
 
 // New makes a Monitor. Until Verify has succeeded only Warnings and Outage may be called.
@@ -99,6 +104,7 @@ type Hooks struct {
 	Stuck       func() error                           // why the node cannot commit although PostgreSQL answers
 	Suspend     func(error)                            // PostgreSQL is unavailable
 	Resume      func()                                 // it is back
+	Logins      func(failing bool)                     // PostgreSQL has stopped taking logins, or takes them again
 	Reconnected func()                                 // the monitor's session broke, so others may have
 	Check       func(context.Context, *pgx.Conn) error // is run every few seconds, with a lock timeout
 	AbortAll    func(*mtm.Error)                       // aborts the transactions of all clients
@@ -137,10 +143,34 @@ func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context)
 	if err := mon.misordered(); err != nil { // before the node can serve
 		watch.leave(err)
 	}
+	logins := &loginTest{try: mon.tryLogin, away: func() bool { return mon.Outage() != nil }, tell: h.Logins, log: mon.cfg.Log, verdict: &mon.noLogin}
 	return []func(context.Context) error{
-		watch.Run, look.Run, guard.Job("the test of logins", mon.tryLogins),
+		watch.Run, look.Run, guard.Job("the test of logins", logins.Run), guard.Job("the search for causes", mon.findCauses),
 		guard.Job(AdvisorJob, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }),
 	}
+}
+
+func (mon *Monitor) tryLogin(ctx context.Context) error {
+	conn, err := mon.cfg.Connect(ctx, pgpool.Login)
+	if err == nil {
+		_ = conn.Close(ctx) // only a goodbye can fail
+	}
+	return err
+}
+
+const (
+	causesEvery = 500 * time.Millisecond
+	causesLimit = 5 * time.Second // for one search; it is longer than the lent session's lock_timeout, because the session would end
+)
+
+// findCauses asks PostgreSQL why logins or writes wait, until ctx ends. It asks nothing of an idle node that is healthy.
+func (mon *Monitor) findCauses(ctx context.Context) error {
+	return retry.Every(ctx, causesEvery, func() {
+		ctx, cancel := context.WithTimeout(ctx, causesLimit)
+		defer cancel()
+		mon.lookAtLoginLock(ctx)
+		mon.lookAtStandbys(ctx)
+	})
 }
 
 // stopLimit bounds NoteEnd.

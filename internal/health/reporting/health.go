@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 
 	"mtm/internal/cluster/overview"
 )
@@ -54,9 +55,21 @@ func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
 				return
 			}
 			w.WriteHeader(code)
-			_, _ = io.WriteString(w, cmp.Or(report.Drain, quarantine, report.Status)+"\n")
+			_, _ = io.WriteString(w, cmp.Or(report.Drain, quarantine, loginWord(report), report.Status)+"\n")
 		})
 	}
+}
+
+// loginWord is empty unless the node takes no login.
+func loginWord(r Report) string {
+	if takesNoLogin(r.Problems) {
+		return string(overview.CodeNoLogin)
+	}
+	return ""
+}
+
+func takesNoLogin(problems []overview.Warning) bool {
+	return slices.ContainsFunc(problems, func(w overview.Warning) bool { return w.Code == overview.CodeNoLogin })
 }
 
 // publicReport is for callers that are not authenticated, who could try passwords against the digests of roles.

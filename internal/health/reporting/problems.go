@@ -47,6 +47,9 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
 		all = append(all, rep.whyNotServing(s)...)
 	}
+	if board := rep.cfg.Monitoring.Retries; board != nil && slices.ContainsFunc(all, overview.Explains) {
+		board.Excuse()
+	}
 	all = append(all, rep.retryProblems()...)
 	if found := rep.seen.backups.Load(); found != nil {
 		all = append(all, *found...)

@@ -301,7 +301,7 @@ func (rep *Reporter) coreReport(s *coordinator.Status) Report {
 
 // serves reports whether clients are answered: an isolated node with a lease, as there are in a pause, answers reads.
 func (rep *Reporter) serves(r Report) bool {
-	if r.Drain != "" || !r.Postgres.Up {
+	if r.Drain != "" || !r.Postgres.Up || takesNoLogin(r.Problems) {
 		return false
 	}
 	return r.Status == string(mtm.StatusOnline) || r.Status == string(mtm.StatusIsolated) && rep.cfg.Core.LeaseHeld()

@@ -42,10 +42,10 @@ type election struct {
 	next   time.Time  // no attempt before
 }
 
-// step makes the lowest undamaged online member the leader if there is none. A cluster in which nobody uses a leader commits nothing for it.
+// step makes the lowest of the fittest online members the leader if there is none. A cluster in which nobody uses a leader commits nothing for it.
 func (e *election) step(ctx context.Context, now time.Time) {
 	status := e.cfg.Core.Status()
-	if status == nil || status.Status != mtm.StatusOnline {
+	if status == nil || status.Status != mtm.StatusOnline || status.NoLogin.Has(e.cfg.NodeID) {
 		e.vacant = time.Time{}
 		e.overdue.Store(false)
 		return
@@ -64,7 +64,7 @@ func (e *election) step(ctx context.Context, now time.Time) {
 		e.vacant, e.since, e.named = cmp.Or(e.vacant, now), now, id
 	}
 	e.overdue.Store(now.Sub(e.vacant) >= orderLimit)
-	fit := e.undamaged(status.Online.Minus(slotless).With(e.cfg.NodeID))
+	fit := e.fittest(status.Online.Minus(slotless).With(e.cfg.NodeID))
 	lowest, waited := fit.IDs()[0], now.Sub(e.since)
 	switch {
 	case !seen.Routed && !e.wanted.Load(), now.Before(e.next), lowest != e.cfg.NodeID && waited < electDelay:
@@ -103,7 +103,7 @@ func (r *Router) switchover(ctx context.Context, to mtm.NodeID, forwarded bool) 
 		return 0, fmt.Errorf("node %d is not online: use another node", r.cfg.NodeID)
 	}
 	leader := r.Leader()
-	if candidates := r.undamaged(status.Online.Without(leader)); to == 0 && candidates != 0 {
+	if candidates := r.fittest(status.Online.Without(leader)); to == 0 && candidates != 0 {
 		to = candidates.IDs()[0]
 	}
 	switch {
@@ -113,6 +113,8 @@ func (r *Router) switchover(ctx context.Context, to mtm.NodeID, forwarded bool) 
 		return 0, fmt.Errorf("node %d cannot be the leader: only nodes %v are online", to, status.Online)
 	case to == leader:
 		return to, nil
+	case status.NoLogin.Has(to):
+		return 0, fmt.Errorf("node %d cannot be the leader while it takes no login: see mtmctl status", to)
 	case r.isQuarantined(to):
 		return 0, fmt.Errorf("node %d cannot be the leader while it is quarantined: run mtmctl repair", to)
 	case forwarded || r.cfg.Settings.Current().Route() != schema.RouteLeader:

@@ -20,8 +20,11 @@ const handOverWait = 2 * time.Second
 // have the same damage, and notice it only while they lead.
 const damagedPause = 10 * time.Minute
 
-// undamaged leaves the damaged ones out of nodes, unless that leaves none.
-func (r *Router) undamaged(nodes mtm.NodeSet) mtm.NodeSet {
+// fittest returns those of nodes that should lead. It leaves out the ones that take no login, and then the damaged ones, unless that leaves none.
+func (r *Router) fittest(nodes mtm.NodeSet) mtm.NodeSet {
+	if status := r.cfg.Core.Status(); status != nil {
+		nodes = cmp.Or(nodes.Minus(status.NoLogin), nodes)
+	}
 	damaged, _ := r.cfg.Damaged()
 	return cmp.Or(nodes.Minus(damaged), nodes)
 }
@@ -32,33 +35,40 @@ func (r *Router) isQuarantined(id mtm.NodeID) bool {
 	return quarantined && damaged.Has(id)
 }
 
-// leaveWhenDamaged makes an undamaged node the leader while this one is damaged. Its clients would read wrong rows, and write what follows
-// from them on all nodes. It returns ctx's error.
-func (r *Router) leaveWhenDamaged(ctx context.Context) error {
-	var next, left time.Time
-	return retry.Every(ctx, restEvery, func() {
-		status, self := r.cfg.Core.Status(), r.cfg.NodeID
-		if status == nil || status.Held || time.Now().Before(next) || r.Leader() != self {
-			return
-		}
-		fit := r.undamaged(status.Online.With(self))
-		if fit.Has(self) || time.Since(left) < damagedPause && !r.isQuarantined(self) {
-			return
-		}
-		higher := slices.IndexFunc(fit.IDs(), func(id mtm.NodeID) bool { return id > self }) // so that two damaged nodes do not take turns
-		to, err := r.switchover(ctx, fit.IDs()[max(higher, 0)], false)
-		if err != nil {
-			next = time.Now().Add(electPause)
-			taskLeave.Failed(r.cfg.Log, err)
-			return
-		}
-		left = time.Now()
-		r.cfg.Log.Warn("handed over the leadership, because this node is damaged", "leader", to)
-	})
+// abdication hands over the leadership while another node is fitter. The clients of a damaged leader would read wrong rows, and write what
+// follows from them on all nodes. A leader that takes no login locks out the new clients of all nodes. One goroutine owns it.
+type abdication struct {
+	*Router
+	next time.Time // no attempt before
+	left time.Time // when this node last handed over
+}
+
+func (a *abdication) step(ctx context.Context, now time.Time) {
+	status, self := a.cfg.Core.Status(), a.cfg.NodeID
+	if status == nil || status.Held || now.Before(a.next) || a.Leader() != self {
+		return
+	}
+	fit := a.fittest(status.Online.With(self))
+	why, due := "is damaged", now.Sub(a.left) >= damagedPause || a.isQuarantined(self)
+	if status.NoLogin.Has(self) {
+		why, due = "takes no login", status.LoginsSettled
+	}
+	if fit.Has(self) || !due {
+		return
+	}
+	higher := slices.IndexFunc(fit.IDs(), func(id mtm.NodeID) bool { return id > self }) // so that two damaged nodes do not take turns
+	to, err := a.switchover(ctx, fit.IDs()[max(higher, 0)], false)
+	if err != nil {
+		a.next = time.Now().Add(electPause)
+		taskLeave.Failed(a.cfg.Log, err)
+		return
+	}
+	a.left = now
+	a.cfg.Log.Warn("handed over the leadership, because this node "+why, "leader", to)
 }
 
 var taskLeave = retry.Task{
-	Failure: "could not hand over the leadership of a damaged node", Level: slog.LevelWarn,
+	Failure: "could not hand over the leadership of a node that is damaged or takes no login", Level: slog.LevelWarn,
 	Hint: "Bring another node online, or run mtmctl switchover.",
 }
 
@@ -87,7 +97,7 @@ func (r *Router) HandOver(ctx context.Context, to mtm.NodeSet) error {
 	if err := r.resign(ctx); err != nil {
 		return err
 	}
-	return r.appoint(ctx, r.cfg.Settings.Current().Settings, r.undamaged(to).IDs()[0])
+	return r.appoint(ctx, r.cfg.Settings.Current().Settings, r.fittest(to).IDs()[0])
 }
 
 // resign sets resigning, which lets no further transaction commit as the leader's, and waits for those that do. So the next leader has

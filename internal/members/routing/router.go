@@ -171,6 +171,9 @@ func (r *Router) tryRoute(ctx context.Context) (gateway.Route, error) {
 		}
 		return gateway.Route{}, errors.New("none is elected yet")
 	}
+	if s := r.cfg.Core.Status(); s != nil && s.NoLogin.Has(leader) && !s.NoLogin.Contains(s.Online) { // the client waits for the next leader
+		return gateway.Route{}, fmt.Errorf("node %d takes no login, and has not handed over yet", leader)
+	}
 	route, err := r.beginTerm(leader, r.cfg.NodeID)
 	if err != nil || leader == r.cfg.NodeID {
 		return route, err
@@ -245,7 +248,10 @@ func (r *Router) Run(ctx context.Context) error {
 		u := unlogged{Router: r, empty: r.emptyUnlogged}
 		return r.every(ctx, func() { u.step(ctx, time.Now()) })
 	})
-	g.Go(func() error { return r.leaveWhenDamaged(ctx) })
+	g.Go(func() error {
+		a := abdication{Router: r}
+		return retry.Every(ctx, restEvery, func() { a.step(ctx, time.Now()) })
+	})
 	return g.Wait()
 }
 

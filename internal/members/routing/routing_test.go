@@ -138,3 +138,35 @@ func TestOnlyNodesForwardSessions(t *testing.T) {
 	_, r := newNode(1)
 	require.Equal(t, codes.PermissionDenied, status.Code(service{r: r}.Forward(anonymous{})))
 }
+
+func TestALeaderWithoutLoginsHandsOverToANodeWithThem(t *testing.T) {
+	n, r := newNode(1)
+	a := abdication{Router: r}
+	leaderWith := func(settled bool, failing ...mtm.NodeID) mtm.NodeID {
+		n.status.NoLogin, n.status.LoginsSettled = mtm.Nodes(failing...), settled
+		a.step(t.Context(), time.Now())
+		return r.Leader()
+	}
+	require.EqualValues(t, 1, leaderWith(true, 1, 2, 3), "no other node is better")
+	route, failure := r.Route(t.Context())
+	require.Nil(t, failure, "so there is no next leader to wait for")
+	route.Done()
+	require.EqualValues(t, 1, leaderWith(false, 1, 2), "node 3 may have the fault too")
+	_, failure = r.Route(t.Context())
+	require.ErrorContains(t, failure, "node 1 takes no login")
+	_, err := r.switchover(t.Context(), 2, false)
+	require.ErrorContains(t, err, "node 2 cannot be the leader while it takes no login")
+	require.EqualValues(t, 3, leaderWith(true, 1, 2))
+}
+
+func TestANodeWithoutLoginsElectsNobody(t *testing.T) {
+	n, r := newNode(2)
+	n.members(2, 3)
+	n.status.NoLogin, n.values.Routed = mtm.Nodes(2, 3), true
+	e := election{Router: r}
+	e.step(t.Context(), time.Now())
+	require.Zero(t, r.Leader())
+	n.status.NoLogin = 0
+	e.step(t.Context(), time.Now())
+	require.EqualValues(t, 2, r.Leader())
+}

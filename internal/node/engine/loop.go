@@ -272,7 +272,8 @@ func SameStatus(a, b coordinator.Status) bool {
 
 func samePace(a, b coordinator.Status) bool {
 	return a.Pace == b.Pace && a.Stall == b.Stall && a.Reach == b.Reach && a.Awaited == b.Awaited && a.Probe == b.Probe &&
-		slices.Equal(a.Slow, b.Slow) && slices.Equal(a.Absent, b.Absent) && slices.Equal(a.Refusals, b.Refusals) && a.Overloaded == b.Overloaded && a.Slotless == b.Slotless
+		slices.Equal(a.Slow, b.Slow) && slices.Equal(a.Absent, b.Absent) && slices.Equal(a.Refusals, b.Refusals) && a.Overloaded == b.Overloaded && a.Slotless == b.Slotless &&
+		a.NoLogin == b.NoLogin && a.LoginsSettled == b.LoginsSettled
 }
 
 // hand starts what may start at once, and queues the rest.

@@ -55,7 +55,9 @@ func (s *Server) ConnectAt(ctx context.Context, use pgpool.Use, locate func(*pgc
 		return nil, err
 	}
 	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // an ordinary role may be able to write the usual schemas
-	cfg.ConnectTimeout = 5 * time.Second
+	if cfg.ConnectTimeout = 5 * time.Second; use == pgpool.Login {
+		cfg.ConnectTimeout = 0 // the test of logins has its own
+	}
 	cfg.DialFunc = pgpool.InTurn(cfg.DialFunc, s.End)
 	ordinary := cfg.Copy()
 	cfg.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error { // from here on triggers fire

@@ -81,38 +81,65 @@ const AnyGeneration = 0
 // InGeneration is Everywhere, and fails with a conflict if the transaction would belong to another generation. So exactly the members of
 // that one take part.
 func (c *Cluster) InGeneration(ctx context.Context, generation uint64, do func(pgx.Tx) error) error {
+	var gid mtm.GID
+	err := c.withSession(ctx, func(conn *pgx.Conn) error {
+		tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+		if err == nil {
+			err = do(tx)
+		}
+		if err == nil {
+			gid, err = c.prepare(ctx, conn, generation)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return c.await(ctx, gid)
+}
+
+// withSession runs f in a new session, and rolls back what f has not prepared. While PostgreSQL takes no login it lends the cache's session
+// instead, so that a leader can still hand over.
+func (c *Cluster) withSession(ctx context.Context, f func(*pgx.Conn) error) error {
+	if s := c.cfg.Status(); s != nil && s.NoLogin.Has(c.cfg.NodeID) {
+		return c.pg.Use(ctx, func(conn *pgx.Conn) error {
+			err := f(conn)
+			if err != nil {
+				_, _ = conn.Exec(ctx, "ROLLBACK") // if that fails, Use ends the session
+			}
+			return err
+		})
+	}
 	conn, err := c.cfg.Connect(ctx, pgpool.Change)
 	if err != nil {
 		return err
 	}
-	defer localpg.CloseNow(conn) // rolls back what is not prepared
-	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	if err == nil {
-		err = do(tx)
-	}
-	if err != nil {
-		return err
-	}
-	return c.commit(ctx, conn, generation)
+	defer localpg.CloseNow(conn)
+	return f(conn)
 }
 
-// commit commits the transaction of conn on all nodes.
-func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn, generation uint64) error {
+// prepare begins to commit the transaction of conn on all nodes.
+func (c *Cluster) prepare(ctx context.Context, conn *pgx.Conn, generation uint64) (mtm.GID, error) {
 	gid, err := c.cfg.Commits.Permit(ctx, 0)
 	if err != nil {
-		return err
+		return gid, err
 	}
 	if generation != AnyGeneration && gid.Gen != generation {
 		conflict := mtm.Conflict("The cluster's members have changed.")
 		c.cfg.Commits.Prepared(gid, conflict, false)
-		return conflict
+		return gid, conflict
 	}
 	if _, err := conn.PgConn().Exec(ctx, gid.SQL("PREPARE TRANSACTION")).ReadAll(); err != nil {
 		// Reported as unknown, it is rolled back if PostgreSQL did prepare it.
 		c.cfg.Commits.Prepared(gid, &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "could not prepare the change", Err: err}, true)
-		return err
+		return gid, err
 	}
 	c.cfg.Commits.Prepared(gid, nil, false)
+	return gid, nil
+}
+
+// await waits for the outcome of a prepared change.
+func (c *Cluster) await(ctx context.Context, gid mtm.GID) error {
 	outcome, giveUp := context.WithCancel(context.WithoutCancel(ctx))
 	defer giveUp()
 	defer context.AfterFunc(ctx, func() {
