@@ -138,6 +138,13 @@ func (n *Node) InJournal(gid mtm.GID) bool {
 	return !n.inBase(gid) && (n.isForgotten(gid) || n.m != nil && n.online() && gid.Gen < n.gen.Num && !n.mayReturn(gid) && n.Outcome(gid) == "")
 }
 
+// KnowsOnlyNumber reports whether the node knows that gid's origin and sequence number have committed, but not under which generation. Outcome
+// then holds only if gid was issued.
+func (n *Node) KnowsOnlyNumber(gid mtm.GID) bool {
+	_, exact := n.outcomes[gid]
+	return !exact && n.txnOrPart(gid) == nil && !n.inBase(gid) && n.m != nil && n.have[gid.Origin].Has(gid.Seq)
+}
+
 // What Outcome tells.
 const (
 	OutcomeCommitted  = "committed"

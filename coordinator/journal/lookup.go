@@ -45,17 +45,38 @@ func (j *Journal) Lookup(gids ...mtm.GID) (map[mtm.GID]Outcome, error) {
 
 // Fate tells what became of a transaction that this node has finished, as coordinator.Node.InJournal says. It is Unknown also of one of
 // which the journal has nothing: it may have changed nothing that is replicated, and have been committed on its origin alone.
+// It is Unknown of a GID with the wrong generation too.
 func (j *Journal) Fate(gid mtm.GID) (Outcome, error) {
-	touched := false
-	err := j.summaries(func(_ uint64, s *summary) bool {
-		touched = touched || s.Touched.has(gid)
-		return !touched
-	})
-	if err != nil || !touched {
+	named, err := j.names(gid)
+	if err != nil || !named {
 		return Unknown, err
 	}
 	found, err := j.Lookup(gid)
 	return found[gid], err
+}
+
+// names reports whether a record has exactly this GID.
+func (j *Journal) names(gid mtm.GID) (named bool, err error) {
+	var older uint64 // the index after the segment that has gid's number, if its summary has no generations
+	err = j.summaries(func(next uint64, s *summary) bool {
+		touched := s.Touched.has(gid)
+		if named = s.Named[gid.Gen].has(gid); touched && len(s.Named) == 0 {
+			older = next
+		}
+		return !touched
+	})
+	if err != nil || older == 0 {
+		return named, err
+	}
+	segment, next, err := j.summaryAt(older-1, func(uint64, *summary) bool { return false })
+	if err != nil || segment == nil {
+		return false, err
+	}
+	s, err := j.summarize(*segment, next-1)
+	if errors.Is(err, ErrTruncated) {
+		return false, nil
+	}
+	return err == nil && s.Named[gid.Gen].has(gid), err
 }
 
 // summaries calls fn for the summary of each segment, oldest first, with the index after its last record, until fn says

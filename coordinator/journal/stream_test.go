@@ -404,6 +404,18 @@ func TestOutcomesAreLookedUp(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
+	misnamed := gidOf(1, 1)
+	misnamed.Gen++
+	fate(misnamed, Unknown)
+	for _, s := range j.segments[:len(j.segments)-1] { // as an older release has written them
+		older, err := j.summaryOf(*s, 0)
+		require.NoError(t, err)
+		older.Named = nil
+		j.saveSummary(s.base, older)
+		j.sealed.Delete(s.base)
+	}
+	fate(gidOf(2, 290), Committed)
+	fate(misnamed, Unknown)
 	fate(gidOf(1, 1), Committed)
 	fate(gidOf(1, 10), NoCommit)
 	fate(gidOf(2, 7), Committed)

@@ -18,6 +18,7 @@ import (
 // is in memory; those of the others are files, which may be lost: they are made again from the segment.
 type summary struct {
 	Touched spanSets              // transactions with a payload or an outcome in it
+	Named   map[uint64]spanSets   // Touched by the generation in their GIDs; files of releases up to 0.6.0 lack it
 	Commits spanSets              // those that it says to be committed
 	Spills  map[string]spillRef   // spill files that it names
 	Marks   map[mtm.NodeID]uint64 // per member, the highest generation of which it holds the mark
@@ -31,7 +32,7 @@ type spillRef struct {
 }
 
 func newSummary() *summary {
-	return &summary{Touched: spanSets{}, Commits: spanSets{}, Spills: map[string]spillRef{}, Marks: map[mtm.NodeID]uint64{}}
+	return &summary{Touched: spanSets{}, Named: map[uint64]spanSets{}, Commits: spanSets{}, Spills: map[string]spillRef{}, Marks: map[mtm.NodeID]uint64{}}
 }
 
 // fact is what a summary keeps of one record.
@@ -66,7 +67,10 @@ func (s *summary) note(index uint64, f fact) {
 		return
 	}
 	for _, gid := range append(f.parts.Of(f.gid), f.gid) {
-		s.Touched.add(gid)
+		if s.Touched.add(gid); s.Named[gid.Gen] == nil {
+			s.Named[gid.Gen] = spanSets{}
+		}
+		s.Named[gid.Gen].add(gid)
 		if f.commits {
 			s.Commits.add(gid)
 		}
@@ -151,8 +155,13 @@ func (j *Journal) summaryOf(s segment, last uint64) (*summary, error) {
 			return sum, nil
 		}
 	}
+	return j.summarize(s, last)
+}
+
+// summarize makes the summary of a full segment from its records, and keeps it.
+func (j *Journal) summarize(s segment, last uint64) (*summary, error) {
 	sum := newSummary()
-	err = replaySegment(s, s.base, last, func(index uint64, r mtm.Record) error {
+	err := replaySegment(s, s.base, last, func(index uint64, r mtm.Record) error {
 		sum.note(index, factOf(r))
 		return nil
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"mtm"
 	"mtm/testcluster"
 )
 
@@ -33,6 +34,10 @@ func outcomesAreAsked(t *testing.T, c *testcluster.Cluster) {
 			require.Equal(t, 3, one[int](t, through, "SELECT count(*) FROM asked"))
 			for _, gid := range gids {
 				require.Equal(t, "committed", one[string](t, through, "SELECT mtm.outcome($1)", gid), "node %d", n.ID)
+				misnamed, _ := mtm.ParseGID(gid)
+				for _, misnamed.Gen = range []uint64{misnamed.Gen - 1, misnamed.Gen + 1} {
+					require.Nil(t, one[*string](t, through, "SELECT mtm.outcome($1)", misnamed.String()), "node %d", n.ID)
+				}
 			}
 			require.Nil(t, one[*string](t, through, "SELECT mtm.outcome('mtm-2-1-999999999')"))
 			execSQL(t, through, "COMMIT")

@@ -26,10 +26,11 @@ type outcomeAnswer struct {
 	to        chan outcomeAnswer
 	outcome   string // outcome is "committed", "aborted", "in progress", or "" if the state machine does not know (coordinator.Node.Outcome).
 	inJournal bool
+	byNumber  bool // outcome holds only if the journal has the GID with its generation
 }
 
 func (q outcomeQuestion) ask(n *coordinator.Node) outcomeAnswer {
-	return outcomeAnswer{to: q.answer, outcome: n.Outcome(q.gid), inJournal: n.InJournal(q.gid)}
+	return outcomeAnswer{to: q.answer, outcome: n.Outcome(q.gid), inJournal: n.InJournal(q.gid), byNumber: n.KnowsOnlyNumber(q.gid)}
 }
 
 func (a outcomeAnswer) tell() { a.to <- a }
@@ -48,13 +49,15 @@ func (e *Engine) OutcomeHere(ctx context.Context, gid mtm.GID) (string, error) {
 	case <-ctx.Done():
 		return "", fmt.Errorf("node %d does not answer: %w", e.cfg.NodeID, ctx.Err())
 	}
-	if a.outcome != "" || !a.inJournal {
+	if !a.byNumber && (a.outcome != "" || !a.inJournal) {
 		return a.outcome, nil
 	}
 	fate, err := e.cfg.Journal.Fate(gid)
 	switch {
 	case err != nil:
 		return "", err
+	case a.byNumber && fate != journal.Unknown:
+		return a.outcome, nil
 	case fate == journal.Committed:
 		return coordinator.OutcomeCommitted, nil
 	case fate == journal.NoCommit:
