@@ -83,6 +83,17 @@ func TestValuesStayWithThoseWhoMayReadThem(t *testing.T) {
 		require.Contains(t, string(log), "SECRET-", "the log has the full error")
 	}
 	awaitEvent(1, `unique_violation (SQLSTATE 23505), table "public"."people", constraint "people_email_key"`, func() { detail(boss, duplicate) })
+	execAll(t, boss, "CREATE TABLE orders (id int PRIMARY KEY)", "INSERT INTO orders VALUES (1)")
+	execAll(t, c.Node(2).ConnectPg(), writable, "DELETE FROM orders")
+	await(t, c, "that the missing row is named", func() error {
+		_, err := boss.Exec(t.Context(), "DELETE FROM orders")
+		require.Contains(t, detailOf(err), "the row to change was not found")
+		if !strings.Contains(publicTexts(t, c, guests), "lacks a row that the transaction has changed") {
+			return errors.New("it is not")
+		}
+		return nil
+	})
+	require.NotContains(t, publicTexts(t, c, guests), "22P02")
 	awaitEvent(3, `user-defined SQLSTATE, table "public"."people"`, func() {
 		_, err := boss.Exec(t.Context(), "INSERT INTO people VALUES ($1, NULL, $2)", 2, "SECRET-pin")
 		require.ErrorContains(t, err, "SECRET-pin (SQLSTATE SECRE)")

@@ -16,10 +16,18 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
+const (
+	codeBadText     = "22P02" // invalid_text_representation, of failWith
+	codeSeveralRows = "21000" // cardinality_violation
+)
+
 // The ways in which an apply fails.
 type (
 	BrokenError struct{ Err error } // the connection is lost
-	rowError    struct{ rel *applyRel }
+	rowError    struct {
+		rel     *applyRel // nil: a system catalog
+		several bool      // the change has found more than one row
+	}
 	parentError struct {
 		rel *applyRel
 		fk  *catalog.ForeignKey
@@ -36,36 +44,65 @@ type (
 
 func (e *BrokenError) Error() string { return "connection to PostgreSQL lost: " + e.Err.Error() }
 func (e *BrokenError) Unwrap() error { return e.Err }
-func (e *rowError) Error() string    { return "row not found in " + e.rel.name }
-func (e *parentError) Error() string {
-	return "no parent for foreign key " + e.fk.Name + " of " + e.rel.name
+
+func (e *rowError) Error() string {
+	switch {
+	case e.rel == nil:
+		return "row not found in a system catalog"
+	case e.several:
+		return "several rows of table " + e.rel.name + " match a row that the transaction has changed"
+	}
+	return "row not found: table " + e.rel.name + " lacks a row that the transaction has changed or locked"
 }
-func (e *stmtError) Error() string { return e.err.Error() }
-func (e *stmtError) Unwrap() error { return e.err }
+
+func (e *parentError) Error() string {
+	return "the row referenced by foreign key " + postgres.QuoteIdent(e.fk.Name) + " of table " + e.rel.name + " was not found"
+}
+
+func (e *stmtError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns the cause. That is PostgreSQL's error, unless the worker has provoked it only to stop a pipeline.
+func (e *stmtError) Unwrap() error {
+	provoked := func(message string) bool {
+		return e.err.Code == codeBadText && strings.Contains(e.err.Message, message)
+	}
+	switch {
+	case e.rel != nil && provoked(wrongCount):
+		return &rowError{rel: e.rel}
+	case e.rel != nil && e.err.Code == codeSeveralRows && e.err.Where == "": // see check
+		return &rowError{rel: e.rel, several: true}
+	case e.fk != nil && provoked(noParent):
+		return &parentError{rel: e.rel, fk: e.fk}
+	case e.rel == nil && provoked(feedFoundMessage):
+		return errFeedFound
+	}
+	return e.err
+}
 
 // Public implements public.Error: it adds the table, if PostgreSQL has not named it.
 func (e *stmtError) Public() string {
+	_, real := errors.AsType[*pgconn.PgError](e)
 	switch {
-	case e.err.File == "": // the executor has worded it
-		return e.err.Error()
+	case !real, e.err.File == "": // mtm has worded it
+		return e.Error()
+	case ownCauses[e.err.Code] != "":
+		return ownCauses[e.err.Code]
 	case e.rel != nil && public.Table(e.err) == "":
 		return public.Text(e.err) + ", table " + e.rel.name
 	}
 	return public.Text(e.err)
 }
 
+// ownCauses words the SQLSTATEs of mtm's SQL functions. Their messages are not public, because a user's function can raise these codes too.
+var ownCauses = map[string]string{
+	codeLapsed:   "the definition of a table was reloaded while its rows were applied",
+	codePrepared: "a function has changed the session that applies rows, or a procedure of mtm",
+}
+
 // missingRow reports whether err says that a change did not find its row.
 func missingRow(err error) (*applyRel, bool) {
-	var row *rowError
-	if errors.As(err, &row) {
+	if row, is := errors.AsType[*rowError](err); is {
 		return row.rel, true
-	}
-	var st *stmtError
-	if errors.As(err, &st) && st.rel != nil && st.err.Code == "22P02" && strings.Contains(st.err.Message, wrongCount) {
-		return st.rel, true
-	}
-	if st != nil && st.rel != nil && st.err.Code == "21000" && st.err.Where == "" { // it found several: see check
-		return st.rel, true
 	}
 	return nil, false
 }
@@ -75,10 +112,6 @@ func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
 	var parent *parentError
 	if errors.As(err, &parent) {
 		return parent.rel, parent.fk, true
-	}
-	var st *stmtError
-	if errors.As(err, &st) && st.fk != nil && st.err.Code == "22P02" && strings.Contains(st.err.Message, noParent) {
-		return st.rel, st.fk, true
 	}
 	return nil, nil, false
 }
@@ -95,11 +128,14 @@ func tell(node mtm.NodeID, err error) *mtm.Error {
 
 // tellClient puts PostgreSQL's DETAIL after the node and the table. The gateway finds it there, and checks that the client may read the table.
 func tellClient(node mtm.NodeID, err error) *mtm.Error {
-	if rel, ok := missingRow(err); ok {
+	if rel, ok := missingRow(err); ok && rel != nil {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
 	}
 	if rel, fk, ok := missingParent(err); ok {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row referenced by foreign key %s no longer exists", node, rel.name, postgres.QuoteIdent(fk.Name)))
+	}
+	if errors.Is(err, errFeedFound) {
+		return mtm.Conflict(fmt.Sprintf("node %d: %v", node, errFeedFound))
 	}
 	var st *stmtError
 	var own *mtm.Error

@@ -1,8 +1,8 @@
 package executor
 
 import (
+	"errors"
 	"slices"
-	"strings"
 
 	"mtm"
 )
@@ -32,6 +32,8 @@ const (
 	stampCommit = "SELECT pg_catalog.pg_replication_origin_xact_setup('0/0', pg_catalog.clock_timestamp()) " +
 		"WHERE pg_catalog.pg_replication_origin_session_is_setup()"
 )
+
+var errFeedFound = errors.New("a logical slot was created while the rows were applied")
 
 // feedWatch holds a session's queries that detect a user's logical slot (a feed), and their last result.
 type feedWatch struct {
@@ -92,7 +94,7 @@ func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
 // feedAppeared reports whether st is the error that the worker provokes if a user's logical slot exists although it has reordered changes into
 // batches. Such a slot must see the original order, so the retry asks PostgreSQL about slots before it reorders.
 func (s *Session) feedAppeared(st *stmtError) bool {
-	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, feedFoundMessage) {
+	if s.feed.seen || !errors.Is(st, errFeedFound) {
 		return false
 	}
 	s.feed.seen = true

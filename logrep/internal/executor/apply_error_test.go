@@ -1,0 +1,38 @@
+package executor
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/internal/base/public"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/pgoutput"
+)
+
+var orders = newApplyRel(pgoutput.Relation{Schema: "s", Name: "orders"}, 0)
+
+func TestAProvokedErrorShowsItsCause(t *testing.T) {
+	cast := func(text string) *pgconn.PgError {
+		return &pgconn.PgError{Code: "22P02", File: "numutils.c", Message: `invalid input syntax for type integer: "` + text + `0"`}
+	}
+	for cause, err := range map[string]*stmtError{
+		`table "s"."orders" lacks a row`:         {rel: orders, err: cast(wrongCount)},
+		`several rows of table "s"."orders"`:     {rel: orders, err: &pgconn.PgError{Code: "21000", File: "nodeSubplan.c"}},
+		`foreign key "fk" of table "s"."orders"`: {rel: orders, fk: &catalog.ForeignKey{Name: "fk"}, err: cast(noParent)},
+		"a logical slot was created":             {err: cast(feedFoundMessage)},
+	} {
+		told := ApplyError(2, err)
+		for _, text := range []string{err.Error(), public.Text(fmt.Errorf("recovery: %w", err)), public.Text(told)} {
+			require.Contains(t, text, cause)
+			require.NotContains(t, text, "SQLSTATE")
+		}
+		require.Equal(t, "40001", told.Code)
+		require.NotContains(t, told.Error(), err.err.Code)
+	}
+	require.Equal(t, `invalid_text_representation (SQLSTATE 22P02), table "s"."orders"`, public.Text(&stmtError{rel: orders, err: cast("secret")}))
+	require.Contains(t, public.Text(&stmtError{rel: orders, err: &pgconn.PgError{Code: codeLapsed, File: "pl_exec.c"}}), "was reloaded")
+	require.Contains(t, ApplyError(2, &rowError{}).Detail, "system catalog")
+}
