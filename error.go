@@ -3,6 +3,7 @@ package mtm
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Error is a failure as PostgreSQL's clients know it. Err, if set, is its cause.
@@ -19,6 +20,24 @@ type Error struct {
 
 	// Public is what any role may read of the error, in warnings and events. Empty: only its SQLSTATE.
 	Public string
+	// Rows is the DETAIL of another node's PostgreSQL, if it may quote rows. It is apart from Detail, so that no text of the error has it.
+	Rows *QuotedRows
+}
+
+// QuotedRows is text that only a role may see that may read all of a table.
+type QuotedRows struct {
+	Schema, Table string // not quoted; empty: the table is unknown, and no client may see Text
+	Text          string
+}
+
+// WithRows returns e with the text of its Rows at the end of its Detail.
+func (e *Error) WithRows() *Error {
+	if e.Rows == nil {
+		return e
+	}
+	full := *e
+	full.Detail, full.Rows = strings.TrimPrefix(e.Detail+": "+e.Rows.Text, ": "), nil
+	return &full
 }
 
 // Error implements error: "message (SQLSTATE 40001): cause".

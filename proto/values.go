@@ -64,8 +64,14 @@ func encodeError(e *mtm.Error) *mtmpb.Error {
 	if !validCode(code) {
 		code = "XX000"
 	}
+	var rows *mtmpb.QuotedRows
+	if e.Rows != nil {
+		rows = &mtmpb.QuotedRows{Schema: cut(e.Rows.Schema), Table: cut(e.Rows.Table), Text: cut(e.Rows.Text)}
+	} else if quotesRows(code) {
+		rows = &mtmpb.QuotedRows{}
+	}
 	return &mtmpb.Error{
-		Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Public: cut(e.Public),
+		Rows: rows, Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Public: cut(e.Public),
 		Winner: EncodeWinner(e.Winner), NodeFault: e.NodeFault, Unable: e.Unable,
 	}
 }
@@ -78,11 +84,21 @@ func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
 		return nil, fmt.Errorf("error: %q is not a SQLSTATE", cut(p.Code))
 	}
 	winner, err := DecodeWinner(p.Winner)
-	return &mtm.Error{
+	e := &mtm.Error{
 		Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint), Public: cut(p.Public),
 		Winner: winner, NodeFault: p.NodeFault, Unable: p.Unable,
-	}, err
+	}
+	switch {
+	case p.Rows.GetText() != "":
+		e.Rows = &mtm.QuotedRows{Schema: cut(p.Rows.Schema), Table: cut(p.Rows.Table), Text: cut(p.Rows.Text)}
+	case p.Rows == nil && quotesRows(p.Code) && e.Detail != "": // an older release's, of which no part is known to be harmless
+		e.Rows, e.Detail = &mtm.QuotedRows{Text: e.Detail}, ""
+	}
+	return e, err
 }
+
+// quotesRows reports whether PostgreSQL checks a role's rights before it gives it the DETAIL of an error with this valid code.
+func quotesRows(code string) bool { return code[:2] == "23" || code[:2] == "44" }
 
 func validCode(code string) bool {
 	if len(code) != 5 {

@@ -310,7 +310,7 @@ func (r *Recoverer) again(ctx context.Context, home, s *executor.RecoverSession,
 	if len(group) == 1 && failures > 3 {
 		level = slog.LevelError
 	}
-	task, detail := taskRecover, executor.ApplyError(r.cfg.Node, err).Detail
+	task, detail := taskRecover, executor.ApplyError(r.cfg.Node, err).WithRows().Detail
 	if named := s.InUserCode(err); named != nil {
 		task, err = taskUserCode, named
 	}

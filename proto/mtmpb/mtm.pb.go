@@ -875,6 +875,7 @@ type Error struct {
 	NodeFault     bool                   `protobuf:"varint,6,opt,name=node_fault,json=nodeFault,proto3" json:"node_fault,omitempty"`
 	Unable        bool                   `protobuf:"varint,7,opt,name=unable,proto3" json:"unable,omitempty"`
 	Public        string                 `protobuf:"bytes,8,opt,name=public,proto3" json:"public,omitempty"` // what any role may read of it; releases up to 0.5.0 send none
+	Rows          *QuotedRows            `protobuf:"bytes,9,opt,name=rows,proto3" json:"rows,omitempty"`     // always set for SQLSTATE classes 23 and 44; releases up to 0.6.0 have its text in detail instead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,6 +966,74 @@ func (x *Error) GetPublic() string {
 	return ""
 }
 
+func (x *Error) GetRows() *QuotedRows {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+// Text that only a role may see that may read all of a table.
+type QuotedRows struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Schema        string                 `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
+	Table         string                 `protobuf:"bytes,2,opt,name=table,proto3" json:"table,omitempty"`
+	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"` // empty: there is none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotedRows) Reset() {
+	*x = QuotedRows{}
+	mi := &file_mtm_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotedRows) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotedRows) ProtoMessage() {}
+
+func (x *QuotedRows) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotedRows.ProtoReflect.Descriptor instead.
+func (*QuotedRows) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *QuotedRows) GetSchema() string {
+	if x != nil {
+		return x.Schema
+	}
+	return ""
+}
+
+func (x *QuotedRows) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *QuotedRows) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 // A session's transaction that another one lost against.
 type Winner struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -978,7 +1047,7 @@ type Winner struct {
 
 func (x *Winner) Reset() {
 	*x = Winner{}
-	mi := &file_mtm_proto_msgTypes[15]
+	mi := &file_mtm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1059,7 @@ func (x *Winner) String() string {
 func (*Winner) ProtoMessage() {}
 
 func (x *Winner) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[15]
+	mi := &file_mtm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1072,7 @@ func (x *Winner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Winner.ProtoReflect.Descriptor instead.
 func (*Winner) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{15}
+	return file_mtm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Winner) GetNode() uint32 {
@@ -1045,7 +1114,7 @@ type OriginDeps struct {
 
 func (x *OriginDeps) Reset() {
 	*x = OriginDeps{}
-	mi := &file_mtm_proto_msgTypes[16]
+	mi := &file_mtm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1057,7 +1126,7 @@ func (x *OriginDeps) String() string {
 func (*OriginDeps) ProtoMessage() {}
 
 func (x *OriginDeps) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[16]
+	mi := &file_mtm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1070,7 +1139,7 @@ func (x *OriginDeps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginDeps.ProtoReflect.Descriptor instead.
 func (*OriginDeps) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{16}
+	return file_mtm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OriginDeps) GetOrigin() uint32 {
@@ -1108,7 +1177,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_mtm_proto_msgTypes[17]
+	mi := &file_mtm_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1189,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[17]
+	mi := &file_mtm_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1202,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{17}
+	return file_mtm_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Payload) GetData() []byte {
@@ -1190,7 +1259,7 @@ type Parts struct {
 
 func (x *Parts) Reset() {
 	*x = Parts{}
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1271,7 @@ func (x *Parts) String() string {
 func (*Parts) ProtoMessage() {}
 
 func (x *Parts) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1284,7 @@ func (x *Parts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parts.ProtoReflect.Descriptor instead.
 func (*Parts) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{18}
+	return file_mtm_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Parts) GetFirst() uint64 {
@@ -1250,7 +1319,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1331,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1344,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{19}
+	return file_mtm_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Generation) GetNum() uint64 {
@@ -1337,7 +1406,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1349,7 +1418,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1362,7 +1431,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{20}
+	return file_mtm_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Message) GetFrom() uint32 {
@@ -1778,7 +1847,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +1859,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +1872,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{21}
+	return file_mtm_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Prepare) GetGid() *GID {
@@ -1851,7 +1920,7 @@ type Offer struct {
 
 func (x *Offer) Reset() {
 	*x = Offer{}
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +1932,7 @@ func (x *Offer) String() string {
 func (*Offer) ProtoMessage() {}
 
 func (x *Offer) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +1945,7 @@ func (x *Offer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offer.ProtoReflect.Descriptor instead.
 func (*Offer) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{22}
+	return file_mtm_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Offer) GetGid() *GID {
@@ -1904,7 +1973,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +1985,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +1998,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{23}
+	return file_mtm_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Vote) GetGid() *GID {
@@ -1965,7 +2034,7 @@ type Accept struct {
 
 func (x *Accept) Reset() {
 	*x = Accept{}
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2046,7 @@ func (x *Accept) String() string {
 func (*Accept) ProtoMessage() {}
 
 func (x *Accept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2059,7 @@ func (x *Accept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accept.ProtoReflect.Descriptor instead.
 func (*Accept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{24}
+	return file_mtm_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Accept) GetGid() *GID {
@@ -2032,7 +2101,7 @@ type Accepted struct {
 
 func (x *Accepted) Reset() {
 	*x = Accepted{}
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2113,7 @@ func (x *Accepted) String() string {
 func (*Accepted) ProtoMessage() {}
 
 func (x *Accepted) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2126,7 @@ func (x *Accepted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accepted.ProtoReflect.Descriptor instead.
 func (*Accepted) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{25}
+	return file_mtm_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Accepted) GetGid() *GID {
@@ -2092,7 +2161,7 @@ type Collect struct {
 
 func (x *Collect) Reset() {
 	*x = Collect{}
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2173,7 @@ func (x *Collect) String() string {
 func (*Collect) ProtoMessage() {}
 
 func (x *Collect) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2186,7 @@ func (x *Collect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collect.ProtoReflect.Descriptor instead.
 func (*Collect) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{26}
+	return file_mtm_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Collect) GetGid() *GID {
@@ -2154,7 +2223,7 @@ type Promised struct {
 
 func (x *Promised) Reset() {
 	*x = Promised{}
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2166,7 +2235,7 @@ func (x *Promised) String() string {
 func (*Promised) ProtoMessage() {}
 
 func (x *Promised) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2179,7 +2248,7 @@ func (x *Promised) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promised.ProtoReflect.Descriptor instead.
 func (*Promised) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{27}
+	return file_mtm_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Promised) GetGid() *GID {
@@ -2228,7 +2297,7 @@ type Rejected struct {
 
 func (x *Rejected) Reset() {
 	*x = Rejected{}
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2309,7 @@ func (x *Rejected) String() string {
 func (*Rejected) ProtoMessage() {}
 
 func (x *Rejected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2322,7 @@ func (x *Rejected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejected.ProtoReflect.Descriptor instead.
 func (*Rejected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{28}
+	return file_mtm_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Rejected) GetGid() *GID {
@@ -2287,7 +2356,7 @@ type Decided struct {
 
 func (x *Decided) Reset() {
 	*x = Decided{}
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2368,7 @@ func (x *Decided) String() string {
 func (*Decided) ProtoMessage() {}
 
 func (x *Decided) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2381,7 @@ func (x *Decided) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decided.ProtoReflect.Descriptor instead.
 func (*Decided) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{29}
+	return file_mtm_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Decided) GetGid() *GID {
@@ -2338,7 +2407,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2419,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2432,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{30}
+	return file_mtm_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Finished) GetGid() *GID {
@@ -2383,7 +2452,7 @@ type Wound struct {
 
 func (x *Wound) Reset() {
 	*x = Wound{}
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2464,7 @@ func (x *Wound) String() string {
 func (*Wound) ProtoMessage() {}
 
 func (x *Wound) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2477,7 @@ func (x *Wound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wound.ProtoReflect.Descriptor instead.
 func (*Wound) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{31}
+	return file_mtm_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Wound) GetGid() *GID {
@@ -2435,7 +2504,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2516,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2529,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{32}
+	return file_mtm_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Forget) GetUpto() uint64 {
@@ -2499,7 +2568,7 @@ type Beat struct {
 
 func (x *Beat) Reset() {
 	*x = Beat{}
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2580,7 @@ func (x *Beat) String() string {
 func (*Beat) ProtoMessage() {}
 
 func (x *Beat) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2593,7 @@ func (x *Beat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beat.ProtoReflect.Descriptor instead.
 func (*Beat) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{33}
+	return file_mtm_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Beat) GetSent() uint64 {
@@ -2628,7 +2697,7 @@ type BeatAck struct {
 
 func (x *BeatAck) Reset() {
 	*x = BeatAck{}
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2709,7 @@ func (x *BeatAck) String() string {
 func (*BeatAck) ProtoMessage() {}
 
 func (x *BeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2722,7 @@ func (x *BeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeatAck.ProtoReflect.Descriptor instead.
 func (*BeatAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{34}
+	return file_mtm_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BeatAck) GetSent() uint64 {
@@ -2679,7 +2748,7 @@ type Campaign struct {
 
 func (x *Campaign) Reset() {
 	*x = Campaign{}
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2760,7 @@ func (x *Campaign) String() string {
 func (*Campaign) ProtoMessage() {}
 
 func (x *Campaign) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2773,7 @@ func (x *Campaign) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Campaign.ProtoReflect.Descriptor instead.
 func (*Campaign) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{35}
+	return file_mtm_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Campaign) GetGen() *Generation {
@@ -2726,7 +2795,7 @@ type CampaignVote struct {
 
 func (x *CampaignVote) Reset() {
 	*x = CampaignVote{}
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2807,7 @@ func (x *CampaignVote) String() string {
 func (*CampaignVote) ProtoMessage() {}
 
 func (x *CampaignVote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2820,7 @@ func (x *CampaignVote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CampaignVote.ProtoReflect.Descriptor instead.
 func (*CampaignVote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{36}
+	return file_mtm_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CampaignVote) GetGen() *Generation {
@@ -2792,7 +2861,7 @@ type Elected struct {
 
 func (x *Elected) Reset() {
 	*x = Elected{}
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2873,7 @@ func (x *Elected) String() string {
 func (*Elected) ProtoMessage() {}
 
 func (x *Elected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +2886,7 @@ func (x *Elected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elected.ProtoReflect.Descriptor instead.
 func (*Elected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{37}
+	return file_mtm_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Elected) GetGen() *Generation {
@@ -2844,7 +2913,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +2925,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +2938,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{38}
+	return file_mtm_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2897,7 +2966,7 @@ type OriginHave struct {
 
 func (x *OriginHave) Reset() {
 	*x = OriginHave{}
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +2978,7 @@ func (x *OriginHave) String() string {
 func (*OriginHave) ProtoMessage() {}
 
 func (x *OriginHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +2991,7 @@ func (x *OriginHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginHave.ProtoReflect.Descriptor instead.
 func (*OriginHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{39}
+	return file_mtm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OriginHave) GetOrigin() uint32 {
@@ -2959,7 +3028,7 @@ type Recover struct {
 
 func (x *Recover) Reset() {
 	*x = Recover{}
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2971,7 +3040,7 @@ func (x *Recover) String() string {
 func (*Recover) ProtoMessage() {}
 
 func (x *Recover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2984,7 +3053,7 @@ func (x *Recover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recover.ProtoReflect.Descriptor instead.
 func (*Recover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{40}
+	return file_mtm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Recover) GetStream() uint64 {
@@ -3039,7 +3108,7 @@ type RecoverTxn struct {
 
 func (x *RecoverTxn) Reset() {
 	*x = RecoverTxn{}
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3120,7 @@ func (x *RecoverTxn) String() string {
 func (*RecoverTxn) ProtoMessage() {}
 
 func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3133,7 @@ func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverTxn.ProtoReflect.Descriptor instead.
 func (*RecoverTxn) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{41}
+	return file_mtm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RecoverTxn) GetStream() uint64 {
@@ -3146,7 +3215,7 @@ type RecoverDone struct {
 
 func (x *RecoverDone) Reset() {
 	*x = RecoverDone{}
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3158,7 +3227,7 @@ func (x *RecoverDone) String() string {
 func (*RecoverDone) ProtoMessage() {}
 
 func (x *RecoverDone) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3171,7 +3240,7 @@ func (x *RecoverDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverDone.ProtoReflect.Descriptor instead.
 func (*RecoverDone) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{42}
+	return file_mtm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RecoverDone) GetStream() uint64 {
@@ -3240,7 +3309,7 @@ type RecoverAck struct {
 
 func (x *RecoverAck) Reset() {
 	*x = RecoverAck{}
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3321,7 @@ func (x *RecoverAck) String() string {
 func (*RecoverAck) ProtoMessage() {}
 
 func (x *RecoverAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3334,7 @@ func (x *RecoverAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverAck.ProtoReflect.Descriptor instead.
 func (*RecoverAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{43}
+	return file_mtm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RecoverAck) GetStream() uint64 {
@@ -3293,7 +3362,7 @@ type LockEpoch struct {
 
 func (x *LockEpoch) Reset() {
 	*x = LockEpoch{}
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3374,7 @@ func (x *LockEpoch) String() string {
 func (*LockEpoch) ProtoMessage() {}
 
 func (x *LockEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3387,7 @@ func (x *LockEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEpoch.ProtoReflect.Descriptor instead.
 func (*LockEpoch) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{44}
+	return file_mtm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LockEpoch) GetGen() uint64 {
@@ -3361,7 +3430,7 @@ type LockClaim struct {
 
 func (x *LockClaim) Reset() {
 	*x = LockClaim{}
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3373,7 +3442,7 @@ func (x *LockClaim) String() string {
 func (*LockClaim) ProtoMessage() {}
 
 func (x *LockClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3386,7 +3455,7 @@ func (x *LockClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockClaim.ProtoReflect.Descriptor instead.
 func (*LockClaim) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{45}
+	return file_mtm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockClaim) GetTicket() uint64 {
@@ -3480,7 +3549,7 @@ type LockReport struct {
 
 func (x *LockReport) Reset() {
 	*x = LockReport{}
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3492,7 +3561,7 @@ func (x *LockReport) String() string {
 func (*LockReport) ProtoMessage() {}
 
 func (x *LockReport) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3505,7 +3574,7 @@ func (x *LockReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReport.ProtoReflect.Descriptor instead.
 func (*LockReport) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{46}
+	return file_mtm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LockReport) GetEpoch() *LockEpoch {
@@ -3564,7 +3633,7 @@ type LockReply struct {
 
 func (x *LockReply) Reset() {
 	*x = LockReply{}
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3645,7 @@ func (x *LockReply) String() string {
 func (*LockReply) ProtoMessage() {}
 
 func (x *LockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3658,7 @@ func (x *LockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReply.ProtoReflect.Descriptor instead.
 func (*LockReply) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{47}
+	return file_mtm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LockReply) GetEpoch() *LockEpoch {
@@ -3661,7 +3730,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3742,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3755,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{48}
+	return file_mtm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Record) GetBody() isRecord_Body {
@@ -3940,7 +4009,7 @@ type RecPrepare struct {
 
 func (x *RecPrepare) Reset() {
 	*x = RecPrepare{}
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3952,7 +4021,7 @@ func (x *RecPrepare) String() string {
 func (*RecPrepare) ProtoMessage() {}
 
 func (x *RecPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3965,7 +4034,7 @@ func (x *RecPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPrepare.ProtoReflect.Descriptor instead.
 func (*RecPrepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{49}
+	return file_mtm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecPrepare) GetGid() *GID {
@@ -4028,7 +4097,7 @@ type RecPromise struct {
 
 func (x *RecPromise) Reset() {
 	*x = RecPromise{}
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4109,7 @@ func (x *RecPromise) String() string {
 func (*RecPromise) ProtoMessage() {}
 
 func (x *RecPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4122,7 @@ func (x *RecPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPromise.ProtoReflect.Descriptor instead.
 func (*RecPromise) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{50}
+	return file_mtm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecPromise) GetGid() *GID {
@@ -4089,7 +4158,7 @@ type RecAccept struct {
 
 func (x *RecAccept) Reset() {
 	*x = RecAccept{}
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4170,7 @@ func (x *RecAccept) String() string {
 func (*RecAccept) ProtoMessage() {}
 
 func (x *RecAccept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4183,7 @@ func (x *RecAccept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecAccept.ProtoReflect.Descriptor instead.
 func (*RecAccept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{51}
+	return file_mtm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecAccept) GetGid() *GID {
@@ -4154,7 +4223,7 @@ type RecVote struct {
 
 func (x *RecVote) Reset() {
 	*x = RecVote{}
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4166,7 +4235,7 @@ func (x *RecVote) String() string {
 func (*RecVote) ProtoMessage() {}
 
 func (x *RecVote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4179,7 +4248,7 @@ func (x *RecVote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecVote.ProtoReflect.Descriptor instead.
 func (*RecVote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{52}
+	return file_mtm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecVote) GetGid() *GID {
@@ -4200,7 +4269,7 @@ type RecDecide struct {
 
 func (x *RecDecide) Reset() {
 	*x = RecDecide{}
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4212,7 +4281,7 @@ func (x *RecDecide) String() string {
 func (*RecDecide) ProtoMessage() {}
 
 func (x *RecDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4225,7 +4294,7 @@ func (x *RecDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecDecide.ProtoReflect.Descriptor instead.
 func (*RecDecide) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{53}
+	return file_mtm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecDecide) GetGid() *GID {
@@ -4258,7 +4327,7 @@ type RecReserve struct {
 
 func (x *RecReserve) Reset() {
 	*x = RecReserve{}
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4339,7 @@ func (x *RecReserve) String() string {
 func (*RecReserve) ProtoMessage() {}
 
 func (x *RecReserve) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4352,7 @@ func (x *RecReserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecReserve.ProtoReflect.Descriptor instead.
 func (*RecReserve) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{54}
+	return file_mtm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecReserve) GetUpto() uint64 {
@@ -4303,7 +4372,7 @@ type RecForget struct {
 
 func (x *RecForget) Reset() {
 	*x = RecForget{}
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4384,7 @@ func (x *RecForget) String() string {
 func (*RecForget) ProtoMessage() {}
 
 func (x *RecForget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4397,7 @@ func (x *RecForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecForget.ProtoReflect.Descriptor instead.
 func (*RecForget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{55}
+	return file_mtm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecForget) GetOrigin() uint32 {
@@ -4354,7 +4423,7 @@ type RecCheckpoint struct {
 
 func (x *RecCheckpoint) Reset() {
 	*x = RecCheckpoint{}
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4435,7 @@ func (x *RecCheckpoint) String() string {
 func (*RecCheckpoint) ProtoMessage() {}
 
 func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4448,7 @@ func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpoint.ProtoReflect.Descriptor instead.
 func (*RecCheckpoint) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{56}
+	return file_mtm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecCheckpoint) GetGeneration() *Generation {
@@ -4397,7 +4466,7 @@ type RecCheckpointEnd struct {
 
 func (x *RecCheckpointEnd) Reset() {
 	*x = RecCheckpointEnd{}
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4478,7 @@ func (x *RecCheckpointEnd) String() string {
 func (*RecCheckpointEnd) ProtoMessage() {}
 
 func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4491,7 @@ func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpointEnd.ProtoReflect.Descriptor instead.
 func (*RecCheckpointEnd) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{57}
+	return file_mtm_proto_rawDescGZIP(), []int{58}
 }
 
 type RecGeneration struct {
@@ -4440,7 +4509,7 @@ type RecGeneration struct {
 
 func (x *RecGeneration) Reset() {
 	*x = RecGeneration{}
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4452,7 +4521,7 @@ func (x *RecGeneration) String() string {
 func (*RecGeneration) ProtoMessage() {}
 
 func (x *RecGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4465,7 +4534,7 @@ func (x *RecGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecGeneration.ProtoReflect.Descriptor instead.
 func (*RecGeneration) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{58}
+	return file_mtm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RecGeneration) GetGen() *Generation {
@@ -4528,7 +4597,7 @@ type RecMark struct {
 
 func (x *RecMark) Reset() {
 	*x = RecMark{}
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4609,7 @@ func (x *RecMark) String() string {
 func (*RecMark) ProtoMessage() {}
 
 func (x *RecMark) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +4622,7 @@ func (x *RecMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecMark.ProtoReflect.Descriptor instead.
 func (*RecMark) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{59}
+	return file_mtm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RecMark) GetGen() *Generation {
@@ -4590,7 +4659,7 @@ type RecRecover struct {
 
 func (x *RecRecover) Reset() {
 	*x = RecRecover{}
-	mi := &file_mtm_proto_msgTypes[60]
+	mi := &file_mtm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4671,7 @@ func (x *RecRecover) String() string {
 func (*RecRecover) ProtoMessage() {}
 
 func (x *RecRecover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[60]
+	mi := &file_mtm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4684,7 @@ func (x *RecRecover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecRecover.ProtoReflect.Descriptor instead.
 func (*RecRecover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{60}
+	return file_mtm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RecRecover) GetGid() *GID {
@@ -4662,7 +4731,7 @@ type RecVoid struct {
 
 func (x *RecVoid) Reset() {
 	*x = RecVoid{}
-	mi := &file_mtm_proto_msgTypes[61]
+	mi := &file_mtm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4743,7 @@ func (x *RecVoid) String() string {
 func (*RecVoid) ProtoMessage() {}
 
 func (x *RecVoid) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[61]
+	mi := &file_mtm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4756,7 @@ func (x *RecVoid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecVoid.ProtoReflect.Descriptor instead.
 func (*RecVoid) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{61}
+	return file_mtm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RecVoid) GetAbove() uint64 {
@@ -4707,7 +4776,7 @@ type RecBase struct {
 
 func (x *RecBase) Reset() {
 	*x = RecBase{}
-	mi := &file_mtm_proto_msgTypes[62]
+	mi := &file_mtm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4719,7 +4788,7 @@ func (x *RecBase) String() string {
 func (*RecBase) ProtoMessage() {}
 
 func (x *RecBase) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[62]
+	mi := &file_mtm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4732,7 +4801,7 @@ func (x *RecBase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecBase.ProtoReflect.Descriptor instead.
 func (*RecBase) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{62}
+	return file_mtm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RecBase) GetHave() []*OriginHave {
@@ -4759,7 +4828,7 @@ type RecHave struct {
 
 func (x *RecHave) Reset() {
 	*x = RecHave{}
-	mi := &file_mtm_proto_msgTypes[63]
+	mi := &file_mtm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4840,7 @@ func (x *RecHave) String() string {
 func (*RecHave) ProtoMessage() {}
 
 func (x *RecHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[63]
+	mi := &file_mtm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4853,7 @@ func (x *RecHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecHave.ProtoReflect.Descriptor instead.
 func (*RecHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{63}
+	return file_mtm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RecHave) GetOrigin() uint32 {
@@ -4828,7 +4897,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_mtm_proto_msgTypes[64]
+	mi := &file_mtm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4840,7 +4909,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[64]
+	mi := &file_mtm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4853,7 +4922,7 @@ func (x *Pace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pace.ProtoReflect.Descriptor instead.
 func (*Pace) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{64}
+	return file_mtm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Pace) GetUsual() uint64 {
@@ -5042,7 +5111,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\"*\n" +
 	"\x06Ballot\x12\f\n" +
 	"\x01n\x18\x01 \x01(\x04R\x01n\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\"\xd0\x01\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\"\xf8\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x10\n" +
 	"\x03msg\x18\x02 \x01(\tR\x03msg\x12\x16\n" +
@@ -5052,7 +5121,13 @@ const file_mtm_proto_rawDesc = "" +
 	"\n" +
 	"node_fault\x18\x06 \x01(\bR\tnodeFault\x12\x16\n" +
 	"\x06unable\x18\a \x01(\bR\x06unable\x12\x16\n" +
-	"\x06public\x18\b \x01(\tR\x06public\"`\n" +
+	"\x06public\x18\b \x01(\tR\x06public\x12&\n" +
+	"\x04rows\x18\t \x01(\v2\x12.mtm.v1.QuotedRowsR\x04rows\"N\n" +
+	"\n" +
+	"QuotedRows\x12\x16\n" +
+	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x14\n" +
+	"\x05table\x18\x02 \x01(\tR\x05table\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"`\n" +
 	"\x06Winner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x14\n" +
@@ -5389,7 +5464,7 @@ func file_mtm_proto_rawDescGZIP() []byte {
 	return file_mtm_proto_rawDescData
 }
 
-var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_mtm_proto_goTypes = []any{
 	(*AdminRequest)(nil),     // 0: mtm.v1.AdminRequest
 	(*AdminResponse)(nil),    // 1: mtm.v1.AdminResponse
@@ -5406,182 +5481,184 @@ var file_mtm_proto_goTypes = []any{
 	(*GID)(nil),              // 12: mtm.v1.GID
 	(*Ballot)(nil),           // 13: mtm.v1.Ballot
 	(*Error)(nil),            // 14: mtm.v1.Error
-	(*Winner)(nil),           // 15: mtm.v1.Winner
-	(*OriginDeps)(nil),       // 16: mtm.v1.OriginDeps
-	(*Payload)(nil),          // 17: mtm.v1.Payload
-	(*Parts)(nil),            // 18: mtm.v1.Parts
-	(*Generation)(nil),       // 19: mtm.v1.Generation
-	(*Message)(nil),          // 20: mtm.v1.Message
-	(*Prepare)(nil),          // 21: mtm.v1.Prepare
-	(*Offer)(nil),            // 22: mtm.v1.Offer
-	(*Vote)(nil),             // 23: mtm.v1.Vote
-	(*Accept)(nil),           // 24: mtm.v1.Accept
-	(*Accepted)(nil),         // 25: mtm.v1.Accepted
-	(*Collect)(nil),          // 26: mtm.v1.Collect
-	(*Promised)(nil),         // 27: mtm.v1.Promised
-	(*Rejected)(nil),         // 28: mtm.v1.Rejected
-	(*Decided)(nil),          // 29: mtm.v1.Decided
-	(*Finished)(nil),         // 30: mtm.v1.Finished
-	(*Wound)(nil),            // 31: mtm.v1.Wound
-	(*Forget)(nil),           // 32: mtm.v1.Forget
-	(*Beat)(nil),             // 33: mtm.v1.Beat
-	(*BeatAck)(nil),          // 34: mtm.v1.BeatAck
-	(*Campaign)(nil),         // 35: mtm.v1.Campaign
-	(*CampaignVote)(nil),     // 36: mtm.v1.CampaignVote
-	(*Elected)(nil),          // 37: mtm.v1.Elected
-	(*Span)(nil),             // 38: mtm.v1.Span
-	(*OriginHave)(nil),       // 39: mtm.v1.OriginHave
-	(*Recover)(nil),          // 40: mtm.v1.Recover
-	(*RecoverTxn)(nil),       // 41: mtm.v1.RecoverTxn
-	(*RecoverDone)(nil),      // 42: mtm.v1.RecoverDone
-	(*RecoverAck)(nil),       // 43: mtm.v1.RecoverAck
-	(*LockEpoch)(nil),        // 44: mtm.v1.LockEpoch
-	(*LockClaim)(nil),        // 45: mtm.v1.LockClaim
-	(*LockReport)(nil),       // 46: mtm.v1.LockReport
-	(*LockReply)(nil),        // 47: mtm.v1.LockReply
-	(*Record)(nil),           // 48: mtm.v1.Record
-	(*RecPrepare)(nil),       // 49: mtm.v1.RecPrepare
-	(*RecPromise)(nil),       // 50: mtm.v1.RecPromise
-	(*RecAccept)(nil),        // 51: mtm.v1.RecAccept
-	(*RecVote)(nil),          // 52: mtm.v1.RecVote
-	(*RecDecide)(nil),        // 53: mtm.v1.RecDecide
-	(*RecReserve)(nil),       // 54: mtm.v1.RecReserve
-	(*RecForget)(nil),        // 55: mtm.v1.RecForget
-	(*RecCheckpoint)(nil),    // 56: mtm.v1.RecCheckpoint
-	(*RecCheckpointEnd)(nil), // 57: mtm.v1.RecCheckpointEnd
-	(*RecGeneration)(nil),    // 58: mtm.v1.RecGeneration
-	(*RecMark)(nil),          // 59: mtm.v1.RecMark
-	(*RecRecover)(nil),       // 60: mtm.v1.RecRecover
-	(*RecVoid)(nil),          // 61: mtm.v1.RecVoid
-	(*RecBase)(nil),          // 62: mtm.v1.RecBase
-	(*RecHave)(nil),          // 63: mtm.v1.RecHave
-	(*Pace)(nil),             // 64: mtm.v1.Pace
+	(*QuotedRows)(nil),       // 15: mtm.v1.QuotedRows
+	(*Winner)(nil),           // 16: mtm.v1.Winner
+	(*OriginDeps)(nil),       // 17: mtm.v1.OriginDeps
+	(*Payload)(nil),          // 18: mtm.v1.Payload
+	(*Parts)(nil),            // 19: mtm.v1.Parts
+	(*Generation)(nil),       // 20: mtm.v1.Generation
+	(*Message)(nil),          // 21: mtm.v1.Message
+	(*Prepare)(nil),          // 22: mtm.v1.Prepare
+	(*Offer)(nil),            // 23: mtm.v1.Offer
+	(*Vote)(nil),             // 24: mtm.v1.Vote
+	(*Accept)(nil),           // 25: mtm.v1.Accept
+	(*Accepted)(nil),         // 26: mtm.v1.Accepted
+	(*Collect)(nil),          // 27: mtm.v1.Collect
+	(*Promised)(nil),         // 28: mtm.v1.Promised
+	(*Rejected)(nil),         // 29: mtm.v1.Rejected
+	(*Decided)(nil),          // 30: mtm.v1.Decided
+	(*Finished)(nil),         // 31: mtm.v1.Finished
+	(*Wound)(nil),            // 32: mtm.v1.Wound
+	(*Forget)(nil),           // 33: mtm.v1.Forget
+	(*Beat)(nil),             // 34: mtm.v1.Beat
+	(*BeatAck)(nil),          // 35: mtm.v1.BeatAck
+	(*Campaign)(nil),         // 36: mtm.v1.Campaign
+	(*CampaignVote)(nil),     // 37: mtm.v1.CampaignVote
+	(*Elected)(nil),          // 38: mtm.v1.Elected
+	(*Span)(nil),             // 39: mtm.v1.Span
+	(*OriginHave)(nil),       // 40: mtm.v1.OriginHave
+	(*Recover)(nil),          // 41: mtm.v1.Recover
+	(*RecoverTxn)(nil),       // 42: mtm.v1.RecoverTxn
+	(*RecoverDone)(nil),      // 43: mtm.v1.RecoverDone
+	(*RecoverAck)(nil),       // 44: mtm.v1.RecoverAck
+	(*LockEpoch)(nil),        // 45: mtm.v1.LockEpoch
+	(*LockClaim)(nil),        // 46: mtm.v1.LockClaim
+	(*LockReport)(nil),       // 47: mtm.v1.LockReport
+	(*LockReply)(nil),        // 48: mtm.v1.LockReply
+	(*Record)(nil),           // 49: mtm.v1.Record
+	(*RecPrepare)(nil),       // 50: mtm.v1.RecPrepare
+	(*RecPromise)(nil),       // 51: mtm.v1.RecPromise
+	(*RecAccept)(nil),        // 52: mtm.v1.RecAccept
+	(*RecVote)(nil),          // 53: mtm.v1.RecVote
+	(*RecDecide)(nil),        // 54: mtm.v1.RecDecide
+	(*RecReserve)(nil),       // 55: mtm.v1.RecReserve
+	(*RecForget)(nil),        // 56: mtm.v1.RecForget
+	(*RecCheckpoint)(nil),    // 57: mtm.v1.RecCheckpoint
+	(*RecCheckpointEnd)(nil), // 58: mtm.v1.RecCheckpointEnd
+	(*RecGeneration)(nil),    // 59: mtm.v1.RecGeneration
+	(*RecMark)(nil),          // 60: mtm.v1.RecMark
+	(*RecRecover)(nil),       // 61: mtm.v1.RecRecover
+	(*RecVoid)(nil),          // 62: mtm.v1.RecVoid
+	(*RecBase)(nil),          // 63: mtm.v1.RecBase
+	(*RecHave)(nil),          // 64: mtm.v1.RecHave
+	(*Pace)(nil),             // 65: mtm.v1.Pace
 }
 var file_mtm_proto_depIdxs = []int32{
 	2,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
 	2,   // 1: mtm.v1.Welcome.end:type_name -> mtm.v1.End
 	3,   // 2: mtm.v1.LinkFrame.hello:type_name -> mtm.v1.Hello
-	20,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
+	21,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
 	5,   // 4: mtm.v1.LinkFrame.heartbeat:type_name -> mtm.v1.Heartbeat
 	4,   // 5: mtm.v1.LinkAck.welcome:type_name -> mtm.v1.Welcome
 	9,   // 6: mtm.v1.BulkChunk.head:type_name -> mtm.v1.BulkHead
 	10,  // 7: mtm.v1.BulkChunk.tail:type_name -> mtm.v1.BulkTail
 	3,   // 8: mtm.v1.BulkHead.hello:type_name -> mtm.v1.Hello
 	2,   // 9: mtm.v1.BulkHead.peer:type_name -> mtm.v1.End
-	20,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
-	15,  // 11: mtm.v1.Error.winner:type_name -> mtm.v1.Winner
-	18,  // 12: mtm.v1.Payload.parts:type_name -> mtm.v1.Parts
-	21,  // 13: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
-	23,  // 14: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
-	24,  // 15: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
-	25,  // 16: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
-	26,  // 17: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
-	27,  // 18: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
-	28,  // 19: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
-	29,  // 20: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
-	30,  // 21: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
-	31,  // 22: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
-	32,  // 23: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
-	33,  // 24: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
-	34,  // 25: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
-	35,  // 26: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
-	36,  // 27: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
-	37,  // 28: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
-	40,  // 29: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
-	41,  // 30: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
-	42,  // 31: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
-	43,  // 32: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
-	46,  // 33: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
-	47,  // 34: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
-	22,  // 35: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
-	12,  // 36: mtm.v1.Message.recall:type_name -> mtm.v1.GID
-	12,  // 37: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
-	12,  // 38: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	16,  // 39: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 40: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	12,  // 41: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
-	12,  // 42: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	14,  // 43: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	12,  // 44: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	13,  // 45: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 46: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	13,  // 47: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	12,  // 48: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	13,  // 49: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	12,  // 50: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	13,  // 51: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	13,  // 52: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	12,  // 53: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	13,  // 54: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	13,  // 55: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	12,  // 56: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	12,  // 57: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	12,  // 58: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	12,  // 59: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	19,  // 60: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	64,  // 61: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
-	19,  // 62: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	19,  // 63: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	19,  // 64: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	38,  // 65: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	39,  // 66: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 67: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 68: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	16,  // 69: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 70: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	16,  // 71: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	44,  // 72: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
-	45,  // 73: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
-	44,  // 74: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	49,  // 75: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	50,  // 76: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	51,  // 77: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	53,  // 78: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	54,  // 79: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	55,  // 80: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	56,  // 81: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	57,  // 82: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	58,  // 83: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	59,  // 84: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	60,  // 85: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	61,  // 86: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	63,  // 87: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	62,  // 88: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	52,  // 89: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
-	12,  // 90: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	16,  // 91: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 92: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 93: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 94: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 95: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 96: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 97: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
-	12,  // 98: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	18,  // 99: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
-	19,  // 100: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	19,  // 101: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	19,  // 102: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	19,  // 103: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 104: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	16,  // 105: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 106: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	16,  // 107: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 108: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	39,  // 109: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	38,  // 110: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 111: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 112: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 113: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 114: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 115: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 116: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 117: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 118: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	115, // [115:119] is the sub-list for method output_type
-	111, // [111:115] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	21,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
+	16,  // 11: mtm.v1.Error.winner:type_name -> mtm.v1.Winner
+	15,  // 12: mtm.v1.Error.rows:type_name -> mtm.v1.QuotedRows
+	19,  // 13: mtm.v1.Payload.parts:type_name -> mtm.v1.Parts
+	22,  // 14: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
+	24,  // 15: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
+	25,  // 16: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
+	26,  // 17: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
+	27,  // 18: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
+	28,  // 19: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
+	29,  // 20: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
+	30,  // 21: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
+	31,  // 22: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
+	32,  // 23: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
+	33,  // 24: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
+	34,  // 25: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
+	35,  // 26: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
+	36,  // 27: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
+	37,  // 28: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
+	38,  // 29: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
+	41,  // 30: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
+	42,  // 31: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
+	43,  // 32: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
+	44,  // 33: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
+	47,  // 34: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
+	48,  // 35: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
+	23,  // 36: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
+	12,  // 37: mtm.v1.Message.recall:type_name -> mtm.v1.GID
+	12,  // 38: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
+	12,  // 39: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	17,  // 40: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	18,  // 41: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	12,  // 42: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
+	12,  // 43: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	14,  // 44: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	12,  // 45: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	13,  // 46: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 47: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	13,  // 48: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	12,  // 49: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	13,  // 50: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	12,  // 51: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	13,  // 52: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	13,  // 53: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	12,  // 54: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	13,  // 55: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	13,  // 56: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	12,  // 57: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	12,  // 58: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	12,  // 59: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	12,  // 60: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	20,  // 61: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	65,  // 62: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
+	20,  // 63: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	20,  // 64: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	20,  // 65: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	39,  // 66: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	40,  // 67: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 68: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 69: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	17,  // 70: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	18,  // 71: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	17,  // 72: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	45,  // 73: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	46,  // 74: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	45,  // 75: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	50,  // 76: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	51,  // 77: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	52,  // 78: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	54,  // 79: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	55,  // 80: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	56,  // 81: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	57,  // 82: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	58,  // 83: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	59,  // 84: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	60,  // 85: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	61,  // 86: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	62,  // 87: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	64,  // 88: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	63,  // 89: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	53,  // 90: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
+	12,  // 91: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	17,  // 92: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	18,  // 93: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 94: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 95: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 96: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 97: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 98: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
+	12,  // 99: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	19,  // 100: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
+	20,  // 101: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	20,  // 102: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	20,  // 103: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	20,  // 104: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 105: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	17,  // 106: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 107: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	17,  // 108: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	18,  // 109: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	40,  // 110: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	39,  // 111: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 112: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 113: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 114: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 115: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 116: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 117: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 118: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 119: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	116, // [116:120] is the sub-list for method output_type
+	112, // [112:116] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -5589,7 +5666,7 @@ func file_mtm_proto_init() {
 	if File_mtm_proto != nil {
 		return
 	}
-	file_mtm_proto_msgTypes[20].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[21].OneofWrappers = []any{
 		(*Message_Prepare)(nil),
 		(*Message_Vote)(nil),
 		(*Message_Accept)(nil),
@@ -5616,7 +5693,7 @@ func file_mtm_proto_init() {
 		(*Message_Recall)(nil),
 		(*Message_Recalled)(nil),
 	}
-	file_mtm_proto_msgTypes[48].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[49].OneofWrappers = []any{
 		(*Record_Prepare)(nil),
 		(*Record_Promise)(nil),
 		(*Record_Accept)(nil),
@@ -5639,7 +5716,7 @@ func file_mtm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mtm_proto_rawDesc), len(file_mtm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   65,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -35,9 +35,9 @@ func (rep *Reporter) logRefusals(logged map[mtm.NodeID]string) {
 	for _, r := range s.Refusals {
 		if r.Err == nil {
 			delete(logged, r.Node)
-		} else if text := r.Err.Error(); text != logged[r.Node] {
+		} else if text := r.Err.WithRows().Error(); text != logged[r.Node] {
 			logged[r.Node] = text
-			rep.cfg.Log.Warn("a node could not apply a commit", logkey.Node, r.Node, logkey.Error, r.Err)
+			rep.cfg.Log.Warn("a node could not apply a commit", logkey.Node, r.Node, logkey.Error, r.Err.WithRows())
 		}
 	}
 }

@@ -3,6 +3,7 @@ package executor
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -126,7 +127,7 @@ func tell(node mtm.NodeID, err error) *mtm.Error {
 	return e
 }
 
-// tellClient puts PostgreSQL's DETAIL after the node and the table. The gateway finds it there, and checks that the client may read the table.
+// tellClient words err with the node and the table.
 func tellClient(node mtm.NodeID, err error) *mtm.Error {
 	if rel, ok := missingRow(err); ok && rel != nil {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
@@ -141,7 +142,11 @@ func tellClient(node mtm.NodeID, err error) *mtm.Error {
 	var own *mtm.Error
 	switch {
 	case errors.As(err, &st) && !transient(st.err.Code):
-		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint}
+		e := &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st), Hint: st.err.Hint, Rows: st.quotedRows()}
+		if e.Rows == nil {
+			e.Detail += joinDetail(st.err.Detail)
+		}
+		return e
 	case errors.As(err, &st):
 		return mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
 	case errors.As(err, &own):
@@ -151,6 +156,23 @@ func tellClient(node mtm.NodeID, err error) *mtm.Error {
 	}
 	return mtm.Interrupted(fmt.Sprintf("node %d: %v", node, err))
 }
+
+// quotedRows is PostgreSQL's DETAIL with the table whose readers may see it. It is nil if there is none, or if it is known to be about definitions.
+func (e *stmtError) quotedRows() *mtm.QuotedRows {
+	rows := &mtm.QuotedRows{Text: e.err.Detail}
+	switch {
+	case rows.Text == "", e.rel == nil && slices.Contains(definitionClasses, e.err.Code[:2]):
+		return nil
+	case public.Table(e.err) != "":
+		rows.Schema, rows.Table = e.err.SchemaName, e.err.TableName
+	case e.rel != nil:
+		rows.Schema, rows.Table = e.rel.Schema, e.rel.Name
+	}
+	return rows
+}
+
+// definitionClasses are the SQLSTATE classes with which DDL fails for a feature, a dependency, a name, a right, a limit, a state or a file.
+var definitionClasses = []string{"0A", "0L", "2B", "3D", "3F", "42", "54", "55", "58"}
 
 func joinDetail(detail string) string {
 	if detail == "" {

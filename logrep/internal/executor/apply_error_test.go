@@ -36,3 +36,25 @@ func TestAProvokedErrorShowsItsCause(t *testing.T) {
 	require.Contains(t, public.Text(&stmtError{rel: orders, err: &pgconn.PgError{Code: codeLapsed, File: "pl_exec.c"}}), "was reloaded")
 	require.Contains(t, ApplyError(2, &rowError{}).Detail, "system catalog")
 }
+
+func TestRowsStayOutOfAnErrorsText(t *testing.T) {
+	const secret = "Key (id)=(secret) already exists."
+	for name, c := range map[string]struct {
+		rel   *applyRel
+		err   pgconn.PgError
+		table string
+	}{
+		"PostgreSQL names the table":     {orders, pgconn.PgError{Code: "23505", File: "nbtinsert.c", SchemaName: "s", TableName: "other"}, "other"},
+		"a function names another table": {orders, pgconn.PgError{Code: "23505", File: "pl_exec.c", SchemaName: "s", TableName: "mine"}, "orders"},
+		"no constraint":                  {orders, pgconn.PgError{Code: "P0001", File: "pl_exec.c"}, "orders"},
+		"no table":                       {nil, pgconn.PgError{Code: "23514", File: "domains.c"}, ""},
+	} {
+		c.err.Detail = secret
+		told := ApplyError(2, &stmtError{rel: c.rel, err: &c.err})
+		require.NotContains(t, told.Error(), "secret", name)
+		require.Equal(t, c.table, told.Rows.Table, name)
+		require.Equal(t, told.Detail+": "+secret, told.WithRows().Detail, name)
+	}
+	told := ApplyError(2, &stmtError{err: &pgconn.PgError{Code: "2BP01", Detail: "view v depends on table t"}})
+	require.Equal(t, "node 2: view v depends on table t", told.Detail)
+}

@@ -8,21 +8,18 @@ import (
 	"mtm"
 )
 
-func TestWithoutRows(t *testing.T) {
-	for _, c := range []struct {
-		name, code, detail, want string
-		asks                     bool
+func TestMayRead(t *testing.T) {
+	for name, c := range map[string]struct {
+		rows *mtm.QuotedRows
+		asks bool
 	}{
-		{"a row of a table", "23505", `node 2, table "s"."t": Key (id)=(1) already exists.`, `node 2, table "s"."t"`, true},
-		{"a row of an unknown table", "23514", `node 2: Failing row contains (1).`, `node 2`, false},
-		{"a value that names a table", "23514", `node 2: Failing row contains (node 3, table "s"."mine": ).`, `node 2`, false},
-		{"no row", "23514", `node 2, table "s"."t"`, `node 2, table "s"."t"`, false},
-		{"no constraint", "P0001", `node 2: what the function says`, `node 2: what the function says`, false},
+		"a row of a table":           {&mtm.QuotedRows{Schema: "s", Table: "t", Text: "Key (id)=(1) already exists."}, true},
+		"a row of an unknown table":  {&mtm.QuotedRows{Text: "Failing row contains (1)."}, false},
+		"a value that names a table": {&mtm.QuotedRows{Text: `Failing row contains (node 3, table "s"."mine": ).`}, false},
+		"no row":                     {nil, false},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			bare, steps := WithoutRows(&mtm.Error{Code: c.code, Msg: "failed", Detail: c.detail})
-			require.Equal(t, c.want, bare.Detail)
-			require.Equal(t, c.asks, steps != nil)
-		})
+		e := &mtm.Error{Code: "23514", Msg: "failed", Detail: "node 2", Rows: c.rows}
+		require.Equal(t, "failed (SQLSTATE 23514): node 2", e.Error(), name)
+		require.Equal(t, c.asks, MayRead(e) != nil, name)
 	}
 }

@@ -49,9 +49,6 @@ type distribution struct {
 	prepared  bool // PREPARE TRANSACTION has succeeded, so after an abort the gateway must undo the SETs itself
 
 	setsRole bool // the transaction may have run as another role than the session's
-	// withRows is the commit's error with the rows that it quotes. The client gets it if the steps mayRead allow that.
-	withRows *mtm.Error
-	mayRead  []plan.Step
 
 	held
 }
@@ -300,8 +297,6 @@ func (d *distribution) decided(r Result) {
 	} else {
 		s.env.Count(Aborted)
 	}
-	d.withRows = e
-	e, d.mayRead = plan.WithoutRows(e)
 	d.end(outcome{err: e, held: d.holds})
 }
 
@@ -316,23 +311,23 @@ func (d *distribution) end(o outcome) {
 	})
 }
 
-// disclose ends the commit. It first puts the quoted rows back into the error, if the client may read them.
+// disclose ends the commit. It first adds the quoted rows to the error's DETAIL, if the client may read them.
 func (d *distribution) disclose(o outcome) {
-	s, answer := d.s, d.s.result
-	if d.mayRead == nil || d.setsRole || s.end.cause != nil {
+	s, answer, mayRead := d.s, d.s.result, plan.MayRead(o.err)
+	if mayRead == nil || d.setsRole || s.end.cause != nil {
 		d.next(o)
 		return
 	}
 	s.end.answer = func() { d.next(o) }
 	s.ask(func() {
 		if s.result.err == nil && s.result.value == "t" {
-			o.err = d.withRows
+			o.err = o.err.WithRows()
 		}
 		s.rollback(func() {
 			s.result, s.end.answer = answer, nil
 			d.next(o)
 		})
-	}, d.mayRead...)
+	}, mayRead...)
 }
 
 // restoreSettings undoes the SETs of a transaction that the cluster has aborted, which its PREPARE TRANSACTION had made permanent. It ends the
