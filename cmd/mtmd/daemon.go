@@ -30,6 +30,7 @@ import (
 	"mtm/internal/members/reinit"
 	"mtm/internal/members/routing"
 	"mtm/internal/node/config"
+	"mtm/internal/node/disks"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/large"
@@ -51,6 +52,7 @@ type daemon struct {
 	metrics    *metrics.Metrics
 	journal    *journal.Journal
 	room       *large.Guard
+	disks      *disks.Keeper
 	events     *events.Log
 	store      *store.Store
 	reinit     *reinit.Supervisor
@@ -131,7 +133,9 @@ func (d *daemon) serve(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { d.engine.Refuse(engine.ErrStopping) })()
 	g.Go(func() error { return watch.Run(ctx) })
-	history := d.guard.Job("the watch on disks and warnings", func(ctx context.Context) error { return d.reporter.Watch(ctx, watch) })
+	g.Go(func() error { return d.guard.Job("the watch on disks", d.disks.Run)(ctx) })
+	g.Go(func() error { return d.disks.RunCheckpoints(ctx) })
+	history := d.guard.Job("the watch on warnings", func(ctx context.Context) error { return d.reporter.Watch(ctx, watch) })
 	g.Go(func() error { return history(ctx) })
 	if d.cfg.HTTPListen != "" {
 		l, err := net.Listen("tcp", d.cfg.HTTPListen)

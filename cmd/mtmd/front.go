@@ -70,7 +70,10 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
 		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID, CatalogLog: d.engine.CatalogLog(),
 		Writer: d.router.Writer, Defaults: d.sessionDefaults,
-		Router: d.router, AwaitWinner: s.admin.AwaitWinner, StorageError: func(err error) { d.storage.Suspect(s.connect, s.repair.IndexIsCorrupt, err) },
+		Router: d.router, AwaitWinner: s.admin.AwaitWinner, StorageError: func(err error) {
+			d.disks.Suspect(err)
+			d.storage.Suspect(s.connect, s.repair.IndexIsCorrupt, err)
+		},
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
 	cfg.OldestUser = d.locks.OldestUser(s.id)

@@ -36,6 +36,7 @@ import (
 	"mtm/internal/members/removal"
 	"mtm/internal/members/routing"
 	"mtm/internal/node/config"
+	"mtm/internal/node/disks"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/fault"
@@ -50,6 +51,7 @@ import (
 	"mtm/logrep"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
+	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )
 
@@ -59,7 +61,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	log = retries.Logger(log)
 	before, synced := fault.Disk()
 	j, err := journal.Open(cfg.DataDir, journal.Options{
-		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: before, Synced: synced,
+		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: disks.ForJournal(cfg.DataDir, before), Synced: synced,
 	})
 	if err != nil {
 		reporting.TellFailedStart(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir}, cfg.Peers, cfg.CertFiles(), err, log)
@@ -69,15 +71,19 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	log = retries.Logger(history.Logger())
 	d := &daemon{cfg: cfg, log: log, guard: contain.New(log), events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
-	d.room = large.NewGuard(j.Spills(), cfg.DataDir, log)
+	d.room = large.NewGuard(j.Spills(), log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
+	d.disks = disks.New(disks.Config{
+		DataDir: cfg.DataDir, Connect: d.pg.Connect, IsNode: d.isNode, Grown: j.Grown, Checkpoint: func() { d.engine.Checkpoint() }, Log: log,
+		Abort: func(pid int32, cause *mtm.Error) { d.gateway.Doom(pid, gateway.Rival{Cause: cause}) },
+	})
 	d.incidents = repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, ReadersWait: cfg.ReadersWait,
 		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin, OutageGrace: cfg.OutageGrace,
-		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
+		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Reserve: d.disks, Log: log,
 		AwaitNote: func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
 	})
 	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
@@ -129,7 +135,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.storage = reporting.NewStorageErrors()
 	d.quarantine = repair.NewQuarantine(repair.QuarantineConfig{
-		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial, Damaged: func() bool { return d.incidents.Damaged() || d.storage.Recent() },
+		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial, Damaged: func() bool { return d.incidents.Damaged() || d.storage.Recent() || d.disks.Full() != nil },
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
@@ -146,14 +152,14 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
+		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.disks.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
 		Damage: d.quarantine.Own,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
-			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
+			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Spaces: d.disks.Spaces, Certs: cfg.CertFiles(),
 			Outcomes: &d.metrics.Databases, Replicated: d.monitor.Replicated,
 		},
 	})

@@ -45,7 +45,7 @@ var warningSections = [...]string{
 	overview.OfConfiguration: "## Configuration and certificates\n\n" + codesHead,
 	overview.OfCauses: "### Causes of the warning `configuration`\n\n" +
 		"The cause follows the code, as in `[configuration: md5_passwords]`. In JSON, it is the field `cause`. " +
-			"Nodes of older releases send only the message.\n\n" + causesHead,
+		"Nodes of older releases send only the message.\n\n" + causesHead,
 }
 
 // glossaryTerms are the terms that the declarations use in the glossary's sense.

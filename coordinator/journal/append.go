@@ -128,7 +128,7 @@ func (j *Journal) flushLocked() error {
 	done, frames := 0, 0 // of pending and ends, written
 	for frames < len(j.ends) {
 		n := frames
-		for n < len(j.ends) && j.offset+int64(j.ends[n]-done) <= j.size && j.sum.spilled < segSpills*j.size {
+		for n < len(j.ends) && j.offset+int64(j.ends[n]-done) <= j.size && j.sum.spilled < j.spillLimit() {
 			j.note(j.offset + int64(j.start(n)-done))
 			j.about(j.next-uint64(len(j.ends)-n), j.facts[n])
 			n++
@@ -150,6 +150,14 @@ func (j *Journal) flushLocked() error {
 		j.pending = nil // a rare large batch keeps no memory
 	}
 	return nil
+}
+
+// spillLimit is how many bytes of spill files a segment may name.
+func (j *Journal) spillLimit() int64 {
+	if j.cramped {
+		return j.size
+	}
+	return segSpills * j.size
 }
 
 // start is where frame n of pending begins.

@@ -20,7 +20,7 @@ type Options struct {
 	Retention   Retention    // how much of what precedes the last checkpoint is kept
 	Logger      *slog.Logger // nil: slog.Default()
 
-	// For tests of a whole daemon; nil: nothing. Before is called before each step of that name (create, write, sync, put), and its error
+	// Both may be nil. Before is called before each step of that name (create, write, sync, put), and its error
 	// is the step's. Synced is told what is durable: the log's last segment, up to an offset.
 	Before func(point string) error
 	Synced func(path string, offset int64)
@@ -104,6 +104,7 @@ type Journal struct {
 	named    map[string]spillRef
 	held     map[string]int  // spill files that are being sent
 	unwanted map[string]bool // of those, the ones to remove then
+	cramped  bool            // little was free at the last checkpoint
 	replay   uint64          // index of the first record that a restart needs
 	watchers map[chan struct{}]struct{}
 	first    uint64 // index of the first record that is kept

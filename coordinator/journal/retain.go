@@ -170,6 +170,7 @@ func (j *Journal) roomy(total, free int64) bool { return free >= min(j.retain.Fr
 
 // retainOnly gives up what Retention does not keep.
 func (j *Journal) retainOnly(total, free int64) error {
+	j.cramped = free < j.retain.Free
 	first := j.first
 	for i := 0; i+1 < len(j.segments) && j.segments[i+1].base <= j.replay; i++ {
 		old, err := j.tooOld(j.segments[i])

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/fulldisk"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/ddl"
@@ -114,6 +115,9 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 	e := &mtm.Error{
 		Code: codeSystemError, Msg: "cannot replicate the transaction: it cannot be decoded from the write-ahead log", Detail: err.Error(),
 		Hint: "See the logs of mtmd and PostgreSQL on this node.",
+	}
+	if fulldisk.Is(err) {
+		e.Code, e.Msg, e.Hint = fulldisk.Code, "cannot replicate the transaction: no space left on a disk of this node", "Free some space, or write less at once. See mtmctl status."
 	}
 	pg, is := errors.AsType[*pgconn.PgError](err)
 	if !is {

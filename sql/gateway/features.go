@@ -244,7 +244,7 @@ func (f *features) Node() plan.Node {
 	_, lasting := f.advisory.Holds()
 	return plan.Node{
 		Catalog: f.d.db.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
-		LargeObjects: f.largeObjects(), Lags: f.d.reading.lags,
+		LargeObjects: f.largeObjects(), Lags: f.d.reading.lags, DiskFull: f.d.diskFull() != nil,
 	}
 }
 

@@ -23,7 +23,7 @@ var explainSettings = []string{
 }
 
 // periodic are the sessions that poll or read the WAL as a file, and the one with which a test waits.
-var periodic = strings.Fields(`mtm_status mtm_lookout mtm_advisor mtm_numbers mtm_settings mtm_probe mtm_login mtm_locks mtm_monitor mtm_winners mtm_index
+var periodic = strings.Fields(`mtm_disks mtm_status mtm_lookout mtm_advisor mtm_numbers mtm_settings mtm_probe mtm_login mtm_locks mtm_monitor mtm_winners mtm_index
 	mtm_capture_aux mtm_capture_flush mtm_capture_monitor waiting`)
 
 // planNode is a part of auto_explain's JSON.

@@ -22,7 +22,7 @@ import (
 var safe = []string{
 	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/sql/schema", "mtm/logrep/rowsync",
 	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
-	"mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
+	"mtm/internal/node/disks", "mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
 }
 
 // ErrPanic is the error of a call that has panicked. It leaves out the panic's value, which may quote users' data.

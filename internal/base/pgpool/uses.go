@@ -73,6 +73,7 @@ var (
 	Apply      = outside("mtm_apply")     // max_workers
 	Probe      = outside("mtm_probe")     // one
 	Login      = outside("mtm_login")     // one, for a moment every few seconds
+	Disks      = outside("mtm_disks")     // one, and another for a checkpoint on a full disk
 	XIDs       = outside("mtm_xids")      // one, and only while the cluster's route is leader
 	Unlogged   = outside("mtm_unlogged")  // one, for a moment after a change of the leader
 	Registry   = outside("mtm_databases") // one, and only on a node with several databases

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/fulldisk"
 	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
 )
@@ -84,7 +85,7 @@ func (d Direct) RemoveInstallation(ctx context.Context, r schema.Removal) error 
 			return schema.Remove(ctx, conn, schema.Removal{Positions: positionsIn(r.Positions, database), KeepModes: r.KeepModes})
 		})
 		if err == nil {
-			err = dropHidden(ctx, conn)
+			err = errors.Join(dropHidden(ctx, conn), fulldisk.ReleaseAll(ctx, conn))
 		}
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"mtm/dmq"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
+	"mtm/internal/node/disks"
 	"mtm/internal/node/events"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
@@ -31,6 +32,7 @@ type Monitoring struct {
 	PeerListen  string
 	Referee     string // host:port; empty: none
 	DataDir     string
+	Spaces      func() []disks.Space // nil: none
 	Certs       cert.Files
 }
 
@@ -39,7 +41,6 @@ type observed struct {
 	links       atomic.Pointer[dmq.Queue]
 	certificate atomic.Pointer[cert.Watch]
 	server      atomic.Pointer[server]
-	disks       atomic.Pointer[[]disk]
 	backups     atomic.Pointer[[]overview.Warning]
 	exits       [mtm.MaxNodes + 1]atomic.Pointer[exit] // by node
 }
@@ -47,7 +48,6 @@ type observed struct {
 // server is the node's PostgreSQL, as last seen.
 type server struct {
 	version string
-	dataDir string // empty: it is not on this machine
 }
 
 // exit is what the mtmd of another node said when it ended.

@@ -33,7 +33,7 @@ var (
 	refereeReachable = metrics.DeclareGauge("mtm_referee_reachable",
 		"1 if the referee answered this node's last request. A cluster without a referee lacks this metric.").Sampled()
 	diskFree = metrics.DeclareGauge("mtm_disk_free_bytes",
-		"The free space on the disk of `mtmd`'s `data_dir`, or of a local PostgreSQL's data directory. The label is `data_dir` or `postgres`.", "disk").Sampled()
+		"The free space on the disk of `mtmd`'s `data_dir`, or of a local PostgreSQL's data directory or WAL. The label is `data_dir`, `postgres` or `wal`.", "disk").Sampled()
 	diskSize = metrics.DeclareGauge("mtm_disk_size_bytes",
 		"The size of each disk of `mtm_disk_free_bytes`.", "disk").Sampled()
 	scrubDone = metrics.DeclareGauge("mtm_scrub_done_ratio",
@@ -101,8 +101,10 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 	if r.Referee != nil {
 		sample(refereeReachable, flag[r.Referee.Reachable])
 	}
-	for _, d := range g.rep.disks() {
-		sample(diskFree, float64(d.free), d.name)
-		sample(diskSize, float64(d.size), d.name)
+	if spaces := g.rep.cfg.Monitoring.Spaces; spaces != nil {
+		for _, d := range spaces() {
+			sample(diskFree, float64(d.Free), d.Name)
+			sample(diskSize, float64(d.Size), d.Name)
+		}
 	}
 }

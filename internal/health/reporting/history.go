@@ -106,7 +106,6 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 	var hang lingeringHang
 	refusals := map[mtm.NodeID]string{}
 	for {
-		rep.measureDisks()
 		rep.seen.backups.Store(new(backupProblems(rep.cfg.Monitoring.DataDir, time.Now())))
 		rep.logRefusals(refusals)
 		now := rep.Report()

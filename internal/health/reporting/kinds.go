@@ -6,8 +6,8 @@ import "mtm/internal/cluster/overview"
 var (
 	kindQuarantined = overview.Declare(overview.Declaration{
 		Section: overview.OfCluster, Code: "quarantined", Page: "scrub.md#quarantine",
-		Meaning: "The node is in quarantine.",
-		Remedy:  "Run `mtmctl repair`.",
+		Meaning: "The node is in quarantine, for an incident, a damaged file or a full disk.",
+		Remedy:  "After an incident, run `mtmctl repair`. Otherwise follow the node's other warning.",
 	})
 	kindAlone = overview.Declare(overview.Declaration{
 		Section: overview.OfCluster, Code: overview.CodeAlone, Page: "referee.md#two-nodes-and-a-referee",
@@ -57,7 +57,7 @@ var (
 	})
 	kindStorage = overview.Declare(overview.Declaration{
 		Section: overview.OfCommits, Code: "storage_errors", Page: "design.md#confirming-a-fault",
-		Meaning: "A client's statement failed, and a check has confirmed that a table's or index's file is missing, damaged or read-only.",
+		Meaning: "A client's statement failed, and a check has confirmed that a table's or index's file is missing, damaged or read-only, or that its tablespace is full.",
 		Remedy:  "See PostgreSQL's log. If data is damaged, run [`mtmctl repair`](repair.md#repair-rows-that-differ).",
 	})
 	kindRetrying = overview.Declare(overview.Declaration{
@@ -65,12 +65,6 @@ var (
 		Meaning: "A task that `mtmd` retries, such as its login or applying a missed commit, has been failing for at least 5 s.",
 		Remedy: "Remove the cause, which ends the warning. The message [quotes no value](security.md#what-warnings-and-events-show); `mtmd`'s log has " +
 			"the full error.",
-	})
-	kindDiskSpace = overview.Declare(overview.Declaration{
-		Section: overview.OfSpace, Code: overview.CodeDiskSpace, Page: "monitoring.md#monitor-the-cluster",
-		Grading: "warning with under both 2 GiB and 10 % free; critical with under 64 MiB",
-		Meaning: "The disk of `data_dir` or of PostgreSQL's data directory is nearly full. Separate disks for WAL or tablespaces are not watched.",
-		Remedy:  "Free some space. A node with a full disk leaves the cluster.",
 	})
 	kindBackupFailed = overview.Declare(overview.Declaration{
 		Section: overview.OfSpace, Code: "backup_failed", Page: "containers.md#back-up",

@@ -3,7 +3,6 @@ package reporting
 import (
 	"context"
 	"log/slog"
-	"net"
 
 	"github.com/jackc/pgx/v5"
 
@@ -43,19 +42,6 @@ func (m *eventMirror) update(ctx context.Context) error {
 }
 
 // noteServer remembers what is shown of PostgreSQL also while it is down.
-func (rep *Reporter) noteServer(ctx context.Context, conn *pgx.Conn) error {
-	pg := server{version: conn.PgConn().ParameterStatus("server_version")}
-	if isLocal(conn.PgConn().Conn()) {
-		if err := conn.QueryRow(ctx, `SELECT pg_catalog.current_setting('data_directory')`).Scan(&pg.dataDir); err != nil {
-			return err
-		}
-	}
-	rep.seen.server.Store(&pg)
-	return nil
-}
-
-func isLocal(conn net.Conn) bool {
-	remote, tcp := conn.RemoteAddr().(*net.TCPAddr)
-	local, _ := conn.LocalAddr().(*net.TCPAddr)
-	return !tcp || remote.IP.IsLoopback() || local != nil && remote.IP.Equal(local.IP)
+func (rep *Reporter) noteServer(conn *pgx.Conn) {
+	rep.seen.server.Store(&server{version: conn.PgConn().ParameterStatus("server_version")})
 }

@@ -11,20 +11,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
-	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/cluster/verify"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
-)
-
-const (
-	// A disk is low with less than both diskLow bytes and 1/diskLowShare of its size free, and full with less than diskFull.
-	diskLow      = 2 << 30
-	diskLowShare = 10
-	diskFull     = 64 << 20
 )
 
 const aloneDetail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
@@ -42,7 +33,11 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, check()...)
 	}
 	if rep.damage() == overview.Quarantined {
-		all = append(all, kindQuarantined.New("it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair))
+		w := kindQuarantined.New("it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair)
+		if !slices.ContainsFunc(all, needsRepair) {
+			w.Hint = "That ends with the cause, which another warning of this node names."
+		}
+		all = append(all, w)
 	}
 	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
 		all = append(all, rep.whyNotServing(s)...)
@@ -67,11 +62,10 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if w := rep.seen.certificate.Load(); w != nil {
 		all = append(all, certificateProblems(w.End(), time.Now())...)
 	}
-	for _, d := range rep.disks() {
-		all = append(all, d.problems()...)
-	}
 	return all
 }
+
+func needsRepair(w overview.Warning) bool { return w.Code == overview.CodeIncidents }
 
 // hintedError knows its way out.
 type hintedError interface {
@@ -130,46 +124,4 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 func certificateProblems(expiry, now time.Time) []overview.Warning {
 	const hint = "Renew it with mtmctl cert issue, and its authority too if that expires. mtmd needs no restart."
 	return overview.Certificate{What: "its certificate", End: expiry, Hint: hint}.Warnings(now)
-}
-
-// disk is the file system of a directory.
-type disk struct {
-	name       string // the label of its metrics
-	path       string
-	free, size int64
-}
-
-func (rep *Reporter) disks() []disk {
-	if disks := rep.seen.disks.Load(); disks != nil {
-		return *disks
-	}
-	return nil
-}
-
-// measureDisks leaves out a directory that mtmd may not look at.
-func (rep *Reporter) measureDisks() {
-	wanted := []disk{{name: "data_dir", path: rep.cfg.Monitoring.DataDir}}
-	if pg := rep.seen.server.Load(); pg != nil && pg.dataDir != "" {
-		wanted = append(wanted, disk{name: "postgres", path: pg.dataDir})
-	}
-	var disks []disk
-	for _, d := range wanted {
-		if d.free, d.size, _ = durable.Space(d.path); d.size > 0 {
-			disks = append(disks, d)
-		}
-	}
-	rep.seen.disks.Store(&disks)
-}
-
-func (d disk) problems() []overview.Warning {
-	w := kindDiskSpace.New("", "Free some space. A node whose disk is full leaves the cluster.")
-	switch {
-	case d.free < diskFull:
-		w.Severity, w.Message = overview.Critical, fmt.Sprintf("the disk of %s is full: %s are free", d.path, ctl.Size(d.free))
-	case d.free < diskLow && d.free < d.size/diskLowShare:
-		w.Message = fmt.Sprintf("the disk of %s is nearly full: %s are free", d.path, ctl.Size(d.free))
-	default:
-		return nil
-	}
-	return []overview.Warning{w}
 }

@@ -78,11 +78,6 @@ func TestThresholds(t *testing.T) {
 	for days, want := range map[int]string{31: "", 29: "warning", 6: "critical", -1: "critical"} {
 		require.Equal(t, want, severities(certificateProblems(now.AddDate(0, 0, days), now)), "%d days", days)
 	}
-	for d, want := range map[disk]string{
-		{free: 3 << 30, size: 1 << 40}: "", {free: 1 << 30, size: 4 << 30}: "", {free: 1 << 30, size: 1 << 40}: "warning", {free: 1 << 20, size: 1 << 30}: "critical",
-	} {
-		require.Equal(t, want, severities(d.problems()), "%+v", d)
-	}
 }
 
 func TestChangesOfStatusBecomeEvents(t *testing.T) {
@@ -93,7 +88,7 @@ func TestChangesOfStatusBecomeEvents(t *testing.T) {
 	h.note(statusOf(mtm.StatusRecovery, 2, two, all))
 	h.note(statusOf(mtm.StatusOnline, 2, two, all))
 	rep.newStatusHistory().note(statusOf(mtm.StatusDisabled, 3, mtm.Nodes(1), two)) // after a restart
-	full := []overview.Warning{kindDiskSpace.New("full", "")}
+	full := []overview.Warning{kindStorage.New("full", "")}
 	rep.noteProblems(nil, full)
 	rep.noteProblems(full, full)
 	rep.noteProblems(full, nil)

@@ -124,9 +124,7 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 		}
 	}
 	shown()
-	if err := p.rep.noteServer(ctx, conn); err != nil {
-		return err
-	}
+	p.rep.noteServer(conn)
 	mirror := &eventMirror{rep: p.rep, conn: conn}
 	desk := newQuestions(p.answer, schema.NewDesk(conn))
 	defer desk.wait()

@@ -8,10 +8,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/internal/base/damage"
+	"mtm/internal/base/fulldisk"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/selfcheck"
 	"mtm/internal/cluster/overview"
+	"mtm/internal/node/disks"
 	"mtm/internal/node/localpg"
 )
 
@@ -26,6 +28,7 @@ const (
 type StorageErrors struct {
 	suspects  chan suspect
 	confirmed atomic.Pointer[time.Time]
+	full      atomic.Bool // the last fault was a lack of space
 }
 
 type suspect struct {
@@ -68,7 +71,8 @@ func (s *StorageErrors) Run(ctx context.Context) error {
 		}
 		if one.record != nil {
 			one.record(ctx)
-		} else if one.isDamaged(ctx) {
+		} else if fault := one.fault(ctx); fault != nil {
+			s.full.Store(fulldisk.Is(fault))
 			s.confirmed.Store(new(time.Now()))
 			last, again = one, time.After(storageAgain)
 		}
@@ -78,8 +82,8 @@ func (s *StorageErrors) Run(ctx context.Context) error {
 	}
 }
 
-// isDamaged takes a failure to connect for no damage: a client may have dropped the database.
-func (s suspect) isDamaged(ctx context.Context) bool {
+// fault takes a failure to connect for none: a client may have dropped the database.
+func (s suspect) fault(ctx context.Context) error {
 	connected := false
 	fault := s.Check(ctx, func(ctx context.Context) (*pgconn.PgConn, error) {
 		conn, err := s.connect(ctx, pgpool.SelfCheck)
@@ -88,7 +92,10 @@ func (s suspect) isDamaged(ctx context.Context) bool {
 		}
 		return conn.PgConn(), nil
 	})
-	return fault != nil && connected
+	if !connected {
+		return nil
+	}
+	return fault
 }
 
 // Forget ends the warning after a repair. If the file is still damaged, the next check renews it.
@@ -104,6 +111,9 @@ func (s *StorageErrors) Recent() bool {
 func (s *StorageErrors) Problems() []overview.Warning {
 	if !s.Recent() {
 		return nil
+	}
+	if s.full.Load() {
+		return []overview.Warning{kindStorage.New("statements of its clients fail, because the disk of a table or an index is full", disks.FreeData)}
 	}
 	return []overview.Warning{kindStorage.New("statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",
 		"See the log of its PostgreSQL, and remove the cause. If the file is damaged, run mtmctl repair")}

@@ -131,6 +131,7 @@ func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate
 // Reserve starts a reservation, which holds table locks on this node for owner, a session of another node, while its transaction is still open. The
 // transaction, such as DDL, is later applied here under those locks.
 func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
+	d.gate.reserve.Need()
 	if m := d.current.Load(); m != nil {
 		return m.applier.ReserveIn(d.id, owner, d.gate.ages.of)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/fulldisk"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/metrics"
 	"mtm/sql/gateway"
@@ -34,6 +35,7 @@ type gate struct {
 	serial     *certifier
 	large      largeTransactions
 	lease      *lease
+	reserve    fulldisk.Reserve
 	ordered    atomic.Pointer[func(mtm.GID, mtm.Order)] // has capture deliver an order without a slot
 	announce   atomic.Pointer[func(mtm.GID, bool)]      // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 
@@ -93,7 +95,7 @@ func (c *commit) end(phase string, took time.Duration) {
 func newGate(id mtm.NodeID, post func(coordinator.Event), m *metrics.Metrics, l *lease, timeout, resolve time.Duration) *gate {
 	g := &gate{
 		id: id, log: slog.New(slog.DiscardHandler), post: post, metrics: m, lease: l, timeout: timeout, resolve: resolve, waiting: map[mtm.GID]*commit{},
-		serial: newCertifier(post), changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
+		reserve: noReserve{}, serial: newCertifier(post), changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
 	}
 	g.holds.ending, g.holds.xids, g.holds.overdue = map[mtm.GID]bool{}, map[mtm.GID]uint64{}, make(chan goneTxn)
 	g.holds.since = map[mtm.GID]time.Time{}

@@ -185,6 +185,9 @@ func (a *actor) act(action coordinator.Action) {
 		if x.Payload.Has(mtm.PayloadSerializable) {
 			a.gateway.SerializableElsewhere()
 		}
+		if x.Payload.Has(mtm.PayloadDDL) {
+			a.gate.reserve.Need()
+		}
 		a.gate.ages.witness(x.Age, time.Now())
 		a.gate.large.begin(x)
 		a.others.placeRemote(x.GID, x.Payload.Database)
@@ -233,6 +236,7 @@ func (a *actor) act(action coordinator.Action) {
 		}
 	case coordinator.ApplyRecovered:
 		a.warm() // soon this node applies what the others commit
+		a.gate.reserve.Need()
 		a.ledger.Recovers(x.GID)
 		a.recovers(x.Payload.Database)
 		a.recoverer.Apply(x.GID, x.At, x.Payload)

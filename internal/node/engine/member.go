@@ -46,6 +46,7 @@ type Member struct {
 	referee  *judge
 	holds    *holds
 	ledger   *Ledger
+	loop     *loop
 	absence  absence
 	gone     chan struct{} // gone is closed when this node has left, and the other nodes go on without it.
 	older    chan struct{} // older is closed when this node turns out to have been restored from an older copy of itself.
@@ -108,7 +109,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	}
 	effects := hands{send: send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
-	loop.readers, loop.awaitNote = e.readers, e.cfg.AwaitNote
+	m.loop, loop.readers, loop.awaitNote = loop, e.readers, e.cfg.AwaitNote
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
 	slow := &slowHistory{log: log}

@@ -6,7 +6,7 @@
 // voted for before the ordinary Prepare has arrived. logrep/DESIGN.md says why adopting an early start is safe.
 //
 // Guard keeps a node out of the cluster while it cannot store the large transactions of other nodes. Otherwise it would rejoin at once, and
-// make each retry of such a transaction fail too. The node returns when its disk has some room, not when it has room for the transaction
-// that failed: one that is too large for most nodes must not stop the cluster for good. Recovery brings that transaction, and the node is no
+// make each retry of such a transaction fail too. The node returns when it can store a small file, not when it has room for the transaction
+// that failed: if most disks are full, only a cluster that commits can empty them. Recovery brings that transaction, and the node is no
 // member until it fits.
 package large

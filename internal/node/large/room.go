@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"mtm/dmq"
-	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
@@ -17,7 +16,6 @@ import (
 )
 
 const (
-	needed   = 64 << 20        // free bytes with which the node returns; status calls a disk with less full
 	stayOut  = 5 * time.Second // at least: the other nodes commit the transaction meanwhile
 	tryEvery = time.Second
 )
@@ -25,18 +23,14 @@ const (
 // Guard is the spill files as dmq sees them. It is safe for concurrent use.
 type Guard struct {
 	dmq.Spills
-	free   func() (int64, error)
 	log    *slog.Logger
 	failed chan struct{}         // capacity 1
 	cause  atomic.Pointer[error] // nil: the node may take part
 }
 
-// NewGuard guards spills, which lie on the disk of dir. It starts no goroutine.
-func NewGuard(spills dmq.Spills, dir string, log *slog.Logger) *Guard {
-	return &Guard{Spills: spills, log: log, failed: make(chan struct{}, 1), free: func() (int64, error) {
-		free, _, err := durable.Space(dir)
-		return free, err
-	}}
+// NewGuard guards spills. It starts no goroutine.
+func NewGuard(spills dmq.Spills, log *slog.Logger) *Guard {
+	return &Guard{Spills: spills, log: log, failed: make(chan struct{}, 1)}
 }
 
 // Run calls stayAway with the cause when the node must leave, and with nil when it may return, until ctx ends.
@@ -67,9 +61,6 @@ func (g *Guard) Run(ctx context.Context, stayAway func(error)) error {
 }
 
 func (g *Guard) hasRoom() bool {
-	if free, err := g.free(); err != nil || free < needed {
-		return false
-	}
 	w, err := g.Spills.Create()
 	if err != nil {
 		return false

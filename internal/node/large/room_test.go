@@ -22,10 +22,8 @@ func TestANodeStaysOutUntilItCanStoreAgain(t *testing.T) {
 		j, err := journal.Open(dir, journal.Options{})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, j.Close()) }()
-		var free atomic.Int64
 		var out atomic.Bool
-		g := NewGuard(j.Spills(), dir, slog.New(slog.DiscardHandler))
-		g.free = func() (int64, error) { return free.Load(), nil }
+		g := NewGuard(j.Spills(), slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() { _ = g.Run(ctx, func(why error) { out.Store(why != nil) }) }()
@@ -40,15 +38,11 @@ func TestANodeStaysOutUntilItCanStoreAgain(t *testing.T) {
 			_, err := g.Create()
 			require.Error(t, err)
 		}
-		require.False(t, outAfter(time.Minute), "little room alone is no reason")
+		require.False(t, outAfter(time.Minute), "nothing has failed")
 
 		fail()
-		free.Store(needed)
-		require.True(t, outAfter(time.Minute), "it has room, and cannot write")
-		free.Store(needed - 1)
+		require.True(t, outAfter(time.Minute), "it cannot write")
 		require.NoError(t, os.Mkdir(spills, 0o700))
-		require.True(t, outAfter(time.Minute), "it can write, and has no room")
-		free.Store(needed)
 		require.False(t, outAfter(tryEvery))
 
 		fail()

@@ -62,6 +62,7 @@ type Node struct {
 	// Refuses is true if the node currently refuses this client's reads and writes.
 	Refuses      bool
 	LargeObjects Sending
+	DiskFull     bool
 	Lags         bool // the node may lack acknowledged commits, so the session must wait for them before it reads
 }
 

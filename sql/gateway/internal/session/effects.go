@@ -48,6 +48,8 @@ type (
 	// sent only while the node holds its lease, the permission of a majority to serve reads.
 	Admit struct {
 		Lease, Write, DDL, Catalog bool
+		// Space is set only while a disk is full.
+		Space plan.Space
 
 		// Snapshot asks whether a majority permits the node to serve reads now; sending the response needs no such permission. It is for a message
 		// such as Parse, which returns no rows, but takes a snapshot that the transaction's later statements may read from.

@@ -1,0 +1,28 @@
+// Package fulldisk is what other packages share with package disks, which defines the terms: whether a disk of the node is full, a way to ask
+// for room, and the pieces of the reserve in PostgreSQL's directories.
+package fulldisk
+
+import (
+	"context"
+
+	"mtm"
+)
+
+// Code is PostgreSQL's SQLSTATE for a full disk.
+const Code = "53100"
+
+// Reserve is the space that a node keeps for emptying a full disk. Its methods are cheap, and never block.
+type Reserve interface {
+	// Full returns the error for statements that add rows, or nil if no disk is full.
+	Full() *mtm.Error
+	// Need says that something which may free space is about to run. A full disk then gets another piece of the reserve, if it has no room.
+	Need()
+}
+
+// Gate is the Reserve as the gateway's sessions use it.
+type Gate interface {
+	// DiskFull is Reserve.Full.
+	DiskFull() *mtm.Error
+	// AwaitRoom calls Reserve.Need, and waits for a bounded time until the node can commit.
+	AwaitRoom(ctx context.Context)
+}

@@ -1,0 +1,135 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"mtm/internal/base/durable"
+	"mtm/internal/base/fulldisk"
+)
+
+// probeEvery is the least time between two probes of a blind disk. Each leaves the disk without free space for a moment.
+const probeEvery = 5 * time.Second
+
+// disk is one file system of the node. Only the Keeper's goroutine uses it.
+type disk struct {
+	usage
+	path   string
+	names  []string // of its directories, see Space
+	device uint64
+	shelf  shelf
+	// blind is set if mtmd may not look at path. Such a disk always has a reserve, and is measured only if pieces are missing or space has run out.
+	blind   *fulldisk.Shelf
+	probed  time.Time
+	listed  bool  // held is up to date
+	lacking int64 // above 0 while it is full
+}
+
+// findDisks gives one disk for each file system. pg is nil while PostgreSQL is not known.
+func findDisks(dataDir string, pg *server) []*disk {
+	var all []*disk
+	add := func(r role, name, path string, s shelf, visible bool) *disk {
+		d := &disk{usage: usage{role: r}, path: path, names: []string{name}, shelf: s}
+		if info, err := os.Stat(path); err == nil && visible {
+			if stat, is := info.Sys().(*syscall.Stat_t); is {
+				d.device = stat.Dev
+			}
+			if i := slices.IndexFunc(all, func(other *disk) bool { return other.blind == nil && other.device == d.device }); i >= 0 {
+				all[i].role, all[i].names = all[i].role|r, append(all[i].names, name)
+				if r == holdsData {
+					all[i].path = path // the directory that SQL can empty
+				}
+				return all[i]
+			}
+		} else if s, is := s.(fulldisk.Shelf); is {
+			d.blind = &s
+		}
+		all = append(all, d)
+		return d
+	}
+	add(holdsJournal, "data_dir", dataDir, localShelf(dataDir), true)
+	if pg != nil {
+		data := add(holdsData, "postgres", pg.dir, pg.shelf(fulldisk.InData), pg.local)
+		if add(holdsWAL, "wal", filepath.Join(pg.dir, "pg_wal"), pg.shelf(fulldisk.InWAL), pg.local).blind != nil {
+			data.role |= holdsWAL // as it does unless pg_wal is a link
+		}
+	}
+	return all
+}
+
+// occasion is what has happened since the last look at the disks.
+type occasion struct {
+	pg     *server // nil: PostgreSQL is down
+	needed bool    // see Keeper.Need
+	alarm  bool    // PostgreSQL has reported a full disk
+}
+
+// tend measures the disk, decides whether it is full, and releases or allocates pieces.
+func (d *disk) tend(ctx context.Context, now occasion) error {
+	if measured, err := d.measure(ctx, now); err != nil || !measured {
+		return err
+	}
+	d.lacking = d.lacks(d.lacking > 0)
+	for {
+		piece, due := d.toRelease(now.needed || now.pg == nil)
+		size := int64(0)
+		if !due {
+			if piece, due = d.toTake(); !due {
+				return nil
+			}
+			size = d.piece()
+		}
+		if err := d.shelf.Resize(ctx, piece, size); err != nil {
+			d.listed = false
+			return errors.Join(fmt.Errorf("the reserve on the disk of %s: %w", d.path, err), d.shelf.Resize(ctx, piece, 0))
+		}
+		d.free, d.held[piece] = d.free+d.held[piece]-size, size
+	}
+}
+
+// measure updates the usage, and reports whether there is anything to decide.
+func (d *disk) measure(ctx context.Context, now occasion) (measured bool, err error) {
+	_, local := d.shelf.(localShelf)
+	if d.blind == nil {
+		if d.free, d.size, err = durable.Space(d.path); err != nil || d.size == 0 || d.free >= lowBytes {
+			d.lacking = 0
+			return false, err
+		}
+	}
+	if !local && now.pg == nil {
+		return false, nil
+	}
+	if local || !d.listed { // the journal releases local pieces too
+		if d.held, err = d.shelf.Sizes(ctx); err != nil {
+			return false, err
+		}
+		d.listed = true
+	}
+	if d.blind != nil {
+		if d.count() == pieces && !now.alarm || time.Since(d.probed) < probeEvery && !now.needed {
+			return false, nil
+		}
+		d.probed = time.Now()
+		if d.free, err = d.blind.Probe(ctx, int64(pieces-d.count())*d.piece()+d.working()+2*d.margin()); err != nil {
+			return false, fmt.Errorf("measure the disk of %s: %w", d.path, err)
+		}
+	}
+	return true, d.measureAhead(ctx, now.pg)
+}
+
+func (d *disk) measureAhead(ctx context.Context, pg *server) (err error) {
+	switch d.ahead = 0; {
+	case d.role&holdsData != 0 || d.lacks(true) == 0:
+	case d.role&holdsWAL == 0:
+		d.ahead = segment // the journal's present one, which may have just begun
+	case pg != nil:
+		d.ahead, err = pg.walAhead(ctx)
+	}
+	return err
+}

@@ -1,0 +1,75 @@
+package disks
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/internal/base/durable"
+	"mtm/internal/base/fulldisk"
+	"mtm/internal/base/testpg"
+)
+
+// mtmd's user usually may not look into PostgreSQL's data directory, and so not at pg_wal.
+func TestADiskThatOnlyPostgreSQLSees(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 200*mib)
+	postgres := testpg.New(t)
+	postgres.Stop()
+	small.Take(t, filepath.Join(postgres.Dir, "data", "pg_wal"))
+	require.NoError(t, postgres.Start())
+	conn, err := pgx.Connect(t.Context(), postgres.DSN("postgres"))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close(t.Context())) }()
+	pg, err := newServer(t.Context(), conn)
+	require.NoError(t, err)
+	pg.local = false
+	wal := findDisks(t.TempDir(), pg)[2]
+	tend := func(now occasion) (free int64) {
+		now.pg, wal.probed = pg, time.Time{}
+		require.NoError(t, wal.tend(t.Context(), now))
+		free, _, err := durable.Space(string(small))
+		require.NoError(t, err)
+		return free
+	}
+
+	tend(occasion{})
+	require.Equal(t, pieces, wal.count())
+	require.Empty(t, wal.problems())
+
+	emptied := []func(){small.Fill(t, 0)}
+	require.GreaterOrEqual(t, tend(occasion{alarm: true}), int64(segment))
+	require.Contains(t, wal.problems()[0].Message, "pg_wal is full")
+	for range pieces {
+		emptied = append(emptied, small.Fill(t, 0))
+		tend(occasion{})
+	}
+	require.Equal(t, pieces/2, wal.count())
+	require.GreaterOrEqual(t, tend(occasion{needed: true}), int64(segment))
+
+	for _, empty := range emptied {
+		empty()
+	}
+	before := tend(occasion{})
+	require.Equal(t, pieces, wal.count())
+	require.Empty(t, wal.problems())
+
+	require.NoError(t, fulldisk.ReleaseAll(t.Context(), conn))
+	after, _, err := durable.Space(string(small))
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, after-before, wal.reserve())
+}
+
+func TestTheJournalTakesItsOwnRoom(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 200*mib)
+	own := findDisks(string(small), nil)[0]
+	require.NoError(t, own.tend(t.Context(), occasion{}))
+	before := ForJournal(string(small), nil)
+	small.Fill(t, 0)
+	require.NoError(t, before("create"))
+	require.NoError(t, os.WriteFile(filepath.Join(string(small), "segment"), make([]byte, segment), 0o600))
+	require.FileExists(t, localShelf(small).path(0), "it takes no more than it needs")
+}

@@ -1,0 +1,31 @@
+package gateway
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/internal/base/fulldisk"
+	"mtm/sql/gateway/internal/plan"
+)
+
+// diskFull returns the error for statements that add rows, or nil if no disk of the node is full.
+func (d *driver) diskFull() *mtm.Error {
+	if gate, has := d.db.conf.Commits.(fulldisk.Gate); has {
+		return gate.DiskFull()
+	}
+	return nil
+}
+
+// admitOnFullDisk refuses a request that would take space, unless it is an administrator's, and makes room for one that may run.
+func (d *driver) admitOnFullDisk(ctx context.Context, space plan.Space) *mtm.Error {
+	if space == plan.KeepsSpace {
+		return nil
+	}
+	if space == plan.TakesSpace && !d.features.admin.Load() {
+		return d.diskFull()
+	}
+	if gate, has := d.db.conf.Commits.(fulldisk.Gate); has {
+		gate.AwaitRoom(ctx)
+	}
+	return nil
+}
