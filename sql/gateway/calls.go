@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
@@ -29,6 +30,9 @@ func (d *driver) mayCall(r role, c session.Call) bool {
 // call performs c, an operation that the session's state machine has requested because it may block (such as waiting for the outcome of a commit),
 // and passes the result back to the state machine. The caller holds mu, which is released during the call.
 func (d *driver) call(c session.Call) {
+	if d.wrecked {
+		return
+	}
 	ctx := d.ctx
 	if session.Interruptible(c) {
 		var stop context.CancelFunc
@@ -39,10 +43,21 @@ func (d *driver) call(c session.Call) {
 	}
 	var r session.Result
 	d.workers++
-	d.unlocked(func() { r = d.perform(ctx, c) })
+	d.commit.begin(c)
+	d.guarded(func() {
+		d.unlocked(func() {
+			if callsProtocol(c) {
+				contain.Critical(func() { r = d.perform(ctx, c) })
+			} else {
+				r = d.perform(ctx, c)
+			}
+		})
+	})
+	d.commit.end(c, r)
 	d.workers--
-	d.stopWait = nil
-	d.session.Return(r)
+	if d.stopWait = nil; !d.wrecked {
+		d.session.Return(r)
+	}
 }
 
 func (d *driver) perform(ctx context.Context, call session.Call) (r session.Result) {
@@ -135,13 +150,23 @@ func (c jobConn) request(give func(session.Jobs)) (string, *mtm.Error) {
 	d := c.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	jobs := d.session.Jobs()
-	give(jobs)
-	for d.carryOut(worker); ; d.changed.Wait() {
-		if r, ok := jobs.Answer(); ok {
-			return r.Value, r.Err
+	var r session.Result
+	d.guarded(func() {
+		if d.wrecked {
+			return
 		}
+		jobs, answered := d.session.Jobs(), false
+		give(jobs)
+		for d.carryOut(worker); !d.wrecked; d.changed.Wait() {
+			if r, answered = jobs.Answer(); answered {
+				return
+			}
+		}
+	})
+	if d.wrecked {
+		return "", errInternal
 	}
+	return r.Value, r.Err
 }
 
 func (c jobConn) Ask(steps ...plan.Step) (string, *mtm.Error) {
@@ -179,6 +204,9 @@ func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
 		s.Jobs().BeginWait()
 		c.d.stopWait = func() { stop(nil) }
 	})
+	if c.d.isWrecked() {
+		return errInternal
+	}
 	e := patience.Checking(ctx, w, stop)
 	if ctx.Err() != nil {
 		e = wire.AsError(context.Cause(ctx))
@@ -186,5 +214,8 @@ func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
 	c.d.input(worker, func(s *session.Session) {
 		c.d.stopWait, e = nil, cmp.Or(s.Jobs().EndWait(), e)
 	})
+	if c.d.isWrecked() {
+		return errInternal
+	}
 	return e
 }

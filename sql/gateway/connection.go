@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/gateway/internal/wire"
@@ -107,23 +108,31 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	o := &open{login: l}
 	if l.Mode == login.Replicated && !l.Logical {
 		o.driver = newDriver(ctx, s, db, l)
-		o.driver.mu.Lock() // no input may have an effect before the client has its ReadyForQuery
+		var cause error
+		contain.Critical(func() { cause = s.drive(o) }) // the driver contains panics by itself, where it can
+		return cause
 	}
 	defer s.register(o)()
 	_ = l.Open() // if the client has gone, the next read says so
 	switch {
 	case l.Logical:
 		s.serveLogical(ctx, l)
-	case l.Mode == login.Replicated:
-		o.driver.mu.Unlock()
-		s.drain.onDrain(l, o.driver.tick)
-		return o.driver.run()
 	case l.Mode == login.Physical:
 		relay.Bytes(ctx, l)
 	default:
 		relay.Messages(ctx, s.conf.Node, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)
 	}
 	return nil
+}
+
+// drive is the rest of serve for a session with a driver.
+func (s *Server) drive(o *open) error {
+	o.driver.mu.Lock() // no input may have an effect before the client has its ReadyForQuery
+	defer s.register(o)()
+	_ = o.login.Open() // if the client has gone, the next read says so
+	o.driver.mu.Unlock()
+	s.drain.onDrain(o.login, o.driver.tick)
+	return o.driver.run()
 }
 
 // register adds o to the Server's open sessions, under the ID of its PostgreSQL process.

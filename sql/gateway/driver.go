@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/reply"
@@ -39,6 +40,11 @@ type driver struct {
 	// workers counts the session's helper goroutines and blocking operations that are in progress. The session is torn down only when none is left.
 	workers int
 	closed  bool // the session has ended, and takes no more input
+
+	// These serve to end the session after a panic (panics.go).
+	wrecked   bool
+	commit    commitRecord
+	piecewise bool // the client may have got only a part of a long message
 }
 
 // writer is the writing half of a connection.
@@ -79,8 +85,10 @@ func (d *driver) input(r role, give func(*session.Session)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.closed {
-		give(d.session)
-		d.carryOut(r)
+		d.guarded(func() {
+			give(d.session)
+			d.carryOut(r)
+		})
 	}
 }
 
@@ -94,6 +102,9 @@ func (d *driver) view() session.View {
 func (d *driver) standing() session.Standing {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.wrecked {
+		return d.wreckedStanding()
+	}
 	return d.session.Standing()
 }
 
@@ -141,8 +152,10 @@ func (d *driver) spawn(f func()) {
 	go func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		f()
-		d.carryOut(worker)
+		d.guarded(func() {
+			f()
+			d.carryOut(worker)
+		})
 		d.workers--
 		d.changed.Broadcast()
 	}()
@@ -162,9 +175,10 @@ func (d *driver) signal(s session.Signals) {
 	for i := range s.Cancels {
 		d.spawn(func() {
 			d.unlocked(func() { d.srv.cancelBackend(d.login.Key) })
-			if d.session.CancelSent(); s.Slow && i == 0 {
+			if s.Slow && i == 0 {
 				d.srv.slowCancels.Release(1)
 			}
+			d.session.CancelSent()
 		})
 	}
 	if s.Post != nil {
@@ -196,6 +210,10 @@ func (d *driver) syncWithSession() {
 	}
 	if view.AtRest {
 		d.stopReading()
+		if d.piecewise {
+			_, due := d.session.Due()
+			d.piecewise = due > 0
+		}
 	}
 	if view.Closed && !d.closed {
 		d.closed = true
@@ -222,7 +240,7 @@ func (d *driver) writeBackend() {
 	w := &d.backend
 	w.busy, w.spare = true, d.session.ToBackend(w.spare)
 	d.changed.Broadcast()
-	d.unlocked(func() { _, _ = d.login.Backend.Write(w.spare) })
+	d.unlocked(func() { contain.Critical(func() { _, _ = d.login.Backend.Write(w.spare) }) })
 	w.busy = false
 }
 
@@ -232,7 +250,7 @@ func (d *driver) writeClient() {
 	w.busy = true
 	d.changed.Broadcast()
 	if failed := w.failed; !failed {
-		d.unlocked(func() { failed = !d.deliver(w.spare, leased) })
+		d.unlocked(func() { contain.Critical(func() { failed = !d.deliver(w.spare, leased) }) })
 		w.failed = failed
 	}
 	w.busy = false
@@ -277,13 +295,17 @@ func (d *driver) run() error {
 	d.readClient()
 
 	d.mu.Lock()
-	for d.carryOut(worker); d.workers > 0 || d.client.busy || d.backend.busy; {
+	for d.guarded(func() { d.carryOut(worker) }); d.workers > 0 || d.client.busy || d.backend.busy; {
 		d.changed.Wait()
 	}
 	d.timer.Stop()
 	d.stopReading()
 	told, cause := d.session.Cause()
+	wrecked := d.wrecked
 	d.mu.Unlock()
+	if wrecked {
+		d.settleCommit()
+	}
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
 		login.Linger(d.login.Conn)
 	}
@@ -294,7 +316,11 @@ func (d *driver) run() error {
 	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)
 	<-backendEnded
 	d.mu.Lock()
-	d.session.Close()
+	if d.wrecked {
+		d.session.CloseWreck(d.commit.live)
+	} else {
+		d.session.Close()
+	}
 	d.mu.Unlock()
 	d.features.close()
 	return cause
@@ -306,6 +332,11 @@ var errShutDown = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating conn
 func (d *driver) readClient() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.guarded(d.passInput)
+}
+
+// passInput is readClient with mu held.
+func (d *driver) passInput() {
 	for d.carryOut(clientReader); !d.closed; {
 		if !d.session.View().WantsInput {
 			d.changed.Wait()
@@ -333,7 +364,13 @@ func (d *driver) readClient() {
 
 // readBackend passes PostgreSQL's messages to the session, and returns when the connection to PostgreSQL has ended.
 func (d *driver) readBackend() {
-	err := d.readMessages(d.login.FromBackend)
+	var err error
+	if d.srv.guard.Session(func() { err = d.readMessages(d.login.FromBackend) }) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.wreck()
+		return
+	}
 	d.input(bystander, func(s *session.Session) { s.BackendGone(err) })
 }
 
@@ -387,6 +424,12 @@ func (d *driver) fromBackend(r *wire.Reader, partial bool, give func(*session.Se
 	if d.closed {
 		return
 	}
+	d.piecewise = d.piecewise || partial
+	d.guarded(func() { d.pass(r, partial, give) })
+}
+
+// pass is fromBackend with mu held.
+func (d *driver) pass(r *wire.Reader, partial bool, give func(*session.Session)) {
 	give(d.session)
 	much := func() bool { _, due := d.session.Due(); return due >= reply.WriteAt }
 	if more := r.Peek(); !partial && len(more) >= 5 && wire.Size(more) <= len(more) && !much() {

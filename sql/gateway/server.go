@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/internal/base/retry"
 	"mtm/internal/base/socket"
 	"mtm/sql/gateway/internal/feature/winner"
@@ -45,6 +46,7 @@ type Server struct {
 	outage    atomic.Pointer[outage] // nil: the node serves
 	exits     exits
 	count     counters
+	guard     *contain.Guard
 	work      sync.WaitGroup // what runs beside sessions: cancel requests, and watchOutages
 
 	callSlots    procedure.Slots
@@ -66,7 +68,7 @@ func New(conf Config) (*Server, error) {
 		return nil, errors.New("gateway: Listen, Backend and Commits are required")
 	}
 	s := &Server{
-		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{}, exits: newExits(),
+		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{}, exits: newExits(), guard: contain.New(conf.Log),
 		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	s.gate = login.Gate{
@@ -149,7 +151,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 			continue
 		}
 		s.count.accepted.Add(1)
-		conns.Go(func() { serve(ctx, socket.Wrap(conn)) })
+		conns.Go(func() { s.guard.Session(func() { serve(ctx, socket.Wrap(conn)) }) })
 	}
 }
 

@@ -227,7 +227,9 @@ func (d *driver) cancelling(send func() error, give func(*session.Session)) {
 			return
 		}
 		var err error
-		if d.unlocked(func() { err = send() }); err == nil {
+		if d.unlocked(func() { err = send() }); d.wrecked {
+			return
+		} else if err == nil {
 			s.CancelSent()
 		} else {
 			d.signal(session.Signals{Cancels: 1})

@@ -1,6 +1,6 @@
-// Package contain lets a panic end one background job or one operator's call, instead of mtmd.
+// Package contain lets a panic end one background job, one operator's call or one client's session, instead of mtmd.
 //
-// A panic is contained only if it arises under Guard.Job or Guard.Call, and has passed through none of mtm's packages but the safe ones.
+// A panic is contained only if it arises under a Guard, and has passed neither through Critical nor through any of mtm's packages but the safe ones.
 // So a panic in the commit path ends the process even if a job has called into it, and the journal then recovers the node.
 // A goroutine that a job starts with Group passes its panic on to the job. A panic in any other goroutine ends the process.
 package contain
@@ -23,7 +23,22 @@ var safe = []string{
 	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/sql/schema", "mtm/logrep/rowsync",
 	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
 	"mtm/internal/node/disks", "mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
+	// A session's state is dropped after a panic (sql/gateway/panics.go). The features that hold cluster-wide locks or subscriptions are not here.
+	"mtm/sql/statement", gateway, gateway + "/hba", inGateway + "backend", inGateway + "graph", inGateway + "login", inGateway + "patience",
+	inGateway + "plan", inGateway + "procedure", inGateway + "relay", inGateway + "reply", inGateway + "session", inGateway + "wire",
+	feature + "analyze", feature + "ddl", feature + "hide", feature + "onenode", feature + "untrack", feature + "virtual",
 }
+
+const (
+	gateway   = "mtm/sql/gateway"
+	inGateway = gateway + "/internal/"
+	feature   = inGateway + "feature/"
+	// snapshot begins the names of the methods of a copy of the catalogs, which no reader changes. The rest of its package is not safe.
+	snapshot = inGateway + "catalog.(*Snapshot)."
+)
+
+// Critical runs f, whose panic no Guard outside of it contains.
+func Critical(f func()) { f() }
 
 // ErrPanic is the error of a call that has panicked. It leaves out the panic's value, which may quote users' data.
 var ErrPanic = errors.New("internal error in mtmd: the node's log has the details; please report it")
@@ -60,6 +75,11 @@ func (g *Guard) Call(name string, run func() error) (err error) {
 		return ErrPanic
 	}
 	return err
+}
+
+// Session runs a step of a client's session, and reports whether it has panicked.
+func (g *Guard) Session(run func()) (panicked bool) {
+	return g.panics("a panic has ended a client's session", "the gateway", run)
 }
 
 // Ended returns the names of the jobs that have panicked.
@@ -123,7 +143,8 @@ func stackIsSafe() bool {
 		listed := func(entry string) bool {
 			return path == entry || strings.HasSuffix(entry, "/") && strings.HasPrefix(path, entry)
 		}
-		if strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) {
+		unlisted := strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) && !strings.HasPrefix(frame.Function, snapshot)
+		if unlisted || frame.Function == "mtm/internal/base/contain.Critical" {
 			break
 		}
 	}

@@ -52,6 +52,12 @@ func TestAPanicInTheCommitPathIsNotContained(t *testing.T) {
 	require.Empty(t, guard.Ended())
 }
 
+func TestACriticalPanicIsNotContained(t *testing.T) {
+	guard := New(slog.New(slog.DiscardHandler))
+	require.Panics(t, func() { guard.Session(func() { Critical(func() { _ = faultyStep() }) }) })
+	Critical(func() { require.True(t, guard.Session(func() { _ = faultyStep() })) })
+}
+
 type faultyServer struct {
 	grpc_health_v1.UnimplementedHealthServer
 }

@@ -9,6 +9,7 @@ import (
 
 	"mtm"
 
+	"mtm/internal/base/contain"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -107,13 +108,15 @@ func (w *Client) Write(b []byte) (int, error) {
 		w.mu.Unlock()
 		return len(b), nil
 	}
-	w.down.scan(b, func(typ, last byte) {
-		switch typ {
-		case 'Z':
-			w.owed, w.status = max(w.owed-1, 0), last
-		case streaming:
-			w.status = streaming
-		}
+	contain.Critical(func() { // a panic would leave mu locked
+		w.down.scan(b, func(typ, last byte) {
+			switch typ {
+			case 'Z':
+				w.owed, w.status = max(w.owed-1, 0), last
+			case streaming:
+				w.status = streaming
+			}
+		})
 	})
 	ends := w.endsNow()
 	w.writing = true

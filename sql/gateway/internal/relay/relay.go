@@ -7,9 +7,9 @@ package relay
 import (
 	"bufio"
 	"context"
-	"sync"
 
 	"mtm"
+	"mtm/internal/base/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/reply"
 	"mtm/sql/gateway/internal/wire"
@@ -47,8 +47,12 @@ func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Clie
 // their errors, which only show which side has hung up.
 func both(ctx context.Context, l *login.Login, up, down func() error) {
 	defer context.AfterFunc(ctx, func() { _, _ = l.Backend.Close(), l.Conn.Close() })()
-	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = up(), l.Backend.Close() })
-	_, _ = down(), l.Conn.Close()
-	wg.Wait()
+	var g contain.Group
+	defer g.Join()
+	g.Start(func() {
+		defer func() { _ = l.Backend.Close() }()
+		_ = up()
+	})
+	defer func() { _ = l.Conn.Close() }()
+	_ = down()
 }

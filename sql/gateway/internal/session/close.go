@@ -114,3 +114,23 @@ func (s closer) closed() {
 
 // Cause returns why a closed session has ended, and whether the client is sent a FATAL error about it.
 func (s *Session) Cause() (told bool, cause error) { return s.end.fatal != nil, s.end.cause }
+
+// Wreck returns a closed session to take the place of s, whose state a panic has left unknown. The new one disconnects from PostgreSQL, cancels
+// the running statement, and sends the client e if tell is set. Its commit is the caller's to end.
+func (s *Session) Wreck(e *mtm.Error, tell bool) *Session {
+	w := &Session{env: s.env, names: newNames(), turn: s.turn}
+	w.plan.State = s.plan.State // for jobs that still run
+	closer{w}.cut(e)
+	w.cancel.send()
+	if tell {
+		w.out.AddAside(w.end.fatal)
+	}
+	w.await(forEver, nil)
+	return w
+}
+
+// CloseWreck is Close for the result of Wreck. live is the session's last transaction that may have committed.
+func (s *Session) CloseWreck(live mtm.GID) {
+	s.history.live = live
+	s.Close()
+}
