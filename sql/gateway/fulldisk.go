@@ -6,6 +6,7 @@ import (
 	"mtm"
 	"mtm/internal/base/fulldisk"
 	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/session"
 )
 
 // diskFull returns the error for statements that add rows, or nil if no disk of the node is full.
@@ -17,15 +18,15 @@ func (d *driver) diskFull() *mtm.Error {
 }
 
 // admitOnFullDisk refuses a request that would take space, unless it is an administrator's, and makes room for one that may run.
-func (d *driver) admitOnFullDisk(ctx context.Context, space plan.Space) *mtm.Error {
-	if space == plan.KeepsSpace {
+func (d *driver) admitOnFullDisk(ctx context.Context, c session.Admit) *mtm.Error {
+	if c.Space == plan.KeepsSpace {
 		return nil
 	}
-	if space == plan.TakesSpace && !d.features.admin.Load() {
+	if c.Space == plan.TakesSpace && !d.features.admin.Load() {
 		return d.diskFull()
 	}
 	if gate, has := d.db.conf.Commits.(fulldisk.Gate); has {
-		gate.AwaitRoom(ctx)
+		gate.AwaitRoom(ctx, c.Write)
 	}
 	return nil
 }

@@ -91,7 +91,7 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 		ctx, cancel = context.WithTimeout(ctx, briefWait)
 		defer cancel()
 	}
-	if e := d.admitOnFullDisk(ctx, c.Space); e != nil {
+	if e := d.admitOnFullDisk(ctx, c); e != nil {
 		return false, e
 	}
 	if (c.Lease || c.Snapshot) && !d.features.admin.Load() {

@@ -16,13 +16,14 @@ type Reserve interface {
 	// Full returns the error for statements that add rows, or nil if no disk is full.
 	Full() *mtm.Error
 	// Need says that something which may free space is about to run. A full disk then gets another piece of the reserve, if it has no room.
-	Need()
+	// The channel is closed when that is done, and is nil if no disk is full.
+	Need() <-chan struct{}
 }
 
 // Gate is the Reserve as the gateway's sessions use it.
 type Gate interface {
 	// DiskFull is Reserve.Full.
 	DiskFull() *mtm.Error
-	// AwaitRoom calls Reserve.Need, and waits for a bounded time until the node can commit.
-	AwaitRoom(ctx context.Context)
+	// AwaitRoom calls Reserve.Need, and waits for a bounded time until there is room, and if needsSlot until the node has a slot.
+	AwaitRoom(ctx context.Context, needsSlot bool)
 }

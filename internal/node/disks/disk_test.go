@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -72,4 +73,28 @@ func TestTheJournalTakesItsOwnRoom(t *testing.T) {
 	require.NoError(t, before("create"))
 	require.NoError(t, os.WriteFile(filepath.Join(string(small), "segment"), make([]byte, segment), 0o600))
 	require.FileExists(t, localShelf(small).path(0), "it takes no more than it needs")
+}
+
+func TestNeedWaitsForTheNextLook(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 200*mib)
+	k := New(Config{
+		DataDir: string(small), IsNode: func() bool { return false }, Grown: func() int64 { return 0 }, Log: slog.New(slog.DiscardHandler),
+	})
+	k.disks = findDisks(string(small), nil)
+	require.NoError(t, k.look(t.Context()))
+	require.Nil(t, k.Need(), "no disk is full")
+	for range pieces {
+		small.Fill(t, 0)
+		require.NoError(t, k.look(t.Context()))
+	}
+	require.NotNil(t, k.Full())
+
+	done := k.Need()
+	select {
+	case <-done:
+		t.Fatal("nothing has looked at the disk yet")
+	default:
+	}
+	require.NoError(t, k.look(t.Context()))
+	<-done
 }

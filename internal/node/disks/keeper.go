@@ -48,6 +48,7 @@ type Keeper struct {
 	cfg    Config
 	wake   chan struct{}
 	needed atomic.Pointer[time.Time]
+	next   atomic.Pointer[chan struct{}] // is closed at the end of the next look
 	alarm  atomic.Bool
 	full   atomic.Pointer[mtm.Error]
 	shown  atomic.Pointer[[]disk]
@@ -64,6 +65,7 @@ var _ fulldisk.Reserve = (*Keeper)(nil)
 func New(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, wake: make(chan struct{}, 1)}
 	k.shown.Store(new([]disk))
+	k.next.Store(new(make(chan struct{})))
 	return k
 }
 
@@ -71,11 +73,13 @@ func New(cfg Config) *Keeper {
 func (k *Keeper) Full() *mtm.Error { return k.full.Load() }
 
 // Need implements fulldisk.Reserve.
-func (k *Keeper) Need() {
-	if k.Full() != nil {
-		k.needed.Store(new(time.Now()))
-		k.lookNow()
+func (k *Keeper) Need() <-chan struct{} {
+	if k.Full() == nil {
+		return nil
 	}
+	defer k.lookNow()
+	k.needed.Store(new(time.Now()))
+	return *k.next.Load()
 }
 
 // Suspect takes an error of PostgreSQL, and has the disks measured at once if it says that one is full. It does not block.
@@ -121,6 +125,7 @@ func (k *Keeper) look(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookLimit)
 	defer cancel()
 	k.connect(ctx)
+	defer close(*k.next.Swap(new(make(chan struct{}))))
 	at := k.needed.Load()
 	now := occasion{pg: k.pg, needed: at != nil && time.Since(*at) < neededFor, alarm: k.alarm.Swap(false)}
 	full := false

@@ -20,6 +20,8 @@ const (
 // SpaceOf classifies st.
 func (s *State) SpaceOf(st Statement) Space {
 	switch {
+	case st.Kind == statement.FinishPrepared, st.Kind == statement.Local:
+		return MayFreeSpace
 	case !st.ReadsOrWrites():
 		return KeepsSpace
 	case st.Kind == statement.DDL, st.isDo(), st.Kind == statement.Write && st.Locks != nil, st.onlyDeletes(), s.Block.DDL:

@@ -26,6 +26,7 @@ import (
 
 var (
 	ways    = map[plan.Way]string{plan.Forward: "forward", plan.Guarded: "guarded", plan.Unguarded: "unguarded", plan.Wrapped: "wrapped", plan.Stepwise: "stepwise"}
+	spaces  = map[plan.Space]string{plan.KeepsSpace: "keeps", plan.TakesSpace: "takes", plan.MayFreeSpace: "may free"}
 	places  = map[string]plan.Place{"outside": plan.Outside, "implicit": plan.Implicit, "pipeline": plan.Pipeline, "explicit": plan.Explicit, "failed": plan.FailedOne}
 	actions = map[plan.Action]string{
 		plan.Send: "send", plan.Refuse: "refuse", plan.Begin: "begin", plan.BeginAgain: "begin again", plan.Commit: "commit", plan.Abort: "abort",
@@ -37,6 +38,7 @@ var (
 //
 //	way [batch]      its Way, as a Query or a Batch
 //	plan in=PLACE    the Plan of its statement
+//	space            its Space
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) (out string) {
@@ -50,6 +52,10 @@ func TestTranscripts(t *testing.T) {
 					},
 				}
 				stmts, _ := pl.Read(nil, text, statement.Split)
+				if d.Cmd == "space" {
+					out += fmt.Sprintf("%s: %s\n", text, spaces[pl.State.SpaceOf(stmts[0])])
+					continue
+				}
 				if d.Cmd == "plan" {
 					var place string
 					var p plan.Plan

@@ -59,9 +59,9 @@ func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) 
 		if where != plan.FailedOne && st.Admits() {
 			a.Lease, a.Write = true, a.Write || st.Kind != statement.Read && st.Kind != statement.FinishPrepared && st.Kind != statement.Unknown
 			a.DDL = a.DDL || st.Kind == statement.DDL
-			if s.plan.Node.DiskFull {
-				a.Space = max(a.Space, s.plan.SpaceOf(st))
-			}
+		}
+		if where != plan.FailedOne && s.plan.Node.DiskFull {
+			a.Space = max(a.Space, s.plan.SpaceOf(st))
 		}
 		where, a.Catalog = plan.Explicit, a.Catalog || s.plan.NeedsCatalog(st)
 	}
