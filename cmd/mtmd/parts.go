@@ -84,7 +84,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin, OutageGrace: cfg.OutageGrace,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Reserve: d.disks, Log: log,
-		AwaitNote: func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
+		LoginsHang: func() bool { return d.monitor.LoginsHang() },
+		AwaitNote:  func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
 	})
 	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{

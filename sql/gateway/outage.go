@@ -22,6 +22,9 @@ const outageCheckInterval = 250 * time.Millisecond
 // graceGiver is an optional interface of Commits. Without it, or with a grace period of 0, sessions outlast every outage.
 type graceGiver interface{ OutageGrace() time.Duration }
 
+// loginWatcher is an optional interface of Commits. Without it, clients wait for a PostgreSQL that answers no login.
+type loginWatcher interface{ LoginsHang() bool }
+
 // outage describes the node's current outage. It is immutable.
 type outage struct {
 	began time.Time

@@ -76,6 +76,9 @@ func New(conf Config) (*Server, error) {
 		StartupTimeout: conf.StartupTimeout, Cluster: conf.Defaults, Log: conf.Log,
 		Own: s.lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
 	}
+	if watch, ok := conf.Commits.(loginWatcher); ok {
+		s.gate.Hangs = watch.LoginsHang
+	}
 	for _, addr := range slices.Concat(conf.Listen, conf.LeaderListen) {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {

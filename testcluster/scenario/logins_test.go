@@ -77,6 +77,8 @@ func TestANodeThatTakesNoLoginIsNotHealthy(t *testing.T) {
 	for _, path := range []string{"/healthz", "/primary", "/replica"} {
 		require.Equal(t, http.StatusServiceUnavailable, healthOf(t, first, path), path)
 	}
+	_, err := first.ConnectErr(t.Context())
+	require.ErrorContains(t, err, "answers no login (SQLSTATE 57P03)")
 	awaitNewClient(t, c, after(first))
 	awaitCheck(t, c, "it is kept out because it took no login")
 	heal()

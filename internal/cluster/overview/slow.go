@@ -55,7 +55,7 @@ type Absence struct {
 
 // Message says why the node is kept out, and for how long.
 func (a Absence) Message() string {
-	why := "slow, or was lost repeatedly"
+	why := "slow, faulty or lost repeatedly" // the node itself is not told which
 	if a.Slow != nil && a.Slow.Symptom == mtm.SlowLogins.String() {
 		return fmt.Sprintf("it is kept out because it took no login; it may return %s after logins work", seconds(a.Seconds))
 	} else if a.Slow != nil {

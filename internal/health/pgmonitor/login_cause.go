@@ -38,10 +38,16 @@ const loginLockSQL = `WITH locks AS MATERIALIZED (SELECT pid, granted FROM pg_lo
 		AND NOT EXISTS (SELECT FROM locks w WHERE w.pid = blocker AND NOT w.granted
 			AND NOT EXISTS (SELECT FROM pg_stat_get_activity(w.pid) WHERE datid IS NOT NULL))`
 
+// LoginsHang reports whether PostgreSQL takes no login because it does not answer them. It never blocks.
+func (mon *Monitor) LoginsHang() bool {
+	why := mon.noLogin.Load()
+	return why != nil && errors.Is(*why, errNoAnswer)
+}
+
 // lookAtLoginLock asks, while logins get no answer, whether they wait for a lock.
 func (mon *Monitor) lookAtLoginLock(ctx context.Context) {
 	var found loginLock
-	if why := mon.noLogin.Load(); why != nil && errors.Is(*why, errNoAnswer) {
+	if mon.LoginsHang() {
 		found.known = mon.cfg.Peek(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, loginLockSQL).Scan(&found.holder) }) == nil
 	}
 	mon.loginLock.Store(&found)

@@ -40,6 +40,8 @@ type Config struct {
 	Connect        localpg.ConnectFunc
 	Metrics        *metrics.Metrics
 	Reserve        fulldisk.Reserve // may be nil
+	// LoginsHang reports whether PostgreSQL leaves logins unanswered. It must not block, and may be nil.
+	LoginsHang func() bool
 	// Incident records, for the operator, a write that bypassed replication, after which the nodes' data may differ.
 	Incident func(text string)
 	// AwaitNote returns when PostgreSQL records that the journal has reached record, or with the error of ctx.
@@ -74,7 +76,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
-	e.gate.grace, e.gate.reserve = cfg.OutageGrace, cmp.Or(cfg.Reserve, e.gate.reserve)
+	e.gate.grace, e.gate.hang, e.gate.reserve = cfg.OutageGrace, cfg.LoginsHang, cmp.Or(cfg.Reserve, e.gate.reserve)
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
 	// Block clients' requests until the journal is replayed. Other nodes may have acknowledged commits that are only prepared here, trusting the
 	// last mtmd process's promise to serve no read before it had committed them.

@@ -27,6 +27,7 @@ type gate struct {
 	log     *slog.Logger
 	slow    time.Duration // a commit that takes so long is logged; 0: none is
 	grace   time.Duration // see OutageGrace
+	hang    func() bool   // Config.LoginsHang
 
 	expect     atomic.Pointer[func(mtm.GID)] // tells capture that gid is due; nil before the node serves
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open

@@ -97,3 +97,6 @@ func hangOf(s coordinator.Status, w sessionWaits) Hang {
 	}
 	return Hang{}
 }
+
+// LoginsHang tells the gateway to refuse new clients, since PostgreSQL would not answer them.
+func (g *gate) LoginsHang() bool { return g.hang != nil && g.hang() }

@@ -36,6 +36,7 @@ type Gate struct {
 	Own         *own.Conn
 	Access      atomic.Pointer[func() hba.Access] // returns the access rules for each new connection
 	Stopping    func() bool                       // reports whether the node is shutting down
+	Hangs       func() bool                       // reports whether PostgreSQL answers no login; may be nil
 	Uninstalled func()                            // is called when a login finds that the database has no schema mtm
 	Cluster     func() ClusterDefaults            // returns the cluster's default settings; may be nil
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
@@ -152,6 +153,9 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	}
 	if e := g.checkRules(ctx, a); e != nil {
 		return e
+	}
+	if g.Hangs != nil && g.Hangs() { // a client that knows several nodes then tries the next
+		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL on this node answers no login", Hint: "Connect to another node, and see mtmctl status."}
 	}
 	if a.ticket.takeSlot(a.access.MaxClients, a.ClaimsAdmin) == noSlot {
 		return errTooManyClients
