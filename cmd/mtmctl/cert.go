@@ -1,17 +1,22 @@
 package main
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"mtm"
 	"mtm/cert"
 )
+
+const replaceAuthority = `Replace the authority: see "Replacing the certificate authority" in the manual`
 
 func newCert() *cobra.Command {
 	return group("cert", "Create the cluster's certificate authority and certificates",
@@ -90,7 +95,7 @@ func newCertIssue() *cobra.Command {
 	flags.addDirFlags(cmd, "directory with ca.crt and ca.key")
 	cmd.Flags().StringVar(&name, "name", "", "certificate name: admin (for mtmctl) or referee")
 	cmd.Flags().IntVar(&node, "node", 0, "node ID, as in its mtmd.toml")
-	cmd.Flags().StringArrayVar(&hosts, "host", nil, "host name or IP address to include in the certificate; repeatable")
+	cmd.Flags().StringArrayVar(&hosts, "host", nil, "host name or IP address to include in the certificate; repeatable (default: those of the certificate that it renews)")
 	cmd.MarkFlagsOneRequired("name", "node")
 	cmd.MarkFlagsMutuallyExclusive("name", "node")
 	return withExitCodes(cmd, exitDeclined)
@@ -101,6 +106,9 @@ func (c *certFlags) issue(cmd *cobra.Command, name string, hosts []string) error
 	dir := c.directory()
 	if err := cert.CheckIssue(dir, name); err != nil {
 		return err
+	}
+	if authority, err := os.ReadFile(cert.In(dir, name).CA); err == nil && cert.AuthoritiesEnd(authority).Before(time.Now()) {
+		return fmt.Errorf("the certificate authority in %s has expired, and so would the certificate. %s", dir, replaceAuthority)
 	}
 	crt, key := filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key")
 	_, err := os.Lstat(key)
@@ -114,10 +122,31 @@ func (c *certFlags) issue(cmd *cobra.Command, name string, hosts []string) error
 			return err
 		}
 	}
+	if len(hosts) == 0 {
+		hosts = hostsIn(crt)
+	}
 	if err := cert.Issue(dir, name, hosts...); err != nil {
 		return err
 	}
 	return showFiles(cmd, crt, key)
+}
+
+// hostsIn lists the host names and addresses in a certificate file. One that is missing or damaged has none.
+func hostsIn(path string) []string {
+	text, _ := os.ReadFile(path)
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return nil
+	}
+	old, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil
+	}
+	hosts := old.DNSNames
+	for _, ip := range old.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts
 }
 
 func showFiles(cmd *cobra.Command, crt, key string) error {

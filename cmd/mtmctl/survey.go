@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -71,14 +72,17 @@ func (s survey) statuses(ctx context.Context, limit time.Duration) (all []nodeSt
 // certificates are those of which no node tells: the referee's, and with the first answer the operator's own. One that cannot be read has no
 // end; the calls that need it fail, and say why.
 func (s survey) certificates(ctx context.Context, a overview.Answer, first bool) (all []overview.Certificate) {
-	const hint = "Renew it with mtmctl cert issue."
 	if first {
 		end, _ := s.files.End()
+		hint := "Run mtmctl cert issue --name admin in the directory of ca.key."
+		if authorities, err := os.ReadFile(s.files.CA); err == nil && !cert.AuthoritiesEnd(authorities).After(end) {
+			hint = "Its authority expires with it. " + replaceAuthority + "."
+		}
 		all = append(all, overview.Certificate{What: "the admin certificate " + s.files.Cert, End: end, Hint: hint})
 	}
 	if a.Referee && a.Err == nil {
 		end, _ := s.files.EndAt(ctx, a.Address, referee.Name)
-		all = append(all, overview.Certificate{What: "the referee's certificate", End: end, Hint: hint})
+		all = append(all, overview.Certificate{What: "the referee's certificate", End: end, Hint: overview.RenewalHint(referee.Name)})
 	}
 	return all
 }

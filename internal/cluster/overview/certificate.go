@@ -1,6 +1,10 @@
 package overview
 
-import "time"
+import (
+	"fmt"
+	"strings"
+	"time"
+)
 
 const (
 	certificateWarn     = 30 * 24 * time.Hour
@@ -12,6 +16,16 @@ type Certificate struct {
 	What string    // such as "its certificate"
 	End  time.Time // zero: there is none
 	Hint string    // how to renew it
+}
+
+// RenewalHint says how to renew the certificate of an mtmd, given the name in it: "node-1", or "referee".
+func RenewalHint(name string) string {
+	flag := "--name " + name
+	if id, isNode := strings.CutPrefix(name, "node-"); isNode {
+		flag = "--node " + id
+	}
+	return fmt.Sprintf("Run mtmctl cert issue %s in the directory of ca.key. Copy %[2]s.crt and %[2]s.key to that machine, over its tls_cert and tls_key. "+
+		"mtmd needs no restart.", flag, name)
 }
 
 // Warnings has one if the certificate expires soon.
