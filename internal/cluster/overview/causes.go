@@ -54,7 +54,6 @@ func (c *cluster) whyNoWrites(o Overview) Warning {
 			missing = append(missing, id)
 		}
 	}
-	const forceQuorum = "Bring the missing nodes back. If they are lost for good, see mtmctl force-quorum."
 	configured := o.Generation.Configured
 	pair := o.Referee != nil && len(configured) == 2 && len(able) == 1
 	switch {
@@ -64,15 +63,52 @@ func (c *cluster) whyNoWrites(o Overview) Warning {
 		w.Hint = "Bring the missing nodes back, or run mtmctl resume."
 	case pair && o.Referee.Holder != 0 && o.Referee.Holder != able[0]:
 		w.Message += fmt.Sprintf(": node %d holds the referee's grant, and may have commits that node %d lacks", o.Referee.Holder, able[0])
-		w.Hint = forceQuorum
+		w.Hint = c.howToRegain([]int{o.Referee.Holder}, 1)
 	case pair && len(o.Referee.ReachedBy) == 0:
 		w.Message += fmt.Sprintf(": node %d reaches neither the other node nor the referee", able[0])
 		w.Hint = "Bring one of them back."
 	case !pair && 2*len(able) <= len(configured):
 		w.Message += fmt.Sprintf(": of nodes %s only %s can take part, which is no majority", List(configured), NodeList(able))
-		w.Hint = forceQuorum
+		w.Hint = c.howToRegain(configured, len(configured)/2+1)
 	}
 	return w
+}
+
+// howToRegain is the hint for a cluster that needs so many of the nodes. A forced quorum gives up commits, so the hint names it only if too
+// few of them are known to exist.
+func (c *cluster) howToRegain(nodes []int, needed int) string {
+	const hint = "Bring the missing nodes back, as their own warnings say."
+	for _, s := range c.nodes {
+		if slices.Contains(nodes, s.ID) && !c.mayBeLost(s) {
+			needed--
+		}
+	}
+	if needed <= 0 {
+		return hint
+	}
+	return hint + " If they are lost for good, see mtmctl force-quorum."
+}
+
+// mayBeLost reports whether a node says that its data is of no use, or its machine gives no sign of life.
+func (c *cluster) mayBeLost(s source) bool {
+	if r := s.report; r != nil {
+		return r.has(CodeNotInCluster) || r.has(CodeTooFarBehind) || r.has(CodeDropped)
+	}
+	failure, exit := c.lastSigns(s)
+	return len(c.connectedTo(s.ID)) == 0 && exit == nil && !isTLS(failure) && !isRefused(failure)
+}
+
+// lastSigns is why a silent node cannot be reached, from here or else from a peer, and what its mtmd said last.
+func (c *cluster) lastSigns(s source) (failure string, exit *Exit) {
+	if s.err != nil {
+		failure = s.err.Error()
+	}
+	for _, p := range c.views(s.ID) {
+		if failure = cmp.Or(failure, p.Error); p.Exit != nil && (exit == nil || p.Exit.Age < exit.Age) {
+			exit = p.Exit
+		}
+	}
+	return failure, exit
 }
 
 // whySilent explains a node that did not answer.
@@ -83,10 +119,7 @@ func (c *cluster) whySilent(s source) Warning {
 		return w
 	}
 	w := unreachable.About(s.ID, "", "")
-	failure := ""
-	if s.err != nil {
-		failure = s.err.Error()
-	}
+	failure, exit := c.lastSigns(s)
 	if by := c.connectedTo(s.ID); len(by) > 0 {
 		if s.Discovered {
 			w.Severity = Notice
@@ -98,12 +131,6 @@ func (c *cluster) whySilent(s source) Warning {
 		w.Message = fmt.Sprintf("it is connected to %s, but cannot be asked from here: %s", NodeList(by), Cause(failure))
 		return refusedCertificate(w, failure)
 	}
-	var exit *Exit
-	for _, p := range c.views(s.ID) {
-		if failure = cmp.Or(failure, p.Error); p.Exit != nil && (exit == nil || p.Exit.Age < exit.Age) {
-			exit = p.Exit
-		}
-	}
 	switch {
 	case isTLS(failure): // so it runs, whatever it said last
 		w.Message = Cause(failure)
@@ -113,7 +140,7 @@ func (c *cluster) whySilent(s source) Warning {
 	case exit != nil:
 		w = mtmdStopped.About(s.ID, fmt.Sprintf("mtmd was stopped %s ago", seconds(exit.Age)), "Start mtmd.")
 	default:
-		w.Message, w.Hint = cmp.Or(Cause(failure), "it is not connected to any node that answered"), "See the machine, and the log of its mtmd."
+		w.Message, w.Hint = cmp.Or(Cause(failure), "it is not connected to any node that answered"), reachHint(failure)
 	}
 	if s.ID == 0 {
 		w.Message = s.Address + ": " + w.Message
@@ -178,7 +205,7 @@ func (c *cluster) aboutLinks() (all []Warning) {
 			if !able(a) || !able(b) || !there && !back {
 				continue
 			}
-			w := linkDown.New(fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID), "See mtmctl crosscheck.")
+			w := linkDown.New(fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID), "Check the network and the firewalls between them. mtmctl crosscheck shows which direction fails.")
 			why := cmp.Or(whyThere, whyBack)
 			if isTLS(whyBack) {
 				why = whyBack
@@ -204,17 +231,18 @@ func (c *cluster) aboutReferee(ref *Referee) (all []Warning) {
 	if ref == nil {
 		return nil
 	}
-	const hint = "Until it does, the loss of a node stops the cluster."
+	const risk = "Until the referee answers, the loss of a node stops the cluster."
 	if ref.Status == "failed" {
 		return []Warning{refereeDown.New("the referee's disk has failed", "See the log of its mtmd.")}
 	}
 	if s := c.referee; s != nil && s.report == nil && len(ref.ReachedBy) == 0 {
-		return []Warning{refereeDown.New(fmt.Sprintf("the referee at %s does not answer: %s", ref.Address, Cause(s.err.Error())), hint)}
+		failure := s.err.Error()
+		return []Warning{refereeDown.New(fmt.Sprintf("the referee at %s does not answer: %s", ref.Address, Cause(failure)), reachHint(failure)+" "+risk)}
 	}
 	for _, r := range c.reports() {
 		// Only an online node asks the referee.
 		if asks := r.online() || r.Status == string(mtm.StatusIsolated) && !r.stopped(); asks && r.Referee != nil && !r.Referee.Reachable {
-			all = append(all, refereeDown.About(r.ID, fmt.Sprintf("the referee at %s does not answer", r.Referee.Address), hint))
+			all = append(all, refereeDown.About(r.ID, fmt.Sprintf("the referee at %s does not answer", r.Referee.Address), "Check the network and the firewalls between them. "+risk))
 		}
 	}
 	return all

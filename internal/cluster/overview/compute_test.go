@@ -185,3 +185,25 @@ func FuzzCompute(f *testing.F) {
 		}
 	})
 }
+
+func TestAForcedQuorumIsNamedOnlyIfAMajorityMayBeLost(t *testing.T) {
+	stopped := func(id int, code Code) Answer {
+		return says(id, `"status": "disabled", "connected": [], "problems": [{"severity": "warning", "code": "`+string(code)+`", "message": "why"}]`)
+	}
+	gone := context.DeadlineExceeded
+	for name, c := range map[string]struct {
+		second, third Answer
+		named         bool
+	}{
+		"no slots":            {stopped(2, CodeNoSlot), stopped(3, CodeNoSlot), false},
+		"no PostgreSQL":       {stopped(2, CodePostgresDown), stopped(3, CodePostgresDown), false},
+		"no mtmd":             {silent(2, errRefused), silent(3, errRefused), false},
+		"one machine is gone": {stopped(2, CodeNoSlot), silent(3, gone), false},
+		"two are gone":        {silent(2, gone), silent(3, gone), true},
+		"one is empty":        {stopped(2, CodeNotInCluster), silent(3, gone), true},
+	} {
+		w := Compute([]Answer{says(1, alone1), c.second, c.third}, time.Now()).Warnings[0]
+		require.Equal(t, CodeNoWrites, w.Code, name)
+		require.Equal(t, c.named, strings.Contains(w.Hint, "force-quorum"), name)
+	}
+}

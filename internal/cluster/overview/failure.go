@@ -7,18 +7,34 @@ import (
 
 // gRPC passes on only the text of a failure to connect, so causes are told by their words.
 
-const certificateHint = "Check the certificates of both sides, their authority, and the clocks. mtmctl cert issue renews a certificate."
-
 var tlsFailure = regexp.MustCompile(`(x509: |cert: |tls: [a-z ]*certificate)(\\"|[^"])*|has a certificate of cluster.*|does not allow /.*`)
 
+var expiredCertificate = regexp.MustCompile(`certificate of "(node-\d+|referee)": x509: certificate has expired`)
+
 func isTLS(failure string) bool { return tlsFailure.MatchString(failure) }
+
+// isRefused reports whether the machine has answered that nothing listens.
+func isRefused(failure string) bool { return strings.Contains(failure, "connection refused") }
+
+// reachHint says what to do about a node or referee that could not be called.
+func reachHint(failure string) string {
+	switch expired := expiredCertificate.FindStringSubmatch(unquote(failure)); {
+	case expired != nil:
+		return "Check the clocks of both sides. " + RenewalHint(expired[1])
+	case isTLS(failure):
+		return "Check the certificates of both sides, their authority, and the clocks."
+	case isRefused(failure):
+		return "Start mtmd. If it exits again, its log says why."
+	}
+	return "Check its machine and the network. If mtmd is down or hangs, restart it."
+}
 
 // refusedCertificate makes w a warning about a certificate, if failure is one.
 func refusedCertificate(w Warning, failure string) Warning {
 	if !isTLS(failure) {
 		return w
 	}
-	w = tlsRefused.About(w.Node, w.Message, certificateHint)
+	w = tlsRefused.About(w.Node, w.Message, reachHint(failure))
 	if strings.Contains(failure, "expired") {
 		w.Severity = Critical // as it was just before
 	}
@@ -42,7 +58,7 @@ func Cause(failure string) string {
 		return Plain(failure)
 	case isTLS(failure):
 		return "its certificate is refused (" + unquote(tlsFailure.FindString(failure)) + ")"
-	case has("connection refused"):
+	case isRefused(failure):
 		return "the connection is refused: mtmd is not running, or listens on another address"
 	case has("no such host", "server misbehaving"):
 		return "its host name cannot be resolved"
