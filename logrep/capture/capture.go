@@ -170,7 +170,11 @@ func (c *Capture) Run(ctx context.Context) error {
 		if time.Since(start) > 10*time.Second {
 			n = 1
 		}
-		c.cfg.Retrying(taskStream, err)
+		if slotGone {
+			c.cfg.Retrying(taskSlotGone, err)
+		} else {
+			c.cfg.Retrying(taskStream, err)
+		}
 		if err := c.cfg.Backoff(ctx, n); err != nil {
 			return err
 		}

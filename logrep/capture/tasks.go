@@ -8,7 +8,8 @@ var (
 		Failure: "capture lost its replication stream",
 		Hint:    "The node commits nothing in that database meanwhile. Check max_wal_senders, pg_hba.conf, and the log of its PostgreSQL.",
 	}
-	taskReplace = retry.Task{
+	taskSlotGone = retry.Task{Failure: taskStream.Failure, Hint: "mtmd creates a new slot by itself. The warning no_slot says what that waits for."}
+	taskReplace  = retry.Task{
 		Failure: "could not replace the replication slot",
 		Hint:    "A new slot needs the end of all transactions that are open or prepared in this node's PostgreSQL, in any database.",
 	}

@@ -52,7 +52,19 @@ type horizons struct {
 	UnarchivedFor        time.Duration // how long the oldest complete segment of WAL has waited for the archiver
 }
 
-const heldHint = "End the oldest open or prepared transaction on any node; see pg_stat_activity and pg_prepared_xacts."
+const (
+	heldHint  = "End the oldest open or prepared transaction on any node; see pg_stat_activity and pg_prepared_xacts. " + neverHint
+	neverHint = "Never end a transaction named mtm-... by hand: the cluster ends it when a majority of the nodes is connected."
+)
+
+// preparedHint says how the oldest prepared transaction ends.
+func (h horizons) preparedHint() string {
+	if _, own := mtm.ParseGID(h.Prepared); own {
+		return neverHint
+	}
+	return fmt.Sprintf("Find it in pg_prepared_xacts at the gateway, and end it there with COMMIT PREPARED or ROLLBACK PREPARED. "+
+		"On a direct connection its name is %q.", h.Prepared)
+}
 
 func (h horizons) warnings() (all []overview.Warning) {
 	add := func(critical bool, kind overview.WarningKind, message, hint string) {
@@ -65,7 +77,7 @@ func (h horizons) warnings() (all []overview.Warning) {
 	if h.PreparedFor >= preparedWarn {
 		add(false, kindOldPrepared,
 			fmt.Sprintf("a transaction has been prepared for %s in database %q, and holds back WAL and vacuum", overview.Span(h.PreparedFor), h.PreparedIn),
-			fmt.Sprintf("Find it in pg_prepared_xacts, and end it with COMMIT PREPARED or ROLLBACK PREPARED. On a direct connection its name is %q.", h.Prepared))
+			h.preparedHint())
 	}
 	kept := "its replication slot keeps " + ctl.Size(h.Kept) + " of WAL"
 	switch {

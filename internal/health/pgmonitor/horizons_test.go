@@ -27,3 +27,9 @@ func TestHorizonsWarnInTime(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 }
+
+func TestNobodyIsToldToEndATransactionInDoubt(t *testing.T) {
+	hint := func(gid string) string { return horizons{Prepared: gid, PreparedFor: time.Hour}.warnings()[0].Hint }
+	require.NotContains(t, hint("mtm-1-2-3"), "PREPARED")
+	require.Contains(t, hint("mtm-1-2-3-user"), "COMMIT PREPARED")
+}

@@ -36,6 +36,14 @@ var errLocked = &mtm.Error{
 	Hint:   "Repeat it when no transaction stays open for long, or for single tables.",
 }
 
+// silenceError is for how long a PostgreSQL that runs has not answered.
+type silenceError time.Duration
+
+func (e silenceError) Error() string { return fmt.Sprintf("no answer for %v", time.Duration(e)) }
+
+// Is makes it a timeout, like that of a new connection to such a server.
+func (silenceError) Is(target error) bool { return target == context.DeadlineExceeded }
+
 // pgWatch takes this node out of the cluster while its PostgreSQL is away: without it, it can neither vote nor read, and
 // as long as it looks alive the others wait for its votes. A session of ours breaks the moment PostgreSQL dies.
 type pgWatch struct {
@@ -71,7 +79,7 @@ func (w *pgWatch) Run(ctx context.Context) error {
 			err = w.watch(ctx, conn)
 			localpg.CloseNow(conn)
 			if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-				err = fmt.Errorf("no answer for %v", max(pgPatience, w.silence))
+				err = silenceError(max(pgPatience, w.silence))
 			} else if ctx.Err() == nil {
 				continue // this session may have ended alone
 			}

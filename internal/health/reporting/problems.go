@@ -1,21 +1,19 @@
 package reporting
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm"
+	"mtm/cert"
 	"mtm/coordinator"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/cluster/verify"
 	"mtm/internal/node/engine"
-	"mtm/internal/node/localpg"
 )
 
 const aloneDetail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
@@ -60,7 +58,7 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, rep.cfg.Warnings()...)
 	}
 	if w := rep.seen.certificate.Load(); w != nil {
-		all = append(all, certificateProblems(w.End(), time.Now())...)
+		all = append(all, certificateProblems(rep.cfg.NodeID, w.End(), time.Now())...)
 	}
 	return all
 }
@@ -74,11 +72,14 @@ type hintedError interface {
 }
 
 func outageHint(err error) string {
-	if pg, is := errors.AsType[*pgconn.PgError](err); is && strings.HasPrefix(pg.Code, "28") {
-		return localpg.LoginHint
+	if hint := causeHint(err); hint != "" {
+		return hint
 	}
 	if hinted, is := errors.AsType[hintedError](err); is {
 		return hinted.Hint()
+	}
+	if errors.Is(err, context.DeadlineExceeded) { // it runs, so it cannot be started
+		return "Check the load and the disks of its machine. If PostgreSQL's processes are stopped, send them SIGCONT; else kill them, and start PostgreSQL."
 	}
 	return "Start PostgreSQL, or see its log. The node then rejoins by itself."
 }
@@ -121,7 +122,7 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 	return nil
 }
 
-func certificateProblems(expiry, now time.Time) []overview.Warning {
-	const hint = "Renew it with mtmctl cert issue, and its authority too if that expires. mtmd needs no restart."
+func certificateProblems(id mtm.NodeID, expiry, now time.Time) []overview.Warning {
+	hint := overview.RenewalHint(cert.NodeName(int(id))) + " If the authority expires too, replace that instead."
 	return overview.Certificate{What: "its certificate", End: expiry, Hint: hint}.Warnings(now)
 }

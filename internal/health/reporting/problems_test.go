@@ -1,9 +1,12 @@
 package reporting
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/public"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
@@ -76,7 +80,7 @@ func severities(warnings []overview.Warning) (all string) {
 func TestThresholds(t *testing.T) {
 	now := time.Now()
 	for days, want := range map[int]string{31: "", 29: "warning", 6: "critical", -1: "critical"} {
-		require.Equal(t, want, severities(certificateProblems(now.AddDate(0, 0, days), now)), "%d days", days)
+		require.Equal(t, want, severities(certificateProblems(1, now.AddDate(0, 0, days), now)), "%d days", days)
 	}
 }
 
@@ -146,4 +150,26 @@ func TestThePageQuotesNoValueOfAnOlderNode(t *testing.T) {
 	require.NoError(t, err)
 	_, history = publicOf(own, []overview.Event{{Message: text}})
 	require.Equal(t, text, history[0].Message, "a node of this release has chosen what to show")
+}
+
+func TestHintsFollowTheCause(t *testing.T) {
+	full := []error{
+		&pgconn.PgError{Code: "53100"}, &mtm.Error{Code: "53100"}, fmt.Errorf("write: %w", syscall.ENOSPC),
+		&mtm.Error{Code: mtm.CodeSerialization, Public: public.Text(&pgconn.PgError{Code: "53100"})},
+	}
+	for _, cause := range full {
+		rep, now := reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1))), time.Now()
+		rep.cfg.Monitoring.Retries = retry.NewBoard(func() time.Time { return now })
+		log := rep.cfg.Monitoring.Retries.Logger(slog.New(slog.DiscardHandler))
+		for range 3 {
+			now = now.Add(retry.Patience)
+			retry.Task{Failure: "it fails", Hint: "Run mtmctl reinit."}.Failed(log, cause)
+		}
+		for _, hint := range []string{rep.retryProblems()[0].Hint, outageHint(cause), refusalHint(2, cause)} {
+			require.Contains(t, hint, "Free some space", cause)
+			require.NotContains(t, hint, "reinit", cause)
+		}
+	}
+	require.Contains(t, outageHint(fmt.Errorf("connect: %w", context.DeadlineExceeded)), "SIGCONT")
+	require.Contains(t, outageHint(syscall.ECONNREFUSED), "Start PostgreSQL")
 }

@@ -20,10 +20,17 @@ func refusalProblems(s coordinator.Status) (all []overview.Warning) {
 	for _, r := range s.Refusals {
 		if r.Err != nil {
 			all = append(all, kindRefused.New(fmt.Sprintf("node %d could not apply its commits%sthis cause: %s", r.Node, failingFor, shortText(r.Err)),
-				withLogHint(fmt.Sprintf("Remove the cause on node %d. If its rows differ, use mtmctl verify, repair or reinit.", r.Node), r.Err)))
+				withLogHint(refusalHint(r.Node, r.Err), r.Err)))
 		}
 	}
 	return all
+}
+
+func refusalHint(id mtm.NodeID, err error) string {
+	if isFullDisk(err) {
+		return fmt.Sprintf("Free some space on the full disk of node %d.", id)
+	}
+	return fmt.Sprintf("Remove the cause on node %d. mtmctl verify shows whether its rows differ, and what to do then.", id)
 }
 
 // logRefusals logs the full errors behind refusalProblems. logged has the last one of each node.

@@ -1,6 +1,7 @@
 package reporting
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -8,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
+	"mtm/internal/base/fulldisk"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/localpg"
@@ -27,12 +30,26 @@ func (rep *Reporter) retryProblems() (all []overview.Warning) {
 	}
 	for _, s := range board.Stuck() {
 		message := fmt.Sprintf("%s%s%s: %s", s.Failure, failingFor, overview.Span(time.Since(s.Since)), shortText(s.Err))
-		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
-			s.Hint = localpg.LoginHint
-		}
-		all = append(all, kindRetrying.New(message, withLogHint(s.Hint, s.Err)))
+		all = append(all, kindRetrying.New(message, withLogHint(cmp.Or(causeHint(s.Err), s.Hint), s.Err)))
 	}
 	return all
+}
+
+// causeHint is the remedy for a cause that can fail any work, and that the hint of the work would not guess. It is empty for other errors.
+func causeHint(err error) string {
+	if pg, is := errors.AsType[*pgconn.PgError](err); is && strings.HasPrefix(pg.Code, "28") {
+		return localpg.LoginHint
+	}
+	if isFullDisk(err) {
+		return "A disk of this node is full. Free some space on that disk. mtmd then goes on by itself."
+	}
+	return ""
+}
+
+// isFullDisk also knows mtm's own errors. That of a peer arrives as a conflict, and has its cause only in words.
+func isFullDisk(err error) bool {
+	own, is := errors.AsType[*mtm.Error](err)
+	return is && (own.Code == fulldisk.Code || strings.Contains(own.Public, "(SQLSTATE "+fulldisk.Code+")")) || fulldisk.Is(err)
 }
 
 // withLogHint tells the operator where to find what a warning leaves out of err.
