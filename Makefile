@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage away fuzz lint apidiff docs reference fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage common-faults away fuzz lint apidiff docs reference fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -88,6 +88,9 @@ differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for
 
 damage: deps ## damage random pages, and follow mtmctl's advice: SEEDS=200 seeds; SEED= is the first
 	@MTM_DAMAGE_SEEDS=$(SEEDS) MTM_DAMAGE_SEED=$(SEED) $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run TestDamagedPagesAreRepaired
+
+common-faults: deps ## give each lasting fault to all nodes at once, and follow mtm's advice; FAULT= is a pattern such as space/WAL
+	@LONG=1 MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run 'TestCommonFaults$$/$(FAULT)'
 
 away: deps ## a node comes back under full load after AWAY=60s, or after MIB= of changes that it missed
 	@MTM_AWAY=$(AWAY) MTM_AWAY_MIB=$(MIB) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run 'TestAway$$'

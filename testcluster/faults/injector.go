@@ -55,7 +55,7 @@ type Injector struct {
 	armed   map[int]bool // mtmd that will die at a step, unless it has
 	count   map[string]int
 	health  Health
-	target  []int       // during StrikeOne, the indexes in ids of the node and of the other end of the link
+	target  []int       // during StrikeOne and SustainOn, the indexes in ids of the node and of the other end of the link
 	over    func() bool // during Sustain
 }
 
@@ -69,7 +69,7 @@ func New(ctx context.Context, o Options) (*Injector, error) {
 		frozen: map[process]bool{}, armed: map[int]bool{}, count: map[string]int{},
 	}
 	for _, name := range o.Only {
-		if !slices.ContainsFunc(slices.Concat(All, slowFaults), func(f Fault) bool { return f.Name == name }) {
+		if !slices.Contains(Names(), name) {
 			return nil, fmt.Errorf("no fault %q", name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -37,6 +38,21 @@ func (in *Injector) Sustain(ctx context.Context, f Fault, over func() bool) erro
 	in.over = over
 	defer func() { in.over = nil }()
 	return in.Inject(ctx, f)
+}
+
+// SustainOn is Sustain on node id.
+func (in *Injector) SustainOn(ctx context.Context, f Fault, id int, over func() bool) error {
+	in.target = []int{slices.Index(in.ids, id)}
+	defer func() { in.target = nil }()
+	return in.Sustain(ctx, f, over)
+}
+
+// Names lists all faults, slow or not.
+func Names() (names []string) {
+	for _, f := range slices.Concat(All, slowFaults) {
+		names = append(names, f.Name)
+	}
+	return names
 }
 
 func (in *Injector) lasts(ctx context.Context) bool {
