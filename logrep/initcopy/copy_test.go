@@ -151,7 +151,7 @@ func TestACopyOfAnotherEncoding(t *testing.T) {
 	require.Equal(t, "üé", x)
 }
 
-const roleSQL = `SELECT string_agg(concat_ws(' ', rolname, rolsuper, rolcreatedb, rolcanlogin, rolconnlimit, rolpassword, rolvaliduntil,
+const roleSQL = `SELECT string_agg(concat_ws(' ', rolname, rolsuper, rolcreatedb, rolcanlogin, rolconnlimit, rolpassword, rolvaliduntil, shobj_description(oid, 'pg_authid'),
 	(SELECT setconfig FROM pg_db_role_setting WHERE setrole = u.oid AND setdatabase = 0),
 	(SELECT string_agg(concat(roleid::regrole, admin), ',' ORDER BY 1) FROM (SELECT roleid, bool_or(admin_option) AS admin FROM pg_auth_members WHERE member = u.oid GROUP BY 1) m)),
 	E'\n' ORDER BY rolname) FROM pg_authid u WHERE rolname IN ('boss', 'clerk', 'guest', 'staff')`
@@ -161,10 +161,10 @@ func TestRolesBecomeThoseOfTheSource(t *testing.T) {
 	p := newPair(t)
 	p.exec(p.source, `CREATE ROLE boss CREATEROLE PASSWORD 'b'; CREATE ROLE staff; CREATE ROLE clerk LOGIN PASSWORD 'new' CONNECTION LIMIT 7; CREATE ROLE guest;
 		GRANT staff TO boss WITH ADMIN OPTION; GRANT staff TO clerk WITH ADMIN OPTION; SET ROLE boss; GRANT staff TO clerk; RESET ROLE;
-		GRANT pg_monitor TO guest; ALTER ROLE clerk SET work_mem = '9MB'; ALTER ROLE postgres PASSWORD 'theirs'`)
+		GRANT pg_monitor TO guest; ALTER ROLE clerk SET work_mem = '9MB'; ALTER ROLE postgres PASSWORD 'theirs'; COMMENT ON ROLE staff IS 'all'`)
 	p.exec(p.dest, `CREATE ROLE staff LOGIN; CREATE ROLE clerk SUPERUSER PASSWORD 'old' VALID UNTIL '2020-01-01'; CREATE ROLE guest PASSWORD 'old'; CREATE ROLE stranger;
 		GRANT clerk TO staff; GRANT staff TO guest WITH ADMIN OPTION; SET ROLE guest; GRANT staff TO stranger; RESET ROLE;
-		ALTER ROLE clerk SET temp_buffers = '9MB'; ALTER ROLE postgres PASSWORD 'own'`)
+		ALTER ROLE clerk SET temp_buffers = '9MB'; ALTER ROLE postgres PASSWORD 'own'; COMMENT ON ROLE clerk IS 'stray'`)
 	const own = "SELECT rolpassword FROM pg_authid WHERE rolname = 'postgres'"
 	before := p.text(p.dest, own)
 	_, d := p.open(p.source.PgURL())

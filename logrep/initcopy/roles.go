@@ -104,8 +104,8 @@ func (t *Target) revokeSQL(member string) string {
 // belongingsSQL gives the statements for the memberships, settings and comments of the roles that are wanted.
 func (t *Target) belongingsSQL(d Description, wanted func(role string) bool) (sql []string) {
 	for _, r := range d.Roles {
-		if comment, has := d.RoleComments[r.Name]; has && wanted(r.Name) {
-			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(comment))
+		if d.RoleComments != nil && wanted(r.Name) { // an empty comment removes the role's own
+			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(d.RoleComments[r.Name]))
 		}
 	}
 	for _, m := range d.Members {

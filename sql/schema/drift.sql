@@ -4,6 +4,8 @@
 -- The roles, by name and alike in all versions. kind is 'role', 'member' (item: of which role), or one for settings (item: its name;
 -- role: empty for all; value: as SET takes it): 'setting', 'database setting' in this one, or the clause IN DATABASE for another replicated one.
 -- The caller's own role is mtmd's, whose password each node keeps as it is.
+-- Kind 'comment' has the role's name as item, and no role: release 0.6.0 passes over such a fact, and has none in its digest. Each role has
+-- one, without a value if it has no comment, so the facts of that release take no comment away.
 CREATE OR REPLACE FUNCTION mtm.role_facts() RETURNS TABLE (kind text, role text, item text, value jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' AS $$
     SELECT 'role', rolname, '', to_jsonb(r) - 'oid' FROM pg_authid r WHERE rolname !~ '^pg_' AND rolname <> current_user
@@ -18,12 +20,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' A
         to_jsonb(mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)))
     FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
     WHERE s.setdatabase = 0 OR s.setrole <> 0 AND (d.datname = current_database() OR d.oid IN (SELECT datoid FROM mtm.databases))
+    UNION ALL
+    SELECT 'comment', NULL, rolname, to_jsonb(shobj_description(oid, 'pg_authid')) FROM pg_authid
 $$;
 
 -- A digest of each thing that should be the same on all nodes, and that no replicated transaction need have changed.
 CREATE OR REPLACE FUNCTION mtm.shared_digests() RETURNS jsonb LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_object_agg(name, left(encode(sha256(convert_to(value, getdatabaseencoding())), 'hex'), 16)) FROM pg_database d, LATERAL (
-        SELECT 'roles', coalesce(string_agg(f::text, ' ' ORDER BY f::text COLLATE "C"), '') FROM mtm.role_facts() f
+        SELECT 'roles', coalesce(string_agg(f::text, ' ' ORDER BY f::text COLLATE "C"), '') FROM mtm.role_facts() f WHERE f.role IS NOT NULL
         UNION ALL SELECT 'the version of the collation', CASE WHEN d.datlocprovider = 'b' THEN '' ELSE coalesce(pg_database_collation_actual_version(d.oid), '') END
         UNION ALL SELECT 'the setting ' || split_part(c, '=', 1) || ' of the database', mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1))
         FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0
@@ -36,7 +40,7 @@ $$;
 -- Has the other nodes make their roles what they are here. Until this transaction has ended, no other can change a role on any member.
 CREATE OR REPLACE FUNCTION mtm.send_roles() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    LOCK TABLE pg_authid, pg_auth_members, pg_db_role_setting IN SHARE ROW EXCLUSIVE MODE;
+    LOCK TABLE pg_authid, pg_auth_members, pg_db_role_setting, pg_shdescription IN SHARE ROW EXCLUSIVE MODE;
     LOCK TABLE mtm.databases IN SHARE MODE; -- nor rename or drop a database that the facts name
     PERFORM mtm.say_ddl(format('SELECT mtm.align_roles(%L, %L)', coalesce(jsonb_agg(f), '[]'), current_user)) FROM mtm.role_facts() f;
 END $$;
@@ -77,6 +81,9 @@ BEGIN
                 CASE x.kind WHEN 'setting' THEN '' WHEN 'database setting' THEN here ELSE x.kind END, x.item, x.value #>> '{}')
         WHEN by_grantor THEN format('GRANT %I TO %I WITH ADMIN %s, INHERIT %s, SET %s', x.item, x.role, x.value -> 'admin', x.value -> 'inherit', x.value -> 'set')
         ELSE format('GRANT %I TO %I %s', x.item, x.role, CASE WHEN (x.value -> 'admin')::boolean THEN 'WITH ADMIN OPTION' END) END;
+    END LOOP;
+    FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE c.wanted AND c.kind = 'comment' AND c.item IN (SELECT rolname FROM pg_authid) LOOP
+        EXECUTE format('COMMENT ON ROLE %I IS %L', x.item, x.value #>> '{}');
     END LOOP;
 END $$;
 

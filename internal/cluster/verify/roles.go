@@ -10,12 +10,21 @@ import (
 
 // OfRoles reports whether d is about a role.
 func (d Difference) OfRoles() bool {
-	return d.Kind == "role" || strings.HasPrefix(d.Kind, "role ") || d.Kind == "database setting" && strings.Contains(d.Name, " of role ")
+	return d.Kind == "role" || strings.HasPrefix(d.Kind, "role ") || d.Kind == "database setting" && strings.Contains(d.Name, " of role ") || d.isRoleComment()
+}
+
+func (d Difference) isRoleComment() bool {
+	return d.Kind == "comment" && strings.HasPrefix(d.Name, "on role ")
+}
+
+// OfServer reports whether d lies in the configuration or the libraries of a server, which neither a statement nor a fresh copy changes.
+func (d Difference) OfServer() bool {
+	return d.Kind == "setting" || d.Kind == "database" && d.Name == "collation version"
 }
 
 // IsWatched reports whether the nodes compare the subject of d all the time, and warn of it for as long as it differs.
 func (d Difference) IsWatched() bool {
-	return d.OfRoles() || d.Kind == "setting" || d.Kind == "database setting" || d.Kind == "database" && d.Name == "collation version"
+	return d.OfRoles() && !d.isRoleComment() || d.OfServer() || d.Kind == "database setting"
 }
 
 const (
