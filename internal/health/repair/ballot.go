@@ -11,6 +11,7 @@ import (
 	"mtm"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/rowdigest"
+	"mtm/internal/cluster/majority"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )
@@ -18,7 +19,7 @@ import (
 // ballot is the rowsync.Source of the table that the majority has. It reads the table on all voters, in snapshots that contain the same commits.
 // Where the vote on a key is not decided it has this node's version, so that nothing changes.
 type ballot struct {
-	rule   rule
+	rule   majority.Rule
 	voters []*voter // this node first
 	tally  *mtmpb.RowTally
 
@@ -152,7 +153,7 @@ func (b *ballot) saveLosing(ctx context.Context) error {
 
 // vote takes the rows that have the key of p from all voters, and returns those that stand.
 func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.Fingerprint, err error) {
-	nodes, rows, versions := make([]mtm.NodeID, len(b.voters)), make([][]rowsync.Fingerprint, len(b.voters)), make([]version, len(b.voters))
+	nodes, rows, versions := make([]mtm.NodeID, len(b.voters)), make([][]rowsync.Fingerprint, len(b.voters)), make([]majority.Version, len(b.voters))
 	for i, v := range b.voters {
 		if rows[i], err = v.take(ctx, p.Key); err != nil {
 			return nil, err
@@ -162,14 +163,14 @@ func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.F
 			versions[i] = append(versions[i], row.Row)
 		}
 	}
-	winner, verdict := b.rule.decide(nodes, versions, p.Key == p.Row)
+	winner, verdict := b.rule.Decide(nodes, versions, p.Key == p.Row)
 	at := max(slices.Index(nodes, winner), 0)
 	switch verdict {
-	case undecided:
+	case majority.Undecided:
 		b.tally.Undecided++
-	case distrusted:
+	case majority.Distrusted:
 		b.tally.Distrusted++
-	case decided:
+	case majority.Decided:
 		for i, id := range nodes {
 			b.count(id, versions[i], versions[at])
 		}
@@ -186,7 +187,7 @@ func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.F
 }
 
 // count adds to the tally what makes a node's version the right one.
-func (b *ballot) count(id mtm.NodeID, has, right version) {
+func (b *ballot) count(id mtm.NodeID, has, right majority.Version) {
 	if slices.Equal(has, right) {
 		return
 	}

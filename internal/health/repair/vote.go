@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/majority"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/logrep"
@@ -70,9 +71,9 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 		defer func() { _ = conns[id].Close() }()
 	}
 	node, last := logrep.NewRowSync(svc.cfg.Logrep()), &ballot{}
-	r := rule{
-		configured: status.Generation.Configured, damaged: mtm.NodeSet(req.GetDamaged()), doubted: mtm.NodeSet(req.GetDoubted()),
-		straying: mtm.NodeSet(req.GetStraying()), trusted: mtm.NodeID(req.GetTrusted()),
+	r := majority.Rule{
+		Configured: status.Generation.Configured, Damaged: mtm.NodeSet(req.GetDamaged()), Doubted: mtm.NodeSet(req.GetDoubted()),
+		Straying: mtm.NodeSet(req.GetStraying()), Trusted: mtm.NodeID(req.GetTrusted()),
 	}
 	job := rowsync.Job{Table: req.GetTable(), Progress: progress}
 	replaced := &replacedRows{dataDir: svc.cfg.DataDir}
@@ -84,7 +85,7 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 		if last.rule = r; req.GetDryRun() {
 			return onlyAligned{last}, nil
 		}
-		if !r.damaged.Has(svc.cfg.NodeID) {
+		if !r.Damaged.Has(svc.cfg.NodeID) {
 			last.keep = replaced.add
 		}
 		return last, nil

@@ -1,0 +1,75 @@
+// Package majority decides which version of a row stands in a repair. The nodes vote by it, and mtmctl foretells their vote by it.
+package majority
+
+import (
+	"slices"
+
+	"mtm"
+)
+
+// Version is what a node has under one key: the hashes of its rows, ascending. A node without such a row has none.
+type Version = []int64
+
+// Verdict is how the vote on a key ends.
+type Verdict int
+
+// The verdicts.
+const (
+	Decided    Verdict = iota
+	Undecided          // no majority has the same version
+	Distrusted         // a majority has, but damage can explain that
+)
+
+// Rule decides the votes on one table.
+//
+// Two disks do not garble a row in the same way, but they may lose the same row, or the same change of it. So a majority of doubted nodes
+// removes no row, and overrules no node that is free of doubt. And that a damaged node lacks a row is no vote against such a node.
+// Nor does a majority remove a row if each of its nodes has a stray one: those may be versions of one row, whose key has changed or does not exist.
+type Rule struct {
+	Configured mtm.NodeSet
+	Damaged    mtm.NodeSet // whose pages show damage
+	Doubted    mtm.NodeSet // those too
+	Straying   mtm.NodeSet // have a row that a majority lacks
+	Trusted    mtm.NodeID  // 0: nobody
+}
+
+// Decide names a node whose version stands; 0 unless the verdict is decided. The nodes have voted for these versions.
+func (r Rule) Decide(nodes []mtm.NodeID, versions []Version, keyless bool) (mtm.NodeID, Verdict) {
+	voters, result := mtm.Nodes(nodes...), Undecided
+	for i, v := range versions {
+		var alike mtm.NodeSet
+		for k, other := range versions {
+			if slices.Equal(v, other) {
+				alike = alike.With(nodes[k])
+			}
+		}
+		if !alike.IsMajorityOf(r.Configured) {
+			continue
+		}
+		if r.stands(alike, voters.Minus(alike), len(v) == 0, keyless) {
+			return nodes[i], Decided
+		}
+		result = Distrusted
+	}
+	if voters.Minus(r.Doubted).Has(r.Trusted) {
+		return r.Trusted, Decided
+	}
+	return 0, result
+}
+
+func (r Rule) stands(majority, dissent mtm.NodeSet, absent, keyless bool) bool {
+	sound, opposed := majority.Minus(r.Doubted), dissent.Minus(r.Doubted) != 0
+	switch {
+	case dissent == 0:
+		return true
+	case absent && r.Straying.Contains(majority):
+		return false
+	case sound == 0:
+		return !absent && !opposed
+	case absent && keyless && opposed: // without a key's index, a node can lose the end of a table and show nothing
+		return sound.IsMajorityOf(r.Configured)
+	case absent && opposed:
+		return majority.Minus(r.Damaged).IsMajorityOf(r.Configured)
+	}
+	return true
+}
