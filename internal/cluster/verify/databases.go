@@ -104,13 +104,13 @@ func (lists databaseLists) difference(d schema.Database, changing bool) Differen
 // include adds the result of another database. What the whole server shares is listed once.
 func (r *Result) include(other *Result, d schema.Database) {
 	r.Equal, r.Tables, r.Rows = r.Equal && other.Equal, r.Tables+other.Tables, r.Rows+other.Rows
-	r.Others = append(r.Others, d.ID)
+	r.Others, r.OtherNames = append(r.Others, d.ID), append(r.OtherNames, d.Name)
 	for _, x := range other.Definitions {
 		listed := func(y Difference) bool {
 			return y.Database == "" && y.Kind == x.Kind && y.Name == x.Name && slices.Equal(y.On, x.On)
 		}
 		if !x.OfRoles() || !slices.ContainsFunc(r.Definitions, listed) {
-			x.Database = d.Name
+			x.Database, x.DatabaseID = d.Name, d.ID
 			r.Definitions = append(r.Definitions, x)
 		}
 	}

@@ -37,6 +37,11 @@ func (v *verifier) withRights(ctx context.Context, f func() error) error {
 
 // query runs sql on node i. It calls the table t, and its columns have these types.
 func (v *verifier) query(ctx context.Context, i int, t table, types []string, sql string) (pgx.Rows, error) {
+	return v.queryAfter(ctx, i, "", t, types, sql)
+}
+
+// queryAfter is query with a prefix, such as the declaration of a cursor.
+func (v *verifier) queryAfter(ctx context.Context, i int, prefix string, t table, types []string, sql string) (pgx.Rows, error) {
 	if t.Range != "" {
 		sql = "SELECT * FROM (WITH t AS NOT MATERIALIZED (SELECT * FROM t WHERE " + t.Range + ") " + sql + ") ranged"
 	}
@@ -44,12 +49,12 @@ func (v *verifier) query(ctx context.Context, i int, t table, types []string, sq
 		if err := v.readers[i].Table(t.Name).Disarm(ctx); err != nil {
 			return nil, err
 		}
-		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "ctid, *")+" FROM ONLY "+t.Name+" t) "+sql)
+		return v.conns[i].Query(ctx, prefix+"WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "ctid, *")+" FROM ONLY "+t.Name+" t) "+sql)
 	}
 	names, texts, values := make([]string, len(types)), make([]string, len(types)), make([]string, len(types))
 	for c, typ := range types {
 		names[c], texts[c], values[c] = fmt.Sprintf("c%d", c), fmt.Sprintf(`c%d::text COLLATE "C"`, c), fmt.Sprintf("r[%d]::%s", c+1, typ)
 	}
-	return v.conns[i].Query(ctx, "SELECT "+strings.Join(values, ", ")+" FROM (SELECT one::text[] AS r FROM mtm.read_as($1::text::regclass, $2) one OFFSET 0) s",
+	return v.conns[i].Query(ctx, prefix+"SELECT "+strings.Join(values, ", ")+" FROM (SELECT one::text[] AS r FROM mtm.read_as($1::text::regclass, $2) one OFFSET 0) s",
 		t.Name, fmt.Sprintf("SELECT ARRAY[%s]::text FROM (%s) q (%s)", strings.Join(texts, ", "), sql, strings.Join(names, ", ")))
 }

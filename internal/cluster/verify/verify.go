@@ -44,7 +44,8 @@ type Result struct {
 	Misplaced   []Misplaced  `json:"misplaced,omitempty"`
 	Findings    []Finding    `json:"findings,omitempty"`
 
-	Others []mtm.DatabaseID `json:"-"` // of RunAll: the databases beside the home that were compared
+	Others     []mtm.DatabaseID `json:"-"` // of RunAll: the databases beside the home that were compared
+	OtherNames []string         `json:"-"` // of those
 }
 
 // Difference is one thing that is not the same everywhere: an object, or a row.
@@ -54,7 +55,9 @@ type Difference struct {
 	On        []string `json:"on"`   // per node, in the order of Result.Nodes: what it has; empty: nothing
 	Undecided bool     `json:"undecided,omitempty"`
 
-	Database string `json:"database,omitempty"` // of RunAll: one beside the home
+	// Of RunAll, for a database beside the home.
+	Database   string         `json:"database,omitempty"`
+	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
 // Outvoted reports, for each node, whether it lacks what more than half of so many nodes have. It is nil if they have nothing in common.
@@ -145,15 +148,20 @@ type verifier struct {
 	align   func(context.Context) error // see NewStepper; may be nil
 }
 
+func newVerifier(sources []Source, o Options) *verifier {
+	v := &verifier{Options: o.withDefaults(), conns: make([]*pgx.Conn, len(sources)), readers: make([]*printed.Reader, len(sources)), result: &Result{}}
+	for _, s := range sources {
+		v.result.Nodes = append(v.result.Nodes, s.Name)
+	}
+	return v
+}
+
 // Run compares the sources, two or more. The error is of the comparing itself: that nodes differ is in the result.
 func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if len(sources) < 2 {
 		return nil, errors.New("there must be at least two nodes to compare")
 	}
-	v := &verifier{Options: o.withDefaults(), conns: make([]*pgx.Conn, len(sources)), readers: make([]*printed.Reader, len(sources)), result: &Result{}}
-	for _, s := range sources {
-		v.result.Nodes = append(v.result.Nodes, s.Name)
-	}
+	v := newVerifier(sources, o)
 	defer v.close()
 	if err := v.connect(ctx, sources); err != nil {
 		return nil, err
