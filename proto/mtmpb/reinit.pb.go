@@ -82,12 +82,13 @@ func (CopyPhase) EnumDescriptor() ([]byte, []int) {
 }
 
 type InspectCopyRequest struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Nodes            uint32                 `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`                                                 // that the cluster will have
-	Needs            *CopyNeeds             `protobuf:"bytes,2,opt,name=needs,proto3" json:"needs,omitempty"`                                                  // what a donor answered
-	DiscardLocalData bool                   `protobuf:"varint,3,opt,name=discard_local_data,json=discardLocalData,proto3" json:"discard_local_data,omitempty"` // data that no other node has is no obstacle
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Nodes               uint32                 `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`                                                          // that the cluster will have
+	Needs               *CopyNeeds             `protobuf:"bytes,2,opt,name=needs,proto3" json:"needs,omitempty"`                                                           // what a donor answered
+	DiscardLocalData    bool                   `protobuf:"varint,3,opt,name=discard_local_data,json=discardLocalData,proto3" json:"discard_local_data,omitempty"`          // data that no other node has is no obstacle
+	DiscardDirectWrites bool                   `protobuf:"varint,4,opt,name=discard_direct_writes,json=discardDirectWrites,proto3" json:"discard_direct_writes,omitempty"` // of that data, the writes that bypassed the gateway are none
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *InspectCopyRequest) Reset() {
@@ -137,6 +138,13 @@ func (x *InspectCopyRequest) GetNeeds() *CopyNeeds {
 func (x *InspectCopyRequest) GetDiscardLocalData() bool {
 	if x != nil {
 		return x.DiscardLocalData
+	}
+	return false
+}
+
+func (x *InspectCopyRequest) GetDiscardDirectWrites() bool {
+	if x != nil {
+		return x.DiscardDirectWrites
 	}
 	return false
 }
@@ -366,13 +374,14 @@ func (x *DatabaseLocale) GetLocale() string {
 }
 
 type DiscardCopyRequest struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	SystemIdentifier string                 `protobuf:"bytes,1,opt,name=system_identifier,json=systemIdentifier,proto3" json:"system_identifier,omitempty"`    // of the server that the operator was shown
-	Generation       uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`                                       // in which the other nodes are online without this one
-	Locale           *DatabaseLocale        `protobuf:"bytes,3,opt,name=locale,proto3" json:"locale,omitempty"`                                                // of the cluster's database
-	DiscardLocalData bool                   `protobuf:"varint,4,opt,name=discard_local_data,json=discardLocalData,proto3" json:"discard_local_data,omitempty"` // as in InspectCopyRequest
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	SystemIdentifier    string                 `protobuf:"bytes,1,opt,name=system_identifier,json=systemIdentifier,proto3" json:"system_identifier,omitempty"`             // of the server that the operator was shown
+	Generation          uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`                                                // in which the other nodes are online without this one
+	Locale              *DatabaseLocale        `protobuf:"bytes,3,opt,name=locale,proto3" json:"locale,omitempty"`                                                         // of the cluster's database
+	DiscardLocalData    bool                   `protobuf:"varint,4,opt,name=discard_local_data,json=discardLocalData,proto3" json:"discard_local_data,omitempty"`          // as in InspectCopyRequest
+	DiscardDirectWrites bool                   `protobuf:"varint,5,opt,name=discard_direct_writes,json=discardDirectWrites,proto3" json:"discard_direct_writes,omitempty"` // likewise
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *DiscardCopyRequest) Reset() {
@@ -433,6 +442,13 @@ func (x *DiscardCopyRequest) GetDiscardLocalData() bool {
 	return false
 }
 
+func (x *DiscardCopyRequest) GetDiscardDirectWrites() bool {
+	if x != nil {
+		return x.DiscardDirectWrites
+	}
+	return false
+}
+
 type DiscardCopyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -473,11 +489,12 @@ var File_reinit_proto protoreflect.FileDescriptor
 
 const file_reinit_proto_rawDesc = "" +
 	"\n" +
-	"\freinit.proto\x12\x06mtm.v1\x1a\x0eoperator.proto\"\x81\x01\n" +
+	"\freinit.proto\x12\x06mtm.v1\x1a\x0eoperator.proto\"\xb5\x01\n" +
 	"\x12InspectCopyRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x01(\rR\x05nodes\x12'\n" +
 	"\x05needs\x18\x02 \x01(\v2\x11.mtm.v1.CopyNeedsR\x05needs\x12,\n" +
-	"\x12discard_local_data\x18\x03 \x01(\bR\x10discardLocalData\"\xe7\x03\n" +
+	"\x12discard_local_data\x18\x03 \x01(\bR\x10discardLocalData\x122\n" +
+	"\x15discard_direct_writes\x18\x04 \x01(\bR\x13discardDirectWrites\"\xe7\x03\n" +
 	"\tCopyState\x12'\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x11.mtm.v1.CopyPhaseR\x05phase\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12,\n" +
@@ -500,14 +517,15 @@ const file_reinit_proto_rawDesc = "" +
 	"\bprovider\x18\x02 \x01(\tR\bprovider\x12\x18\n" +
 	"\acollate\x18\x03 \x01(\tR\acollate\x12\x14\n" +
 	"\x05ctype\x18\x04 \x01(\tR\x05ctype\x12\x16\n" +
-	"\x06locale\x18\x05 \x01(\tR\x06locale\"\xbf\x01\n" +
+	"\x06locale\x18\x05 \x01(\tR\x06locale\"\xf3\x01\n" +
 	"\x12DiscardCopyRequest\x12+\n" +
 	"\x11system_identifier\x18\x01 \x01(\tR\x10systemIdentifier\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12.\n" +
 	"\x06locale\x18\x03 \x01(\v2\x16.mtm.v1.DatabaseLocaleR\x06locale\x12,\n" +
-	"\x12discard_local_data\x18\x04 \x01(\bR\x10discardLocalData\"\x15\n" +
+	"\x12discard_local_data\x18\x04 \x01(\bR\x10discardLocalData\x122\n" +
+	"\x15discard_direct_writes\x18\x05 \x01(\bR\x13discardDirectWrites\"\x15\n" +
 	"\x13DiscardCopyResponse*\xa2\x01\n" +
 	"\tCopyPhase\x12\x1a\n" +
 	"\x16COPY_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +

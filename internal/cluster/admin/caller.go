@@ -27,3 +27,14 @@ func CallingNode(ctx context.Context) mtm.NodeID {
 	}
 	return 0
 }
+
+// FromOperator reports whether a call was made with the admin certificate. The peer port also admits nodes, even dropped ones.
+func FromOperator(ctx context.Context) bool {
+	caller, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	info, _ := caller.AuthInfo.(credentials.TLSInfo)
+	name, _, err := cert.PeerName(info.State)
+	return err == nil && name == cert.AdminName
+}

@@ -31,7 +31,8 @@ type InspectRequest struct {
 	Nodes int
 	Needs initcopy.Needs
 
-	DiscardLocalData bool // CheckOwnData only warns
+	DiscardLocalData    bool // CheckOwnData only warns
+	DiscardDirectWrites bool // CheckOwnData passes over the writes that bypassed the gateway
 }
 
 // CheckOwnData is the check that a node holds no data that the others lack. It is made when InspectRequest.Nodes is set.
@@ -57,10 +58,11 @@ type CopyState struct {
 
 // DiscardRequest orders a node to destroy its database and journal.
 type DiscardRequest struct {
-	SystemIdentifier string          // of the server that was inspected
-	Generation       uint64          // in which the other nodes are online without this one
-	Locale           initcopy.Locale // of the empty database that remains
-	DiscardLocalData bool            // also if no other node has some of its data
+	SystemIdentifier    string          // of the server that was inspected
+	Generation          uint64          // in which the other nodes are online without this one
+	Locale              initcopy.Locale // of the empty database that remains
+	DiscardLocalData    bool            // also if no other node has some of its data
+	DiscardDirectWrites bool            // also if writes have bypassed its gateway
 }
 
 // Reiniter has a node's calls for mtmctl reinit. Conn implements it.
@@ -90,6 +92,7 @@ type reinitServer struct {
 func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, error) {
 	out, err := mtmpb.NewReinitClient(c.conn).InspectCopy(ctx, &mtmpb.InspectCopyRequest{
 		Nodes: uint32(req.Nodes), Needs: encodeNeeds(req.Needs), DiscardLocalData: req.DiscardLocalData,
+		DiscardDirectWrites: req.DiscardDirectWrites,
 	})
 	if err = c.explainTyped("reinit", err); errors.Is(err, ErrNotReachable) {
 		c.conn.ResetConnectBackoff()
@@ -113,6 +116,7 @@ func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, 
 func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyRequest) (*mtmpb.CopyState, error) {
 	state, err := s.node.InspectCopy(ctx, InspectRequest{
 		Nodes: int(min(req.GetNodes(), mtm.MaxNodes)), Needs: decodeNeeds(req.GetNeeds()), DiscardLocalData: req.GetDiscardLocalData(),
+		DiscardDirectWrites: req.GetDiscardDirectWrites(),
 	})
 	if err != nil {
 		return nil, Refusal(err)
@@ -135,6 +139,7 @@ func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyReq
 func (c *Conn) DiscardCopy(ctx context.Context, req DiscardRequest) error {
 	_, err := mtmpb.NewReinitClient(c.conn).DiscardCopy(ctx, &mtmpb.DiscardCopyRequest{
 		SystemIdentifier: req.SystemIdentifier, Generation: req.Generation, Locale: encodeLocale(req.Locale), DiscardLocalData: req.DiscardLocalData,
+		DiscardDirectWrites: req.DiscardDirectWrites,
 	})
 	return c.explainTyped("reinit", err)
 }
@@ -142,7 +147,8 @@ func (c *Conn) DiscardCopy(ctx context.Context, req DiscardRequest) error {
 func (s reinitServer) DiscardCopy(ctx context.Context, req *mtmpb.DiscardCopyRequest) (*mtmpb.DiscardCopyResponse, error) {
 	err := s.node.DiscardCopy(ctx, DiscardRequest{
 		SystemIdentifier: req.GetSystemIdentifier(), Generation: req.GetGeneration(), Locale: decodeLocale(req.GetLocale()),
-		DiscardLocalData: req.GetDiscardLocalData(),
+		DiscardLocalData:    req.GetDiscardLocalData(),
+		DiscardDirectWrites: req.GetDiscardDirectWrites(),
 	})
 	if err != nil {
 		return nil, Refusal(err)

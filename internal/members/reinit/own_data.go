@@ -25,13 +25,14 @@ const ownTablesSQL = `SELECT c.oid::regclass::text FROM pg_class c
 		AND pg_relation_size(c.oid) > 0 ORDER BY 1`
 
 // checkOwnData refuses to destroy data that no other node has, unless the operator has given it up. What cannot be read may be such data.
-func (sup *Supervisor) checkOwnData(ctx context.Context, givenUp bool) ctl.Check {
-	found, err := ownData(ctx, sup.cfg.Postgres, sup.cfg.DataDir)
+func (sup *Supervisor) checkOwnData(ctx context.Context, givenUp, writesGivenUp bool) ctl.Check {
+	bypassed := !writesGivenUp && repair.OpenIncidents(sup.cfg.DataDir, slog.New(slog.DiscardHandler)).Bypassed()
+	found, err := ownData(ctx, sup.cfg.Postgres, bypassed)
 	if err != nil {
 		found = append(found, fmt.Sprintf("perhaps more, since the database cannot be read (%v)", err))
 	}
 	c := noneOf(ctl.CheckOwnData, "no other node has", found, "Save what you need with pg_dump on a direct connection (large objects: --blobs). "+
-		"Then run reinit with --discard-local-data.")
+		"Then repeat the command with --discard-local-data.")
 	if givenUp && !c.OK {
 		c.Severity, c.Fix = string(schema.Warning), "It is lost, as --discard-local-data allows."
 	}
@@ -39,7 +40,7 @@ func (sup *Supervisor) checkOwnData(ctx context.Context, givenUp bool) ctl.Check
 }
 
 // ownData describes what a copy of another node would not bring back. A database that is missing, or no copy of a cluster, has none.
-func ownData(ctx context.Context, dsn, dataDir string) (found []string, err error) {
+func ownData(ctx context.Context, dsn string, bypassed bool) (found []string, err error) {
 	target, err := initcopy.NewTarget(ctx, dsn)
 	if err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func ownData(ctx context.Context, dsn, dataDir string) (found []string, err erro
 	}
 	var tables []string
 	if err := visit(func(conn *pgx.Conn) (err error) {
-		found, tables, err = readOwnData(ctx, conn, dataDir)
+		found, tables, err = readOwnData(ctx, conn, bypassed)
 		return err
 	}); err != nil {
 		return found, err
@@ -87,7 +88,7 @@ func ownData(ctx context.Context, dsn, dataDir string) (found []string, err erro
 }
 
 // readOwnData returns what the catalogs tell, and the tables that remain to be looked into.
-func readOwnData(ctx context.Context, conn *pgx.Conn, dataDir string) (found, tables []string, err error) {
+func readOwnData(ctx context.Context, conn *pgx.Conn, bypassed bool) (found, tables []string, err error) {
 	var large int64
 	var installed, listsLocal bool // older versions of the schema have no such list
 	err = conn.QueryRow(ctx, `SELECT count(*), to_regclass('mtm.node') IS NOT NULL, to_regclass('mtm.local_tables') IS NOT NULL
@@ -98,7 +99,7 @@ func readOwnData(ctx context.Context, conn *pgx.Conn, dataDir string) (found, ta
 	if large > 0 {
 		found = append(found, fmt.Sprintf("its large objects (%d)", large))
 	}
-	if repair.OpenIncidents(dataDir, slog.New(slog.DiscardHandler)).Bypassed() {
+	if bypassed {
 		found = append(found, "the writes that bypassed its gateway (see mtmctl events --kind incident)")
 	}
 	objects, err := schema.UserObjects(ctx, conn)

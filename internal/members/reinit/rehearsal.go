@@ -30,7 +30,7 @@ func (sup *Supervisor) Rehearser() *membership.Rehearser { return sup.rehearser 
 // InviteGuest implements ctl.Rehearser.
 func (r rehearsals) InviteGuest(ctx context.Context, guest mtm.NodeID) error {
 	switch {
-	case !fromOperator(ctx):
+	case !ctl.FromOperator(ctx):
 		return errNoOperator
 	case r.members == nil:
 		return errors.New("the node is not running")
@@ -40,7 +40,7 @@ func (r rehearsals) InviteGuest(ctx context.Context, guest mtm.NodeID) error {
 
 // Rehearse implements ctl.Rehearser.
 func (r rehearsals) Rehearse(ctx context.Context, req ctl.RehearseRequest, tell func(ctl.AddProgress) error) (string, error) {
-	if !fromOperator(ctx) {
+	if !ctl.FromOperator(ctx) {
 		return "", errNoOperator
 	}
 	r.sup.rehearsing.Add(1)

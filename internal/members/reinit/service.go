@@ -7,11 +7,8 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 
 	"mtm"
-	"mtm/cert"
 	"mtm/coordinator"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
@@ -60,7 +57,7 @@ func (s service) InspectCopy(ctx context.Context, req ctl.InspectRequest) (ctl.C
 	}
 	state := s.sup.inspect(ctx, req)
 	if req.Nodes > 0 && state.SystemIdentifier != "" {
-		state.Checks = append(state.Checks, s.sup.checkOwnData(ctx, req.DiscardLocalData))
+		state.Checks = append(state.Checks, s.sup.checkOwnData(ctx, req.DiscardLocalData, req.DiscardDirectWrites))
 	}
 	state.Phase, state.Problem = now.phase, now.problem
 	return state, nil
@@ -68,7 +65,7 @@ func (s service) InspectCopy(ctx context.Context, req ctl.InspectRequest) (ctl.C
 
 // DiscardCopy implements ctl.Reiniter. It repeats the checks that protect data, whatever mtmctl has seen.
 func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error {
-	if !fromOperator(ctx) {
+	if !ctl.FromOperator(ctx) {
 		return errors.New("only the admin certificate may discard a node's copy")
 	}
 	sup := s.sup
@@ -83,7 +80,7 @@ func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error 
 		return err
 	}
 	state := sup.inspect(ctx, ctl.InspectRequest{})
-	state.Checks = append(state.Checks, sup.checkOwnData(ctx, req.DiscardLocalData))
+	state.Checks = append(state.Checks, sup.checkOwnData(ctx, req.DiscardLocalData, req.DiscardDirectWrites))
 	if at := slices.IndexFunc(state.Checks, ctl.Check.Fatal); at >= 0 {
 		return fmt.Errorf("%s: %s", state.Checks[at].Name, state.Checks[at].Detail)
 	}
@@ -98,17 +95,6 @@ func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error 
 		return fmt.Errorf("create a database with the cluster's encoding and locale: %w", err)
 	}
 	return sup.saveOrder(order{SystemIdentifier: state.SystemIdentifier, Database: state.Database})
-}
-
-// fromOperator reports whether a call was made with the admin certificate. The peer port also admits nodes, even dropped ones.
-func fromOperator(ctx context.Context) bool {
-	caller, ok := peer.FromContext(ctx)
-	if !ok {
-		return false
-	}
-	info, _ := caller.AuthInfo.(credentials.TLSInfo)
-	name, _, err := cert.PeerName(info.State)
-	return err == nil && name == cert.AdminName
 }
 
 // mayDiscard refuses if the node may hold commits that the others, online without it in generation without, lack.

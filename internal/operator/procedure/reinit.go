@@ -41,7 +41,10 @@ func Reinit(ctx context.Context, node admin.Node, plan ReinitPlan, o ReinitOptio
 	}
 	if plan.Discard {
 		o.report("discarding the old copy of node %d", node.ID)
-		req := admin.DiscardRequest{SystemIdentifier: plan.system, Generation: generation, Locale: plan.locale, DiscardLocalData: o.DiscardLocalData}
+		req := admin.DiscardRequest{
+			SystemIdentifier: plan.system, Generation: generation, Locale: plan.locale,
+			DiscardLocalData: o.DiscardLocalData, DiscardDirectWrites: o.DiscardDirectWrites,
+		}
 		if err := discard(ctx, node, req, o); err != nil {
 			return err
 		}

@@ -22,8 +22,9 @@ type ReinitOptions struct {
 	lifecycle.AddOptions
 	Report func(line string) // is told each step, and what it waits for; may be nil
 
-	DiscardLocalData bool // go on although no other node has some of the data
-	SkipRehearsal    bool // destroy the old copy without a proof that a new one can be made
+	DiscardLocalData    bool // go on although no other node has some of the data
+	DiscardDirectWrites bool // go on although writes have bypassed the node's gateway
+	SkipRehearsal       bool // destroy the old copy without a proof that a new one can be made
 }
 
 func (o ReinitOptions) report(format string, args ...any) {
@@ -145,7 +146,7 @@ func askSettled(ctx context.Context, nodes []admin.Node, id int) (cluster standi
 func (plan *ReinitPlan) checkCopy(ctx context.Context, node admin.Node, nodes int, o ReinitOptions) (own, donors []admin.Check, err error) {
 	peers, says := lifecycle.AskStatus(ctx, plan.peers)
 	needs, donors := lifecycle.PrecheckDonors(ctx, node, peers, says, o.Donor)
-	state, err := awaitCopy(ctx, node, admin.InspectRequest{Nodes: nodes, Needs: needs, DiscardLocalData: o.DiscardLocalData}, o)
+	state, err := awaitCopy(ctx, node, admin.InspectRequest{Nodes: nodes, Needs: needs, DiscardLocalData: o.DiscardLocalData, DiscardDirectWrites: o.DiscardDirectWrites}, o)
 	if err != nil {
 		return nil, nil, err
 	}
