@@ -69,12 +69,14 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 		compared = "it is only compared or searched"
 		typed    = "it is a printed.Text"
 		replayed = "the other nodes run it as the role whose statement made it"
+		mended   = "mtm.run_all runs it as the object's owner, and as a superuser only if no ordinary role controls the object"
 	)
 	readers := map[string]string{
 		"cmd/mtmctl/advise/catalog.sql":          compared,
 		"internal/base/indexprobe/probe.go":      typed,
 		"internal/base/indexprobe/subjects.sql":  typed,
 		"internal/base/seqcolumn/seqcolumn.go":   compared,
+		"internal/cluster/definitions/facts.sql": mended,
 		"internal/cluster/verify/catalog.sql":    compared,
 		"logrep/internal/executor/apply_fill.go": compared,
 		"sql/schema/derive.sql":                  compared,

@@ -194,6 +194,14 @@ func (c *Catalog) Committing(gid mtm.GID) {
 	}
 }
 
+// Changing precedes a commit of DDL that is not replicated. The result must be called after it. c may be nil.
+func (c *Catalog) Changing() (ended func()) {
+	if c == nil {
+		return func() {}
+	}
+	return c.shared.Ending()
+}
+
 // Settling reports whether PostgreSQL may have committed DDL that State does not show yet. Ask it before State. c may be nil.
 func (c *Catalog) Settling() bool { return c != nil && c.shared.Settling() }
 

@@ -511,7 +511,8 @@ type IncidentRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
 	Cleared       uint64                 `protobuf:"varint,2,opt,name=cleared,proto3" json:"cleared,omitempty"`
-	Tables        []*SuspectTable        `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"` // of the incidents that are not cleared
+	Tables        []*SuspectTable        `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"`      // of the incidents that are not cleared
+	Bypassed      bool                   `protobuf:"varint,4,opt,name=bypassed,proto3" json:"bypassed,omitempty"` // one of those may be a write that only this node has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +566,13 @@ func (x *IncidentRecord) GetTables() []*SuspectTable {
 		return x.Tables
 	}
 	return nil
+}
+
+func (x *IncidentRecord) GetBypassed() bool {
+	if x != nil {
+		return x.Bypassed
+	}
+	return false
 }
 
 // SuspectTable is a table in which a node has found a fault of its own.
@@ -969,11 +977,12 @@ const file_repair_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x15\n" +
 	"\x13GetIncidentsRequest\",\n" +
 	"\x15ClearIncidentsRequest\x12\x13\n" +
-	"\x05up_to\x18\x01 \x01(\x04R\x04upTo\"n\n" +
+	"\x05up_to\x18\x01 \x01(\x04R\x04upTo\"\x8a\x01\n" +
 	"\x0eIncidentRecord\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x18\n" +
 	"\acleared\x18\x02 \x01(\x04R\acleared\x12,\n" +
-	"\x06tables\x18\x03 \x03(\v2\x14.mtm.v1.SuspectTableR\x06tables\"\x7f\n" +
+	"\x06tables\x18\x03 \x03(\v2\x14.mtm.v1.SuspectTableR\x06tables\x12\x1a\n" +
+	"\bbypassed\x18\x04 \x01(\bR\bbypassed\"\x7f\n" +
 	"\fSuspectTable\x12\x1a\n" +
 	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12#\n" +
 	"\rdatabase_name\x18\x02 \x01(\tR\fdatabaseName\x12\x14\n" +

@@ -112,10 +112,9 @@ func (in *Incidents) Damaged() bool {
 }
 
 // Bypassed reports whether an incident that was not cleared may be a write that only this node has.
-func (in *Incidents) Bypassed() bool {
-	r := in.now.Load()
-	return r.Total > r.Cleared+r.Scrubbed
-}
+func (in *Incidents) Bypassed() bool { return in.now.Load().bypassed() }
+
+func (r record) bypassed() bool { return r.Total > r.Cleared+r.Scrubbed }
 
 // add logs the error that it returns. The incident counts all the same, until mtmd stops.
 func (in *Incidents) add(d *mtmpb.Drift, finder string) error {

@@ -28,7 +28,7 @@ type replacedRows struct {
 var copyEscapes = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
 
 // add stores bodies of Insert messages durably.
-func (r *replacedRows) add(rows [][]byte) (err error) {
+func (r *replacedRows) add(rows [][]byte) error {
 	var text strings.Builder
 	for _, row := range rows {
 		m, err := new(pgoutput.Parser).Parse('I', row)
@@ -44,17 +44,23 @@ func (r *replacedRows) add(rows [][]byte) (err error) {
 		}
 		text.WriteString(strings.Join(values, "\t") + "\n")
 	}
+	_, err := r.Write([]byte(text.String()))
+	return err
+}
+
+// Write stores text durably.
+func (r *replacedRows) Write(text []byte) (n int, err error) {
 	if r.file == nil {
 		err = r.create()
 	}
 	if err == nil {
-		_, err = r.file.WriteString(text.String())
+		n, err = r.file.Write(text)
 		err = errors.Join(err, r.file.Sync())
 	}
 	if err != nil {
-		return fmt.Errorf("save the rows that the repair replaces: %w", err)
+		return n, fmt.Errorf("save the rows that the repair replaces: %w", err)
 	}
-	return nil
+	return n, nil
 }
 
 func (r *replacedRows) create() (err error) {

@@ -58,10 +58,11 @@ const turnWait = 10 * time.Second
 // New makes a Service. It starts no goroutine.
 func New(cfg Config) *Service { return &Service{cfg: cfg, turn: make(chan struct{}, 1)} }
 
-// Register adds the services Repair and Damage to s.
+// Register adds the services Repair, Damage and Definitions to s.
 func (svc *Service) Register(s grpc.ServiceRegistrar) {
 	mtmpb.RegisterRepairServer(s, svc)
 	mtmpb.RegisterDamageServer(s, damageService{svc: svc})
+	mtmpb.RegisterDefinitionsServer(s, definitionService{svc: svc})
 }
 
 // takeTurn keeps two repairs from inserting the same row twice, and a source from being mended while it is read.
@@ -136,7 +137,7 @@ func (svc *Service) ForgetIncidents() error {
 // GetIncidents implements the service Repair.
 func (svc *Service) GetIncidents(ctx context.Context, _ *mtmpb.GetIncidentsRequest) (*mtmpb.IncidentRecord, error) {
 	r, err := svc.cfg.Incidents.settled(ctx)
-	out := &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}
+	out := &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared, Bypassed: r.bypassed()}
 	for _, t := range r.Tables {
 		out.Tables = append(out.Tables, admin.EncodeSuspectTable(t))
 	}

@@ -1,0 +1,32 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+
+	"mtm/internal/cluster/definitions"
+	"mtm/proto/mtmpb"
+)
+
+const definitionCalls = "the repair of definitions"
+
+// ReadDefinitions has a node describe objects.
+func ReadDefinitions(ctx context.Context, c *Conn, objects []string) (d definitions.Description, _ error) {
+	request, _ := json.Marshal(definitions.Description{Objects: objects}) // strings always encode
+	answer, err := mtmpb.NewDefinitionsClient(c.conn).ReadDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
+	if err != nil {
+		return d, c.explainTyped(definitionCalls, err)
+	}
+	err = json.Unmarshal(answer.GetJson(), &d)
+	return d, err
+}
+
+// MendDefinitions has a node make objects what want says.
+func MendDefinitions(ctx context.Context, c *Conn, want definitions.Description) error {
+	request, _ := json.Marshal(want) // strings and numbers always encode
+	mended, err := mtmpb.NewDefinitionsClient(c.conn).MendDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
+	if mended.GetBusy() {
+		return ErrBusy
+	}
+	return c.explainTyped(definitionCalls, err)
+}

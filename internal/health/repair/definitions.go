@@ -1,0 +1,101 @@
+package repair
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mtm/internal/base/pgpool"
+	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/definitions"
+	"mtm/internal/cluster/overview"
+	"mtm/internal/node/events"
+	"mtm/internal/node/localpg"
+	"mtm/proto/mtmpb"
+)
+
+// definitionService implements the gRPC service Definitions.
+type definitionService struct {
+	mtmpb.UnimplementedDefinitionsServer
+	svc *Service
+}
+
+var errNoOperator = status.Error(codes.PermissionDenied, "only the admin certificate may call that")
+
+func (d definitionService) ReadDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.ObjectDefinitions, error) {
+	var which definitions.Description
+	if !admin.FromOperator(ctx) {
+		return nil, errNoOperator
+	} else if err := json.Unmarshal(req.GetJson(), &which); err != nil {
+		return nil, admin.Refusal(err)
+	}
+	conn, err := d.svc.cfg.Connect(ctx, pgpool.Compare)
+	if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	defer localpg.CloseNow(conn)
+	have, err := definitions.Read(ctx, conn, which.Objects)
+	if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	text, err := json.Marshal(have)
+	return &mtmpb.ObjectDefinitions{Json: text}, err
+}
+
+func (d definitionService) MendDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.MendedDefinitions, error) {
+	var want definitions.Description
+	if !admin.FromOperator(ctx) {
+		return nil, errNoOperator
+	} else if err := json.Unmarshal(req.GetJson(), &want); err != nil {
+		return nil, admin.Refusal(err)
+	}
+	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, definitions.ErrBusy) {
+		return &mtmpb.MendedDefinitions{Busy: true}, nil
+	} else if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	d.svc.cfg.Log.Info("repaired definitions", events.Key, overview.EventRepair, "count", len(want.Objects))
+	return &mtmpb.MendedDefinitions{}, nil
+}
+
+func (svc *Service) mendDefinitions(ctx context.Context, want definitions.Description) error {
+	release, err := svc.takeTurn(ctx)
+	if err != nil {
+		return definitions.ErrBusy
+	}
+	defer release()
+	conn, err := svc.cfg.Connect(ctx, pgpool.Repair)
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn)
+	have, err := definitions.Read(ctx, conn, want.Objects)
+	if err != nil {
+		return err
+	}
+	for _, c := range definitions.Changes(have, want) {
+		if c.Drops() && c.IsPossible() && c.Have.Data != "" {
+			if err := svc.saveDropped(ctx, conn, c.Have.Data); err != nil {
+				return err
+			}
+		}
+	}
+	return definitions.Mend(ctx, conn, want, svc.cfg.Logrep().Catalog.Changing)
+}
+
+// saveDropped uses COPY, which plans nothing, and so runs no code of the table's owner.
+func (svc *Service) saveDropped(ctx context.Context, conn *pgx.Conn, data string) error {
+	saved := &replacedRows{dataDir: svc.cfg.DataDir}
+	defer saved.close(svc.cfg.Log, data)
+	buffered := bufio.NewWriterSize(saved, pieceSize)
+	if _, err := conn.PgConn().CopyTo(ctx, buffered, "COPY "+data+" TO STDOUT"); err != nil {
+		return fmt.Errorf("read %s: %w", data, err)
+	}
+	return buffered.Flush()
+}
