@@ -9,17 +9,20 @@ import (
 
 	"mtm"
 	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/majority"
+	"mtm/internal/cluster/verify"
 	"mtm/proto/mtmpb"
 )
 
 const repairHelp = `repair compares the nodes as verify does, and mends what is wrong while clients keep writing. It shows its plan, and asks.
 
-It gives each row the version that a majority of the nodes has. On each node that was wrong in a table, it rebuilds
-that table's indexes and maps. It then compares again, and gives a node that is still wrong a fresh copy, as reinit
-does. If the nodes are equal in the end, it clears their incidents, which ends a quarantine.
+It gives each role, definition and row the version that a majority of the nodes has, and so undoes writes that bypassed
+the gateway. On each node that was wrong in a table, it rebuilds that table's indexes and maps. It then compares again.
+As a last resort, it gives a node that is still wrong, or cannot catch up, a fresh copy, as reinit does. If the nodes
+are equal in the end, it clears their incidents, which ends a quarantine.
 
-It refuses to change a row on which no majority agrees, or on which only damaged nodes agree. It then names the node
-that --trust should name, if only one shows no damage. It can be repeated after any failure.
+It refuses to change a row on which no majority agrees, or on which only damaged nodes agree, and to break a foreign
+key. It then names the node that --trust should name, if it can tell. It can be repeated after any failure.
 
 It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other libpq variables apply.
 
@@ -29,7 +32,7 @@ Exit codes:
   2  invalid usage
   3  a node could not be reached
   4  a prerequisite of a fresh copy is not met
-  5  the nodes still differ; with --dry-run: they differ
+  5  the nodes still differ, or a foreign key is broken; with --dry-run: they differ
   6  undecided, because data kept changing; run it again
   7  not confirmed`
 
@@ -42,13 +45,10 @@ func newRepair() *cobra.Command {
 	}
 	f.addComparing(cmd)
 	f.fix.addDestructiveFlags(cmd)
-	cmd.Flags().IntVar(&f.fix.trust, "trust", 0, "ID of the node that decides what no majority decides, in the tables in which it shows no damage")
-	cmd.Flags().BoolVar(&f.fix.discardData, "discard-local-data", false, "let a fresh copy destroy data that no other node has")
+	cmd.Flags().IntVar(&f.fix.trust, "trust", 0, "ID of the node that decides what no majority decides, or what would break a foreign key, in the tables in which it shows no damage")
+	cmd.Flags().BoolVar(&f.fix.discardData, "discard-local-data", false, "let a fresh copy destroy data that is not replicated, such as the rows of unlogged tables")
 	return cmd
 }
-
-// repairRounds is how often the tables are repaired. One repair can bring the next fault to light, as when a table becomes readable.
-const repairRounds = 2
 
 // byMajority is the work of repair.
 func (r *repairer) byMajority(ctx context.Context) error {
@@ -60,35 +60,21 @@ func (r *repairer) byMajority(ctx context.Context) error {
 	if err := r.compare(ctx); err != nil {
 		return err
 	}
-	if roles := r.definitions(true); len(roles) > 0 {
-		outvoted, split := r.outvoted(roles)
-		if source := r.arbiter("the roles", outvoted, split); source != 0 {
-			if err := r.repairRoles(ctx, source); err != nil {
-				return err
-			}
-		}
-	}
-	for round, refused := 0, r.result.Refused; round < repairRounds && (round == 0 || !r.dryRun); round++ {
-		r.result.Refused = slices.Clone(refused)
-		plan, err := r.planByVote(ctx)
-		if err != nil {
-			return err
-		}
-		if len(plan) == 0 {
-			break
-		}
-		if err := r.carryOut(ctx, plan, "Repair these tables?"); err != nil {
-			return err
-		}
+	if err := r.inPlace(ctx, r.planByVote); err != nil {
+		return err
 	}
 	copied, err := r.giveFreshCopies(ctx)
 	if copied {
 		r.ids, r.sources = all, sources
 		err = r.compare(ctx)
 	}
+	if copied && err == nil && len(r.definitions(true)) > 0 { // of a node that could not be compared before; a copy does not align all of them
+		err = r.inPlace(ctx, r.planByVote)
+	}
 	if err == nil && r.result.isSound() && !r.dryRun {
 		r.restartScrub(ctx)
 	}
+	r.refuseServers()
 	return err
 }
 
@@ -111,14 +97,16 @@ func (r *repairer) arbiter(subject string, wrong mtm.NodeSet, split bool) int {
 	case sound != 0 && !split:
 		return int(sound.IDs()[0])
 	}
-	r.refuse(subject, "no node agrees with a majority in all of them", r.choice(0))
+	hint := r.choice(0)
+	if r.trust != 0 { // as when its rows and the majority's share a unique value
+		hint = fmt.Sprintf("A majority contradicts node %d. Trust another node, or make all nodes equal to it: mtmctl verify --force --repair-from %[1]d", r.trust)
+	}
+	r.refuse(subject, "no node agrees with a majority in all of them", hint)
 	return 0
 }
 
 // planByVote has the nodes vote on each table in which something was found.
 func (r *repairer) planByVote(ctx context.Context) (plan []tableRepair, _ error) {
-	outvoted, _ := r.outvoted(r.definitions(false))
-	r.needsCopy(outvoted)
 	for _, t := range r.suspectTables() {
 		steps, err := r.planTable(ctx, t)
 		if isFatal(ctx, err) {
@@ -138,6 +126,7 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 	var vote admin.Vote
 	var tally admin.Tally
 	var mend mendFunc
+	var choice verify.Choice
 	equal := t.rows.Name == "" && !t.unread // or it is local, or dropped
 	if !equal {
 		r.options.Progress("voting on the rows of %s", t)
@@ -175,13 +164,27 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 			tally, err := admin.RepairByVote(ctx, conn, vote, progress)
 			return tally.Done, err
 		}
+		choice = r.choiceOf(vote)
 	}
 	for _, id := range r.ids {
 		if rows, outvoted := tally.Outvoted[id]; outvoted || t.faulty.Has(mtm.NodeID(id)) {
-			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend, damaged: t.damaged.Has(mtm.NodeID(id))})
+			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend, choice: choice, damaged: t.damaged.Has(mtm.NodeID(id))})
 		}
 	}
 	return plan, nil
+}
+
+// choiceOf foretells a vote.
+func (r *repairer) choiceOf(vote admin.Vote) verify.Choice {
+	rule := majority.Rule{Configured: r.configured, Damaged: vote.Damaged, Doubted: vote.Doubted, Straying: vote.Straying, Trusted: vote.Trusted}
+	return func(nodes []int, versions [][]int64, keyless bool) int {
+		voters := make([]mtm.NodeID, len(nodes))
+		for i, at := range nodes {
+			voters[i] = mtm.NodeID(r.ids[at])
+		}
+		winner, _ := rule.Decide(voters, versions, keyless)
+		return slices.Index(voters, winner)
+	}
 }
 
 // holdVote finds the nodes that are doubted in a table, and counts the votes. It returns the vote that changes the rows.

@@ -31,6 +31,9 @@ func (r *repairer) setStuckAside(ctx context.Context) error {
 		}
 		if is {
 			stuck = stuck.With(mtm.NodeID(id))
+			if r.faults[id], err = admin.ReadFaults(ctx, r.conn(id, mtm.HomeDatabase)); err != nil {
+				return fmt.Errorf("node %d: %w", id, err)
+			}
 		}
 	}
 	r.needsCopy(stuck)
@@ -75,7 +78,21 @@ func (r *repairer) isStuck(ctx context.Context, id int) (stuck bool, err error) 
 
 // giveFreshCopies replaces the nodes that are still wrong, if nothing is in dispute: a node may have the only copy of a disputed row.
 func (r *repairer) giveFreshCopies(ctx context.Context) (copied bool, _ error) {
-	if r.chooseDonor(); r.result.donor == 0 || len(r.result.Reinit) == 0 || r.dryRun {
+	r.chooseDonor()
+	for _, id := range r.result.Reinit {
+		if r.result.donor != 0 && r.faults[id].Bypassed && (!r.dryRun || !slices.Contains(r.ids, id)) { // after a dry run, the donor is not repaired
+			if err := r.keepParentsOf(ctx, id); err != nil {
+				return false, err
+			}
+		}
+		if r.dryRun && r.faults[id].Bypassed && !slices.ContainsFunc(r.result.Undone, func(w directWrite) bool { return w.Node == id }) {
+			r.result.Undone = append(r.result.Undone, directWrite{id, r.howToSave(id)})
+		}
+	}
+	if len(r.result.Refused) > 0 {
+		r.result.donor = 0
+	}
+	if r.result.donor == 0 || len(r.result.Reinit) == 0 || r.dryRun {
 		return false, nil
 	}
 	if _, err := r.conn(r.result.donor, mtm.HomeDatabase).ClearIncidents(ctx, r.seen[r.result.donor]); err != nil { // it may be quarantined for what is repaired
@@ -96,7 +113,7 @@ func (r *repairer) chooseDonor() {
 	if r.result.isHeldUp() {
 		return
 	}
-	differences, faulty := r.definitions(false), mtm.NodeSet(0)
+	differences, faulty := r.unmended(), mtm.NodeSet(0)
 	for _, t := range r.suspectTables() {
 		if !r.dryRun { // else the tables would have been repaired
 			differences, faulty = append(differences, t.rows.Rows...), faulty.Union(t.damaged)
@@ -117,6 +134,15 @@ func (r *repairer) chooseDonor() {
 	}
 }
 
+// unmended are the definitions that still differ; in a dry run, those that would.
+func (r *repairer) unmended() []verify.Difference {
+	return slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool {
+		return r.dryRun && r.sourceOf(d, 0) != 0 && !slices.ContainsFunc(r.result.Mended, func(step definitionRepair) bool {
+			return step.databaseID == d.DatabaseID && step.mayNeedCopy() && (step.Error != "" || slices.Contains(step.Left, d.Kind+" "+d.Name))
+		})
+	})
+}
+
 // isTrustedAgainst reports whether only faulty nodes outvote the trusted one.
 func (r *repairer) isTrustedAgainst(outvoted, faulty mtm.NodeSet) bool {
 	return faulty.Contains(r.compared().Minus(outvoted))
@@ -132,6 +158,7 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 	o := procedure.ReinitOptions{
 		AddOptions: lifecycle.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
 		Report:     func(line string) { r.options.Progress("%s", line) }, DiscardLocalData: r.discardData,
+		DiscardDirectWrites: r.faults[id].Bypassed, // which a repair undoes in any case
 	}
 	plan, err := procedure.PlanReinit(ctx, r.nodes[id], others, o)
 	if errors.Is(err, admin.ErrPrecheck) {
@@ -140,12 +167,24 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 		return err
 	}
 	reinitResult{Node: id, ReinitPlan: plan}.describe(r.cmd.ErrOrStderr())
-	if err := r.ask(nil, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
+	var undone []directWrite
+	if o.DiscardDirectWrites {
+		undone = []directWrite{{id, r.howToSave(id)}}
+	}
+	if err := r.ask(repairPlan{}, undone, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
 		return err
 	}
 	if err := procedure.Reinit(ctx, r.nodes[id], plan, o); err != nil {
-		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d", err, id, r.result.donor)
+		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d%s", err, id, r.result.donor, discardFlag(o.DiscardLocalData || o.DiscardDirectWrites))
 	}
 	_ = r.conn(id, mtm.HomeDatabase).RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort
 	return nil
+}
+
+// discardFlag is what mtmctl reinit needs for a node with data of its own.
+func discardFlag(needed bool) string {
+	if needed {
+		return " --discard-local-data"
+	}
+	return ""
 }

@@ -14,9 +14,9 @@ import (
 	"mtm/internal/cluster/verify"
 )
 
-const repairFromHelp = `With --repair-from N, verify is mtmctl repair with node N in place of the majority: it makes the rows and roles of all
-other nodes equal to those of node N. It gives no node a fresh copy. Unless --force is given, it stops before it
-changes anything if node N is damaged, or if a majority contradicts it.
+const repairFromHelp = `With --repair-from N, verify is mtmctl repair with node N in place of the majority: it makes the roles, definitions
+and rows of all other nodes equal to those of node N. It gives no node a fresh copy, and breaks no foreign key. Unless
+--force is given, it stops before it changes anything if node N is damaged, or if a majority contradicts it.
 
 If the nodes are equal in the end, --repair-from and --clear-incidents clear their incidents, which ends the warning
 of status. Both need --node or --dev, and can be repeated after any failure. Further exit codes: 4 stopped,
@@ -64,22 +64,22 @@ func (r *repairer) fromOneNode(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(r.definitions(true)) > 0 {
-		if err := r.repairRoles(ctx, r.from); err != nil {
-			return err
-		}
+	err := r.inPlace(ctx, r.planFromOne)
+	if r.result.donor = r.from; !r.result.isHeldUp() {
+		r.needsCopy(r.unlike(r.from, r.unmended()))
 	}
-	var plan []tableRepair
-	for _, t := range r.suspectTables() {
-		steps, err := r.planFromSource(ctx, t)
-		if plan = append(plan, steps...); err != nil {
-			return err
-		}
-	}
-	err := r.carryOut(ctx, plan, fmt.Sprintf("Change these rows to match node %d? Their present values are lost.", r.from))
-	r.result.donor = r.from
-	r.needsCopy(r.unlike(r.from, r.definitions(false)))
+	r.refuseServers()
 	return err
+}
+
+func (r *repairer) planFromOne(ctx context.Context) (plan []tableRepair, _ error) {
+	for _, t := range r.suspectTables() {
+		steps, err := r.planFromSource(ctx, r.from, t)
+		if plan = append(plan, steps...); err != nil {
+			return nil, err
+		}
+	}
+	return plan, nil
 }
 
 // checkSource fails if the repair would overwrite what a majority agrees on, or would copy a damaged table.
@@ -88,6 +88,9 @@ func (r *repairer) checkSource(ctx context.Context) error {
 	var wrong []string
 	if outvoted, _ := r.outvoted(r.definitions(true)); outvoted.Has(source) {
 		wrong = append(wrong, "roles")
+	}
+	if outvoted, _ := r.outvoted(r.definitions(false)); outvoted.Has(source) {
+		wrong = append(wrong, "definitions")
 	}
 	for _, t := range r.suspectTables() {
 		outvoted, _ := r.outvoted(t.rows.Rows)
@@ -111,21 +114,26 @@ func (r *repairer) checkSource(ctx context.Context) error {
 		admin.ErrPrecheck, r.from, strings.Join(wrong, ", "))
 }
 
+// choiceFrom foretells a repair from one node.
+func (r *repairer) choiceFrom(source int) verify.Choice {
+	return func(nodes []int, _ [][]int64, _ bool) int { return slices.Index(nodes, slices.Index(r.ids, source)) }
+}
+
 // planFromSource counts what would change in a table on each node.
-func (r *repairer) planFromSource(ctx context.Context, t *suspectTable) (plan []tableRepair, _ error) {
+func (r *repairer) planFromSource(ctx context.Context, source int, t *suspectTable) (plan []tableRepair, _ error) {
 	from := func(dryRun bool) mendFunc {
 		return func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error) {
-			return conn.RepairTable(ctx, admin.RepairRequest{Source: r.from, Table: t.Table, DryRun: dryRun}, progress)
+			return conn.RepairTable(ctx, admin.RepairRequest{Source: source, Table: t.Table, DryRun: dryRun}, progress)
 		}
 	}
 	unsure := t.rows.More || slices.ContainsFunc(t.rows.Rows, func(d verify.Difference) bool { return d.Undecided })
 	for _, id := range r.ids {
 		node := mtm.NodeID(id)
-		if id == r.from || !unsure && !r.unlike(r.from, t.rows.Rows).Union(t.damaged).Has(node) {
+		if id == source || !unsure && !r.unlike(source, t.rows.Rows).Union(t.damaged).Has(node) {
 			continue
 		}
 		r.options.Progress("counting the differences of %s on node %d", t, id)
-		step := tableRepair{tableName: t.tableName, Node: id, mend: from(false), damaged: t.damaged.Has(node)}
+		step := tableRepair{tableName: t.tableName, Node: id, mend: from(false), choice: r.choiceFrom(source), damaged: t.damaged.Has(node)}
 		var err error
 		if step.RepairedRows, err = from(true)(ctx, r.conn(id, t.DatabaseID), r.counter()); isFatal(ctx, err) {
 			return nil, fmt.Errorf("node %d, table %s: %w", id, t, err)
@@ -133,7 +141,7 @@ func (r *repairer) planFromSource(ctx context.Context, t *suspectTable) (plan []
 		if err != nil && !t.damaged.Has(node) { // a damaged table may be readable once it is rebuilt
 			step.Error = err.Error()
 		}
-		if step.RepairedRows != (admin.RepairedRows{}) || err != nil || t.damaged.Has(node) {
+		if step.changesRows() || err != nil || t.damaged.Has(node) {
 			plan = append(plan, step)
 		}
 	}

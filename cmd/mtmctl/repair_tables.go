@@ -24,6 +24,9 @@ type tableName struct {
 
 func (t tableName) String() string { return t.Table + inDatabase(t.Database) }
 
+// in names another table of the same database.
+func (t tableName) in(table string) tableName { return tableName{table, t.Database, t.DatabaseID} }
+
 // suspectTable is what a comparison has found in a table.
 type suspectTable struct {
 	tableName
@@ -56,7 +59,7 @@ func (r *repairer) suspectTables() (all []*suspectTable) {
 		}
 	}
 	for _, id := range r.ids {
-		for _, s := range r.suspect[id] {
+		for _, s := range r.faults[id].Tables {
 			name, exists := tableName{s.Table, s.Database, s.DatabaseID}, s.DatabaseID == mtm.HomeDatabase || slices.Contains(r.result.Others, s.DatabaseID)
 			if !exists || slices.ContainsFunc(r.result.Repairs, tableRepair{tableName: name, Node: id}.wasDone) {
 				continue
@@ -78,9 +81,17 @@ type tableRepair struct {
 	Rebuilt bool   `json:"rebuilt"` // its indexes and maps
 	Error   string `json:"error,omitempty"`
 
-	mend    mendFunc // nil: the node's rows cannot be written
-	damaged bool     // the node's pages show damage in the table, or did
-	busy    bool     // the table could not be locked
+	mend    mendFunc      // nil: the node's rows cannot be written
+	choice  verify.Choice // foretells mend
+	damaged bool          // the node's pages show damage in the table, or did
+	busy    bool          // the table could not be locked
+}
+
+func (step tableRepair) changesRows() bool { return step.RepairedRows != (admin.RepairedRows{}) }
+
+// mayChangeRows includes a damaged table, whose rows cannot always be counted.
+func (step tableRepair) mayChangeRows() bool {
+	return step.choice != nil && (step.changesRows() || step.damaged)
 }
 
 // isLike reports whether other is about the same table and node.
@@ -101,29 +112,23 @@ func (step tableRepair) wasBusy(earlier tableRepair) bool {
 // mendFunc repairs a table's rows on the node of conn.
 type mendFunc func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error)
 
-// carryOut asks, takes the steps of a plan, and compares again.
-func (r *repairer) carryOut(ctx context.Context, plan []tableRepair, question string) error {
-	if r.dryRun || !slices.ContainsFunc(plan, func(step tableRepair) bool { return step.Error == "" }) {
-		r.result.Repairs = append(r.result.Repairs, plan...)
-		return nil
-	}
-	if err := r.ask(plan, question); err != nil {
-		return err
-	}
+func (r *repairer) repairTables(ctx context.Context, plan []tableRepair) error {
 	for _, step := range plan {
 		var err error
 		if step.Error == "" {
 			r.options.Progress("repairing %s on node %d", step.tableName, step.Node)
-			err = r.repairTable(ctx, &step)
+			err = r.repairTable(ctx, plan, &step)
 		}
-		if err != nil {
+		if errors.Is(err, errOvertaken) || errors.Is(err, verify.ErrKeys) {
+			return err
+		} else if err != nil {
 			step.Error = err.Error()
 		}
-		if r.result.Repairs = append(r.result.Repairs, step); isFatal(ctx, err) {
+		if r.result.record(repairPlan{tables: []tableRepair{step}}); isFatal(ctx, err) {
 			return fmt.Errorf("node %d, table %s: %w", step.Node, step.tableName, err)
 		}
 	}
-	return r.compare(ctx)
+	return nil
 }
 
 // isFatal reports whether the next table would meet the same error.
@@ -133,8 +138,8 @@ func isFatal(ctx context.Context, err error) bool {
 
 // repairTable rebuilds the table first, so that no new row takes a place at which an old index entry points. A rebuild may fail on rows that
 // are wrong, as on a duplicate key, and is then repeated after them.
-func (r *repairer) repairTable(ctx context.Context, step *tableRepair) (err error) {
-	conn := r.conn(step.Node, step.DatabaseID)
+func (r *repairer) repairTable(ctx context.Context, plan []tableRepair, step *tableRepair) (err error) {
+	conn, planned := r.conn(step.Node, step.DatabaseID), *step
 	step.RepairedRows = admin.RepairedRows{}
 	rebuild := func() error {
 		err := admin.RebuildTable(ctx, conn, admin.SuspectTable{Table: step.Table, Database: step.Database, DatabaseID: step.DatabaseID, Damaged: step.damaged})
@@ -144,6 +149,9 @@ func (r *repairer) repairTable(ctx context.Context, step *tableRepair) (err erro
 	rebuilding := rebuild()
 	if step.busy || isFatal(ctx, rebuilding) {
 		return rebuilding
+	}
+	if err := r.keepParents(ctx, plan, planned); err != nil { // the rebuild has waited for open transactions
+		return err
 	}
 	if step.mend != nil {
 		step.RepairedRows, err = step.mend(ctx, conn, r.counter())

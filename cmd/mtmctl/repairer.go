@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,19 +18,25 @@ import (
 type repairer struct {
 	repairFlags
 	cmd     *cobra.Command
+	quiet   bool
 	sources []verify.Source
 	options verify.Options
 	ids     []int // in the order of sources
 	voters  int   // the nodes of which a majority counts, also those that are not compared
 	nodes   map[int]admin.Node
-	seen    map[int]admin.Incidents      // before the last comparison
-	suspect map[int][]admin.SuspectTable // of those incidents
+	seen    map[int]admin.Incidents // before the last comparison
+	faults  map[int]admin.Faults    // of those incidents
+	direct  map[int]string          // the connection strings of the nodes' PostgreSQL, where they are known
 	result  repairResult
+
+	configured mtm.NodeSet  // the voters
+	foreseen   []touchedKey // by the last plan that was checked
+	touched    []touchedKey // by the plans that were carried out
 }
 
 // repair connects to the nodes, has mend do the work, and clears the incidents of nodes that are then equal.
 func (f *verifyFlags) repair(cmd *cobra.Command, mend func(*repairer, context.Context) error) error {
-	r := &repairer{repairFlags: f.fix, cmd: cmd, seen: map[int]admin.Incidents{}, suspect: map[int][]admin.SuspectTable{}}
+	r := &repairer{repairFlags: f.fix, cmd: cmd, quiet: f.quiet, seen: map[int]admin.Incidents{}, faults: map[int]admin.Faults{}, direct: map[int]string{}}
 	r.result = repairResult{RepairFrom: r.from, DryRun: r.dryRun, Repairs: []tableRepair{}, IncidentsCleared: []int{}, IncidentsLeft: []int{}, Reinit: []int{}}
 	var err error
 	if r.sources, r.options, err = f.comparison(cmd); err != nil {
@@ -42,25 +47,39 @@ func (f *verifyFlags) repair(cmd *cobra.Command, mend func(*repairer, context.Co
 		if err != nil {
 			return err
 		}
-		r.ids = append(r.ids, id)
+		if r.ids = append(r.ids, id); f.dev != "" {
+			r.direct[id] = s.URL
+		}
+	}
+	r.configured = r.compared()
+	for _, skipped := range f.skip {
+		id, err := strconv.Atoi(skipped)
+		if err != nil || id < 1 || id > mtm.MaxNodes {
+			return usageError{fmt.Errorf("--skip %s: must be the ID of a node", skipped)}
+		}
+		r.configured = r.configured.With(mtm.NodeID(id))
 	}
 	for flag, id := range map[string]int{"--repair-from": r.from, "--trust": r.trust} {
 		if id != 0 && !slices.Contains(r.ids, id) {
 			return usageError{fmt.Errorf("%s %d: the nodes to compare are %s", flag, id, ids(r.ids))}
 		}
 	}
-	r.voters = len(r.ids) + len(slices.Compact(slices.Sorted(slices.Values(f.skip))))
+	r.voters = r.configured.Len()
 	defer f.close()
 	if r.nodes, err = f.nodesOf(cmd.Context(), r.ids); err != nil {
 		return err
 	}
-	if err = mend(r, cmd.Context()); err == nil && r.result.isSound() {
+	if err = mend(r, cmd.Context()); err == nil {
+		err = r.checkKeys(cmd.Context())
+	}
+	if err == nil && r.result.isSound() {
 		err = r.clearIncidents(cmd.Context())
 	}
 	if r.result.Result == nil || errors.Is(err, errDeclined) {
 		return err
 	}
-	r.result.Equal = r.result.isSound()
+	r.result.faults = r.faults
+	r.result.Equal = r.result.isSound() && err == nil
 	if shown := show(cmd, r.result, r.result.text); err != nil || shown != nil {
 		return errors.Join(err, shown)
 	}
@@ -109,7 +128,7 @@ func (r *repairer) compare(ctx context.Context) error {
 		call, cancel := context.WithTimeout(ctx, askWait)
 		seen, err := r.conn(id, mtm.HomeDatabase).Incidents(call)
 		if err == nil {
-			r.suspect[id], err = admin.SuspectTables(call, r.conn(id, mtm.HomeDatabase))
+			r.faults[id], err = admin.ReadFaults(call, r.conn(id, mtm.HomeDatabase))
 		}
 		cancel()
 		if err != nil {
@@ -155,9 +174,9 @@ func (r *repairer) unlike(id int, differences []verify.Difference) mtm.NodeSet {
 	})
 }
 
-// definitions are those that differ, of roles or of all else.
+// definitions are those that differ, of roles or in the databases.
 func (r *repairer) definitions(roles bool) []verify.Difference {
-	return slices.DeleteFunc(slices.Clone(r.result.Definitions), func(d verify.Difference) bool { return d.OfRoles() != roles })
+	return slices.DeleteFunc(slices.Clone(r.result.Definitions), func(d verify.Difference) bool { return d.OfRoles() != roles || d.OfServer() })
 }
 
 // needsCopy notes nodes that only a fresh copy can repair.
@@ -169,31 +188,18 @@ func (r *repairer) needsCopy(nodes mtm.NodeSet) {
 	}
 }
 
-// ask shows the last comparison and a plan, unless --yes answers the question.
-func (r *repairer) ask(plan []tableRepair, question string) error {
+func (r *repairer) showsPlan() bool { return !r.yes || !r.quiet }
+
+// ask shows the last comparison, unless --yes answers the question, and a plan.
+func (r *repairer) ask(p repairPlan, undone []directWrite, question string) error {
 	if !r.yes {
 		verifyText(r.cmd.ErrOrStderr(), r.result.Result)
-		repairsText(r.cmd.ErrOrStderr(), plan, true)
+	}
+	if r.showsPlan() {
+		p.text(r.cmd.ErrOrStderr(), true)
+		directWritesText(r.cmd.ErrOrStderr(), undone)
 	}
 	return r.confirm(r.cmd, question)
-}
-
-// repairRoles asks, has a node send its roles to all nodes, and compares again. It comes before the rows, because large objects name roles.
-func (r *repairer) repairRoles(ctx context.Context, source int) error {
-	if r.dryRun {
-		r.result.RolesRepaired, r.result.rolesFrom = true, source
-		return nil
-	}
-	if err := r.ask(nil, fmt.Sprintf("Change the roles and passwords of all nodes to match node %d?", source)); err != nil {
-		return err
-	}
-	call, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if err := r.conn(source, mtm.HomeDatabase).Call(call, "repair_roles", nil, nil); err != nil {
-		return fmt.Errorf("node %d could not repair the roles: %w", source, err)
-	}
-	r.result.RolesRepaired, r.result.rolesFrom = true, source
-	return r.compare(ctx)
 }
 
 func (r *repairer) clearIncidents(ctx context.Context) error {

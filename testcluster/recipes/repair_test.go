@@ -341,14 +341,16 @@ func TestRepairHardCases(t *testing.T) {
 		repairUnderLoad(t, c, m, testsize.Of(8000, 30000))
 	})
 	step("definitions differ", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
-		c.Node(1).Psql("CREATE MATERIALIZED VIEW seen AS SELECT count(*) FROM ring")
+		c.Node(1).Psql("CREATE MATERIALIZED VIEW seen AS SELECT count(*) FROM ring; CREATE DOMAIN lost AS int")
+		bypass(t, c.Node(2), "DROP DOMAIN lost")
 		bypass(t, c.Node(3), "DELETE FROM ring WHERE id = 7; REFRESH MATERIALIZED VIEW seen; CREATE INDEX stray ON many (n)")
 		out, code := m.try(quickRepair + " --yes")
 		require.Equal(t, 5, code)
 		require.Contains(t, out, "node 3, table public.ring: 1 inserted")
+		require.Contains(t, out, "node 3, index public.stray: dropped")
 		require.Contains(t, out, "run REFRESH MATERIALIZED VIEW")
-		require.Contains(t, out, "run mtmctl reinit 3 --donor 1")
-		require.NotContains(t, out, "reinit 2")
+		require.Contains(t, out, "run mtmctl reinit 2 --donor 1")
+		require.NotContains(t, out, "reinit 3")
 		require.NotContains(t, out, "cleared")
 	})
 	step("wrong flags", func(t *testing.T, _ *testcluster.Cluster, m *recipe) {
@@ -357,4 +359,27 @@ func TestRepairHardCases(t *testing.T) {
 			require.Equal(t, 2, code, flags)
 		}
 	})
+}
+
+// The first story of the page: a write bypasses the gateway, and a later update excludes the node.
+func TestRepairRowsOfAnExcludedNode(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	c.ExcuseIncidents("")
+	m := openRecipe(t, c, "Repair rows that differ")
+	c.Node(1).Psql("CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO orders VALUES (1, 'new'), (2, 'new')")
+	bypass(t, c.Node(3), "DELETE FROM orders WHERE id = 1")
+	waitForIncidents(m)
+	c.Node(1).Psql("UPDATE orders SET note = 'paid'")
+
+	out, code := m.tryNext()
+	require.Equal(t, 5, code)
+	require.Contains(t, out, "node 3: to get a fresh copy of node 1")
+	require.Contains(t, out, "node 3: writes have bypassed its gateway, and the repair will undo them")
+	m.answer = "yes\n"
+	require.Contains(t, m.next(), "node 3 has a fresh copy")
+	require.Equal(t, "2", strings.TrimSpace(c.Node(3).Psql("SELECT count(*) FROM orders WHERE note = 'paid'")))
+	m.next()
+	m.sh("mtmctl check")
 }

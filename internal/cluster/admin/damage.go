@@ -11,7 +11,7 @@ import (
 
 const damageCalls = "repair by the majority"
 
-// ErrBusy is the error of RebuildTable for a table that stays in use.
+// ErrBusy is the error of RebuildTable and MendDefinitions for a table that stays in use.
 var ErrBusy = errors.New("the table could not be locked: end the long or prepared transaction that uses it (see mtm.locks), and repeat the command")
 
 func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn) }
@@ -102,11 +102,18 @@ func EncodeSuspectTable(t SuspectTable) *mtmpb.SuspectTable {
 	return &mtmpb.SuspectTable{Database: uint64(t.DatabaseID), DatabaseName: t.Database, Table: t.Table, Damaged: t.Damaged}
 }
 
-// SuspectTables lists those of a node's incidents that are not cleared.
-func SuspectTables(ctx context.Context, c *Conn) (tables []SuspectTable, _ error) {
+// Faults is what a node's incidents that are not cleared say.
+type Faults struct {
+	Tables   []SuspectTable
+	Bypassed bool // a write has bypassed its gateway; never so on a node of release 0.6.0
+}
+
+// ReadFaults asks a node for them.
+func ReadFaults(ctx context.Context, c *Conn) (f Faults, _ error) {
 	r, err := c.Repair().GetIncidents(ctx, &mtmpb.GetIncidentsRequest{})
 	for _, t := range r.GetTables() {
-		tables = append(tables, SuspectTableOf(t))
+		f.Tables = append(f.Tables, SuspectTableOf(t))
 	}
-	return tables, c.explainTyped("repair", err)
+	f.Bypassed = r.GetBypassed()
+	return f, c.explainTyped("repair", err)
 }
