@@ -43,6 +43,8 @@ func fragileValues(t *testing.T, c *testcluster.Cluster) {
 		"INSERT INTO shapes VALUES (ROW(1, " + swapped + "))",
 		"CREATE TABLE computed AS SELECT " + swapped,
 		"ALTER TABLE shapes ADD c box DEFAULT " + swapped,
+		"DO $$BEGIN FOR i IN 1..200 LOOP BEGIN INSERT INTO shapes (b) VALUES (CASE i WHEN 77 THEN " + swapped + " ELSE '(1,1),(0,0)' END); " +
+			"EXCEPTION WHEN unique_violation THEN END; END LOOP; END$$",
 		"BEGIN; NOTIFY held; UPDATE shapes SET b = " + swapped + "; COMMIT",
 		"BEGIN; UPDATE shapes SET b = " + swapped + "; PREPARE TRANSACTION 'fragile'",
 	} {

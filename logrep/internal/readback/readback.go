@@ -37,9 +37,9 @@ const (
 var fragileTypes = map[uint32]fragileType{
 	xmlOID: {name: "xml", array: 143, lost: `concat((CASE WHEN starts_with(v, chr(10)) THEN chr(10) || v ELSE v END)::xml) <> v`}, // a control character
 	603:    {name: "box", array: 1020, step: textform.BoxElements},                                                                // swapped corners
-	718:    {name: "circle", array: 719},                                                                                          // a negative radius
+	718:    {name: "circle", array: 719, doubt: regexp.MustCompile(`\),-`).Match},                                                 // a negative radius
 	1186:   {name: "interval", array: 1187, doubt: regexp.MustCompile(`[0-9]{9}`).Match},                                          // the least of a field
-	1266:   {name: "timetz", array: 1270},                                                                                         // an offset of 16 hours or more
+	1266:   {name: "timetz", array: 1270, doubt: regexp.MustCompile(`[-+](1[6-9]|[2-9]|[0-9]{3})`).Match},                         // an offset of 16 hours or more
 	3615:   {name: "tsquery", array: 3645},                                                                                        // an overflowed distance
 	4072:   {name: "jsonpath", array: 4073},                                                                                       // a method of a predicate
 	// These name objects, which the transaction itself may have made. So only overloaded names and dropped roles count.
@@ -99,38 +99,40 @@ type Column struct {
 // batchBytes bounds the texts that a Check holds, apart from the last value's.
 const batchBytes = 1 << 20
 
-type batchKey struct {
-	Column
-	typ uint32
-}
+// mostRefusals bounds the search for failing values, for which the node's other commits wait. The last one is noted under anySubxid, and so
+// refuses the transaction even if its subtransaction is rolled back.
+const (
+	mostRefusals = 16
+	anySubxid    = 0
+)
 
-// batch is the texts of one type in one column.
+// batch is the texts of one type that one subtransaction has written in one column.
 type batch struct {
+	Column
+	typ      uint32
 	count    uint32
 	elements []byte // as in an array's binary form
 }
 
-// Check checks the values that one transaction writes. The zero value is ready.
+// Check checks the values that one transaction writes, with one query for each type and batchBytes. The zero value is ready.
 type Check struct {
-	batches  map[batchKey]batch
+	batches  map[uint32][]*batch // by subtransaction
 	size     int
 	refusals map[uint32]*mtm.Error // by subtransaction
+	found    int
 }
 
 // Add takes a value of column c. The error is one of conn.
 func (k *Check) Add(ctx context.Context, conn *pgconn.PgConn, c Column, text []byte, parts []Fragile) error {
 	for _, f := range parts {
-		key, doubt := batchKey{c, f.Type}, fragileTypes[f.Type].doubt
+		doubt := fragileTypes[f.Type].doubt
 		for _, part := range textform.Parts(text, f.Path) {
 			if doubt != nil && !doubt(part.Text) {
 				continue
 			}
-			if k.batches == nil {
-				k.batches = map[batchKey]batch{}
-			}
-			b := k.batches[key]
+			b := k.batchOf(c, f.Type)
 			b.count, b.elements = b.count+1, append(binary.BigEndian.AppendUint32(b.elements, uint32(len(part.Text))), part.Text...) //nolint:gosec // below 1 GB
-			k.batches[key], k.size = b, k.size+4+len(part.Text)
+			k.size += 4 + len(part.Text)
 		}
 	}
 	if k.size < batchBytes {
@@ -139,13 +141,23 @@ func (k *Check) Add(ctx context.Context, conn *pgconn.PgConn, c Column, text []b
 	return k.flush(ctx, conn)
 }
 
-// Discard forgets the values of a subtransaction that was rolled back.
-func (k *Check) Discard(subxid uint32) {
-	for key := range k.batches {
-		if key.Subxid == subxid {
-			delete(k.batches, key)
+func (k *Check) batchOf(c Column, typ uint32) *batch {
+	for _, b := range k.batches[c.Subxid] {
+		if b.Column == c && b.typ == typ {
+			return b
 		}
 	}
+	if k.batches == nil {
+		k.batches = map[uint32][]*batch{}
+	}
+	b := &batch{Column: c, typ: typ}
+	k.batches[c.Subxid] = append(k.batches[c.Subxid], b)
+	return b
+}
+
+// Discard forgets the values of a subtransaction that was rolled back.
+func (k *Check) Discard(subxid uint32) {
+	delete(k.batches, subxid)
 	delete(k.refusals, subxid)
 }
 
@@ -161,34 +173,67 @@ func (k *Check) End(ctx context.Context, conn *pgconn.PgConn) error {
 }
 
 func (k *Check) flush(ctx context.Context, conn *pgconn.PgConn) error {
-	batches := k.batches
-	k.batches, k.size = nil, 0
-	for key, b := range batches {
-		refusal, err := b.verdict(ctx, conn, key)
-		if err != nil {
-			return fmt.Errorf("check the values of %s: %w", key.Table, err)
+	byType := map[uint32][]*batch{}
+	for _, batches := range k.batches {
+		for _, b := range batches {
+			byType[b.typ] = append(byType[b.typ], b)
 		}
-		if refusal != nil {
-			if k.refusals == nil {
-				k.refusals = map[uint32]*mtm.Error{}
-			}
-			k.refusals[key.Subxid] = refusal
+	}
+	k.batches, k.size = nil, 0
+	for _, batches := range byType {
+		if err := k.judge(ctx, conn, batches); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// verdict is nil if all texts of b survive.
-func (b batch) verdict(ctx context.Context, conn *pgconn.PgConn, key batchKey) (*mtm.Error, error) {
+// judge checks batches of one type together, and halves them only to find those that fail.
+func (k *Check) judge(ctx context.Context, conn *pgconn.PgConn, batches []*batch) error {
+	for todo := [][]*batch{batches}; len(todo) > 0 && k.refusals[anySubxid] == nil; {
+		some := todo[len(todo)-1]
+		todo = todo[:len(todo)-1]
+		switch refusal, err := verdict(ctx, conn, some); {
+		case err != nil:
+			return fmt.Errorf("check the values of %s: %w", some[0].Table, err)
+		case refusal == nil:
+		case len(some) > 1:
+			todo = append(todo, some[:len(some)/2], some[len(some)/2:])
+		default:
+			k.refuse(some[0].Subxid, refusal)
+		}
+	}
+	return nil
+}
+
+func (k *Check) refuse(subxid uint32, refusal *mtm.Error) {
+	if k.refusals == nil {
+		k.refusals = map[uint32]*mtm.Error{}
+	}
+	if k.found++; k.found >= mostRefusals {
+		subxid = anySubxid
+	}
+	k.refusals[subxid] = refusal
+}
+
+// verdict is nil if all texts of batches survive. It names the first batch.
+func verdict(ctx context.Context, conn *pgconn.PgConn, batches []*batch) (*mtm.Error, error) {
+	key, count := batches[0], uint32(0)
+	for _, b := range batches {
+		count += b.count
+	}
 	t := fragileTypes[key.typ]
 	if t.lost == "" {
 		t.lost = "concat(v::" + t.name + ") <> v"
 	}
 	var array []byte
-	for _, word := range []uint32{1, 0, textOID, b.count, 1} { // dimensions, NULLs, type, length, lower bound
+	for _, word := range []uint32{1, 0, textOID, count, 1} { // dimensions, NULLs, type, length, lower bound
 		array = binary.BigEndian.AppendUint32(array, word)
 	}
-	res := conn.ExecParams(ctx, "SELECT 1 FROM unnest($1) v WHERE "+t.lost+" LIMIT 1", [][]byte{append(array, b.elements...)},
+	for _, b := range batches {
+		array = append(array, b.elements...)
+	}
+	res := conn.ExecParams(ctx, "SELECT 1 FROM unnest($1) v WHERE "+t.lost+" LIMIT 1", [][]byte{array},
 		[]uint32{textArrayOID}, []int16{1}, nil).Read()
 	where := fmt.Sprintf("a value of type %s in column %s of table %s", t.name, postgres.QuoteIdent(key.Name), key.Table)
 	detail := "PostgreSQL reads its text as another value."
