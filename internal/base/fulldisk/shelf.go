@@ -99,16 +99,22 @@ func Is(err error) bool {
 	return is && pg.Code == Code || errors.Is(err, syscall.ENOSPC)
 }
 
-// ReleaseAll empties the pieces in the PostgreSQL of conn. SQL cannot remove their files.
+// Release empties all pieces. SQL cannot remove their files.
+func (s Shelf) Release(ctx context.Context) (err error) {
+	for piece := 0; piece <= Pieces && err == nil; piece++ {
+		var size int64
+		if size, err = s.size(ctx, piece); size > 0 {
+			err = s.Resize(ctx, piece, 0)
+		}
+	}
+	return err
+}
+
+// ReleaseAll empties the pieces in the PostgreSQL of conn.
 func ReleaseAll(ctx context.Context, conn *pgx.Conn) error {
 	dir, err := DataDirectory(ctx, conn)
-	for _, place := range []Place{InData, InWAL} {
-		for piece := 0; piece <= Pieces && err == nil; piece++ {
-			s, size := Shelf{conn, dir, place}, int64(0)
-			if size, err = s.size(ctx, piece); size > 0 {
-				err = s.Resize(ctx, piece, 0)
-			}
-		}
+	if err == nil {
+		err = errors.Join(Shelf{conn, dir, InData}.Release(ctx), Shelf{conn, dir, InWAL}.Release(ctx))
 	}
 	if err != nil {
 		return fmt.Errorf("release the reserve of disk space: %w", err)

@@ -5,17 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
+	"mtm"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/fulldisk"
 )
 
-// probeEvery is the least time between two probes of a blind disk. Each leaves the disk without free space for a moment.
-const probeEvery = 5 * time.Second
+const (
+	// The pauses between the probes of a blind disk that stays full. Each probe leaves it without free space for a moment.
+	firstProbe = 5 * time.Second
+	lastProbe  = time.Minute
+
+	// listEvery is how soon the loss of pieces in PostgreSQL's directories is noticed.
+	listEvery = 5 * time.Second
+)
 
 // disk is one file system of the node. Only the Keeper's goroutine uses it.
 type disk struct {
@@ -24,11 +30,13 @@ type disk struct {
 	names  []string // of its directories, see Space
 	device uint64
 	shelf  shelf
-	// blind is set if mtmd may not look at path. Such a disk always has a reserve, and is measured only if pieces are missing or space has run out.
+	// blind is set if mtmd may not look at path. Such a disk always has a reserve, and is measured only if pieces have gone or space has run out.
 	blind   *fulldisk.Shelf
 	probed  time.Time
-	listed  bool  // held is up to date
-	lacking int64 // above 0 while it is full
+	probes  int       // since anything has happened that could change the free space
+	doubted bool      // a probe is wanted, although the disk is not known to be full
+	listed  time.Time // when held was read
+	lacking int64     // above 0 while it is full
 }
 
 // findDisks gives one disk for each file system. pg is nil while PostgreSQL is not known.
@@ -56,7 +64,9 @@ func findDisks(dataDir string, pg *server) []*disk {
 	add(holdsJournal, "data_dir", dataDir, localShelf(dataDir), true)
 	if pg != nil {
 		data := add(holdsData, "postgres", pg.dir, pg.shelf(fulldisk.InData), pg.local)
-		if add(holdsWAL, "wal", filepath.Join(pg.dir, "pg_wal"), pg.shelf(fulldisk.InWAL), pg.local).blind != nil {
+		if pg.walWithData {
+			data.role, data.names = data.role|holdsWAL, append(data.names, "wal")
+		} else if add(holdsWAL, "wal", pg.wal(), pg.shelf(fulldisk.InWAL), pg.local); data.blind != nil {
 			data.role |= holdsWAL // as it does unless pg_wal is a link
 		}
 	}
@@ -86,7 +96,7 @@ func (d *disk) tend(ctx context.Context, now occasion) error {
 			size = d.piece()
 		}
 		if err := d.shelf.Resize(ctx, piece, size); err != nil {
-			d.listed = false
+			d.listed = time.Time{}
 			return errors.Join(fmt.Errorf("the reserve on the disk of %s: %w", d.path, err), d.shelf.Resize(ctx, piece, 0))
 		}
 		d.free, d.held[piece] = d.free+d.held[piece]-size, size
@@ -105,22 +115,36 @@ func (d *disk) measure(ctx context.Context, now occasion) (measured bool, err er
 	if !local && now.pg == nil {
 		return false, nil
 	}
-	if local || !d.listed { // the journal releases local pieces too
+	if local || now.alarm || time.Since(d.listed) >= listEvery { // the journal, PostgreSQL and operators remove pieces too
+		had := d.count()
 		if d.held, err = d.shelf.Sizes(ctx); err != nil {
 			return false, err
 		}
-		d.listed = true
+		d.listed, d.doubted = time.Now(), d.doubted || d.count() < had
 	}
 	if d.blind != nil {
-		if d.count() == pieces && !now.alarm || time.Since(d.probed) < probeEvery && !now.needed {
-			return false, nil
-		}
-		d.probed = time.Now()
-		if d.free, err = d.blind.Probe(ctx, int64(pieces-d.count())*d.piece()+d.working()+2*d.margin()); err != nil {
-			return false, fmt.Errorf("measure the disk of %s: %w", d.path, err)
+		if probed, err := d.probe(ctx, now); !probed {
+			return now.needed && d.lacking > 0 && err == nil, err // the last measure decides what to release
 		}
 	}
 	return true, d.measureAhead(ctx, now.pg)
+}
+
+// probe measures a blind disk if that is due.
+func (d *disk) probe(ctx context.Context, now occasion) (probed bool, err error) {
+	if now.alarm || now.needed {
+		d.probes = 0
+	}
+	d.doubted = d.doubted || now.alarm || d.probed.IsZero() && d.count() < pieces
+	if !d.doubted && d.lacking == 0 || time.Since(d.probed) < mtm.Backoff(firstProbe, lastProbe, max(d.probes, 1)) {
+		return false, nil
+	}
+	d.probed, d.probes, d.doubted = time.Now(), d.probes+1, false
+	if d.free, err = d.blind.Probe(ctx, int64(pieces-d.count())*d.piece()+d.working()+2*d.margin()); err != nil {
+		d.doubted = true
+		return false, fmt.Errorf("measure the disk of %s: %w", d.path, err)
+	}
+	return true, nil
 }
 
 func (d *disk) measureAhead(ctx context.Context, pg *server) (err error) {

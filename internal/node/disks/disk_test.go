@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -13,33 +12,58 @@ import (
 	"mtm/internal/base/durable"
 	"mtm/internal/base/fulldisk"
 	"mtm/internal/base/testpg"
+	"mtm/internal/node/localpg"
 )
 
-// mtmd's user usually may not look into PostgreSQL's data directory, and so not at pg_wal.
-func TestADiskThatOnlyPostgreSQLSees(t *testing.T) {
-	small := testpg.NewSmallDisk(t, 200*mib)
+// serverWith starts a PostgreSQL that has one directory on a small disk.
+func serverWith(t *testing.T, small testpg.SmallDisk, dir string) *server {
 	postgres := testpg.New(t)
 	postgres.Stop()
-	small.Take(t, filepath.Join(postgres.Dir, "data", "pg_wal"))
+	small.Take(t, filepath.Join(postgres.Dir, dir))
 	require.NoError(t, postgres.Start())
 	conn, err := pgx.Connect(t.Context(), postgres.DSN("postgres"))
 	require.NoError(t, err)
-	defer func() { require.NoError(t, conn.Close(t.Context())) }()
+	t.Cleanup(func() { localpg.CloseNow(conn) })
 	pg, err := newServer(t.Context(), conn)
 	require.NoError(t, err)
+	return pg
+}
+
+// mtmd's user usually may not look into PostgreSQL's data directory, and so not at pg_wal.
+func TestAHiddenWALIsFoundOnTheDiskOfTheData(t *testing.T) {
+	pg := serverWith(t, testpg.NewSmallDisk(t, 200*mib), "data")
+	require.NoError(t, pg.findWAL(t.Context()))
+	all := findDisks(t.TempDir(), pg)
+	require.True(t, pg.walWithData)
+	require.Len(t, all, 2)
+	require.Equal(t, holdsData|holdsWAL, all[1].role)
+}
+
+func TestADiskThatOnlyPostgreSQLSees(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 200*mib)
+	pg := serverWith(t, small, "data/pg_wal")
 	pg.local = false
 	wal := findDisks(t.TempDir(), pg)[2]
 	tend := func(now occasion) (free int64) {
-		now.pg, wal.probed = pg, time.Time{}
+		now.pg, wal.probed = pg, wal.probed.Add(-lastProbe)
 		require.NoError(t, wal.tend(t.Context(), now))
 		free, _, err := durable.Space(string(small))
 		require.NoError(t, err)
 		return free
 	}
 
-	tend(occasion{})
+	require.NoError(t, pg.findWAL(t.Context()))
+	require.False(t, pg.walWithData)
+	tend(occasion{alarm: true})
 	require.Equal(t, pieces, wal.count())
 	require.Empty(t, wal.problems())
+	require.NoError(t, os.Remove(filepath.Join(pg.dir, string(fulldisk.InWAL)+"0")))
+	wal.listed = wal.listed.Add(-listEvery)
+	tend(occasion{})
+	require.FileExists(t, filepath.Join(pg.dir, string(fulldisk.InWAL)+"0"))
+	probes := wal.probes
+	tend(occasion{})
+	require.Equal(t, probes, wal.probes, "a disk that is not full is left alone")
 
 	emptied := []func(){small.Fill(t, 0)}
 	require.GreaterOrEqual(t, tend(occasion{alarm: true}), int64(segment))
@@ -58,7 +82,7 @@ func TestADiskThatOnlyPostgreSQLSees(t *testing.T) {
 	require.Equal(t, pieces, wal.count())
 	require.Empty(t, wal.problems())
 
-	require.NoError(t, fulldisk.ReleaseAll(t.Context(), conn))
+	require.NoError(t, fulldisk.ReleaseAll(t.Context(), pg.conn))
 	after, _, err := durable.Space(string(small))
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, after-before, wal.reserve())

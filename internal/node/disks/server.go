@@ -3,9 +3,12 @@ package disks
 import (
 	"context"
 	"net"
+	"os"
+	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/durable"
 	"mtm/internal/base/fulldisk"
 )
 
@@ -22,14 +25,48 @@ type server struct {
 	conn  *pgx.Conn
 	dir   string // its data directory
 	local bool   // it runs on this machine
+	// walWithData is set if mtmd may not look at pg_wal, but has found that it lies on the disk of dir.
+	walWithData bool
 }
 
 func newServer(ctx context.Context, conn *pgx.Conn) (_ *server, err error) {
 	remote, tcp := conn.PgConn().Conn().RemoteAddr().(*net.TCPAddr)
 	own, _ := conn.PgConn().Conn().LocalAddr().(*net.TCPAddr)
 	s := &server{conn: conn, local: !tcp || remote.IP.IsLoopback() || own != nil && remote.IP.Equal(own.IP)}
-	s.dir, err = fulldisk.DataDirectory(ctx, conn)
+	if s.dir, err = fulldisk.DataDirectory(ctx, conn); err != nil {
+		return nil, err
+	}
+	if _, hidden := os.Stat(s.wal()); hidden != nil && s.local {
+		err = s.findWAL(ctx)
+	}
 	return s, err
+}
+
+func (s *server) wal() string { return filepath.Join(s.dir, "pg_wal") }
+
+// findWAL sets walWithData if a file in pg_wal takes its space from the disk of dir, and gives it back. Other writers can spoil a try.
+func (s *server) findWAL(ctx context.Context) error {
+	const (
+		tries = 3
+		bytes = 2 << 20
+	)
+	shelf := s.shelf(fulldisk.InWAL)
+	free, _, hidden := durable.Space(s.dir)
+	moves := func(size, by int64) bool {
+		before := free
+		_ = shelf.Resize(ctx, pieces, size) // then nothing moves
+		free, _, _ = durable.Space(s.dir)
+		return max(free-before-by, before+by-free) < bytes/2
+	}
+	s.walWithData = hidden == nil && free < 2*bytes // a try could take the last space
+	for i := 0; i < tries && hidden == nil && !s.walWithData; i++ {
+		taken := moves(bytes, -bytes)
+		s.walWithData = moves(0, bytes) && taken
+	}
+	if s.walWithData {
+		return shelf.Release(ctx)
+	}
+	return ctx.Err()
 }
 
 func (s *server) shelf(place fulldisk.Place) fulldisk.Shelf {

@@ -37,5 +37,5 @@ func (s *State) SpaceOf(st Statement) Space {
 }
 
 func (st Statement) onlyDeletes() bool {
-	return st.Has(statement.PlainDML) && !graph.Mentions(&st.Body, "insert", "update", "merge")
+	return st.Has(statement.PlainDML) && !graph.Mentions(&st.Body, "insert", "set", "merge") // "update" may belong to a locking clause
 }
