@@ -136,11 +136,13 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.storage = reporting.NewStorageErrors()
 	d.quarantine = repair.NewQuarantine(repair.QuarantineConfig{
-		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial, Damaged: func() bool { return d.incidents.Damaged() || d.storage.Recent() || d.disks.Full() != nil },
+		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial,
+		Damaged: func() bool { return d.incidents.Damaged() || d.storage.Damaged() },
+		Full:    func() bool { return d.disks.Full() != nil || d.storage.Full() },
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes, Full: d.quarantine.FullNodes,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
@@ -156,8 +158,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.disks.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
-		Damage: d.quarantine.Own,
-		Drain:  d.drain.Stage,
+		Damage: d.quarantine.Own, Full: d.quarantine.FullNodes,
+		Drain: d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Spaces: d.disks.Spaces, Certs: cfg.CertFiles(),

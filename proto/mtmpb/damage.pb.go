@@ -327,6 +327,7 @@ func (x *BlankPages) GetCount() int64 {
 type DamageState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Damaged       bool                   `protobuf:"varint,1,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Full          bool                   `protobuf:"varint,2,opt,name=full,proto3" json:"full,omitempty"` // a disk is full, which says nothing about the data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -368,6 +369,13 @@ func (x *DamageState) GetDamaged() bool {
 	return false
 }
 
+func (x *DamageState) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
 var File_damage_proto protoreflect.FileDescriptor
 
 const file_damage_proto_rawDesc = "" +
@@ -398,9 +406,10 @@ const file_damage_proto_rawDesc = "" +
 	"\x04busy\x18\x01 \x01(\bR\x04busy\"\"\n" +
 	"\n" +
 	"BlankPages\x12\x14\n" +
-	"\x05count\x18\x01 \x01(\x03R\x05count\"'\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\";\n" +
 	"\vDamageState\x12\x18\n" +
-	"\adamaged\x18\x01 \x01(\bR\adamaged2\xfe\x01\n" +
+	"\adamaged\x18\x01 \x01(\bR\adamaged\x12\x12\n" +
+	"\x04full\x18\x02 \x01(\bR\x04full2\xfe\x01\n" +
 	"\x06Damage\x12?\n" +
 	"\fRepairByVote\x12\x1b.mtm.v1.RepairByVoteRequest\x1a\x10.mtm.v1.RowTally0\x01\x12:\n" +
 	"\fRebuildTable\x12\x14.mtm.v1.DamagedTable\x1a\x14.mtm.v1.RebuiltTable\x12;\n" +

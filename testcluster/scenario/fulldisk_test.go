@@ -40,7 +40,7 @@ func TestOneFullDiskHurtsNobodyElse(t *testing.T) {
 		require.Equal(t, want, stateOf(t, db, sql), sql)
 		execSQL(t, other, insert)
 	}
-	require.NotContains(t, statusText(t, c), "repair")
+	require.NotRegexp(t, "repair|quarantined", statusText(t, c))
 
 	empty()
 	awaitCheck(t, c, "^MTM OK")

@@ -78,10 +78,10 @@ func CountBlankPages(ctx context.Context, c *Conn, table string) (int64, error) 
 	return blank.GetCount(), c.explainTyped(damageCalls, err)
 }
 
-// ExchangeDamage tells a node whether the calling one is damaged, and returns whether that node is.
-func ExchangeDamage(ctx context.Context, c *Conn, damaged bool) (bool, error) {
-	theirs, err := c.damage().ExchangeDamage(ctx, &mtmpb.DamageState{Damaged: damaged})
-	return theirs.GetDamaged(), c.explainTyped(damageCalls, err)
+// ExchangeDamage tells a node the state of the calling one, and returns that node's.
+func ExchangeDamage(ctx context.Context, c *Conn, own *mtmpb.DamageState) (*mtmpb.DamageState, error) {
+	theirs, err := c.damage().ExchangeDamage(ctx, own)
+	return theirs, c.explainTyped(damageCalls, err)
 }
 
 // SuspectTable is a table in which a node has found a fault of its own. Nodes store it as JSON.

@@ -24,7 +24,7 @@ func TestSlowAndKeptOutNodesAreNamedOnce(t *testing.T) {
 		"node 2: it is slow.*= always":                     {says(1, pair+referee+slow), says(2, pair+slow)},
 		"node 3: .*was slow: 420 ms; it may return in 8 s": {says(1, lost), says(2, convicted), says(3, knows)},
 		"node 3: .*because it was lost repeatedly":         {says(1, rest), says(2, lost), says(3, follows)},
-		"node 3: .*slow, faulty or lost repeatedly.*6 s":      {says(1, rest), says(2, rest), says(3, knows)},
+		"node 3: .*slow, faulty or lost repeatedly.*6 s":   {says(1, rest), says(2, rest), says(3, knows)},
 		"node 3: it is catching up":                        {says(1, rest), says(2, rest), says(3, follows+`, "gen_num": 4, `+slow)},
 		"node 3: .*cannot be asked.*\nnode 3: .*420 ms":    {says(1, convicted), says(2, convicted), silent(3, errRefused)},
 	} {

@@ -43,11 +43,8 @@ func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
 				return
 			}
 			report, code := rep.publicReport(), http.StatusOK
-			quarantine := ""
-			if report.Damage == overview.Quarantined {
-				quarantine = string(report.Damage)
-			}
-			if !agrees(rep) || !rep.serves(report) || quarantine != "" {
+			unfit := rep.unfitWord(report)
+			if !agrees(rep) || !rep.serves(report) || unfit != "" {
 				code = http.StatusServiceUnavailable
 			}
 			if detailed && path != "/healthz" {
@@ -55,9 +52,22 @@ func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
 				return
 			}
 			w.WriteHeader(code)
-			_, _ = io.WriteString(w, cmp.Or(report.Drain, quarantine, loginWord(report), report.Status)+"\n")
+			_, _ = io.WriteString(w, cmp.Or(report.Drain, unfit, loginWord(report), report.Status)+"\n")
 		})
 	}
+}
+
+// unfitWord is empty unless other nodes would serve this one's clients better.
+func (rep *Reporter) unfitWord(r Report) string {
+	if r.Damage == overview.Quarantined {
+		return string(r.Damage)
+	}
+	if rep.cfg.Full != nil {
+		if full, minority := rep.cfg.Full(); minority && full.Has(rep.cfg.NodeID) {
+			return string(overview.CodeDiskSpace)
+		}
+	}
+	return ""
 }
 
 // loginWord is empty unless the node takes no login.

@@ -6,7 +6,7 @@ import "mtm/internal/cluster/overview"
 var (
 	kindQuarantined = overview.Declare(overview.Declaration{
 		Section: overview.OfCluster, Code: "quarantined", Page: "scrub.md#quarantine",
-		Meaning: "The node is in quarantine, for an incident, a damaged file or a full disk.",
+		Meaning: "The node is in quarantine, for an incident or a damaged file.",
 		Remedy:  "After an incident, run `mtmctl repair`. Otherwise follow the node's other warning.",
 	})
 	kindAlone = overview.Declare(overview.Declaration{

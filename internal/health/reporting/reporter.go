@@ -47,11 +47,12 @@ type Config struct {
 	Leader       func() mtm.NodeID // 0: none is known
 	Primary      func() bool       // this node is the leader; a load balancer asks
 
-	Drain      func() string               // "draining", "drained" or ""; nil: always ""
-	Checks     []func() []overview.Warning // the problems that other parts know of; none may block
-	Shared     func() *overview.Shared     // may be nil
-	Scrub      func() *overview.Scrub      // may be nil
-	Damage     func() overview.Damage      // may be nil
+	Drain      func() string                             // "draining", "drained" or ""; nil: always ""
+	Checks     []func() []overview.Warning               // the problems that other parts know of; none may block
+	Shared     func() *overview.Shared                   // may be nil
+	Scrub      func() *overview.Scrub                    // may be nil
+	Damage     func() overview.Damage                    // may be nil
+	Full       func() (nodes mtm.NodeSet, minority bool) // those with a full disk; may be nil
 	Monitoring Monitoring
 }
 

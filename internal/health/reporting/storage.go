@@ -101,15 +101,20 @@ func (s suspect) fault(ctx context.Context) error {
 // Forget ends the warning after a repair. If the file is still damaged, the next check renews it.
 func (s *StorageErrors) Forget() { s.confirmed.Store(nil) }
 
-// Recent reports whether a check has lately found damage.
-func (s *StorageErrors) Recent() bool {
+// Damaged reports whether a check has lately found damage.
+func (s *StorageErrors) Damaged() bool { return s.recent() && !s.full.Load() }
+
+// Full reports whether a check has lately failed for lack of space.
+func (s *StorageErrors) Full() bool { return s.recent() && s.full.Load() }
+
+func (s *StorageErrors) recent() bool {
 	at := s.confirmed.Load()
 	return at != nil && time.Since(*at) < storageShown
 }
 
-// Problems has the warning, while Recent.
+// Problems has the warning, while Damaged or Full.
 func (s *StorageErrors) Problems() []overview.Warning {
-	if !s.Recent() {
+	if !s.recent() {
 		return nil
 	}
 	if s.full.Load() {

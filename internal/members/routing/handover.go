@@ -20,13 +20,16 @@ const handOverWait = 2 * time.Second
 // have the same damage, and notice it only while they lead.
 const damagedPause = 10 * time.Minute
 
-// fittest returns those of nodes that should lead. It leaves out the ones that take no login, and then the damaged ones, unless that leaves none.
+// fittest returns those of nodes that should lead. It leaves out the ones that take no login, then the damaged ones, and then those with a full
+// disk, unless that leaves none.
 func (r *Router) fittest(nodes mtm.NodeSet) mtm.NodeSet {
 	if status := r.cfg.Core.Status(); status != nil {
 		nodes = cmp.Or(nodes.Minus(status.NoLogin), nodes)
 	}
 	damaged, _ := r.cfg.Damaged()
-	return cmp.Or(nodes.Minus(damaged), nodes)
+	nodes = cmp.Or(nodes.Minus(damaged), nodes)
+	full, _ := r.cfg.Full()
+	return cmp.Or(nodes.Minus(full), nodes)
 }
 
 // isQuarantined reports whether a node must not lead.
@@ -50,6 +53,9 @@ func (a *abdication) step(ctx context.Context, now time.Time) {
 	}
 	fit := a.fittest(status.Online.With(self))
 	why, due := "is damaged", now.Sub(a.left) >= damagedPause || a.isQuarantined(self)
+	if full, _ := a.cfg.Full(); full.Has(self) {
+		why, due = "has a full disk", true
+	}
 	if status.NoLogin.Has(self) {
 		why, due = "takes no login", status.LoginsSettled
 	}
@@ -68,7 +74,7 @@ func (a *abdication) step(ctx context.Context, now time.Time) {
 }
 
 var taskLeave = retry.Task{
-	Failure: "could not hand over the leadership of a node that is damaged or takes no login", Level: slog.LevelWarn,
+	Failure: "could not hand over the leadership of a node that is damaged, is full or takes no login", Level: slog.LevelWarn,
 	Hint: "Bring another node online, or run mtmctl switchover.",
 }
 

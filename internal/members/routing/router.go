@@ -64,6 +64,7 @@ type Config struct {
 	Connect   localpg.ConnectFunc
 	Stirred   func() <-chan struct{}                       // gives a channel that is closed when Core.Status changes; nil: the Router never rests
 	Damaged   func() (nodes mtm.NodeSet, quarantined bool) // whose data is known to be wrong; nil: none
+	Full      func() (nodes mtm.NodeSet, minority bool)    // those with a full disk; nil: none
 	Log       *slog.Logger
 }
 
@@ -97,8 +98,10 @@ type term struct {
 
 // New makes a Router. It starts no goroutine.
 func New(cfg Config) *Router {
-	if cfg.Damaged == nil {
-		cfg.Damaged = func() (mtm.NodeSet, bool) { return 0, false }
+	for _, nodes := range []*func() (mtm.NodeSet, bool){&cfg.Damaged, &cfg.Full} {
+		if *nodes == nil {
+			*nodes = func() (mtm.NodeSet, bool) { return 0, false }
+		}
 	}
 	r := &Router{cfg: cfg, incoming: newListener(), cancels: make(chan struct{}, maxCancels), terms: map[*term]struct{}{}}
 	r.settled.Store(&settings.Appointment{})
@@ -171,7 +174,7 @@ func (r *Router) tryRoute(ctx context.Context) (gateway.Route, error) {
 		}
 		return gateway.Route{}, errors.New("none is elected yet")
 	}
-	if s := r.cfg.Core.Status(); s != nil && s.NoLogin.Has(leader) && !s.NoLogin.Contains(s.Online) { // the client waits for the next leader
+	if s := r.cfg.Core.Status(); s != nil && !s.Held && s.NoLogin.Has(leader) && !s.NoLogin.Contains(s.Online) { // the client waits for the next leader
 		return gateway.Route{}, fmt.Errorf("node %d takes no login, and has not handed over yet", leader)
 	}
 	route, err := r.beginTerm(leader, r.cfg.NodeID)

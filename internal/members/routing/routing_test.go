@@ -154,9 +154,28 @@ func TestALeaderWithoutLoginsHandsOverToANodeWithThem(t *testing.T) {
 	require.EqualValues(t, 1, leaderWith(false, 1, 2), "node 3 may have the fault too")
 	_, failure = r.Route(t.Context())
 	require.ErrorContains(t, failure, "node 1 takes no login")
+	n.status.Held = true
+	route, failure = r.Route(t.Context())
+	require.Nil(t, failure, "nobody hands over while elections are paused")
+	route.Done()
+	n.status.Held = false
 	_, err := r.switchover(t.Context(), 2, false)
 	require.ErrorContains(t, err, "node 2 cannot be the leader while it takes no login")
 	require.EqualValues(t, 3, leaderWith(true, 1, 2))
+}
+
+func TestAFullLeaderHandsOverToNoDamagedNode(t *testing.T) {
+	_, r := newNode(1)
+	a := abdication{Router: r}
+	leaderWith := func(damaged, full mtm.NodeSet) mtm.NodeID {
+		r.cfg.Damaged = func() (mtm.NodeSet, bool) { return damaged, true }
+		r.cfg.Full = func() (mtm.NodeSet, bool) { return full, false }
+		a.step(t.Context(), time.Now())
+		return r.Leader()
+	}
+	require.EqualValues(t, 1, leaderWith(0, mtm.Nodes(1, 2, 3)))
+	require.EqualValues(t, 1, leaderWith(mtm.Nodes(3), mtm.Nodes(1, 2)))
+	require.EqualValues(t, 3, leaderWith(0, mtm.Nodes(1, 2)))
 }
 
 func TestANodeWithoutLoginsElectsNobody(t *testing.T) {
