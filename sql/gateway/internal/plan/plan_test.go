@@ -53,7 +53,7 @@ func TestTranscripts(t *testing.T) {
 				}
 				stmts, _ := pl.Read(nil, text, statement.Split)
 				if d.Cmd == "space" {
-					out += fmt.Sprintf("%s: %s\n", text, spaces[pl.State.SpaceOf(stmts[0])])
+					out += fmt.Sprintf("%s: %s\n", text, spaces[pl.SpaceOf(stmts[0])])
 					continue
 				}
 				if d.Cmd == "plan" {
