@@ -21,12 +21,13 @@ var operatorActs = map[string]func(task){
 	"mtmctl crosscheck shows which direction fails":                                    noAct,
 	"The warning <word> of <nodes> has the cause and the remedy":                       noAct,
 	"See mtmctl status":                                                                noAct,
-	"Try again":                                                                        noAct,
-	"<word> shows who has the turn":                                                    noAct,
-	"Over slow links, use one writer, or set mtm.turns = off for programs that retry":  noAct, // it only makes writes faster
-	"mtmctl verify shows whether its rows differ, and what to do then":                 noAct,
-	"That ends with the cause, which another warning of this node names":               noAct,
-	"The postmaster's process ID is in postmaster.pid":                                 noAct,
+	"Connect to another node, and see mtmctl status":                                   noAct,
+	"Try again":                     noAct,
+	"<word> shows who has the turn": noAct,
+	"Over slow links, use one writer, or set mtm.turns = off for programs that retry": noAct, // it only makes writes faster
+	"mtmctl verify shows whether its rows differ, and what to do then":                noAct,
+	"That ends with the cause, which another warning of this node names":              noAct,
+	"The postmaster's process ID is in postmaster.pid":                                noAct,
 
 	// Processes, logs and causes.
 	"Ask later with: <sql>":                                            task.ask,
