@@ -62,9 +62,16 @@ func (t *Target) alignRoles(ctx context.Context, d Description, end string) (str
 		if strangers, err = names(ctx, conn, "SELECT rolname::text FROM pg_roles WHERE "+userRoles+" ORDER BY 1"); err != nil {
 			return err
 		}
+		commented, err := names(ctx, conn, "SELECT rolname::text FROM pg_roles WHERE shobj_description(oid, 'pg_authid') IS NOT NULL")
+		if err != nil {
+			return err
+		}
 		var sql []string
 		for _, r := range d.Roles {
 			strangers = slices.DeleteFunc(strangers, func(name string) bool { return name == r.Name })
+			if d.RoleComments != nil && slices.Contains(commented, r.Name) {
+				sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS NULL")
+			}
 			if r.Name == self {
 				continue
 			}
@@ -104,8 +111,8 @@ func (t *Target) revokeSQL(member string) string {
 // belongingsSQL gives the statements for the memberships, settings and comments of the roles that are wanted.
 func (t *Target) belongingsSQL(d Description, wanted func(role string) bool) (sql []string) {
 	for _, r := range d.Roles {
-		if d.RoleComments != nil && wanted(r.Name) { // an empty comment removes the role's own
-			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(d.RoleComments[r.Name]))
+		if comment, has := d.RoleComments[r.Name]; has && wanted(r.Name) {
+			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(comment))
 		}
 	}
 	for _, m := range d.Members {
