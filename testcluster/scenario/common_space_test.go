@@ -14,7 +14,7 @@ import (
 // These common faults fill real file systems. Each node has three: for its data, its WAL and its data_dir.
 
 var spaceSite = site{name: "space", options: testcluster.Options{NoProxy: true}, prepare: mountSmallDisks, faults: []commonFault{
-	{name: "full data disks", inject: fillDataDisks, quick: true},
+	{name: "full data disks", inject: fillDataDisks},
 	{name: "full WAL disks", place: inSpace, trace: noSpace, inject: fillDisks(walDirOf)},
 	{name: "full data_dir", place: inSpace, trace: noSpace, inject: fillDisks(journalDirOf)},
 }}

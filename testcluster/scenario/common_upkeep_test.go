@@ -26,7 +26,7 @@ import (
 var upkeepSite = site{name: "upkeep", options: testcluster.Options{Settings: []string{"archive_mode=on", "archive_command=test ! -e unmounted"}}, faults: []commonFault{
 	{name: "dropped slots", inject: dropSlots},
 	{name: "lost slots and a forgotten prepared transaction", inject: loseSlotsBehindPrepared, quick: true},
-	{name: "hung synchronous standbys", inject: hangStandbys},
+	{name: "hung synchronous standbys", inject: hangStandbys, quick: true},
 	{name: "failing archives", trace: "archive command failed", inject: failArchives},
 	{name: "expired certificates of nodes", inject: expireCertificates("node-1", "node-2", "node-3")},
 	{name: "expired certificates", inject: expireCertificates("node-1", "node-2", "node-3", "admin")},
