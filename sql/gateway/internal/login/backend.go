@@ -99,5 +99,5 @@ func (g *Gate) SendCancel(key Key) {
 }
 
 func errNoBackend(cause error) *mtm.Error {
-	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: cause.Error()}
+	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: cause.Error(), Hint: "Connect to another node, and see mtmctl status."}
 }
