@@ -133,7 +133,7 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 		vote, tally, err = r.holdVote(ctx, t)
 	}
 	if t.damaged.Contains(r.compared()) {
-		if len(r.ids) < r.voters {
+		if len(r.ids) < r.configured.Len() {
 			r.refuse("table "+t.String(), "all nodes that were compared show damage there, so another may have the only copy of some rows",
 				"Bring that node online, or save the table with pg_dump on a direct connection to it, and give it a fresh copy with mtmctl reinit.")
 			return nil, nil
@@ -146,7 +146,7 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []table
 		r.refuse("table "+t.String(), "the nodes could not vote on its rows: "+err.Error(),
 			"Remove the cause, and repeat the command. Or give the damaged node a fresh copy with mtmctl reinit.")
 		return nil, err
-	case tally.Materialized && t.damaged != 0 && 2*r.compared().Minus(t.damaged).Len() <= r.voters:
+	case tally.Materialized && t.damaged != 0 && 2*r.compared().Minus(t.damaged).Len() <= r.configured.Len():
 		r.refuse("materialized view "+t.String(), "no majority of the nodes is undamaged there",
 			"Run REFRESH MATERIALIZED VIEW through a gateway, and repeat the command.")
 		return nil, nil
@@ -204,7 +204,7 @@ func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vo
 			straying = straying.With(mtm.NodeID(id))
 		}
 	}
-	if 2*straying.Len() > r.voters { // fewer change no vote
+	if 2*straying.Len() > r.configured.Len() { // fewer change no vote
 		vote.Straying = straying
 	}
 	disputed := tally.Undecided+tally.Distrusted > 0 || straying != 0 || tally.Materialized

@@ -139,7 +139,7 @@ func (r *repairer) canSpread(ctx context.Context, id int) bool {
 		plan = append(plan, tableRepair{tableName: t.tableName, choice: r.choiceFrom(id), damaged: true})
 	}
 	steps, err := trial.planDefinitions(ctx)
-	if err != nil || len(r.ids) < r.voters || slices.ContainsFunc(steps, definitionRepair.mayNeedCopy) {
+	if err != nil || len(r.ids) < r.configured.Len() || slices.ContainsFunc(steps, definitionRepair.mayNeedCopy) {
 		return false
 	}
 	breaches, err := trial.foresee(ctx, plan)

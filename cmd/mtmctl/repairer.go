@@ -22,14 +22,13 @@ type repairer struct {
 	sources []verify.Source
 	options verify.Options
 	ids     []int // in the order of sources
-	voters  int   // the nodes of which a majority counts, also those that are not compared
 	nodes   map[int]admin.Node
 	seen    map[int]admin.Incidents // before the last comparison
 	faults  map[int]admin.Faults    // of those incidents
 	direct  map[int]string          // the connection strings of the nodes' PostgreSQL, where they are known
 	result  repairResult
 
-	configured mtm.NodeSet  // the voters
+	configured mtm.NodeSet  // the nodes of which a majority counts, also those that are not compared
 	foreseen   []touchedKey // by the last plan that was checked
 	touched    []touchedKey // by the plans that were carried out
 }
@@ -64,7 +63,6 @@ func (f *verifyFlags) repair(cmd *cobra.Command, mend func(*repairer, context.Co
 			return usageError{fmt.Errorf("%s %d: the nodes to compare are %s", flag, id, ids(r.ids))}
 		}
 	}
-	r.voters = r.configured.Len()
 	defer f.close()
 	if r.nodes, err = f.nodesOf(cmd.Context(), r.ids); err != nil {
 		return err
@@ -159,7 +157,7 @@ func (r *repairer) compared() mtm.NodeSet { return r.those(func(int) bool { retu
 // outvoted are the nodes that a majority contradicts in one of the differences. split: another one has no majority.
 func (r *repairer) outvoted(differences []verify.Difference) (nodes mtm.NodeSet, split bool) {
 	for _, d := range differences {
-		if wrong := d.Outvoted(r.voters); !d.Undecided {
+		if wrong := d.Outvoted(r.configured.Len()); !d.Undecided {
 			nodes, split = nodes.Union(r.those(func(i int) bool { return wrong != nil && wrong[i] })), split || wrong == nil
 		}
 	}
