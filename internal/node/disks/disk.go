@@ -136,7 +136,7 @@ func (d *disk) probe(ctx context.Context, now occasion) (probed bool, err error)
 		d.probes = 0
 	}
 	d.doubted = d.doubted || now.alarm || d.probed.IsZero() && d.count() < pieces
-	if !d.doubted && d.lacking == 0 || time.Since(d.probed) < mtm.Backoff(firstProbe, lastProbe, max(d.probes, 1)) {
+	if !d.doubted && d.lacking == 0 || time.Since(d.probed) < mtm.Backoff(firstProbe, lastProbe, d.probes) {
 		return false, nil
 	}
 	d.probed, d.probes, d.doubted = time.Now(), d.probes+1, false
