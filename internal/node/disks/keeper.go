@@ -179,7 +179,8 @@ func (k *Keeper) connect(ctx context.Context) {
 		return // others report that
 	}
 	if k.pg, err = newServer(ctx, conn); err != nil {
-		k.disconnect()
+		localpg.CloseNow(conn)
+		k.pg = nil
 		return
 	}
 	k.disks = findDisks(k.cfg.DataDir, k.pg)
