@@ -40,6 +40,7 @@ type Applier struct {
 	workers int                        // started, idle or not
 	in      map[mtm.DatabaseID]int     // of those, by database
 	blocked int                        // of those, waiting for locks
+	freed   int                        // of those, done with a job and yet to ask for the next
 	spare   int                        // workers that Warm still wants
 	ceiling int                        // of workers, while PostgreSQL has no more connections; else 0
 	warming bool
@@ -86,6 +87,7 @@ type applyWorker struct {
 	jobs  chan *applyJob // capacity 1; closed: end
 	pid   uint32         // of its backend; Applier.mu
 	begun uint64         // jobs that its backend has got; Applier.mu
+	freed int            // its part of Applier.freed
 
 	database mtm.DatabaseID // of its jobs; changed under Applier.mu, as it is given one
 
@@ -398,6 +400,7 @@ func (a *Applier) waits(w *applyWorker) {
 // next ends w's job, if any, and is its next one; nil means that w should end.
 func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 	a.mu.Lock()
+	a.freed, w.freed = a.freed-w.freed, 0
 	if a.workers > a.maxWorkers() && a.connected() > 0 {
 		a.remove(w)
 		a.dispatch()
@@ -440,6 +443,7 @@ func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 func (a *Applier) done(w *applyWorker, job *applyJob, err *mtm.Error) {
 	a.mu.Lock()
 	delete(a.running, w)
+	a.freed, w.freed = a.freed+1, w.freed+1
 	delete(a.jobs, job.GID)
 	a.unblock(job)
 	a.codeDelayed = a.codeDelayed || job.longInUserCode()

@@ -78,7 +78,7 @@ func (a *Applier) nextFor(database mtm.DatabaseID) int {
 // relieve aborts one of the remote transactions that are being applied, if a small one is starving in the queue because every worker has been busy
 // for long. It picks the youngest, and prefers a small one to a bulky one, whose work would cost more to repeat. The caller holds a.mu.
 func (a *Applier) relieve() {
-	if a.workers < a.maxWorkers() || len(a.idle) > 0 || !a.starves() {
+	if a.workers < a.maxWorkers() || len(a.idle)+a.freed > 0 || !a.starves() {
 		return
 	}
 	var victim *applyJob

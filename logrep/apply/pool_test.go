@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,6 +89,28 @@ func TestTheWorkersWithTheWarmestSessionsStay(t *testing.T) {
 	a.idle, a.workers, a.in[mtm.HomeDatabase] = slices.Clone(workers), len(workers), len(workers)
 	a.retire()
 	require.Equal(t, []*applyWorker{workers[2], workers[0]}, a.idle, "the last idle worker gets the next job")
+}
+
+// discard is an ApplySink that is told of ends only.
+type discard struct{ ApplySink }
+
+func (discard) Applied(mtm.GID, *mtm.Error) {}
+
+func TestNobodyGivesWayWhileAWorkerIsBetweenJobs(t *testing.T) {
+	a := NewApplier(postgres.Config{MaxWorkers: 3}.WithDefaults(), discard{})
+	long, workers := time.Now().Add(-2*starveAfter), []*applyWorker{{}, {}, {}}
+	for i, w := range workers {
+		a.running[w] = &applyJob{age: uint64(i), started: long}
+	}
+	small := &applyJob{queued: long}
+	a.workers, a.queue = len(workers), []*applyJob{small}
+	a.relieve()
+	require.True(t, a.running[workers[2]].IsCancelled())
+	a.done(workers[2], a.running[workers[2]], mtm.Conflict("crowded out"))
+	a.relieve()
+	require.False(t, a.running[workers[1]].IsCancelled())
+	require.Same(t, small, a.next(t.Context(), workers[2]))
+	require.Zero(t, a.freed)
 }
 
 func TestAGroupTakesTheReservationOfItsPartAndNoEarlyStart(t *testing.T) {
