@@ -20,23 +20,27 @@ const adviseConnectWait = 10 * time.Second
 func newAdvise() *cobra.Command {
 	var url string
 	cmd := &cobra.Command{
-		Use: "advise", Short: "Name what in a database is refused, or needs one writer or care", Args: noArgs,
+		Use: "advise", Short: "Say what a database's application needs to run in a cluster", Args: noArgs,
 		Long: fmt.Sprintf(`advise reads the catalogs of one database, and its statements in pg_stat_statements. The server may be a plain
 PostgreSQL before the move, a gateway, or a node's PostgreSQL. It only reads, and any role can run it; to see the
-statements of other roles and the background workers it needs pg_monitor, and to count the ids that are left, SELECT
-on the sequences. PGPASSWORD and the other libpq variables apply.
+statements of other roles and the background workers it needs pg_monitor, to count the ids that are left, SELECT on
+the sequences, and to tell large objects from other OIDs, SELECT on the tables with such columns. PGPASSWORD and the
+other libpq variables apply.
 
-Each finding has a kind, a cause, a remedy, its objects, and one of these levels:
-  refused            fails in a cluster or is not replicated, also with one writer
-  needs one writer   goes wrong with many writers
-  needs care         works with many writers, on a condition that the database does not show
+The first line begins with one of four verdicts, which JSON has in the field conclusion, and says what could not be read:
+  Runs unchanged       runs_unchanged     with many writers
+  Needs this setting   needs_setting      with many writers, after the statement that follows (in JSON: setting)
+  Needs one writer     needs_one_writer   goes wrong with many writers
+  Cannot run           cannot_run         something is refused or not replicated, also with one writer
 
-The text lists up to %d objects of each kind, and JSON all. Statements are cut to %d characters. The first line gives
-the verdict, and says what could not be read.
+Each finding has a kind, a cause, a remedy, its objects, and a level: refused, needs one writer, needs a setting, or
+needs care. The gravest level decides the verdict, and needs care leaves it at Runs unchanged. The text lists up to %d
+objects of each kind, and JSON all. Statements are cut to %d characters.
 
 advise sees only statements that have run since the statistics were reset, and not which of them share a transaction.
-It leaves out mtm's own objects and statements, and cannot read functions in C. An extension's routines count only if
-they are refused. So do a migration's statements: DDL, table locks and the filling of a column, if they ran only once.
+It leaves out mtm's own objects and statements, temporary tables, and an extension's routines that nothing calls. It
+cannot read functions in C. A migration's statements count only if they are refused: DDL, table locks and the filling
+of a column, if they ran only once.
 
 Exit codes: 0 the report was printed, whatever its verdict; 1, 2 and 3 as for other commands.`, advise.MaxListed, advise.MaxStatement),
 		Example: "  mtmctl advise --url postgres://db1/shop\n" +

@@ -25,7 +25,7 @@ func Run(ctx context.Context, config *pgx.ConnConfig) (*Report, error) {
 		return nil, fmt.Errorf("%w: %w", ErrConnect, err)
 	}
 	defer func() { _ = conn.Close(ctx) }()
-	s := survey{objects: map[Kind]*objects{}}
+	s := survey{objects: map[Kind]*objects{}, routines: map[string]bool{}, tables: tables{map[string]bool{}, map[string]bool{}}}
 	if err := s.read(ctx, conn); err != nil {
 		return nil, fmt.Errorf("reading the database: %w", err)
 	}
@@ -37,12 +37,15 @@ func (s *survey) read(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readObstacles, s.readCatalog, s.readOIDDependent, s.readRecorded} {
+	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readObstacles, s.readCatalog, s.readOIDDependent, s.readActivity, s.readRecorded} {
 		if err := step(ctx, tx); err != nil {
 			return err
 		}
 	}
 	if err := tx.Rollback(ctx); err != nil {
+		return err
+	}
+	if err := s.readOIDColumns(ctx, conn); err != nil {
 		return err
 	}
 	found, err := obstacle.ReadIDs(ctx, conn, s.onNode())

@@ -2,6 +2,7 @@ package advise_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -76,6 +77,7 @@ func TestOnPlainServer(t *testing.T) {
 			w.exec("RESET ALL; ALTER ROLE app RESET ALL; ALTER DATABASE postgres RESET ALL",
 				"DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE t (id serial PRIMARY KEY, n int, taken bool)")
 			w.forget()
+			w.exec("SELECT FROM t")
 			test(w)
 		})
 	}
@@ -86,6 +88,9 @@ func TestOnPlainServer(t *testing.T) {
 		w.advise("postgres")
 		require.Empty(w, w.advise("postgres").Findings)
 	})
+	run("long transactions", longTransactions)
+	run("busy writers", busyWriters)
+	run("what is not seen", whatIsNotSeen)
 	run("ordinary role", ordinaryRole)
 	run("no code of users runs", noCodeOfUsersRuns)
 	run("text is bounded and printable", textIsBoundedAndPrintable)
@@ -95,6 +100,48 @@ func TestOnPlainServer(t *testing.T) {
 	run("newer features", newerFeatures)
 	run("encoding", encodingCountsOnceThereAreTables)
 	run("server settings", serverSettings) // last: it restarts the server
+}
+
+// twice runs the statements two times, so that they are no migration's.
+func (w world) twice(statements ...string) { w.exec(slices.Repeat(statements, 2)...) }
+
+func longTransactions(w world) {
+	w.exec("INSERT INTO t VALUES (1)")
+	w.exec("UPDATE t SET n = 1 WHERE pg_sleep(1) IS NOT NULL", "UPDATE t SET n = 1 WHERE pg_sleep(0) IS NOT NULL")
+	require.Equal(w, advise.RunsUnchanged, w.advise("postgres").Conclusion, "single statements are retried")
+
+	w.twice("BEGIN", "COMMIT")
+	r := w.advise("postgres")
+	require.Regexp(w, `^long-transaction: statement UPDATE t .*, which took \d`, found(r)[0])
+	require.Equal(w, advise.NeedsSetting, r.Conclusion)
+	require.Equal(w, advise.ManyWriters, r.Verdict)
+	require.True(w, strings.HasPrefix(r.Summary, strict), r.Summary)
+	require.Contains(w, r.Summary, r.Setting)
+
+	w.exec(r.Setting)
+	require.Equal(w, advise.RunsUnchanged, w.advise("postgres").Conclusion, "the setting is made")
+	w.exec("ALTER DATABASE postgres RESET ALL")
+	w.twice("BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT")
+	require.Equal(w, advise.RunsUnchanged, w.advise("postgres").Conclusion, "one server gives 40001 too")
+}
+
+func busyWriters(w world) {
+	load := func(rows int) *advise.Report {
+		w.exec("DELETE FROM t", fmt.Sprintf("INSERT INTO t SELECT generate_series(1, %d)", rows), "SELECT pg_stat_force_next_flush()")
+		w.forget()
+		w.exec(strings.Repeat("BEGIN; UPDATE t SET n = 1 WHERE id = 1; COMMIT;", 1000), "SELECT pg_stat_force_next_flush()")
+		return w.advise("postgres")
+	}
+	require.Regexp(w, `^\[busy-writers: role postgres`, fmt.Sprint(found(load(100))))
+	require.Empty(w, found(load(1)), "all write one row")
+}
+
+func whatIsNotSeen(w world) {
+	w.exec("CREATE TABLE u (image oid)")
+	w.forget()
+	r := w.advise("postgres")
+	require.Equal(w, []advise.GapKind{advise.StatementsNone, advise.OIDsUnknown}, gaps(r))
+	require.Regexp(w, `^Runs unchanged with many writers, as far as could be read\. .*public\.u\.image`, r.Summary)
 }
 
 func ordinaryRole(w world) {
@@ -205,11 +252,13 @@ func serverSettings(w world) {
 	w.exec("DROP EXTENSION pg_stat_statements", "ALTER DATABASE postgres SET default_transaction_isolation = 'read committed'")
 	r = w.advise("postgres")
 	require.Equal(w, []advise.GapKind{advise.StatementsAbsent}, gaps(r))
-	require.Regexp(w, `^As far as could be read, many writers will do, if .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
+	require.Regexp(w, `^Runs unchanged with many writers, as far as could be read\. .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
 }
 
 func encodingCountsOnceThereAreTables(w world) {
 	w.exec("CREATE DATABASE bytes TEMPLATE template0 ENCODING SQL_ASCII LOCALE_PROVIDER libc LOCALE 'C'")
+	require.Equal(w, []advise.GapKind{advise.OtherDatabases}, gaps(w.advise("postgres")))
+	defer w.exec("DROP DATABASE bytes WITH (FORCE)")
 	config := w.conn.Config()
 	config.Database = "bytes"
 	var err error

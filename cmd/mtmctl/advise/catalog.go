@@ -16,11 +16,15 @@ import (
 //go:embed catalog.sql
 var catalogSQL string
 
-// otherLanguage is the kind by which catalog.sql names a routine that the lexer is not for.
-const otherLanguage Kind = "unread"
+// These kinds of catalog.sql are no findings.
+const (
+	otherLanguage Kind = "unread" // a routine that the lexer is not for
+	relationName  Kind = "relation"
+	columnOfOIDs  Kind = "oid-column"
+)
 
 // places has the kinds by which catalog.sql says where a text runs.
-var places = map[Kind]place{"": 0, "routine": routine, "no-ddl": noDDL, "login": atLogin}
+var places = map[Kind]place{"": 0, "routine": routine, "no-ddl": noDDL, "login": atLogin, "default": inDefault}
 
 // A schema mtm without this function is a user's. Since the query names mtm, the gateway hides nothing from it.
 // Clients are taken to share mtmd's role if initdb made it, or if it owns one of their tables.
@@ -44,20 +48,21 @@ func (s *survey) readNode(ctx context.Context, tx pgx.Tx) error {
 
 func (s *survey) readCatalog(ctx context.Context, tx pgx.Tx) error {
 	var kind Kind
-	var object, text string
+	var object, text, name string
 	var ofExtension bool
 	rows, _ := tx.Query(ctx, catalogSQL, s.onNode()) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&kind, &object, &text, &ofExtension}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&kind, &object, &text, &name, &ofExtension}, func() error {
+		s.routines[name] = s.routines[name] || name != "" && !ofExtension
 		switch where, isText := places[kind]; {
 		case isText:
 			statements, ok := storedStatements(text, where)
-			kinds := kindsOf(statements)
-			if ofExtension { // most of its routines are never called, so they do not decide the number of writers
-				kinds = onlyRefusals(kinds)
-			}
-			s.match(object, kinds, ok)
+			s.sources = append(s.sources, &source{object: object, statements: statements, whole: ok, name: name, ofExtension: ofExtension})
 		case kind == otherLanguage:
-			s.match(object, nil, false)
+			s.sources = append(s.sources, &source{object: object, name: name, ofExtension: ofExtension})
+		case kind == relationName:
+			s.tables.permanent[object] = true
+		case kind == columnOfOIDs:
+			s.oidColumns = append(s.oidColumns, oidColumn{object, text})
 		default:
 			s.add(kind, object)
 		}

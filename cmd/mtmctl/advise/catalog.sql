@@ -1,25 +1,28 @@
 -- What the catalogs show of the users' objects: either a kind of finding, or a text for the rules. $1: schema mtm is mtm's.
--- A kind of 'unread' is a routine in a language that is not SQL. The kind of a text says where it runs (places, in catalog.go).
+-- catalog.go has the kinds that are no findings, and those that say where a text runs.
 WITH RECURSIVE schemas AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND NOT (nspname = 'mtm' AND $1)
 ), members AS (
     SELECT classid, objid, extname FROM pg_depend JOIN pg_extension e ON e.oid = refobjid WHERE deptype = 'e'
 ), relations AS (
-    SELECT oid, relkind, relispartition, oid::regclass::text AS name FROM pg_class
+    SELECT oid, relname, relkind, relispartition, oid::regclass::text AS name, oid IN (SELECT objid FROM members WHERE classid = 'pg_class'::regclass) AS of_extension
+    FROM pg_class
     WHERE relnamespace IN (SELECT oid FROM schemas) AND relkind IN ('r', 'p', 'v', 'm', 'f')
         AND (relkind IN ('r', 'p') OR oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_class'::regclass))
 ), columns AS (
-    SELECT r.oid, r.relkind, attnum, atttypid, r.name || '.' || quote_ident(attname) AS name
+    SELECT r.oid, r.relkind, of_extension, attnum, attname, atttypid, r.name || '.' || quote_ident(attname) AS name
     FROM relations r JOIN pg_attribute ON attrelid = r.oid WHERE attnum > 0 AND NOT attisdropped AND NOT r.relispartition
 ), types AS (
     SELECT t.oid, typtype, typarray, typdefaultbin, c.relkind, t.oid::regtype::text AS name,
         t.oid IN (SELECT objid FROM members WHERE classid = 'pg_type'::regclass) AS of_extension
     FROM pg_type t LEFT JOIN pg_class c ON c.oid = typrelid
     WHERE (typnamespace IN (SELECT oid FROM schemas) OR typnamespace = 'pg_catalog'::regnamespace AND t.oid >= 16384) AND typarray <> 0
-), id_types (oid) AS (
-    SELECT unnest('{xid,xid8,pg_snapshot,txid_snapshot}'::regtype[])::oid
+), id_types (oid, kind) AS (
+    SELECT unnest('{xid,xid8,pg_snapshot,txid_snapshot}'::regtype[])::oid, 'transaction-id'
     UNION
-    SELECT t.oid FROM pg_type t JOIN id_types i ON i.oid IN (t.typbasetype, t.typelem)
+    SELECT unnest('{regclass,regtype,regproc,regprocedure,regoper,regoperator,regnamespace,regrole,oidvector,_oid}'::regtype[])::oid, 'stored-oid'
+    UNION
+    SELECT t.oid, kind FROM pg_type t JOIN id_types i ON i.oid IN (t.typbasetype, t.typelem)
 ), routines AS (
     SELECT p.oid, prosrc, prosqlbody IS NOT NULL AS parsed, proconfig, lanname, extname, proname,
         CASE prokind WHEN 'p' THEN 'procedure ' ELSE 'function ' END || p.oid::regprocedure::text || coalesce(' of extension ' || extname, '') AS name
@@ -31,7 +34,16 @@ WITH RECURSIVE schemas AS (
     UNION ALL
     SELECT 'reserved-name', 'publication mtm', '' FROM pg_publication WHERE pubname = 'mtm' AND NOT $1
     UNION ALL
-    SELECT 'transaction-id', 'column ' || name, '' FROM columns WHERE relkind IN ('r', 'p', 'm') AND atttypid IN (SELECT oid FROM id_types)
+    SELECT 'relation', relname::text, '' FROM relations
+    UNION ALL
+    -- Extensions keep their settings by regclass, which is replicated by name.
+    SELECT kind, 'column ' || name, '' FROM columns JOIN id_types i ON i.oid = atttypid
+    WHERE relkind IN ('r', 'p', 'm') AND NOT (of_extension AND kind = 'stored-oid')
+    UNION ALL
+    SELECT 'oid-column', c.oid::regclass::text, quote_ident(attname) FROM columns c JOIN pg_type t ON t.oid = atttypid
+    WHERE relkind IN ('r', 'p') AND NOT of_extension AND 'oid'::regtype IN (t.oid, typbasetype) AND typname <> 'lo'
+    UNION ALL
+    SELECT 'process-id-column', 'column ' || name, '' FROM columns WHERE relkind IN ('r', 'p') AND NOT of_extension AND attname ~* '(^|_|backend)pid$'
     UNION ALL
     -- A type that a user made on purpose counts without a column too, since parameters and results can have it.
     SELECT 'type-oid', CASE WHEN of_extension THEN 'extension type ' WHEN typtype = 'e' THEN 'enum ' WHEN typtype = 'd' THEN 'domain '
@@ -62,9 +74,9 @@ WITH RECURSIVE schemas AS (
     SELECT '', CASE WHEN rulename = '_RETURN' THEN 'view ' ELSE 'rule ' || quote_ident(rulename) || ' on ' END || r.name, pg_get_ruledef(w.oid)
     FROM pg_rewrite w JOIN relations r ON r.oid = ev_class
     UNION ALL
-    SELECT '', 'column ' || c.name, pg_get_expr(adbin, adrelid) FROM pg_attrdef JOIN columns c ON (c.oid, c.attnum) = (adrelid, adnum)
+    SELECT 'default', 'column ' || c.name, pg_get_expr(adbin, adrelid) FROM pg_attrdef JOIN columns c ON (c.oid, c.attnum) = (adrelid, adnum)
     UNION ALL
-    SELECT '', 'domain ' || name, pg_get_expr(typdefaultbin, 0) FROM types WHERE typdefaultbin IS NOT NULL AND NOT of_extension
+    SELECT 'default', 'domain ' || name, pg_get_expr(typdefaultbin, 0) FROM types WHERE typdefaultbin IS NOT NULL AND NOT of_extension
     UNION ALL
     SELECT '', 'constraint ' || quote_ident(conname) || ' on ' || r.name, pg_get_expr(conbin, conrelid)
     FROM pg_constraint JOIN relations r ON r.oid = conrelid WHERE contype = 'c' AND conislocal
@@ -74,8 +86,14 @@ WITH RECURSIVE schemas AS (
     UNION ALL
     SELECT '', 'trigger ' || quote_ident(tgname) || ' on ' || r.name, pg_get_triggerdef(t.oid)
     FROM pg_trigger t JOIN relations r ON r.oid = tgrelid JOIN pg_proc p ON p.oid = tgfoid
-    WHERE tgqual IS NOT NULL AND tgparentid = 0 AND NOT (pronamespace::regnamespace::text = 'mtm' AND $1)
+    WHERE NOT tgisinternal AND tgparentid = 0 AND NOT (pronamespace::regnamespace::text = 'mtm' AND $1)
+    UNION ALL
+    SELECT '', 'event trigger ' || quote_ident(evtname), quote_ident(proname) || '()' FROM pg_event_trigger JOIN routines r ON r.oid = evtfoid WHERE evtenabled <> 'D'
+), called (object, name, of_extension) AS (
+    SELECT name, proname, extname IS NOT NULL FROM routines
+    UNION ALL
+    SELECT 'trigger ' || quote_ident(tgname) || ' on ' || name, relname, true FROM pg_trigger JOIN relations r ON r.oid = tgrelid WHERE of_extension
 )
 -- The text is NULL if its object has been dropped meanwhile.
-SELECT kind, object, text, object IN (SELECT name FROM routines WHERE extname IS NOT NULL)
-FROM found WHERE text IS NOT NULL ORDER BY object COLLATE "C"
+SELECT kind, object, text, coalesce(name, ''), of_extension IS TRUE
+FROM found LEFT JOIN called USING (object) WHERE text IS NOT NULL ORDER BY object COLLATE "C"

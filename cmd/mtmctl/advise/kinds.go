@@ -14,8 +14,11 @@ type Level string
 const (
 	Refused   Level = "refused"          // fails in a cluster, also with one writer
 	OneWriter Level = "needs one writer" // goes wrong with many writers
-	Care      Level = "needs care"       // works with many writers, on a condition that the database does not show
+	Setting   Level = "needs a setting"  // works with many writers once mtm.turns is strict
+	Care      Level = "needs care"       // differs from one server in a way that few applications notice, so it decides no verdict
 )
+
+var levels = []Level{Refused, OneWriter, Setting, Care}
 
 // Kind names a cause. The values are part of the interface.
 type Kind string
@@ -41,6 +44,15 @@ const (
 	DenseIDs               Kind = "dense-ids"
 	TableLock              Kind = "table-lock"
 
+	ProcessID            Kind = "process-id"
+	StoredOID            Kind = "stored-oid"
+	ClaimInFunction      Kind = "claim-in-function"
+	TableLockInFunction  Kind = "table-lock-in-function"
+	AdvisoryLockRunsOnce Kind = "advisory-lock-runs-once"
+	VeryLongTransaction  Kind = "very-long-transaction"
+	LongTransaction      Kind = "long-transaction"
+	BusyWriters          Kind = "busy-writers"
+
 	RolesInFunction          Kind = "roles-in-function"
 	NestedDDL                Kind = "nested-ddl"
 	CatalogWrite             Kind = "catalog-write"
@@ -57,12 +69,17 @@ const (
 	notifies Kind = "notifies"
 	// unpreparable is the same for SerializableUnpreparable.
 	unpreparable Kind = "unpreparable"
+	// A statement that fetchesProcessID and a processIDColumn are reported as ProcessID if there are both.
+	fetchesProcessID Kind = "fetches-process-id"
+	processIDColumn  Kind = "process-id-column"
+	// changesRows marks the texts whose duration and rate matter.
+	changesRows Kind = "changes-rows"
 )
 
 // onlyRefusals drops the kinds that cannot be reported as Refused.
 func onlyRefusals(kinds []Kind) []Kind {
 	return slices.DeleteFunc(kinds, func(kind Kind) bool {
-		return slices.ContainsFunc(advice, func(f Finding) bool { return f.Kind == kind && f.Level != Refused })
+		return kind != notifies && kind != unpreparable && !slices.ContainsFunc(advice, func(f Finding) bool { return f.Kind == kind && f.Level == Refused })
 	})
 }
 
@@ -70,7 +87,10 @@ func ofObstacle(kind obstacle.Kind, level Level) Finding {
 	return Finding{Kind: Kind(kind), Level: level, Cause: kind.Advice().Cause, Remedy: kind.Advice().Remedy}
 }
 
-const chooseOne = "Choose one writer"
+const (
+	chooseOne = "Choose one writer"
+	setStrict = "Set mtm.turns = strict for the database or the role. An application that retries on 40001 does not need it."
+)
 
 // advice has a finding of each kind, without objects, in the order of a report.
 var advice = []Finding{
@@ -108,13 +128,28 @@ var advice = []Finding{
 	{Kind: TransactionID, Level: OneWriter,
 		Cause:  "Each node counts transaction ids by itself. Ids and snapshots of different nodes cannot be compared, so a reader that follows them skips rows.",
 		Remedy: chooseOne + " for the whole cluster: ids then do not go back when the leader changes. Routing one role does not ensure that."},
+	{Kind: ProcessID, Level: OneWriter,
+		Cause:  "These store a process id, or compare one with a table's. On another node it is nobody's or somebody else's, so a live session seems to be gone.",
+		Remedy: chooseOne + ", and keep no process id across a change of leader."},
+	{Kind: StoredOID, Level: OneWriter,
+		Cause:  "These store the OID of a table, type or the like, which differs between nodes. regclass and its relatives keep their name, but not their number.",
+		Remedy: "Store the name. Or choose one writer, and look the numbers up again when the leader changes."},
 	{Kind: RowVersion, Level: OneWriter,
 		Cause:  "A row's xmin and xmax differ between nodes, so a token that was read on one node does not match on another.",
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
 	ofObstacle(obstacle.UnloggedTable, OneWriter),
-	{Kind: AdvisoryLockInFunction, Level: OneWriter,
-		Cause:  "If another node has an advisory lock that a function, trigger, view or DO takes, the statement runs again, or gets 40001 if it cannot.",
+	{Kind: AdvisoryLockRunsOnce, Level: OneWriter,
+		Cause:  "These take an advisory lock and run dynamic SQL, so they cannot be repeated. One gets 40001 if another node has just taken the lock.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
+	{Kind: ClaimInFunction, Level: OneWriter,
+		Cause:  "These lock rows with SKIP LOCKED or NOWAIT and change none, so they do not wait for their node's turn. Sessions on two nodes get the same row, and one gets 40001.",
+		Remedy: chooseOne + ". Or update the row in the same function, or have the client send the locking clause."},
+	{Kind: TableLockInFunction, Level: OneWriter,
+		Cause:  "TRUNCATE and LOCK TABLE in a function, trigger or DO reach other nodes only at commit. The table's writers there get 40001 instead of queuing.",
+		Remedy: chooseOne + ". Or have the client run LOCK TABLE first, or retry on 40001."},
+	{Kind: VeryLongTransaction, Level: OneWriter,
+		Cause:  "Transactions that change rows take over 9 s. No node waits that long for another, so a transaction block that writes the same row gets 40001.",
+		Remedy: chooseOne + ". Or shorten them, lock the rows with FOR UPDATE first, or retry on 40001."},
 	{Kind: AdvisoryLockLookup, Level: OneWriter,
 		Cause:  "pg_locks shows the advisory locks of one node, so a holder on another node seems to be gone.",
 		Remedy: chooseOne + ". Or read mtm.locks, or test the lock with pg_try_advisory_lock."},
@@ -127,6 +162,13 @@ var advice = []Finding{
 	{Kind: Serializable, Level: OneWriter,
 		Cause:  "Between nodes SERIALIZABLE is checked by table, so transactions get 40001 although they use different rows.",
 		Remedy: chooseOne + ". Or route the role that uses it: ALTER ROLE ... SET mtm.route = leader."},
+
+	{Kind: LongTransaction, Level: Setting,
+		Cause:  "Transactions that change rows take over 0.9 s. By default no node waits that long for another, so a transaction block that writes the same row gets 40001.",
+		Remedy: setStrict},
+	{Kind: BusyWriters, Level: Setting,
+		Cause:  "Busy nodes whose rows rarely meet write at once by default. The first few transaction blocks whose rows then meet get 40001.",
+		Remedy: setStrict},
 
 	ofObstacle(obstacle.IDsRunOut, Care),
 	ofObstacle(obstacle.PreloadedLibrary, Care),
@@ -156,6 +198,9 @@ var advice = []Finding{
 	{Kind: OtherSessions, Level: Care,
 		Cause:  "pg_stat_activity, pg_locks and process ids describe one node. Sessions of other nodes are missing.",
 		Remedy: "Monitoring should ask each node, or read mtm.sessions and mtm.locks. If the application decides by them, choose one writer."},
+	{Kind: AdvisoryLockInFunction, Level: Care,
+		Cause:  "If another node has an advisory lock that a function, trigger, view or DO takes, the statement waits and runs again.",
+		Remedy: "Keep such a statement free of effects outside the database, or have the client take the lock in a statement of its own first."},
 	{Kind: RowLockInFunction, Level: Care,
 		Cause: "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, rely on the node's turn. If the transaction is long, " +
 			"or only locks with SKIP LOCKED or NOWAIT, sessions on two nodes can get the row, and one gets 40001.",

@@ -19,11 +19,12 @@ const extensionSQL = `SELECT c.relnamespace::regnamespace::text, EXISTS (SELECT 
 	WHERE e.extname = 'pg_stat_statements' AND c.relname = 'pg_stat_statements'`
 
 const trackingSQL = `SELECT dealloc > 0, current_setting('pg_stat_statements.track') = 'none' OR current_setting('compute_query_id') = 'off',
-	NOT current_setting('pg_stat_statements.track_utility')::bool FROM %s.pg_stat_statements_info`
+	NOT current_setting('pg_stat_statements.track_utility')::bool, extract(epoch FROM clock_timestamp() - stats_reset)::float8 FROM %s.pg_stat_statements_info`
 
 // Nested statements are left out: their functions are read in the catalog, or belong to mtm or an extension.
 // queryid is NULL where the text is hidden.
-const recordedSQL = `SELECT pg_get_userbyid(userid), CASE WHEN queryid IS NOT NULL THEN coalesce(query, '') END, calls FROM %s.pg_stat_statements
+const recordedSQL = `SELECT pg_get_userbyid(userid), CASE WHEN queryid IS NOT NULL THEN coalesce(query, '') END, calls::float8,
+	mean_exec_time, max_exec_time FROM %s.pg_stat_statements
 	WHERE toplevel AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY calls DESC, query COLLATE "C"`
 
 const (
@@ -31,6 +32,18 @@ const (
 	thenRun       = ", run the application, and repeat"
 	preload       = "add it to shared_preload_libraries, restart PostgreSQL"
 )
+
+// recorded is what pg_stat_statements has counted of a statement.
+type recorded struct {
+	Role          string
+	Calls         float64
+	Mean, Longest float64 // milliseconds
+}
+
+// ranOnTables reports whether src is a recorded statement that uses a table of the users, or calls one of their routines.
+func (s *survey) ranOnTables(src *source) bool {
+	return src.recorded != nil && (anywhere(src.statements, s.tables.uses) || slices.ContainsFunc(src.callees(), func(name string) bool { return s.routines[name] }))
+}
 
 // readRecorded reads pg_stat_statements. It may leave the transaction aborted.
 func (s *survey) readRecorded(ctx context.Context, tx pgx.Tx) error {
@@ -62,16 +75,15 @@ func (s *survey) readRecorded(ctx context.Context, tx pgx.Tx) error {
 }
 
 func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error {
-	var role string
+	var r recorded
 	var text *string
-	var calls int64
 	hidden := 0
 	rows, _ := tx.Query(ctx, fmt.Sprintf(recordedSQL, schema)) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&role, &text, &calls}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&r.Role, &text, &r.Calls, &r.Mean, &r.Longest}, func() error {
 		if text == nil {
 			hidden++
 		} else {
-			s.matchRecorded(role, *text, calls)
+			s.addRecorded(r, *text)
 		}
 		return nil
 	})
@@ -80,6 +92,8 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 	}
 	if hidden > 0 {
 		s.gap(StatementsHidden, count(hidden, "statement")+" of other roles", "connect as a member of pg_read_all_stats")
+	} else if !slices.ContainsFunc(s.sources, s.ranOnTables) {
+		s.gap(StatementsNone, allStatements+", since none that is recorded uses its tables", "run the application, and repeat")
 	}
 	if s.onNode() {
 		s.gap(OtherNodes, "statements that ran on other nodes", "repeat on each node")
@@ -87,19 +101,19 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 		if s.mtmd == sharedRole {
 			what += " that look like mtmd's"
 		}
-		s.gap(MtmdRole, what, "if the application uses that role, give it another")
+		s.gap(MtmdRole, what, "give the application a role of its own")
 	}
 	return nil
 }
 
-func (s *survey) matchRecorded(role, text string, calls int64) {
+func (s *survey) addRecorded(r recorded, text string) {
 	statements, ok := sentStatements(text)
 	if len(statements) > 0 && statements[0].mentions(obstacle.Mark) {
 		return
 	}
 	if s.onNode() && len(statements) > 0 {
 		by := anyRole
-		if role == s.mtmdRole {
+		if r.Role == s.mtmdRole {
 			by = s.mtmd
 		}
 		if statements = ofClients(statements, by); statements == nil {
@@ -107,17 +121,13 @@ func (s *survey) matchRecorded(role, text string, calls int64) {
 		}
 	}
 	s.statements++
-	kinds := kindsOf(statements)
-	if calls <= 1 && slices.ContainsFunc(statements, migrates) { // what is refused would fail in the next database that is migrated
-		s.oneOff++
-		kinds = onlyRefusals(kinds)
-	}
-	s.match("statement "+shorten(text), kinds, ok && text != "") // empty: the file of texts is lost
+	// The text is empty if the file of texts is lost.
+	s.sources = append(s.sources, &source{object: ofStatement + shorten(text), statements: statements, whole: ok && text != "", recorded: &r})
 }
 
 func (s *survey) readTracking(ctx context.Context, tx pgx.Tx, schema string) error {
 	var evicted, off, noUtility bool
-	if err := tx.QueryRow(ctx, fmt.Sprintf(trackingSQL, schema)).Scan(&evicted, &off, &noUtility); err != nil {
+	if err := tx.QueryRow(ctx, fmt.Sprintf(trackingSQL, schema)).Scan(&evicted, &off, &noUtility, &s.recordedFor); err != nil {
 		return err
 	}
 	if off {

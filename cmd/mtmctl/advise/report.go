@@ -14,12 +14,14 @@ const (
 
 // Report is the advice on one database.
 type Report struct {
-	Verdict    Verdict   `json:"verdict"`
-	Summary    string    `json:"summary"`    // the verdict in words, with every gap
-	Findings   []Finding `json:"findings"`   // one for each kind that was found, gravest first
-	Gaps       []Gap     `json:"not_read"`   // the verdict does not cover these
-	Statements int       `json:"statements"` // how many of pg_stat_statements were read
-	OneOff     int       `json:"one_off"`    // how many of those are a migration's, and count only if they are refused
+	Conclusion Conclusion `json:"conclusion"`
+	Setting    string     `json:"setting,omitempty"` // with NeedsSetting, the statement to run
+	Verdict    Verdict    `json:"verdict"`
+	Summary    string     `json:"summary"`    // the conclusion in words, with every gap
+	Findings   []Finding  `json:"findings"`   // one for each kind that was found, gravest first
+	Gaps       []Gap      `json:"not_read"`   // the verdict does not cover these
+	Statements int        `json:"statements"` // how many of pg_stat_statements were read
+	OneOff     int        `json:"one_off"`    // how many of those are a migration's, and count only if they are refused
 }
 
 // Verdict says how many writers suit what was read. What is Refused fails with either.
@@ -62,12 +64,18 @@ const (
 	ServerIsolationHidden  GapKind = "server-isolation-hidden"  // the session has another default than the server
 	TextUnread             GapKind = "text-unread"              // the lexer is not for a text, or refused it
 	WorkersHidden          GapKind = "workers-hidden"           // the role may not see the server's processes or libraries
+	StatementsNone         GapKind = "statements-none"          // none of those recorded uses a table of the application
+	OtherDatabases         GapKind = "other-databases"          // a report is on one database
+	OIDsUnknown            GapKind = "oids-unknown"             // a column of type oid is empty, or the role may not read it
 	SequencesHidden        GapKind = "sequences-hidden"         // the role may not read a sequence, or it is locked
 )
 
+// neverSeen is what no database shows.
+const neverSeen = "No database shows which statements share a transaction, or what the application does with a result or an error."
+
 // Text is the report for a terminal. Its first line is the summary.
 func (r *Report) Text() string {
-	lines := []string{r.Summary}
+	lines := []string{r.Summary, neverSeen}
 	for _, f := range r.Findings {
 		lines = append(lines, "", fmt.Sprintf("%s: %s", f.Kind, f.Level), "  Cause:  "+f.Cause, "  Remedy: "+f.Remedy)
 		for _, object := range f.Objects[:min(len(f.Objects), MaxListed)] {
@@ -78,39 +86,6 @@ func (r *Report) Text() string {
 		}
 	}
 	return strings.Join(lines, "\n") + "\n"
-}
-
-// kinds counts the findings of a level.
-func (r *Report) kinds(level Level) (n int) {
-	for _, f := range r.Findings {
-		if f.Level == level {
-			n++
-		}
-	}
-	return n
-}
-
-func (r *Report) summary() string {
-	line := "Many writers will do"
-	if len(r.Gaps) > 0 {
-		line = "As far as could be read, many writers will do"
-	}
-	if r.Verdict == ChooseOneWriter {
-		line = "Choose one writer: mtmctl init-cluster --route leader, or later mtmctl route leader"
-	} else if r.kinds(Care) > 0 {
-		line += ", if you apply the remedies for what needs care; otherwise choose one writer"
-	}
-	if r.kinds(Refused) > 0 {
-		line = "First change what is refused. " + line
-	}
-	line += ". Read: the catalogs and " + count(r.Statements, "statement") + "."
-	if r.OneOff > 0 {
-		line += " Left out unless refused: " + count(r.OneOff, "one-off statement") + " of migrations."
-	}
-	for _, g := range r.Gaps {
-		line += fmt.Sprintf(" Not read: %s (%s).", g.What, g.Remedy)
-	}
-	return line
 }
 
 func count(n int, noun string) string {

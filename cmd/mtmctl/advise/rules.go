@@ -38,7 +38,7 @@ var rules = []rule{
 	{AdvisoryLockInFunction, nested, call(advisoryLockFunctions...), nil},
 	{RowLockInFunction, nested, lockingClause, mention("policy")},
 	{AdvisoryLockLookup, running, name("pg_locks"), func(w words) bool { return !w.some(advisoryKey) || asksAboutItself(w) }},
-	{CancelByPID, running, call("pg_cancel_backend", "pg_terminate_backend"), nil},
+	{CancelByPID, running, call("pg_cancel_backend", "pg_terminate_backend"), clearsDatabase},
 	{ExportedSnapshot, running, either(call("pg_export_snapshot"), phrase("set", "transaction", "snapshot")), nil},
 	{Serializable, running, either(phrase("level", "serializable"), setsSerializable), nil},
 	{UnknownIsolation, sent, setsUnknownIsolation, nil},
@@ -111,8 +111,13 @@ func advisoryKey(w words, i int) bool {
 // asksAboutItself reports whether a statement has pid = pg_backend_pid().
 func asksAboutItself(w words) bool {
 	return w.some(func(w words, i int) bool {
-		return w.names(i, "pid") && w.is(i+1, "=") && w.calls(i+2, "pg_backend_pid")
+		return w.names(i, "pid") && w.is(i+1, "=") && w.calls(w.relation(i+2), "pg_backend_pid")
 	})
+}
+
+// clearsDatabase knows the administrator's idiom that ends all sessions of a database before it is dropped or copied.
+func clearsDatabase(w words) bool {
+	return w.mentions("pg_stat_activity") && w.mentions("datname") && !w.mentions("application_name", "query", "state", "usename")
 }
 
 // tellsInsertFromUpdate knows the idiom ON CONFLICT … RETURNING xmax = 0, whose value does not leave the statement.

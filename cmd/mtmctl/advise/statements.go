@@ -15,9 +15,10 @@ const (
 	dynamic                   // in the string constants of a routine or a DO
 
 	// These go with stored or dynamic.
-	routine // in a function or procedure
-	noDDL   // where DDL cannot be replicated
-	atLogin // in a login trigger
+	routine   // in a function or procedure
+	noDDL     // where DDL cannot be replicated
+	atLogin   // in a login trigger
+	inDefault // in the default of a column or domain
 
 	nested  = stored | dynamic
 	running = sent | nested

@@ -2,6 +2,7 @@ package advise
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"mtm/internal/cluster/overview"
@@ -32,6 +33,15 @@ type survey struct {
 	gaps       []Gap
 	statements int
 	oneOff     int
+
+	tables     tables
+	routines   map[string]bool // the names of those that belong to no extension
+	sources    []*source
+	oidColumns []oidColumn
+	activity   activity
+
+	recordedFor        float64 // seconds since pg_stat_statements was reset
+	mostlySerializable bool    // by a default, or in the blocks of some role
 }
 
 func (s *survey) onNode() bool { return s.mtmdRole != "" }
@@ -43,21 +53,18 @@ func (s *survey) add(kind Kind, object string) {
 	s.objects[kind].add(object)
 }
 
-// match notes what the rules have found in an object. whole says that they saw all of it.
-func (s *survey) match(object string, kinds []Kind, whole bool) {
-	for _, kind := range kinds {
-		s.add(kind, object)
-	}
-	if !whole {
-		s.unread.add(object)
-	}
-}
-
 func (s *survey) gap(kind GapKind, what, remedy string) {
 	s.gaps = append(s.gaps, Gap{kind, overview.Printable(what), remedy})
 }
 
 func (s *survey) report() *Report {
+	s.mostlySerializable = s.objects[Serializable] != nil // so far only defaults have been noted
+	s.matchSources()
+	if columns := s.objects[processIDColumn]; columns != nil && s.objects[fetchesProcessID] != nil {
+		for _, object := range slices.Concat(columns.names, s.objects[fetchesProcessID].names) {
+			s.add(ProcessID, object)
+		}
+	}
 	if s.objects[Serializable] != nil {
 		s.objects[SerializableNotify] = s.objects[notifies]
 		s.objects[SerializableUnpreparable] = s.objects[unpreparable]
@@ -67,18 +74,33 @@ func (s *survey) report() *Report {
 		s.gap(TextUnread, fmt.Sprintf("%s in another language, too long or malformed, such as %s",
 			count(len(names), "text"), strings.Join(names[:min(len(names), examples)], ", ")), "review them yourself")
 	}
-	r := &Report{Verdict: ManyWriters, Findings: []Finding{}, Gaps: append([]Gap{}, s.gaps...), Statements: s.statements, OneOff: s.oneOff}
+	r := &Report{Findings: []Finding{}, Gaps: append([]Gap{}, s.gaps...), Statements: s.statements, OneOff: s.oneOff}
 	for _, f := range advice {
 		if found := s.objects[f.Kind]; found != nil {
-			f.Objects = found.names
+			f.Objects = slices.SortedStableFunc(slices.Values(found.names), definitionsFirst)
+			if (f.Kind == SerializableNotify || f.Kind == SerializableUnpreparable) && !s.mostlySerializable {
+				f.Level = Care // nothing shows that one transaction does both
+			}
 			r.Findings = append(r.Findings, f)
 		}
 	}
-	if r.kinds(OneWriter) > 0 {
-		r.Verdict = ChooseOneWriter
-	}
-	r.Summary = r.summary()
+	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return slices.Index(levels, a.Level) - slices.Index(levels, b.Level) })
+	r.conclude(overview.Printable(s.activity.Database))
 	return r
+}
+
+// ofStatement begins the name of an object that is a recorded statement.
+const ofStatement = "statement "
+
+// definitionsFirst orders the catalog's objects by name, and leaves the statements behind them in their order.
+func definitionsFirst(a, b string) int {
+	key := func(object string) string {
+		if strings.HasPrefix(object, ofStatement) {
+			return "\xff"
+		}
+		return object
+	}
+	return strings.Compare(key(a), key(b))
 }
 
 // shorten puts a statement on one line of at most MaxStatement characters.

@@ -14,16 +14,17 @@ const (
 	// shortLimit replaces HoldLimit for waryFor after a transaction has delayed the other nodes in vain. It is also the limit for transactions
 	// that all wait for cluster-wide locks.
 	shortLimit, waryFor = 100 * Millisecond, 5000 * Millisecond
-	strictFactor        = 10
 	askAgainAfter       = 100 * Millisecond // a refusal
 
+	// StrictFactor multiplies the limits for a session that is strict.
+	StrictFactor = 10
 	// TickEvery is how often Tick is due while somebody waits.
 	TickEvery = 25 * Millisecond
 )
 
 func (t *txn) scale(limit Time) Time {
 	if t.Strict {
-		return strictFactor * limit
+		return StrictFactor * limit
 	}
 	return limit
 }

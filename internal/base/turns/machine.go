@@ -103,7 +103,7 @@ func (m *Machine) Enter(now Time, r Request) Standing {
 	}
 	m.notePause(now)
 	if r.Strict {
-		m.strictTo = now + strictFactor*WaitLimit
+		m.strictTo = now + StrictFactor*WaitLimit
 	}
 	t.Request, t.asked, t.blocked = r, now, 0
 	switch {

@@ -46,7 +46,7 @@ type Mode uint8
 const (
 	On Mode = iota
 	Off
-	Strict // the turn is never shared, and all limits are strictFactor times as long
+	Strict // the turn is never shared, and all limits are StrictFactor times as long
 )
 
 // ParseMode reads a value of Setting. The empty one is that of a setting that was never set.
