@@ -66,6 +66,7 @@ var recursions = map[string]string{
 	"sql/gateway/internal/session: Session.chores":       asNextState,
 	"sql/gateway/internal/session: Session.run":          asNextState,
 	"sql/gateway/internal/session: commit.abort":         asNextState,
+	"sql/gateway/internal/session: commit.choose":        asNextState,
 	"sql/gateway/internal/session: commit.lastWrites":    asNextState,
 	"sql/gateway/internal/session: commit.sendParts":     asNextState,
 	"sql/gateway/internal/session: distribution.obey":    asNextState,

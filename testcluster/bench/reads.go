@@ -14,6 +14,9 @@ import (
 // readsTarget is "level with PgBouncer": turns of the same program differ by more than the 5 % that it allows.
 var readsTarget = target{direction: atLeast, required: 0.95}
 
+// blockTarget is lower, because the gateway must have PostgreSQL check that a block has only read.
+var blockTarget = target{direction: atLeast, required: 0.65}
+
 var readAccount = workload{script: fmt.Sprintf("\\set id random(1, %d)\nSELECT balance FROM accounts WHERE id = :id;\n", accountRows)}
 
 // readBlock is readAccount as a framework sends it.
@@ -60,13 +63,14 @@ func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
 		title   string
 		read    workload
 		clients int
+		target  target
 	}
 	var cells []cell
 	for _, clients := range l.clientCounts(1, 16) {
-		cells = append(cells, cell{clientsText(clients), readAccount, clients})
+		cells = append(cells, cell{clientsText(clients), readAccount, clients, readsTarget})
 	}
 	most := cells[len(cells)-1]
-	for _, c := range append(cells, cell{most.title + ", in a block", readBlock, most.clients}) {
+	for _, c := range append(cells, cell{most.title + ", in a block", readBlock, most.clients, blockTarget}) {
 		turns, err := alternate(l.rounds, len(proxies), func(i, _ int) (sample, error) {
 			s, err := proxies[i].metered(func() (sample, error) { return l.pgbenchTurn(ctx, proxies[i].url, c.read, c.clients, seconds) })
 			l.progress(fmt.Sprintf("reads, %s, %s: %.0f a second", c.title, proxies[i].title, s.rate))
@@ -79,7 +83,7 @@ func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
 			table += fmt.Sprintf("| %s | %s | %s | %s |\n", c.title, p.title, seriesOf(turns[i], rateOf), cpuCells(turns[i]))
 		}
 		if !l.alone {
-			goals = append(goals, ratioGoal("reads, "+c.title, readsTarget, "tps", seriesOf(turns[0], rateOf), "PgBouncer", seriesOf(turns[1], rateOf)))
+			goals = append(goals, ratioGoal("reads, "+c.title, c.target, "tps", seriesOf(turns[0], rateOf), "PgBouncer", seriesOf(turns[1], rateOf)))
 		}
 	}
 	l.print(table)

@@ -104,6 +104,9 @@ func (b *Block) Mode(w Wrote) Mode {
 
 const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 
+// mayHaveWritten is the SQL condition that the open transaction has written or locked rows, or may yet do so during its COMMIT.
+const mayHaveWritten = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR " + holdsCursor
+
 // ownLocks is a FROM item with a WHERE clause that selects the session's own rows of pg_locks, under the alias l.
 const ownLocks = "pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid()"
 
@@ -184,7 +187,7 @@ var (
 
 	writes = Declare("locks", "SELECT "+wroteSQL)
 	// wroteAny is writes for a transaction that probably has only read. It calls any write "else", for which the commit then asks LastWrites.
-	wroteAny      = Declare("wrote_any", "SELECT CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR "+holdsCursor+" THEN 'else' ELSE 'nothing' END")
+	wroteAny      = Declare("wrote_any", "SELECT CASE WHEN "+mayHaveWritten+" THEN 'else' ELSE 'nothing' END")
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
 	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. A change of a sequence that the other nodes
 	// must follow, such as a setval(), counts as a write to a table.

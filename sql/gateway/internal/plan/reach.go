@@ -38,8 +38,8 @@ type ran struct {
 	fills    bool // a statement writes a table, whose defaults may use a sequence
 	executes bool // the block has run EXECUTE, so the tables of all prepared statements count as possibly used
 	unlisted bool
-	// keyShares is true if a statement has FOR KEY SHARE.
-	keyShares bool
+	// locking sums up the locking clauses of the statements.
+	locking statement.Clauses
 	// movedPath is true if search_path may have changed since the first query.
 	movedPath bool
 	// cursorCollides is true if the block has declared a cursor whose query may collide.
@@ -92,7 +92,9 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 		return
 	}
 	remember(&r.code, st.Body)
-	r.keyShares = r.keyShares || st.Query != nil && st.Query.Clauses.Weakest == statement.ForKeyShare
+	if st.Query != nil {
+		r.locking = r.locking.And(st.Query.Clauses)
+	}
 	r.executes = r.executes || st.Timing == statement.Prepared
 	for _, oid := range st.Types {
 		if !slices.Contains(r.types, oid) {
@@ -328,7 +330,7 @@ func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
 // onlyChecks reports whether all code of the transaction is known, and none has FOR KEY SHARE. Code that is stored counts with any locking clause.
 func (r *Reach) onlyChecks() bool {
-	return r.Listed && !r.Defines && !r.ran.keyShares && !r.ran.executes && !r.May(statement.LocksRows)
+	return r.Listed && !r.Defines && r.ran.locking.Weakest != statement.ForKeyShare && !r.ran.executes && !r.May(statement.LocksRows)
 }
 
 // MayHave reports whether the commit must check for any of the given side effects, such as LOCK TABLE. If it is unknown what code the transaction

@@ -81,7 +81,8 @@ func (s *State) NoteSequences(steps []Step) []Step {
 
 // MayHaveDrawn reports whether the transaction's statements, functions or defaults may have advanced a sequence, whose position the other nodes may
 // have to follow. That needs no transaction ID, so even a transaction without one may have something to replicate.
-func (s *State) MayHaveDrawn() bool {
-	r := s.Reach()
+func (s *State) MayHaveDrawn() bool { return s.mayHaveDrawn(s.Reach()) }
+
+func (s *State) mayHaveDrawn(r *Reach) bool {
 	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || r.mayDraw() || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)
 }

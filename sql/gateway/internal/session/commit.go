@@ -17,7 +17,8 @@ import (
 //
 // The upper row finds out what the block wrote, checks its writes to system catalogs, and commits locally. The lower row sends any changes to large
 // objects, checks whether PostgreSQL can prepare the block (doubt), readies it to stay open if not (hold), and runs the commit protocol
-// (distribution). PostgreSQL is queried only for what the statements' command tags do not show. Any error leads to abort.
+// (distribution). PostgreSQL is queried only for what the statements' command tags do not show. Any error leads to abort. A client's block that
+// seems to have only read takes a short cut from classify to done (guess).
 type commit struct {
 	s *Session
 	plan.Request
@@ -111,6 +112,8 @@ func (c *commit) choose() {
 		c.everywhere(false)
 	case mode == plan.Here:
 		c.here(mode)
+	case c.forwards && !c.chain && c.s.guesses():
+		c.chores(plan.BeforeLocalCommit, 0, c.guess)
 	default:
 		c.ask(func(value string) {
 			if w := plan.Wrote(value); w != plan.WroteElse && w != plan.WroteCursor && (w != plan.WroteNothing || !c.s.plan.MayHaveDrawn()) {
@@ -120,6 +123,34 @@ func (c *commit) choose() {
 			c.call(Inspect{}, func(r Result) { c.lastWrites(r.Check) })
 		}, c.s.plan.Writes())
 	}
+}
+
+// waryFor is how many blocks of a session get no guess after a wrong one, which costs an error in PostgreSQL's log.
+const waryFor = 1000
+
+func (s *Session) guesses() bool {
+	if s.history.wary > 0 {
+		s.history.wary--
+		return false
+	}
+	return s.plan.Guesses()
+}
+
+// guess commits on this node alone in one round trip, unless the block may have written. PostgreSQL then skips the COMMIT, and the commit starts over.
+func (c *commit) guess() {
+	s := c.s
+	s.ask(func() {
+		switch r := s.result; {
+		case r.err == nil:
+			s.env.Count(PlainCommits)
+			s.rollback(func() { c.done(outcome{}) })
+		case r.err.Code == plan.CodeWrongGuess && !r.shown && s.plan.Status == plan.Failed:
+			s.history.wary, c.forwards = waryFor, false // UndoGuess may replace the portal of the client's COMMIT
+			c.ask(func(string) { c.choose() }, plan.UndoGuess...)
+		default:
+			c.abort(r.err)
+		}
+	}, plan.CommitGuessed...)
 }
 
 // lastWrites runs the deferred triggers, and asks PostgreSQL whether the transaction wrote a replicated table, and so must commit on all nodes. It

@@ -86,6 +86,8 @@ type history struct {
 	// staleSnapshot is true if the open transaction may have taken its snapshot while the node was not allowed to serve reads (had no lease). The
 	// snapshot may lack commits of other nodes, so the transaction's reads are refused.
 	staleSnapshot bool
+	// wary is the number of the session's next blocks that get no guess, because one was wrong.
+	wary int
 }
 
 func (s *Session) distribute(d *distribution) {

@@ -5,12 +5,14 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
 
 // postgres is a model of a PostgreSQL session: its protocol, its transaction, and a few statements.
 //
 //	insert, create, select writes()   write; 25006 outside of a block
+//	show writes                       does too, which the gateway cannot know
 //	select 1/0                        fails
 //	copy                              is COPY FROM STDIN
 //	select … for update               is counted, until a rollback undoes it
@@ -27,6 +29,7 @@ type postgres struct {
 	cancelled           bool  // the next statement fails with 57014
 	alone               []int // writes that were committed without PREPARE
 	prepared            int
+	wrongGuesses        int
 	runs, saved         int // of locking statements in this transaction; before its savepoint
 	accepted            int // so many of them were, by their trials
 	miscounted          int // transactions that have committed with other runs than those
@@ -118,7 +121,7 @@ func (p *postgres) read() {
 func (p *postgres) run(text string, typ byte) bool {
 	tag, _, _ := strings.Cut(strings.ToUpper(text), " ")
 	ends := tag == "COMMIT" || tag == "ROLLBACK" || tag == "PREPARE"
-	writes := tag == "INSERT" || tag == "CREATE" || tag == "COPY" || text == "select writes()"
+	writes := tag == "INSERT" || tag == "CREATE" || tag == "COPY" || text == "select writes()" || text == "show writes"
 	switch cancelled := p.cancelled; {
 	case cancelled:
 		p.cancelled = false
@@ -131,6 +134,9 @@ func (p *postgres) run(text string, typ byte) bool {
 		return p.fail("25P02", "current transaction is aborted")
 	case strings.HasPrefix(text, "select 1/0"):
 		return p.fail("22012", "division by zero")
+	case text == plan.CommitGuessed[1].Text && p.wrote:
+		p.wrongGuesses++
+		return p.fail(plan.CodeWrongGuess, "invalid input syntax")
 	case writes && p.status == 'I':
 		return p.fail(mtm.CodeReadOnly, "read-only transaction")
 	case tag == "SAVEPOINT":

@@ -26,7 +26,11 @@ func requests(r *rand.Rand) (b []byte, n int) {
 		for len(texts) == 0 || r.IntN(2) == 0 {
 			texts = append(texts, vocabulary[r.IntN(len(vocabulary))])
 		}
-		switch r.IntN(12) {
+		switch r.IntN(14) {
+		case 12:
+			b = wire.AppendQuery(b, "begin; show writes; commit; "+strings.Join(texts, "; "))
+		case 13:
+			b = wire.AppendSync(append(append(b, batch("begin", "show writes", "commit")...), batch(texts...)...))
 		case 0:
 			b = append(wire.AppendQuery(b, "copy t from stdin"), copyData...)
 		case 1:
@@ -71,7 +75,7 @@ func (w *world) disturb(r *rand.Rand, fatal bool) {
 // TestSeeded has random clients say random things in pieces of any size, in any order of events, and throws aborts, cancels, errors and
 // disconnects at them.
 func TestSeeded(t *testing.T) {
-	closed, prepared := 0, 0
+	closed, prepared, wrongGuesses := 0, 0, 0
 	for seed := range uint64(5000) {
 		r, w := rand.New(rand.NewPCG(seed, 0)), newWorld()
 		said, owed := requests(r)
@@ -99,12 +103,14 @@ func TestSeeded(t *testing.T) {
 			t.Fatalf("seed %d: %d permits are lost, %d writes were committed alone, %d commits had a run too many or too few, %d of %d requests are answered\n%s",
 				seed, w.permits, len(w.pg.alone), w.pg.miscounted, w.readies, owed, strings.Join(w.lines, "\n"))
 		}
+		wrongGuesses += w.pg.wrongGuesses
 		if prepared += w.pg.prepared; w.View().Closed {
 			closed++
 		}
 	}
 	require.Greater(t, closed, 100)
 	require.Greater(t, prepared, 1000)
+	require.Greater(t, wrongGuesses, 100)
 }
 
 func FuzzClientMessages(f *testing.F) {
