@@ -38,12 +38,14 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	if err := cfg.EndOwnSessions(ctx, conn, "application_name IN ($1, $2, $3)", postgres.AppRecover, postgres.AppApply, postgres.AppFinish); err != nil {
 		return e, err
 	}
-	// Take recovery's replication origin briefly, so that it gets its slot in shared memory before the apply workers can use them all.
-	if err := postgres.SetOrigin(ctx, conn, cfg.RecoverOrigin); err != nil {
-		return e, err
-	}
-	if _, err := postgres.Query(ctx, conn, "SELECT pg_replication_origin_session_reset()"); err != nil {
-		return e, err
+	// Take recovery's replication origins briefly, so that they get their slots in shared memory before the apply workers can use them all.
+	for _, origin := range []string{cfg.RecoverOrigin, cfg.OthersOrigin()} {
+		if err := postgres.SetOrigin(ctx, conn, origin); err != nil {
+			return e, err
+		}
+		if err := releaseOrigin(ctx, conn); err != nil {
+			return e, err
+		}
 	}
 	if e.Recovered, err = position(ctx, conn); err != nil {
 		return e, err

@@ -141,7 +141,8 @@ func dropOrigin(t testing.TB, n *Node) {
 	require.NoError(t, err)
 	defer postgres.CloseConn(conn)
 	require.NoError(t, postgres.EndSessions(context.Background(), conn, "application_name = $1", postgres.AppRecover))
-	_, err = postgres.Query(context.Background(), conn, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname = $1", n.Cfg.RecoverOrigin)
+	_, err = postgres.Query(context.Background(), conn, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname IN ($1, $2)",
+		n.Cfg.RecoverOrigin, n.Cfg.OthersOrigin())
 	require.NoError(t, err)
 }
 
