@@ -56,7 +56,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.relay = notifyrelay.New(notifyrelay.Config{
 		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log,
 	})
-	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log})
+	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log, OnDemand: id != mtm.HomeDatabase})
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})
 	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Connect: connect, Log: log})
 	s.repair = repair.New(repair.Config{
@@ -76,6 +76,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	}
 	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, connect, s.admin.Answer))
 	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.guardAnswers(answer))
+	s.publisher.Also = s.blocks.Look
 	guarded := d.guard.Services(s.services)
 	s.admin.Register(guarded)
 	s.reserve.Register(s.services)

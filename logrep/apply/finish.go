@@ -3,6 +3,7 @@ package apply
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +25,8 @@ type Finisher struct {
 	sink FinishSink
 	dog  *executor.Watchdog
 
-	sessions atomic.Int32 // that its workers have
+	sessions atomic.Int32  // that its workers have
+	busy     chan struct{} // a job has found no idle worker; see finishWorker.helps
 
 	mu     sync.Mutex
 	idle   []*finishWorker // last in, first out: lone commits keep one backend's caches warm
@@ -64,7 +66,7 @@ const finishBatch = 32
 
 // NewFinisher makes a Finisher; nothing happens before Run.
 func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
-	f := &Finisher{cfg: cfg.WithDefaults(), sink: sink}
+	f := &Finisher{cfg: cfg.WithDefaults(), sink: sink, busy: make(chan struct{})}
 	f.dog = executor.NewWatchdog(f.cfg)
 	return f
 }
@@ -93,6 +95,8 @@ func (f *Finisher) wakeOne() {
 	if n := len(f.idle); n > 0 {
 		await.Signal(f.idle[n-1].wake)
 		f.idle = f.idle[:n-1]
+	} else if f.taken > 0 {
+		await.Signal(f.busy)
 	}
 }
 
@@ -141,10 +145,9 @@ func (w *finishWorker) take() []finishJob {
 			w.checked = f.checks
 			return []finishJob{}
 		}
-		f.idle = append(f.idle, w)
-		f.mu.Unlock()
-		<-w.wake
-		f.mu.Lock()
+		if !w.rest() {
+			return nil
+		}
 	}
 	if f.done {
 		return nil
@@ -161,6 +164,30 @@ func (w *finishWorker) take() []finishJob {
 	return batch
 }
 
+// rest waits until w is woken. It returns false if w is no longer needed. The caller holds mu.
+func (w *finishWorker) rest() bool {
+	var tired <-chan time.Time
+	if w.helps() {
+		tired = time.After(idleLimit)
+	}
+	w.idle = append(w.idle, w)
+	w.mu.Unlock()
+	select {
+	case <-w.wake:
+	case <-tired:
+	}
+	w.mu.Lock()
+	at := slices.Index(w.idle, w)
+	if at >= 0 {
+		w.idle = slices.Delete(w.idle, at, at+1)
+	}
+	return at < 0
+}
+
+// helps reports whether w has a session only while the first worker cannot keep up. That is so outside the main database, because four sessions in
+// each of many databases would take all of PostgreSQL's connections.
+func (w *finishWorker) helps() bool { return w.id > 1 && w.cfg.Database != mtm.HomeDatabase }
+
 // finishWorker is one connection of a Finisher.
 type finishWorker struct {
 	*Finisher
@@ -174,12 +201,23 @@ type finishWorker struct {
 }
 
 func (w *finishWorker) run(ctx context.Context) error {
-	defer func() {
-		if w.s != nil {
-			w.s.Close()
+	defer w.late.Wait()
+	for ctx.Err() == nil {
+		if w.helps() {
+			select {
+			case <-ctx.Done():
+				continue
+			case <-w.busy:
+			}
 		}
-		w.late.Wait()
-	}()
+		_ = w.serve(ctx) // only ctx makes it fail
+	}
+	return ctx.Err()
+}
+
+// serve finishes transactions until ctx ends, or w is no longer needed.
+func (w *finishWorker) serve(ctx context.Context) error {
+	defer w.disconnect()
 	failures := 0
 	for batch := w.take(); batch != nil; batch = w.take() {
 		err := w.finish(ctx, batch)
@@ -196,20 +234,24 @@ func (w *finishWorker) run(ctx context.Context) error {
 		} else {
 			w.cfg.Retrying(taskFinishAll, err)
 		}
-		if w.s != nil {
-			if w.s.Backend.Freeze() != nil { // it keeps the origin
-				w.origin += w.cfg.FinishConns
-				w.Check() // others may be frozen too, and would each be found by a transaction's wait
-			}
-			w.s.Close()
-			w.s = nil
-			w.sessions.Add(-1)
+		if w.s != nil && w.s.Backend.Freeze() != nil { // it keeps the origin
+			w.origin += w.cfg.FinishConns
+			w.Check() // others may be frozen too, and would each be found by a transaction's wait
 		}
+		w.disconnect()
 		if err := w.cfg.Backoff(ctx, failures); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+func (w *finishWorker) disconnect() {
+	if w.s != nil {
+		w.s.Close()
+		w.s = nil
+		w.sessions.Add(-1)
+	}
 }
 
 func (f *Finisher) hasWork() bool {
@@ -220,7 +262,7 @@ func (f *Finisher) hasWork() bool {
 
 // connect opens the worker's session. If the database is gone, it hands all jobs over.
 func (w *finishWorker) connect(ctx context.Context) error {
-	if !w.hasWork() && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
+	if !w.helps() && !w.hasWork() && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
 		return ctx.Err()
 	}
 	s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)

@@ -26,7 +26,7 @@ type Relay struct {
 	stale   map[string]bool             // of it, what the session has yet to LISTEN or UNLISTEN to
 	live    bool                        // there is a session, which knows of all of union but for stale
 	aim     uint64                      // grows whenever union changes
-	effect  uint64                      // the aim that the session has reached; 0: there is no session
+	effect  uint64                      // the aim that the session has reached, or that needs none; 0: it has failed
 	heard   []Note                      // by the session, and not passed on yet
 	bytes   int                         // of heard
 	sayings []*saying                   // what the session is to say

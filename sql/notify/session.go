@@ -35,9 +35,10 @@ func (r *Relay) wakeSession() {
 // sessions keeps the session, until ctx ends.
 func (r *Relay) sessions(ctx context.Context) error {
 	for {
+		r.awaitWork(ctx)
 		err := r.session(ctx)
 		r.mu.Lock()
-		lost := r.effect > 0 && len(r.union) > 0
+		lost := r.live && r.effect > 0 && len(r.union) > 0
 		r.effect, r.live = 0, false
 		clear(r.stale)
 		r.mu.Unlock()
@@ -51,6 +52,21 @@ func (r *Relay) sessions(ctx context.Context) error {
 		}
 		rest(ctx, retryAfter)
 	}
+}
+
+// awaitWork returns when there is something to listen to or to say, or ctx has ended. Until then the relay takes no connection.
+func (r *Relay) awaitWork(ctx context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.union)+len(r.sayings) == 0 && ctx.Err() == nil {
+		waiting, cancel := context.WithCancel(ctx)
+		r.effect, r.kick = r.aim, cancel
+		r.changed.tell()
+		r.mu.Unlock()
+		<-waiting.Done()
+		r.mu.Lock()
+	}
+	r.kick = nil
 }
 
 // session is one connection to PostgreSQL.

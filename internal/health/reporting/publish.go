@@ -34,6 +34,9 @@ const maxInDoubt = 1000
 
 // Publisher keeps mtm.status() and mtm.nodes() true: it holds the session that says that the daemon lives.
 type Publisher struct {
+	// Also, if set before Run, is another task's query, which runs in the session every second.
+	Also func(context.Context, *pgx.Conn) error
+
 	rep     *Reporter
 	cluster func() *store.Cluster
 	answer  AnswerFunc
@@ -158,6 +161,9 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 			}
 			if err == nil {
 				err = mirror.update(ctx)
+			}
+			if err == nil && p.Also != nil {
+				err = p.Also(ctx, conn)
 			}
 		case <-p.asked:
 			err = desk.look(ctx)

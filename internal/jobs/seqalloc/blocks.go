@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -35,6 +36,8 @@ type Config struct {
 	Commits Commits
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
+	// OnDemand saves a connection in a database without such sequences: Run opens none until a session asks for numbers, or Look finds one.
+	OnDemand bool
 }
 
 // How often sequences of mode block are looked at.
@@ -55,6 +58,9 @@ type Blocks struct {
 	wanted chan chan struct{} // closed when a round that began later is over
 	ends   chan blockEnd
 	orders chan reservation
+
+	needed chan struct{} // closed by need
+	need   func()
 }
 
 // reservation asks for n numbers of a sequence, at once.
@@ -81,7 +87,26 @@ func (q blockEnd) ask(ctx context.Context, conn *pgx.Conn) (is bool, err error) 
 
 // New makes Blocks. It starts no goroutine.
 func New(cfg Config) *Blocks {
-	return &Blocks{cfg: cfg, wanted: make(chan chan struct{}), ends: make(chan blockEnd), orders: make(chan reservation)}
+	b := &Blocks{cfg: cfg, wanted: make(chan chan struct{}), ends: make(chan blockEnd), orders: make(chan reservation), needed: make(chan struct{})}
+	if b.need = sync.OnceFunc(func() { close(b.needed) }); !cfg.OnDemand {
+		b.need()
+	}
+	return b
+}
+
+// Look finds out, in another task's session, whether the database has got a sequence of mode block. See Config.OnDemand.
+func (b *Blocks) Look(ctx context.Context, conn *pgx.Conn) error {
+	select {
+	case <-b.needed:
+		return nil
+	default:
+	}
+	var has bool
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.blocks)").Scan(&has)
+	if has {
+		b.need()
+	}
+	return err
 }
 
 // Short implements gateway.Numbers. Its session may be ended while it draws, for a replicated transaction that it blocks. If nobody can tell
@@ -91,7 +116,7 @@ func (b *Blocks) Short(ctx context.Context, message, encoding string) bool {
 	defer cancel()
 	for ctx.Err() == nil {
 		q := blockEnd{message: message, encoding: encoding, is: make(chan bool, 1)}
-		if is, ok := askBlocks(ctx, b.ends, q, q.is); ok {
+		if is, ok := askBlocks(ctx, b, b.ends, q, q.is); ok {
 			return is
 		}
 	}
@@ -101,20 +126,21 @@ func (b *Blocks) Short(ctx context.Context, message, encoding string) bool {
 // Refill implements gateway.Numbers.
 func (b *Blocks) Refill(ctx context.Context) {
 	done := make(chan struct{})
-	askBlocks(ctx, b.wanted, done, done)
+	askBlocks(ctx, b, b.wanted, done, done)
 }
 
 // Reserve draws n numbers of the sequence with the OID seq for a session that asks for them.
 func (b *Blocks) Reserve(ctx context.Context, seq uint32, n int64) *mtm.Error {
 	r := reservation{seq: seq, n: n, done: make(chan *mtm.Error, 1)}
-	if e, ok := askBlocks(ctx, b.orders, r, r.done); ok {
+	if e, ok := askBlocks(ctx, b, b.orders, r, r.done); ok {
 		return e
 	}
 	return &mtm.Error{Code: mtm.CodeSerialization, Msg: "timed out allocating a sequence range"}
 }
 
 // askBlocks asks q, and waits for its answer, for blocksWait in all. ok: there is one.
-func askBlocks[Q, A any](ctx context.Context, asked chan<- Q, q Q, answered <-chan A) (a A, ok bool) {
+func askBlocks[Q, A any](ctx context.Context, b *Blocks, asked chan<- Q, q Q, answered <-chan A) (a A, ok bool) {
+	b.need()
 	ctx, cancel := context.WithTimeout(ctx, blocksWait)
 	defer cancel()
 	select {
@@ -132,6 +158,11 @@ func askBlocks[Q, A any](ctx context.Context, asked chan<- Q, q Q, answered <-ch
 
 // Run draws until ctx ends; a PostgreSQL that is away is tried again.
 func (b *Blocks) Run(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-b.needed:
+	}
 	for {
 		err := b.session(ctx)
 		if ctx.Err() != nil {
