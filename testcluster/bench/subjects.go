@@ -57,6 +57,7 @@ var subjects = []subject{
 	{name: "far-nodes", measure: (*lab).farNodes, programs: ownerPrograms, ownClusters: true},
 	{name: "contend", measure: (*lab).contend, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
+	{name: "rotation", measure: (*lab).rotation, ownClusters: true},
 	{name: "growth", measure: (*lab).growth, ownClusters: true, optional: true},
 }
 
