@@ -16,13 +16,8 @@ import (
 	"mtm/sql/gateway"
 )
 
-const (
-	// serviceLinger is for how long the parts of a database outlast its last session, and spareServices of how many databases.
-	serviceLinger = 5 * time.Second
-	spareServices = 4
-	// readyLimit is how long a login waits for them. A node that is not online publishes no status.
-	readyLimit = 2 * time.Second
-)
+// readyLimit is how long a login waits for the parts of its database. A node that is not online publishes no status.
+const readyLimit = 2 * time.Second
 
 // others has the parts of the databases beside the home, from their first use on. It implements gateway.Databases.
 type others struct {
@@ -38,8 +33,8 @@ type others struct {
 func newOthers(d *daemon) *others {
 	return &others{
 		Registry: d.databases, d: d, byID: map[mtm.DatabaseID]*served{},
-		sessions: demand.NewPool(demand.Limits{Spare: spareServices, Linger: serviceLinger}),
-		sweeps:   demand.NewPool(demand.Limits{Spare: databases.Limit, Linger: serviceLinger}),
+		sessions: demand.NewPool(demand.Limits{Linger: demand.Linger}),
+		sweeps:   demand.NewPool(demand.Limits{Linger: demand.Brief}), // DDL in any database makes each sweep open a session
 	}
 }
 
@@ -59,7 +54,6 @@ func (o *others) of(id mtm.DatabaseID) *served {
 		s.publisher.Anew()
 		return func(ctx context.Context) {
 			defer s.front.Vacate()
-			defer s.sweeping.Keep()()
 			var parts sync.WaitGroup
 			defer parts.Wait()
 			for _, run := range s.parts() {
@@ -72,6 +66,17 @@ func (o *others) of(id mtm.DatabaseID) *served {
 		s.changed(*o.status)
 	}
 	return s
+}
+
+// keep has the parts of the database run until release is called.
+func (s *served) keep() (release func()) {
+	served, swept := s.sessions.Keep(), s.sweep()
+	return func() { served(); swept() }
+}
+
+func (s *served) sweep() (release func()) {
+	release, _ = s.sweeping.Borrow(context.Background()) // the pool has no seats to wait for
+	return release
 }
 
 func (s *served) changed(status coordinator.Status) {
@@ -104,7 +109,7 @@ func (o *others) run(ctx context.Context) error {
 // recovers keeps hidden indexes out of the way of recovery.
 func (o *others) recovers(id mtm.DatabaseID) {
 	if id != mtm.HomeDatabase {
-		o.of(id).sweeping.Keep()()
+		o.of(id).sweep()()
 	}
 }
 
@@ -132,7 +137,7 @@ func (o *others) services(ctx context.Context, id mtm.DatabaseID) (databases.Ser
 		return nil, nil, fmt.Errorf("node %d, database with ID %d: %w", o.d.cfg.NodeID, id, err)
 	}
 	s := o.of(id)
-	return s.services, s.sessions.Keep(), nil
+	return s.services, s.keep(), nil
 }
 
 // subscriptions is for the parts that are made before d.databases.
@@ -161,7 +166,7 @@ func (o *others) Enter(ctx context.Context, found *gateway.Database, name string
 	if e := o.Confirm(ctx, name, s.id, pid); e != nil {
 		return nil, e
 	}
-	leave := s.sessions.Keep()
+	leave := s.keep()
 	ctx, cancel := context.WithTimeout(ctx, readyLimit)
 	defer cancel()
 	select {

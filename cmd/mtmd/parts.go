@@ -126,7 +126,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.databases = databases.New(databases.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Server: d.pg, Settings: d.settings, Dial: d.members.Dial, IsNode: d.isNode, Adding: d.members.Donates, Fill: d.members.FillDatabase,
-		Vacate: func(id mtm.DatabaseID) { d.scrub.Vacate(id); d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
+		Vacate: func(id mtm.DatabaseID) { d.scrub.Vacate(id); d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) },
+		ShedServices: func(n int) int { return d.others.sessions.Shed(n) }, Log: log,
 	})
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.scrub = scrub.New(scrub.Config{
@@ -275,7 +276,8 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Logins: func(failing bool) { d.engine.Post(coordinator.LoginsTested{Failing: failing}) },
 		}, d.guard),
 		[]func(context.Context) error{
-			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run,
+			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.others.run,
+			d.databases.RunSweeper, d.databases.RunYielder,
 		},
 		d.home.parts(),
 	) {

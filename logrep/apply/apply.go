@@ -150,9 +150,10 @@ func (a *Applier) dispatch() {
 		return
 	}
 	for i := len(a.idle) - 1; i >= 0 && len(a.queue) > 0; i-- {
-		w := a.idle[i]
-		if next := a.nextFor(w.database); next >= 0 {
-			a.idle = slices.Delete(a.idle, i, i+1)
+		if next := a.nextFor(a.idle[i].database); next >= 0 {
+			at := a.idleFor(a.queue[next].Payload.Database, i)
+			w := a.idle[at]
+			a.idle = slices.Delete(a.idle, at, at+1)
 			w.jobs <- a.pop(w, next)
 		}
 	}
@@ -425,7 +426,7 @@ func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 		tired = time.After(idleLimit)
 	}
 	a.mu.Unlock()
-	for {
+	for briefly := true; ; briefly = false {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -433,8 +434,9 @@ func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 			return job
 		case <-tired:
 			a.mu.Lock()
-			a.dismiss(func(idle *applyWorker) bool { return idle == w })
+			a.dismiss(func(idle *applyWorker) bool { return idle == w && (!briefly || a.in[w.database] > 1) })
 			a.mu.Unlock()
+			tired = time.After(lastIdleLimit)
 		}
 	}
 }

@@ -16,7 +16,10 @@ import (
 // database unless the pool is full.
 
 const (
-	idleLimit = 5 * time.Second // idleLimit is how long a worker outside the main database may be idle before it exits.
+	// idleLimit is how long an apply worker or a finisher outside the main database may be idle before it closes its session, unless it is the last
+	// one there. The last apply worker stays until Vacate, or for lastIdleLimit.
+	idleLimit     = 5 * time.Second
+	lastIdleLimit = time.Hour
 	// cancelCheck is how often a worker that is creating, renaming or dropping a database checks whether that transaction has been cancelled.
 	cancelCheck = 20 * time.Millisecond
 )
@@ -38,6 +41,17 @@ func (a *Applier) understaffed() int {
 		}
 	}
 	return -1
+}
+
+// idleFor returns the index in Applier.idle of the worker that should take a job in database: the last one there, or else fallback, which must
+// then log in again. The caller holds a.mu.
+func (a *Applier) idleFor(database mtm.DatabaseID, fallback int) int {
+	for i := fallback; i >= 0; i-- {
+		if a.idle[i].database == database {
+			return i
+		}
+	}
+	return fallback
 }
 
 // move assigns worker w to database, and updates the worker counts per database. The caller holds a.mu.

@@ -34,7 +34,15 @@ type Databases interface {
 }
 
 // SetDatabases sets the manager of the other replicated databases, and must be called before Run. Without it only Config.Database is replicated.
-func (s *Server) SetDatabases(all Databases) { s.databases = all }
+func (s *Server) SetDatabases(all Databases) {
+	s.databases = all
+	if idle, ok := all.(shedder); ok {
+		s.gate.Shed = idle.Shed
+	}
+}
+
+// shedder is an optional interface of the manager of replicated databases, by which mtmd's sessions in idle databases give way to clients.
+type shedder interface{ Shed(sessions int) int }
 
 // Database is what the sessions of one replicated database share.
 type Database struct{ served }

@@ -88,7 +88,7 @@ func (n *node) pgConf(extra []string) string {
 		"wal_level = logical",
 		"max_connections = 300",
 		"max_prepared_transactions = 300",
-		"max_wal_senders = 32",
+		"max_wal_senders = 64",
 		// One slot is for capture. The others are replication origins, one per apply worker, up to version 17.
 		"max_replication_slots = 256",
 		"fsync = on",

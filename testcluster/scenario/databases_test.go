@@ -10,10 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/base/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -376,59 +374,4 @@ func databaseOrderDies(t *testing.T, c *testcluster.Cluster) {
 		}
 		awaitDatabases(t, c, "")
 	}
-}
-
-// TestManyDatabases: more of them commit at once than a node has seats to decode them. Afterwards they hold no session.
-func TestManyDatabases(t *testing.T) {
-	testcluster.Long(t)
-	t.Parallel()
-	count := testsize.Of(20, 50) // there are 16 seats
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, AllDatabases: true})
-	home := c.Node(1).Connect()
-	execSQL(t, home, "CREATE DATABASE d0")
-	execVisiting(t, c.In("d0").Node(1), "CREATE TABLE t (id serial PRIMARY KEY)")
-	for i := 1; i < count; i++ {
-		execSQL(t, home, fmt.Sprintf("CREATE DATABASE d%d TEMPLATE d0 STRATEGY file_copy", i))
-	}
-	var writers errgroup.Group
-	writers.SetLimit(20)
-	for i := range count {
-		writers.Go(func() error { return insertThrice(t.Context(), c.In(fmt.Sprint("d", i)).Node(1)) })
-	}
-	require.NoError(t, writers.Wait())
-	requireNonePrepared(t, c) // a new direct connection does not wait for a commit that its node has only pledged (docs/sessions.md)
-	for i := range count {
-		db := c.In(fmt.Sprint("d", i)).Node(2).ConnectPg()
-		require.Equal(t, 3, one[int](t, db, "SELECT count(*) FROM t"))
-		require.NoError(t, db.Close(t.Context()))
-	}
-	for _, n := range c.Nodes() {
-		db := n.ConnectPg()
-		await(t, c, "idle databases without sessions", func() error {
-			if left := one[[]string](t, db, "SELECT ARRAY(SELECT datname || ' ' || application_name FROM pg_stat_activity WHERE datname ~ '^d' AND usename IS NOT NULL)"); len(left) > 0 {
-				return fmt.Errorf("node %d has %v", n.ID, left)
-			}
-			return nil
-		})
-	}
-}
-
-// insertThrice tries again after an error that asks for that.
-func insertThrice(ctx context.Context, n *testcluster.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
-	defer cancel()
-	db, err := n.ConnectErr(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close(ctx) }()
-	for done := 0; done < 3; {
-		switch _, err := db.Exec(ctx, "INSERT INTO t DEFAULT VALUES"); {
-		case err == nil:
-			done++
-		case sqlState(err) != "53400" && fateOf(err, false) != nowhere:
-			return err
-		}
-	}
-	return nil
 }

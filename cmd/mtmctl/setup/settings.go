@@ -21,11 +21,14 @@ type requirement struct {
 var requirements = []requirement{
 	{"wal_level", "logical", 0},
 	{"max_prepared_transactions", "300", 100},
-	{"max_replication_slots", "128", 32},
-	{"max_active_replication_origins", "128", 32}, // from PostgreSQL 18
-	{"max_wal_senders", "10", 2},
+	{"max_replication_slots", "256", 32},
+	{"max_active_replication_origins", "256", 32}, // from PostgreSQL 18
 	{"max_connections", "300", 150},
+	{walSenders, "64", 2}, // last: see planSettings
 }
+
+// walSenders is raised to its value if PostgreSQL must restart anyway. Fewer work too, but make many databases slower.
+const walSenders = "max_wal_senders"
 
 func (r requirement) metBy(value string) bool {
 	if r.least == 0 {
@@ -52,6 +55,9 @@ func (pg *postgres) planSettings(ctx context.Context) (restart bool, err error) 
 		var running, next string
 		var fixed bool
 		err := pg.conn.QueryRow(ctx, settingSQL, r.name).Scan(&running, &fixed, &next)
+		if r.name == walSenders && restart && !fixed {
+			r.least, _ = strconv.Atoi(r.value)
+		}
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			continue

@@ -3,6 +3,7 @@ package pgpool
 import (
 	"context"
 	"math"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +20,31 @@ type Kept struct {
 	turn chan struct{} // full while the fields below are in use
 	conn *pgx.Conn
 	idle *time.Timer
+	last time.Time // when it was used
+}
+
+// lingering holds each *Kept that has a session, unless that is to stay Forever.
+var lingering sync.Map
+
+// ShedKept ends up to n kept sessions that have not been used for a second, and returns how many.
+func ShedKept(n int) (ended int) {
+	for key := range lingering.Range {
+		if ended >= n {
+			break
+		}
+		k := key.(*Kept)
+		select {
+		case k.turn <- struct{}{}:
+		default:
+			continue
+		}
+		if k.conn != nil && k.pins.Load() == 0 && time.Since(k.last) > time.Second {
+			k.drop()
+			ended++
+		}
+		<-k.turn
+	}
+	return ended
 }
 
 // Forever is the linger of a session that only Close ends.
@@ -49,6 +75,9 @@ func (k *Kept) Use(ctx context.Context, f func(*pgx.Conn) error) error {
 		return err
 	}
 	k.conn, k.idle = conn, time.AfterFunc(k.linger, k.expire)
+	if k.linger != Forever {
+		lingering.Store(k, true)
+	}
 	if _, err := conn.Exec(ctx, k.setup); err != nil {
 		k.drop()
 		return err
@@ -61,6 +90,7 @@ func (k *Kept) used(err error) error {
 	if k.conn.IsClosed() || k.conn.PgConn().TxStatus() != 'I' {
 		k.drop()
 	} else {
+		k.last = time.Now()
 		k.idle.Reset(k.linger)
 	}
 	return err
@@ -97,6 +127,7 @@ func (k *Kept) drop() {
 		return
 	}
 	k.idle.Stop()
+	lingering.Delete(k)
 	ctx, cancel := context.WithTimeout(context.Background(), closeLimit)
 	defer cancel()
 	_ = k.conn.Close(ctx) // only the goodbye can fail

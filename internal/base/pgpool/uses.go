@@ -7,6 +7,10 @@ package pgpool
 // Size is how many places there are. Uses that must not wait have theirs reserved, and the rest are shared.
 const Size = 30
 
+// KeptFree is how many of PostgreSQL's max_connections the gateway withholds from clients, so that mtmd can open its own sessions. Forty are enough
+// to apply and finish other nodes' commits in two busy databases at once.
+func KeptFree(maxConnections int) int { return min(40, maxConnections/6) }
+
 // Use is a purpose for which a session is opened. All are declared here.
 type Use struct {
 	App string // the application_name
@@ -77,7 +81,6 @@ var (
 	XIDs       = outside("mtm_xids")      // one, and only while the cluster's route is leader
 	Unlogged   = outside("mtm_unlogged")  // one, for a moment after a change of the leader
 	Registry   = outside("mtm_databases") // one, and only on a node with several databases
-	Warm       = outside("mtm_databases") // likewise
 	Scrub      = outside("mtm_scrub")     // two, during a turn of the scrub
 	Collations = outside("mtm_advisor")   // two, for a moment after a start
 	SelfCheck  = outside("mtm_selfcheck") // two, for a moment after an error

@@ -105,7 +105,7 @@ func (a *arrangement) run(ctx context.Context) (done func(), err error) {
 	open := a.doors.close(&a.hold)
 	closed, reopen := context.WithCancel(context.WithoutCancel(ctx))
 	// PostgreSQL would wait in vain for one that comes after vacate. Nobody waits for this, since it may wait for the order.
-	go func() { _ = retry.Every(closed, ownEvery, a.endOwnSessions) }()
+	go func() { _ = retry.Every(closed, ownEvery, a.leave) }()
 	done = func() {
 		reopen()
 		open()
@@ -153,7 +153,7 @@ func (a *arrangement) nameOf(ctx context.Context, id mtm.DatabaseID) (name strin
 // vacate waits until a database has no sessions and no prepared transactions. It ends mtmd's own, and by force those of clients.
 func (a *arrangement) vacate(ctx context.Context, name string) error {
 	for end := time.Now().Add(vacateLimit); ; {
-		a.endOwnSessions()
+		a.leave()
 		if a.insists || a.order.Force {
 			if err := a.terminate(ctx, name); err != nil {
 				return err
@@ -177,11 +177,10 @@ func (a *arrangement) vacate(ctx context.Context, name string) error {
 	}
 }
 
-// endOwnSessions ends those that mtmd has in the order's database and does not use.
-func (a *arrangement) endOwnSessions() {
+// leave ends the sessions that mtmd has in the order's database and does not use.
+func (a *arrangement) leave() {
 	if id := a.hold.database; id != 0 {
-		a.cfg.Core.In(id).Vacate()
-		a.cfg.Vacate(id)
+		a.endOwnSessions(id)
 	}
 }
 

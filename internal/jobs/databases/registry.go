@@ -51,6 +51,8 @@ type Config struct {
 	Fill func(context.Context, schema.DatabaseOrder) error
 	// Vacate ends the sessions that the daemon's services have in a database and do not use. Forget is for one that was dropped.
 	Vacate, Forget func(mtm.DatabaseID)
+	// ShedServices stops the daemon's services in up to n databases that have no client, and returns in how many.
+	ShedServices func(n int) int
 }
 
 // Registry implements logrep.Databases. It is safe for concurrent use.
@@ -62,6 +64,7 @@ type Registry struct {
 	dirty   atomic.Bool // there may be something to sweep
 	doors   doors
 	sweeper sync.Mutex
+	visited chan struct{} // capacity 1: mtmd has connected to one of them
 
 	role       func() string // mtmd's
 	subscribed atomic.Pointer[subscriptionLook]
@@ -70,7 +73,9 @@ type Registry struct {
 // New starts no goroutine.
 func New(cfg Config) *Registry {
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Server.Connect(ctx, pgpool.Registry) }
-	return &Registry{cfg: cfg, lookups: pgpool.Keep(connect, lookupSetup, lookupLinger), role: sync.OnceValue(cfg.Server.Role)}
+	return &Registry{
+		cfg: cfg, lookups: pgpool.Keep(connect, lookupSetup, lookupLinger), role: sync.OnceValue(cfg.Server.Role), visited: make(chan struct{}, 1),
+	}
 }
 
 // pendingSQL: an order is prepared here. Each writes mtm.databases.
@@ -171,6 +176,10 @@ func (r *Registry) Locate(ctx context.Context, id mtm.DatabaseID, conf *pgconn.C
 	conf.Database = d.Name
 	conf.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
 		r.doors.visit(id)
+		select {
+		case r.visited <- struct{}{}:
+		default:
+		}
 		return checkOID(ctx, conn, d.OID)
 	}
 	return nil

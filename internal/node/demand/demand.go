@@ -1,18 +1,30 @@
-// Package demand runs parts of the daemon only while they are used, so that an idle database costs nothing.
+// Package demand runs parts of the daemon only while they are used, and for some time afterwards, so that an idle database costs nothing.
 package demand
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 )
 
+const (
+	// Linger is how long the parts of a database outlast their last use, so that a commit once a minute finds them running.
+	Linger = 2 * time.Minute
+	// Brief is how long a part lingers after a loan, and how long it counts as recently used.
+	Brief = 5 * time.Second
+
+	// lingerStretch is how many times Limits.Linger a part may linger, if it has had such long pauses between its uses.
+	lingerStretch = 30
+	// spared is how many recently used parts Shed leaves.
+	spared = 4
+)
+
 // Limits are those of a Pool.
 type Limits struct {
 	Seats  int           // parts that run at once; 0: any number
-	Spare  int           // of those, how many may run unused
-	Linger time.Duration // and for how long
+	Linger time.Duration // for how long one runs unused: this, or twice its pause if that is longer
 	Tenure time.Duration // after which a part that is always used gives its seat to one that waits
 }
 
@@ -33,7 +45,12 @@ type Pool struct {
 type Part struct {
 	pool  *Pool
 	start Start
-	last  *life // Pool.mu
+
+	// The rest belongs to Pool.mu.
+	last  *life
+	users int           // without loans
+	used  time.Time     // when the last of them left
+	pause time.Duration // the longest time without them, since the last life began or just before
 }
 
 // Start begins a life of a Part, and must not block. The result is called when the previous life has ended, and works until its context ends.
@@ -42,10 +59,11 @@ type Start func(seat int) (run func(context.Context))
 
 // life is one run of a Part. Its fields belong to Pool.mu.
 type life struct {
+	part     *Part
 	seat     int
 	users    int
 	began    time.Time
-	used     time.Time // last
+	until    time.Time // it lingers
 	yields   bool      // it takes no more users
 	stopping bool
 	cancel   context.CancelFunc
@@ -74,13 +92,36 @@ func (p *Pool) Run(ctx context.Context) error {
 func (p *Pool) Add(start Start) *Part { return &Part{pool: p, start: start} }
 
 // Use keeps the part running until release is called. It waits only in a pool with Limits.Seats, and fails only there.
-func (part *Part) Use(ctx context.Context) (release func(), err error) {
+func (part *Part) Use(ctx context.Context) (release func(), err error) { return part.use(ctx, false) }
+
+// Borrow is Use for work that says nothing about when the part is needed next. The part lingers only briefly for it.
+func (part *Part) Borrow(ctx context.Context) (release func(), err error) { return part.use(ctx, true) }
+
+func (part *Part) use(ctx context.Context, loan bool) (release func(), err error) {
 	p := part.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l := part.enter(len(p.waiting) == 0); l != nil {
-		return sync.OnceFunc(func() { p.leave(l) }), nil
+	before := part.last
+	l := part.enter(len(p.waiting) == 0)
+	if l == nil {
+		if l, err = part.await(ctx); err != nil {
+			return nil, err
+		}
 	}
+	if !loan {
+		if l != before {
+			part.pause = 0
+		}
+		if part.users++; part.users == 1 && !part.used.IsZero() {
+			part.pause = max(part.pause, time.Since(part.used))
+		}
+	}
+	return sync.OnceFunc(func() { p.leave(l, loan) }), nil
+}
+
+// await is enter for a part that has to wait for a seat. The caller holds Pool.mu.
+func (part *Part) await(ctx context.Context) (*life, error) {
+	p := part.pool
 	p.waiting = append(p.waiting, part)
 	defer func() {
 		i := slices.Index(p.waiting, part)
@@ -89,7 +130,7 @@ func (part *Part) Use(ctx context.Context) (release func(), err error) {
 	}()
 	for ctx.Err() == nil {
 		if l := part.enter(p.waiting[0] == part); l != nil {
-			return sync.OnceFunc(func() { p.leave(l) }), nil
+			return l, nil
 		}
 		p.makeRoom()
 		changed := p.changed
@@ -108,16 +149,6 @@ func (part *Part) Use(ctx context.Context) (release func(), err error) {
 func (part *Part) Keep() (release func()) {
 	release, _ = part.Use(context.Background())
 	return release
-}
-
-// Warm is a use that ends at once, and is left out if it would have to wait.
-func (part *Part) Warm() {
-	p := part.pool
-	p.mu.Lock()
-	l := part.enter(len(p.waiting) == 0)
-	if p.mu.Unlock(); l != nil {
-		p.leave(l)
-	}
 }
 
 // StopIfUnused does not wait for Limits.Linger, nor for the end.
@@ -146,14 +177,14 @@ func (part *Part) enter(first bool) *life {
 func (part *Part) begin() *life {
 	p, before := part.pool, part.last
 	ctx, cancel := context.WithCancel(p.ctx)
-	l := &life{seat: 1, began: time.Now(), cancel: cancel, done: make(chan struct{})}
+	l := &life{part: part, seat: 1, began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	for slices.ContainsFunc(p.lives, func(other *life) bool { return other.seat == l.seat }) {
 		l.seat++
 	}
 	l.linger = time.AfterFunc(p.limits.Linger, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if l.users == 0 {
+		if l.users == 0 && !time.Now().Before(l.until) {
 			l.stop()
 		}
 	})
@@ -184,31 +215,49 @@ func (l *life) stop() {
 	l.cancel()
 }
 
-func (p *Pool) leave(l *life) {
+func (p *Pool) leave(l *life, loan bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l.users--; l.users > 0 || l.stopping {
-		return
+	now, linger := time.Now(), min(Brief, p.limits.Linger)
+	if part := l.part; !loan {
+		part.users--
+		part.used, linger = now, min(max(p.limits.Linger, 2*part.pause), lingerStretch*p.limits.Linger)
 	}
-	l.used = time.Now()
-	l.linger.Reset(p.limits.Linger)
-	if l.yields {
+	if until := now.Add(linger); until.After(l.until) {
+		l.until = until
+	}
+	switch l.users--; {
+	case l.users > 0 || l.stopping:
+	case l.yields:
 		l.stop()
-	} else if oldest, n := p.unused(); n > p.limits.Spare {
-		oldest.stop()
+	default:
+		l.linger.Reset(l.until.Sub(now))
 	}
 }
 
-// unused counts the lives without users, and gives the one that has had none for longest.
-func (p *Pool) unused() (oldest *life, n int) {
-	for _, l := range p.lives {
-		if l.users == 0 && !l.stopping {
-			if n++; oldest == nil || l.used.Before(oldest.used) {
-				oldest = l
-			}
+// unused lists the lives without users, first those whose next use seems furthest away. A part is expected back after its pause, and the less
+// the longer it is overdue. To stop the least recently used instead would make parts that take turns each lose its seat just before its turn.
+func (p *Pool) unused() []*life {
+	now := time.Now()
+	distance := func(l *life) time.Duration { return (now.Sub(l.part.used) - l.part.pause).Abs() }
+	lives := slices.DeleteFunc(slices.Clone(p.lives), func(l *life) bool { return l.users > 0 || l.stopping })
+	slices.SortFunc(lives, func(a, b *life) int { return cmp.Compare(distance(b), distance(a)) })
+	return lives
+}
+
+// Shed stops up to n unused parts, because what they hold is scarce, and returns how many. It leaves a few that were recently used: to start
+// them again at each use would cost more than it frees.
+func (p *Pool) Shed(n int) (stopped int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	lives := p.unused()
+	for i, l := range lives {
+		if stopped < n && (i < len(lives)-spared || time.Since(l.part.used) > Brief) {
+			l.stop()
+			stopped++
 		}
 	}
-	return oldest, n
+	return stopped
 }
 
 // makeRoom has a seat become free, unless one is or will be.
@@ -216,8 +265,8 @@ func (p *Pool) makeRoom() {
 	if len(p.lives) < p.limits.Seats || slices.ContainsFunc(p.lives, func(l *life) bool { return l.stopping }) {
 		return
 	}
-	if l, n := p.unused(); n > 0 {
-		l.stop()
+	if lives := p.unused(); len(lives) > 0 {
+		lives[0].stop()
 		return
 	}
 	yielding := 0

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/internal/node/demand"
 	"mtm/logrep"
 	"mtm/logrep/apply"
 	"mtm/proto"
@@ -27,6 +28,13 @@ var errNoSeat = &mtm.Error{
 
 // useCapture starts logical decoding of the database if needed, and keeps it running until release is called. Any error is an *mtm.Error.
 func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Capture, release func(), err error) {
+	return d.takeCapture(ctx, (*demand.Part).Use)
+}
+
+// use is demand.Part.Use or demand.Part.Borrow.
+type use func(*demand.Part, context.Context) (release func(), err error)
+
+func (d Database) takeCapture(ctx context.Context, how use) (m *Member, capture *logrep.Capture, release func(), err error) {
 	if m = d.current.Load(); m == nil {
 		return nil, nil, nil, errNotReady
 	}
@@ -36,7 +44,7 @@ func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Ca
 	limited, cancel := context.WithTimeoutCause(ctx, d.cfg.PermitTimeout, errNoSeat)
 	defer cancel()
 	drivers := m.others.of(d.id)
-	if release, err = drivers.capturing.Use(limited); err != nil && !errors.Is(err, errNoSeat) {
+	if release, err = how(drivers.capturing, limited); err != nil && !errors.Is(err, errNoSeat) {
 		err = whyEnded(ctx)
 	}
 	return m, drivers.capture, release, err
@@ -142,11 +150,26 @@ func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 func (d Database) Vacate() {
 	if m := d.current.Load(); m != nil {
 		drivers := m.others.of(d.id)
-		m.others.stopKeepingWarm(drivers)
 		drivers.capturing.StopIfUnused()
 		drivers.finishing.StopIfUnused()
 		m.applier.Vacate(d.id)
 	}
+}
+
+// ShedDecoding stops the logical decoding of up to n idle databases, and returns of how many.
+func (e *Engine) ShedDecoding(n int) int {
+	if m := e.current.Load(); m != nil {
+		return m.others.captures.Shed(n)
+	}
+	return 0
+}
+
+// ShedFinishers closes the connections that apply and end transactions in up to n idle databases, and returns in how many.
+func (e *Engine) ShedFinishers(n int) int {
+	if m := e.current.Load(); m != nil {
+		return m.others.finishers.Shed(n)
+	}
+	return 0
 }
 
 // Forget closes mtmd's idle connections to a dropped database, and discards the objects that decoded and finished its transactions.
@@ -162,7 +185,7 @@ func (d Database) Forget() {
 
 // Decode keeps logical decoding of the database running until release is called. decoded returns the WAL position that decoding has reached.
 func (d Database) Decode(ctx context.Context) (decoded func() mtm.LSN, release func(), err error) {
-	_, capture, release, err := d.useCapture(ctx)
+	_, capture, release, err := d.takeCapture(ctx, (*demand.Part).Borrow)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -15,16 +15,12 @@ import (
 )
 
 // Each replicated database other than the home database has its own Capture (logical decoding) and Finisher (COMMIT and ROLLBACK PREPARED). They
-// run on demand, while the database has transactions in flight on this node.
+// run while the database has transactions in flight on this node, and linger afterwards: a start costs as much as twenty commits.
 
 var taskPlace = retry.Task{Failure: "could not find the database of a prepared transaction", Hint: retry.SeePostgres}
 
-const (
-	driverLinger       = 5 * time.Second
-	spareDrivers       = 4
-	maxFollowers       = 16 // maxFollowers is how many databases besides the cluster's main one may be decoded at once; others wait their turn.
-	reservedWALSenders = 4  // reservedWALSenders is how many of max_wal_senders are kept for backups and the main database; the rest decode others.
-)
+// SpareWALSenders is how many of max_wal_senders are left to backups and standbys. One more decodes the main database, and the rest the others.
+const SpareWALSenders = 3
 
 // others starts and stops logical decoding and the connections for COMMIT and ROLLBACK PREPARED (the "drivers") of all replicated databases but the
 // main (home) one. It tracks which database each transaction in flight belongs to, and routes every COMMIT or ROLLBACK PREPARED, also of the home
@@ -58,9 +54,6 @@ type drivers struct {
 	// finisher runs COMMIT and ROLLBACK PREPARED in this database. It is replaced each time that it is started on demand.
 	finisher             atomic.Pointer[logrep.Finisher]
 	capturing, finishing *demand.Part
-	// committed is when a client last began a commit in this database. Decoding is kept running for recently written databases.
-	// others.mu guards the field.
-	committed time.Time
 }
 
 // placement records which database a transaction in flight belongs to. mtmd closes its idle connections to a database, so until release is called the
@@ -74,12 +67,12 @@ type placement struct {
 }
 
 func newOthers(cfg logrep.Config, s *sink, home *Member, from Startup) *others {
-	limits := demand.Limits{Spare: spareDrivers, Linger: driverLinger, Tenure: time.Second}
+	limits := demand.Limits{Linger: demand.Linger, Tenure: time.Second}
 	o := &others{
 		logrep: cfg, sink: s, home: home, find: from.FindPrepared, finishers: demand.NewPool(limits), strays: make(chan struct{}, 1),
 		drivers: map[mtm.DatabaseID]*drivers{}, placed: map[mtm.GID]placement{}, ending: map[mtm.GID][]func(){},
 	}
-	limits.Seats = min(max(from.MaxSenders-reservedWALSenders, 1), maxFollowers)
+	limits.Seats = max(from.MaxSenders-SpareWALSenders-1, 1)
 	o.captures = demand.NewPool(limits)
 	return o
 }
@@ -97,7 +90,10 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 		cfg.Database, cfg.FinishSeat, cfg.Elsewhere = id, seat, o.elsewhere
 		f := logrep.NewFinisher(cfg, o.sink)
 		d.finisher.Store(f)
-		return func(ctx context.Context) { _ = f.Run(ctx) } // Ignore the error: Run returns only when ctx ends.
+		return func(ctx context.Context) {
+			_ = f.Run(ctx) // Ignore the error: Run returns only when ctx ends.
+			o.home.applier.Vacate(id)
+		}
 	})
 	o.drivers[id] = d
 	o.used.Store(true)
@@ -118,9 +114,6 @@ func (o *others) place(gid mtm.GID, p placement) {
 	_, known := o.placed[gid]
 	if !known {
 		o.placed[gid] = p
-	}
-	if p.permitted {
-		p.committed = time.Now()
 	}
 	o.mu.Unlock()
 	if known {

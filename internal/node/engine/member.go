@@ -136,7 +136,6 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run, prober.run,
 		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder, m.others.captures.Run, m.others.finishers.Run, m.others.placeStrays,
 		func(ctx context.Context) error { return r.ledger.Run(ctx, m.Capture.Decoded) },
-		func(ctx context.Context) error { return m.others.keepWarm(ctx, e.cfg.Connect, log) },
 	}
 	if links.Upgrade != nil {
 		m.parts = append(m.parts, func(ctx context.Context) error { return e.upgrading.run(ctx, links.Upgrade, recoverer, log) })

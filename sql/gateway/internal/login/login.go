@@ -37,6 +37,7 @@ type Gate struct {
 	Access      atomic.Pointer[func() hba.Access] // returns the access rules for each new connection
 	Stopping    func() bool                       // reports whether the node is shutting down
 	Hangs       func() bool                       // reports whether PostgreSQL answers no login; may be nil
+	Shed        func(sessions int) int            // ends about so many of mtmd's idle sessions, and returns how many at least; may be nil
 	Uninstalled func()                            // is called when a login finds that the database has no schema mtm
 	Cluster     func() ClusterDefaults            // returns the cluster's default settings; may be nil
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request

@@ -9,19 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/sql/gateway/internal/own"
 )
 
 // mtmd opens most of its PostgreSQL sessions on demand, and commits on all nodes wait for them. Therefore clients may not take the last of
 // max_connections. The connections in use are counted by a query, because only PostgreSQL knows those that bypass the gateway, and mtmd's own.
-const (
-	// maxKeptFree is the most of max_connections that clients may not use, so that mtmd can open its own sessions. It is enough for mtmd to apply and
-	// finish other nodes' commits in two replicated databases at once.
-	maxKeptFree = 40
-	// keptFreeShare limits the connections that are withheld from clients, for mtmd's own sessions, to max_connections / keptFreeShare.
-	keptFreeShare = 6
-)
-
 const roomSQL = `SELECT current_setting('max_connections')::int,
 	(SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'), (` + operatorSQL + `)`
 
@@ -32,7 +25,7 @@ type room struct {
 	operator    bool
 }
 
-func (r room) kept() int { return min(maxKeptFree, r.limit/keptFreeShare) }
+func (r room) kept() int { return pgpool.KeptFree(r.limit) }
 
 // refusal returns an error if the login would use a connection that is kept free for mtmd. Operators may use half of those connections, or all
 // of them if their application_name is AdminName (claimsAdmin).
@@ -86,8 +79,11 @@ func (g *Gate) checkRoom(a *Login) *mtm.Error {
 		}
 		return r, err
 	})
-	if err == nil {
-		return r.refusal(a.ClaimsAdmin)
+	if err != nil {
+		return nil
 	}
-	return nil
+	if r.limit-r.used < r.kept() && g.Shed != nil {
+		r.used -= g.Shed(r.kept() - (r.limit - r.used))
+	}
+	return r.refusal(a.ClaimsAdmin)
 }
