@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential damage common-faults away fuzz lint apidiff docs reference fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix test-programs demo bench sim soak overload differential damage common-faults away fuzz lint apidiff docs reference fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -50,6 +50,7 @@ test-ci: ## what CI runs after make test: changed tests, those that changed path
 test-release: LONG = 1
 test-release: ## everything, at full size, with new seeds, and on PostgreSQL 15 to 18; it resumes where it stopped
 	@scripts/deps.sh long
+	@scripts/deps.sh programs
 	@LONG=$(LONG) SEEDS=$(SEEDS) scripts/test.sh test-release
 
 test-long: ## all that CI runs in turn, without a budget: the other cluster tests, packages, upgrades, -race, apidiff (STEP= runs one step or job)
@@ -65,6 +66,10 @@ test-race: deps ## unit tests and one real cluster with -race
 test-matrix: deps ## core scenarios on PostgreSQL 15 to 18 and on a mixed cluster, and unit tests on 16 to 18
 	@scripts/deps.sh test
 	@scripts/test.sh test-matrix
+
+test-programs: ## install Debian's PowerDNS, Tryton, Kea, Bacula and Redmine on clusters, and run each on two nodes (PROGRAM=Kea: only that one)
+	@scripts/deps.sh programs
+	@$(GO) test ./testcluster/internal/programs -count=1 -v -timeout 80m -run 'Test$(PROGRAM)'
 
 demo: deps build ## three nodes, in one minute
 	@scripts/demo.sh

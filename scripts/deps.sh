@@ -2,7 +2,7 @@
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
 # what is missing where it is not. With the argument "test" it also provides the programs that some tests outside
 # make test need, with "long" those for containers and packages too, and with "bench" those that make bench compares mtm with.
-# With "docs" it provides only the generator of the manual's site.
+# With "programs" it provides the applications of make test-programs. With "docs" it provides only the generator of the manual's site.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 
@@ -28,18 +28,26 @@ tools=${MTM_TOOLS:-$(cd "$(dirname "$0")/.." && pwd)/.cache/tools}
 libraries=$tools/root/usr/lib/$(uname -m)-linux-gnu
 PATH=$PATH:$tools/bin
 
-# unpack "PROGRAM..." PACKAGE... provides programs of Debian packages whose installation would start a service. It needs no root.
-unpack() {
-	local programs=$1 program deb
+# extract DIRECTORY PACKAGE... puts the files of Debian packages there. It runs none of their scripts, and needs no root.
+extract() {
+	local root=$1 deb
 	shift
 	have apt-get || return 1
-	echo "unpacking $* into $tools" >&2
+	echo "unpacking $* into $root" >&2
 	update_lists
 	rm -rf "$tools/debs"
-	mkdir -p "$tools/debs" "$tools/bin"
+	mkdir -p "$tools/debs" "$root"
 	(cd "$tools/debs" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" "$@" >&2) || return 1
-	for deb in "$tools"/debs/*.deb; do dpkg-deb -x "$deb" "$tools/root" || return 1; done
+	for deb in "$tools"/debs/*.deb; do dpkg-deb -x "$deb" "$root" || return 1; done
 	rm -r "$tools/debs"
+}
+
+# unpack "PROGRAM..." PACKAGE... provides programs of Debian packages whose installation would start a service.
+unpack() {
+	local programs=$1 program
+	shift
+	extract "$tools/root" "$@" || return 1
+	mkdir -p "$tools/bin"
 	for program in $programs; do
 		cat >"$tools/bin/$program" <<-END
 			#!/bin/sh
@@ -150,6 +158,32 @@ provide() {
 		echo "warning: could not provide $programs (Debian's packages: $*)" >&2
 }
 
+# application NAME PACKAGE... provides for testcluster/internal/programs, in a directory that exists only if it is complete. Installing
+# these packages would start services and create databases.
+application() {
+	local root=$tools/programs/$1
+	shift
+	[ ! -d "$root" ] || return 0
+	rm -rf "$root.part"
+	# shellcheck disable=SC2046 # one word per package
+	have apt-get && update_lists && extract "$root.part" $(with_needs "$@") && mv "$root.part" "$root"
+}
+
+# measured_applications are those whose installers make bench measures. An interpreter works only where it is installed.
+measured_applications() {
+	want ruby
+	application kea kea-admin kea-common kea-dhcp4-server &&
+		[ -x /usr/bin/ruby ] && application redmine redmine redmine-pgsql ruby-webrick
+}
+
+applications() {
+	want python3
+	measured_applications &&
+		application powerdns pdns-server pdns-backend-pgsql &&
+		application bacula bacula-{common,common-pgsql,director,director-pgsql,sd,fd,console} &&
+		[ -x /usr/bin/python3 ] && application tryton tryton-server tryton-modules-{country,party} python3-psycopg2
+}
+
 bench_programs() {
 	local exports="LUA_PATH=\"$tools/root/usr/share/sysbench/?.lua;;\""
 	provide sysbench sysbench
@@ -158,6 +192,7 @@ bench_programs() {
 	provide pgbouncer pgbouncer
 	provide "mariadbd mariadb-install-db mariadb wsrep_sst_rsync" mariadb-server mariadb-server-core mariadb-client-core galera-4
 	go_tpc
+	measured_applications || echo "warning: could not provide Kea and Redmine" >&2
 }
 
 # go_tpc builds the client of TPC-C, outside this module. The benchmark reads its output, so the version is pinned.
@@ -199,6 +234,7 @@ case ${1:-} in
 test) test_programs ;;
 long) test_programs && long_programs ;;
 bench) bench_programs ;;
+programs) applications || missing+=("Debian's packages of PowerDNS, Tryton, Kea, Bacula and Redmine, and ruby and python3 (sudo apt-get install ruby python3)") ;;
 esac
 
 if [ ${#missing[@]} -gt 0 ]; then

@@ -19,13 +19,16 @@ const (
 	stepRaceUnits   = "race-units"
 	stepRaceCluster = "race-cluster"
 
+	// programsPackage has the tests of make test-programs. They take too long for CI, and only make test-release provides their programs.
+	programsPackage = "testcluster/internal/programs"
+
 	// oneCluster is the cluster test of make test-quick and make test-race.
 	oneCluster = "TestCoreAllDaemonsKilledDuringInserts"
 )
 
 var (
 	// Each test of clusterPackages is a job.
-	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/manual testcluster/matrix testcluster/recipes testcluster/scenario")
+	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/manual testcluster/matrix testcluster/recipes testcluster/scenario " + programsPackage)
 
 	// Each of slowUnits has jobs of its own. PostgreSQL does most of their work.
 	slowUnits = strings.Fields("logrep sql/schema sql/gateway logrep/capture")
@@ -177,6 +180,9 @@ func clusterJob(t test) job {
 	}
 	if j.step == "manual" {
 		j.step, j.guess = "packages", guessBuilds
+	}
+	if dir == programsPackage {
+		j.tier = release
 	}
 	if slices.Contains(mainFeatures, t.Test) {
 		j.step, j.tier = stepClusters, always

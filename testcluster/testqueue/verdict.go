@@ -41,12 +41,12 @@ func verdict(out io.Writer, tests []test, jobs []job, dirs []string) error {
 	return fmt.Errorf("%d tests or jobs did not run:\n%s", len(v.complaints), strings.Join(v.complaints[:min(len(v.complaints), complaintsShown)], "\n"))
 }
 
-// withoutTier returns the tests that CI would never run.
+// withoutTier returns the tests that CI would never run, except for those of programsPackage that a release runs.
 func withoutTier(tests []test, jobs []job) (lost []testevents.Name) {
 	covered := map[testevents.Name]bool{}
 	for _, j := range jobs {
 		for _, name := range j.tests {
-			covered[name] = covered[name] || !j.repeat && j.tier != release
+			covered[name] = covered[name] || !j.repeat && (j.tier != release || dirOf(name.Package) == programsPackage)
 		}
 	}
 	for _, t := range tests {
