@@ -33,7 +33,10 @@ formatted() {
 more_seeds() { SEED=$((SEED + SEEDS)) SEEDS=$((SEEDS * 10)) scripts/sim.sh; }
 
 # benchmark COMMAND... unpacks its tools outside the clone, which PostgreSQL's user may be unable to read.
-benchmark() { MTM_TOOLS=$TEST_TMP/tools scripts/deps.sh bench && PATH=$PATH:$TEST_TMP/tools/bin MTM_BENCH=1 "$@"; }
+benchmark() {
+	local -x MTM_TOOLS=$TEST_TMP/tools
+	scripts/deps.sh bench && PATH=$PATH:$MTM_TOOLS/bin MTM_BENCH=1 "$@"
+}
 
 # short_unless_long COMMAND... runs a cluster test with -short, except at full size.
 short_unless_long() { if [ -n "${LONG:-}" ]; then "$@"; else "$@" -test.short; fi; }

@@ -46,6 +46,7 @@ var subjects = []subject{
 	{name: "deployment", measure: (*lab).deployment, programs: sysbenchPrograms, ownClusters: true},
 	{name: "readers", measure: (*lab).readers, ownClusters: true},
 	{name: "restore", measure: (*lab).restore, ownClusters: true},
+	{name: "installers", measure: (*lab).installers, programs: installersPrograms, ownClusters: true},
 	{name: "application", measure: (*lab).application, ownClusters: true},
 	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true, optional: true},
 	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true, optional: true},
