@@ -40,10 +40,11 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	}
 	// Take recovery's replication origins briefly, so that they get their slots in shared memory before the apply workers can use them all.
 	for _, origin := range []string{cfg.RecoverOrigin, cfg.OthersOrigin()} {
-		if err := postgres.SetOrigin(ctx, conn, origin); err != nil {
-			return e, err
+		if err = postgres.SetOrigin(ctx, conn, origin); err == nil {
+			err = releaseOrigin(ctx, conn)
 		}
-		if err := releaseOrigin(ctx, conn); err != nil {
+		// An earlier release may have used them all. The node needs the second only to recover outside the main database.
+		if err != nil && (origin == cfg.RecoverOrigin || !postgres.NoOriginLeft(err)) {
 			return e, err
 		}
 	}

@@ -98,7 +98,7 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 	}
 	err = postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n))
 	if s.hasOrigin = err == nil; err != nil {
-		if !noOriginLeft(err) {
+		if !postgres.NoOriginLeft(err) {
 			s.Close()
 			return nil, err
 		}
@@ -151,11 +151,6 @@ func (s *Session) Touch(ctx context.Context) {
 }
 
 const touchMost = 32 // tables
-
-func noOriginLeft(err error) bool {
-	code := postgres.SQLState(err)
-	return code == "53400" || code == "54000"
-}
 
 func (s *Session) Close() {
 	s.Backend.release()

@@ -28,7 +28,7 @@ func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
 		if err == nil {
 			return nil
 		}
-		if SQLState(err) != "55006" || n > 8 {
+		if !OriginTaken(err) || n > 8 {
 			return fmt.Errorf("use replication origin %s: %w", name, err)
 		}
 		if err := await.Backoff(ctx, n); err != nil {
@@ -36,6 +36,15 @@ func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
 		}
 	}
 }
+
+// NoOriginLeft reports whether SetOrigin has failed because PostgreSQL has no place for another replication origin.
+func NoOriginLeft(err error) bool {
+	code := SQLState(err)
+	return code == "53400" || code == "54000"
+}
+
+// OriginTaken reports whether SetOrigin has failed because another process keeps the origin.
+func OriginTaken(err error) bool { return SQLState(err) == "55006" }
 
 // Stamps lets the daemon recognize an older copy of PostgreSQL. A stamp is a number that each end of a prepared transaction leaves in the position
 // of a replication origin whose name begins with OriginPrefix(AppFinish).
