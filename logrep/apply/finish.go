@@ -164,10 +164,10 @@ func (w *finishWorker) take() []finishJob {
 	return batch
 }
 
-// rest waits until w is woken. It returns false if w is no longer needed. The caller holds mu.
+// rest waits until w is woken, or should test its session. It returns false if w is no longer needed. The caller holds mu.
 func (w *finishWorker) rest() bool {
 	var tired <-chan time.Time
-	if w.helps() {
+	if w.cfg.Database != mtm.HomeDatabase {
 		tired = time.After(idleLimit)
 	}
 	w.idle = append(w.idle, w)
@@ -178,10 +178,12 @@ func (w *finishWorker) rest() bool {
 	}
 	w.mu.Lock()
 	at := slices.Index(w.idle, w)
-	if at >= 0 {
-		w.idle = slices.Delete(w.idle, at, at+1)
+	if at < 0 {
+		return true
 	}
-	return at < 0
+	w.idle = slices.Delete(w.idle, at, at+1)
+	w.checked = -1 // Connected vouches for the session, and nobody calls Check outside the main database.
+	return !w.helps()
 }
 
 // helps reports whether w has a session only while the first worker cannot keep up. That is so outside the main database, because four sessions in
@@ -266,6 +268,9 @@ func (w *finishWorker) connect(ctx context.Context) error {
 		return ctx.Err()
 	}
 	s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
+	if postgres.OriginTaken(err) { // by a frozen session of an earlier Finisher
+		w.origin += w.cfg.FinishConns
+	}
 	if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
 		w.mu.Lock()
 		jobs := w.queue

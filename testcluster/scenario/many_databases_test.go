@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -40,6 +41,12 @@ func TestManyDatabases(t *testing.T) {
 			execAll(t, n.ConnectPg(), "SET default_transaction_read_only = off", "CREATE DATABASE local_copy TEMPLATE d2", "DROP DATABASE local_copy")
 		}
 	})
+	t.Run("idle sessions keep within a connection limit", func(t *testing.T) {
+		execSQL(t, home, "ALTER DATABASE d3 CONNECTION LIMIT 4")
+		awaitNoSession(t, c, "d3")
+		execSQL(t, home, "ALTER DATABASE d3 CONNECTION LIMIT -1")
+	})
+	t.Run("idle sessions that are lost are noticed", func(t *testing.T) { lostSessionsAreNoticed(t, c) })
 	t.Run("all at once", func(t *testing.T) {
 		var writers errgroup.Group
 		writers.SetLimit(12)
@@ -77,6 +84,34 @@ func databasesKeepTheirSessions(t *testing.T, c *testcluster.Cluster) {
 	require.Subset(t, second[0], first[0])
 	require.Subset(t, second[1], first[1])
 	require.Zero(t, one[int](t, servers[0], "SELECT count(*) FROM pg_stat_activity WHERE datname ~ '^d' AND application_name IN ('mtm_notify', 'mtm_numbers')"))
+}
+
+func awaitNoSession(t *testing.T, c *testcluster.Cluster, database string) {
+	server := c.Node(1).ConnectPg()
+	await(t, c, "the end of the sessions in "+database, func() error {
+		if n := one[int](t, server, "SELECT count(*) FROM pg_stat_activity WHERE datname = $1", database); n > 0 {
+			return fmt.Errorf("%d are left", n)
+		}
+		return nil
+	})
+}
+
+// lostSessionsAreNoticed: a finisher logs in again before a commit relies on it, and decoding that cannot start again lets the slot move on.
+func lostSessionsAreNoticed(t *testing.T, c *testcluster.Cluster) {
+	server := c.Node(1).ConnectPg()
+	execAll(t, server, "SET default_transaction_read_only = off", "ALTER DATABASE d5 ALLOW_CONNECTIONS false")
+	require.GreaterOrEqual(t, one[int](t, server, `SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity
+		WHERE (datname, application_name) IN (('d4', 'mtm_finish'), ('d5', 'mtm_capture'))`), 2)
+	execVisiting(t, c.In("d6").Node(1), "INSERT INTO t VALUES (-3)")
+	now := one[string](t, server, "SELECT pg_current_wal_lsn()::text")
+	await(t, c, "a new finisher, and a slot that moves", func() error {
+		if !one[bool](t, server, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = 'd4' AND application_name = 'mtm_finish')
+			AND EXISTS (SELECT FROM pg_replication_slots WHERE NOT temporary AND confirmed_flush_lsn >= $1::text::pg_lsn)`, now) {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	execSQL(t, server, "ALTER DATABASE d5 ALLOW_CONNECTIONS true")
 }
 
 // blocksAreDrawnElsewhere: node 2 draws its block before anybody asks for one, although it had no session for that.

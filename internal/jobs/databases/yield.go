@@ -28,9 +28,9 @@ const crowdingSQL = `WITH a AS (SELECT pid, datid, backend_type FROM pg_stat_get
 		current_setting('max_connections')::int, (SELECT count(*) FROM a WHERE backend_type = 'client backend'),
 		least(current_setting('max_wal_senders')::int - (SELECT count(*) FROM a WHERE backend_type = 'walsender'),
 			current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_get_replication_slots())),
-		ARRAY(SELECT id FROM pg_locks JOIN mtm.databases ON datoid = objid
-			WHERE locktype = 'object' AND classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')
-				AND NOT EXISTS (SELECT FROM a WHERE datid = datoid AND backend_type = 'client backend' AND pid <> ALL ($1)))`
+		ARRAY(SELECT id FROM mtm.databases JOIN pg_database d ON d.oid = datoid JOIN a ON datid = datoid AND backend_type IN ('client backend', 'walsender')
+			GROUP BY id, datoid, datconnlimit HAVING bool_and(pid = ANY ($1)) AND (datconnlimit BETWEEN 0 AND 2 * count(*) OR datoid IN (SELECT objid
+				FROM pg_locks WHERE locktype = 'object' AND classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock'))))`
 
 // crowding is the row of crowdingSQL.
 type crowding struct {
@@ -38,7 +38,7 @@ type crowding struct {
 	MaxConnections int
 	Connections    int
 	FreeSenders    int              // each also needs a slot
-	Locked         []mtm.DatabaseID // and without clients
+	Wanted         []mtm.DatabaseID // only mtmd has sessions there, and they take half of its connection limit, or a command has locked it
 }
 
 // RunYielder ends those of mtmd's idle sessions that are in somebody's way, until ctx ends. It looks when mtmd has opened one, and every second
@@ -64,7 +64,7 @@ func (r *Registry) RunYielder(ctx context.Context) error {
 			taskYield.Failed(r.cfg.Log, err)
 			continue
 		}
-		for _, id := range c.Locked {
+		for _, id := range c.Wanted {
 			r.endOwnSessions(id)
 		}
 		r.cfg.Core.ShedDecoding(engine.SpareWALSenders - c.FreeSenders)

@@ -245,6 +245,15 @@ func (p *Pool) unused() []*life {
 	return lives
 }
 
+// StopUnused is Part.StopIfUnused for all parts.
+func (p *Pool) StopUnused() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.unused() {
+		l.stop()
+	}
+}
+
 // Shed stops up to n unused parts, because what they hold is scarce, and returns how many. It leaves a few that were recently used: to start
 // them again at each use would cost more than it frees.
 func (p *Pool) Shed(n int) (stopped int) {

@@ -141,6 +141,9 @@ func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate
 func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 	d.gate.reserve.Need()
 	if m := d.current.Load(); m != nil {
+		if d.id != mtm.HomeDatabase { // the worker that will hold the locks stays for as long as the finisher does
+			m.others.of(d.id).finishing.Keep()()
+		}
 		return m.applier.ReserveIn(d.id, owner, d.gate.ages.of)
 	}
 	return nil, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)

@@ -84,7 +84,7 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 		return d
 	}
 	d := &drivers{capture: logrep.NewFollower(o.home.Capture, id, followerSink{o.sink, id})}
-	d.capturing = o.captures.Add(func(int) func(context.Context) { return d.capture.Follow() })
+	d.capturing = o.captures.Add(func(int) func(context.Context) { return d.follow() })
 	d.finishing = o.finishers.Add(func(seat int) func(context.Context) {
 		cfg := o.logrep
 		cfg.Database, cfg.FinishSeat, cfg.Elsewhere = id, seat, o.elsewhere
@@ -98,6 +98,25 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 	o.drivers[id] = d
 	o.used.Store(true)
 	return d
+}
+
+// follow begins a life of the database's decoding. An idle one without a stream is stopped: it would keep the main database's slot from advancing.
+func (d *drivers) follow() (run func(context.Context)) {
+	decode := d.capture.Follow()
+	return func(ctx context.Context) {
+		var watcher sync.WaitGroup
+		defer watcher.Wait()
+		watcher.Go(func() {
+			for retry.Pause(ctx, demand.Brief) == nil {
+				limited, cancel := context.WithTimeout(ctx, demand.Brief)
+				if d.capture.Connected(limited, func() bool { return ctx.Err() != nil }) != nil && ctx.Err() == nil {
+					d.capturing.StopIfUnused()
+				}
+				cancel()
+			}
+		})
+		decode(ctx)
+	}
 }
 
 // placeRemote records in which database to run COMMIT or ROLLBACK PREPARED for a transaction of another node, or one found prepared at startup, and

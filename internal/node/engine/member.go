@@ -123,7 +123,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		if s.Donor != 0 {
 			recoverer.Warm()
 		}
-		m.Capture.Rest(s.Rests)
+		if m.Capture.Rest(s.Rests); s.Rests || s.NoSlot { // later they start from the new slot, instead of decoding all that was recovered
+			m.others.captures.StopUnused()
+		}
 		renew.follow(s.NoSlot)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
 		sink.followMaster()
