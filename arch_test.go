@@ -29,6 +29,7 @@ var layers = []struct {
 	{"generations", 1, "generations"},
 	{"proto", 1, "proto"},
 	{"internal/base/turns", 0, "turns"},
+	{"internal/base/anybytes", 0, "anybytes"},
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/base", 2, "base"},

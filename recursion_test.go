@@ -27,6 +27,7 @@ var recursions = map[string]string{
 	"cmd/mtmctl: newMan":                      "one level, when the command runs",
 	"internal/base/units: ExtendCommand":      "the tree of commands",
 	"internal/base/public: Text":              "how often the code has wrapped one error",
+	"internal/base/anybytes: changeTexts":     "the 10,000 levels that encoding/json and protobuf decode",
 	"internal/health/reporting: publicTexts":  "the 10,000 levels that encoding/json decodes",
 
 	"coordinator/journal: cursor.frame":            "segSparse records",

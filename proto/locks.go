@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/turns"
 	"mtm/proto/mtmpb"
 )
@@ -27,7 +28,7 @@ const (
 
 // Supported is the features of this daemon.
 func Supported() Features {
-	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature
+	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature | anybytes.Feature
 }
 
 // Has reports whether f includes all of need.

@@ -54,7 +54,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	}
 	s := &served{id: id, connect: connect, services: databases.Services{}}
 	s.relay = notifyrelay.New(notifyrelay.Config{
-		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log,
+		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log, AnyBytes: d.engine.AnyBytes,
 	})
 	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log, OnDemand: id != mtm.HomeDatabase})
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})

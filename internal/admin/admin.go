@@ -13,6 +13,7 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/store"
@@ -40,7 +41,7 @@ func (svc *Service) Register(s grpc.ServiceRegistrar) {
 func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb.AdminResponse, error) {
 	var join membership.JoinRequest
 	if len(req.GetJson()) > 0 {
-		if err := json.Unmarshal(req.GetJson(), &join); err != nil {
+		if err := anybytes.Unmarshal(req.GetJson(), &join); err != nil {
 			return nil, grpcstatus.Errorf(codes.InvalidArgument, "method %s: %v", req.GetMethod(), err)
 		}
 	}
@@ -59,7 +60,7 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		out = s.svc.cfg.Report()
 	case "want_xid":
 		var w ctl.WantedXID
-		if err = json.Unmarshal(req.GetJson(), &w); w.Next != 0 {
+		if err = anybytes.Unmarshal(req.GetJson(), &w); w.Next != 0 {
 			s.wantedXID.Store(w.Next)
 		}
 		out = ctl.WantedXID{Next: s.wantedXID.Load()}
@@ -73,25 +74,25 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		err = s.svc.cfg.Databases.Sweep(ctx)
 	case "add_database":
 		var a ctl.Addition
-		if err = json.Unmarshal(req.GetJson(), &a); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &a); err == nil {
 			out, err = s.svc.cfg.Databases.Add(ctx, a)
 			err = withHint(err)
 		}
 	case "exclude_database":
 		var e ctl.Exclusion
-		if err = json.Unmarshal(req.GetJson(), &e); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &e); err == nil {
 			err = s.svc.cfg.Settings.Exclude(ctx, e)
 		}
 	case "nodes":
 		out = s.svc.cfg.Members.Nodes()
 	case "roster":
 		var m membership.RosterMessage
-		if err = json.Unmarshal(req.GetJson(), &m); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &m); err == nil {
 			out, err = s.svc.cfg.Members.ExchangeRoster(m)
 		}
 	case "introduce", "forget":
 		var n store.Node
-		if err = json.Unmarshal(req.GetJson(), &n); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &n); err == nil {
 			err = s.svc.cfg.Members.Introduce(req.GetMethod() == "introduce", n)
 		}
 	case "outcome", "outcome_here":
@@ -100,34 +101,34 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 			find = s.svc.cfg.Core.OutcomeHere
 		}
 		var ask outcomeRequest
-		if err = json.Unmarshal(req.GetJson(), &ask); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &ask); err == nil {
 			out, err = s.svc.tellOutcome(ctx, ask, find)
 		}
 	case "copy_end":
 		var ended membership.CopyRequest
-		if err = json.Unmarshal(req.GetJson(), &ended); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &ended); err == nil {
 			err = s.svc.cfg.Members.EndCopy(ended)
 		}
 	case "notify":
 		var m notify.Message
-		if err = json.Unmarshal(req.GetJson(), &m); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &m); err == nil {
 			out, err = s.svc.cfg.Notify(ctx, m)
 		}
 	case "reindex":
 		var o gateway.Reindex
-		if err = json.Unmarshal(req.GetJson(), &o); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &o); err == nil {
 			out, err = s.svc.reindex(ctx, o)
 		}
 	case "check_open", "check_hold", "check_snapshot", "check_release", "check_digest", "check_rows", "check_end":
 		var check checkRequest
-		if err = json.Unmarshal(req.GetJson(), &check); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &check); err == nil {
 			out, err = s.svc.checks.call(ctx, s.svc, req.GetMethod(), check)
 		}
 	case "pause", "resume":
 		err = s.svc.cfg.Core.Pause(ctx, req.GetMethod() == "pause")
 	case "drop_node":
 		var drop membership.DropRequest
-		if err = json.Unmarshal(req.GetJson(), &drop); err == nil {
+		if err = anybytes.Unmarshal(req.GetJson(), &drop); err == nil {
 			out, err = s.svc.cfg.Members.DropNode(ctx, drop.Drop)
 		}
 	default:
@@ -136,7 +137,7 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	if err != nil {
 		return nil, ctl.Refusal(err)
 	}
-	text, err := json.Marshal(out)
+	text, err := anybytes.MarshalForPeer(out)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +154,7 @@ func (s *adminServer) Watch(req *mtmpb.AdminRequest, out grpc.ServerStreamingSer
 	if req.GetMethod() == "add" {
 		in = &adding
 	}
-	if err := json.Unmarshal(req.GetJson(), in); err != nil {
+	if err := anybytes.Unmarshal(req.GetJson(), in); err != nil {
 		return grpcstatus.Errorf(codes.InvalidArgument, "method %s: %v", req.GetMethod(), err)
 	}
 	var err error

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/contain"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
@@ -217,7 +217,7 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 				Bucket int32
 				Digest string
 			}
-			err := json.Unmarshal(text, &r)
+			err := anybytes.Unmarshal(text, &r)
 			a.Buckets[r.Bucket] = r.Digest
 			return err
 		})
@@ -226,7 +226,7 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 			checked.Row.Hash(), shownRow, checked.In(req.Bucket), checkRows)
 		err = c.read(ctx, sql, func(text []byte) error {
 			a.Rows = append(a.Rows, checkRow{})
-			return json.Unmarshal(text, &a.Rows[len(a.Rows)-1])
+			return anybytes.Unmarshal(text, &a.Rows[len(a.Rows)-1])
 		})
 	default:
 		err = fmt.Errorf("this mtmd (%s) has no method %q", svc.cfg.Version, method)
@@ -239,7 +239,7 @@ func (j *jobs) beginCheck(pid int32) *mtm.Error {
 	var arg checkQuery
 	text, err := j.argument(pid)
 	if err == nil {
-		err = json.Unmarshal(text, &arg)
+		err = anybytes.Unmarshal(text, &arg)
 	}
 	if err != nil {
 		return &mtm.Error{Code: "22023", Msg: "could not read the query argument", Err: err}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/contain"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
@@ -366,7 +367,7 @@ func (s self) Call(ctx context.Context, method string, in, out any) error {
 	if in == nil {
 		in = struct{}{}
 	}
-	body, err := json.Marshal(in)
+	body, err := anybytes.MarshalForPeer(in)
 	if err != nil {
 		return err
 	}
@@ -377,7 +378,7 @@ func (s self) Call(ctx context.Context, method string, in, out any) error {
 	if out == nil {
 		return nil
 	}
-	return json.Unmarshal(answer.GetJson(), out)
+	return anybytes.Unmarshal(answer.GetJson(), out)
 }
 
 var _ ctl.Operator = self{}

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/localpg"
@@ -79,7 +79,7 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 	}
 	defer localpg.CloseNow(conn)
 	var tuning map[string]string
-	if err := json.Unmarshal([]byte(cmp.Or(o.Tuning, "{}")), &tuning); err != nil {
+	if err := anybytes.Unmarshal([]byte(cmp.Or(o.Tuning, "{}")), &tuning); err != nil {
 		return reindexed{}, fmt.Errorf("read the settings for REINDEX: %w", err)
 	}
 	for _, sql := range []string{
@@ -116,7 +116,7 @@ func takeSettings(ctx context.Context, conn *pgx.Conn, object string) error {
 		return nil
 	}
 	var settings map[string]string
-	if err := json.Unmarshal([]byte(object), &settings); err != nil {
+	if err := anybytes.Unmarshal([]byte(object), &settings); err != nil {
 		return fmt.Errorf("read the settings for REINDEX: %w", err)
 	}
 	for name, value := range settings {

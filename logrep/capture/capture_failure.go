@@ -130,7 +130,7 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 	case ddl.SeesTwoVersions(pg):
 		return mtm.Conflict(ddl.DecodedEarlyDetail + ": " + pg.Message)
 	case strings.HasPrefix(pg.Code, "22"):
-		e.Code, e.Hint = pg.Code, "Text is replicated as UTF-8. Correct the value, or store it as bytea."
+		e.Code, e.Hint = pg.Code, "Except in SQL_ASCII, text is replicated as UTF-8. Correct the value, or store it as bytea."
 	case tooLarge(pg):
 		e.Code, e.Hint = codeLimitExceeded, "A changed row must be under 1 GB in text form, in which bytea takes twice its size. Split the value over several rows."
 	}

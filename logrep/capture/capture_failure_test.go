@@ -90,12 +90,12 @@ func hold(gid mtm.GID) string {
 }
 
 const (
-	poison   = "INSERT INTO t VALUES (chr(255))" // in SQL_ASCII
+	poison   = "INSERT INTO t VALUES (chr(129))" // WIN1252 has no such character
 	streamed = "INSERT INTO t SELECT repeat('x', 200) FROM generate_series(1, 2000)"
 )
 
 func TestWhatCannotBeDecodedIsRefusedAndNothingElse(t *testing.T) {
-	pgtest.DatabaseOptions = " ENCODING SQL_ASCII TEMPLATE template0"
+	pgtest.DatabaseOptions = " ENCODING WIN1252 LOCALE 'C' TEMPLATE template0"
 	defer func() { pgtest.DatabaseOptions = "" }()
 	o := newOrigin(t, "CREATE TABLE t (v text)", nil)
 	long := o.A.Session() // spans all that is skipped
@@ -107,8 +107,8 @@ func TestWhatCannotBeDecodedIsRefusedAndNothingElse(t *testing.T) {
 		o.capture.Rest(false)
 		o.delivered(before, "before")
 		err := o.refusal(bad)
-		require.Equal(t, "22021", err.Code)
-		require.Contains(t, err.Detail, "0xff")
+		require.Equal(t, "22P05", err.Code)
+		require.Contains(t, err.Detail, "0x81")
 		o.delivered(after, "after")
 	}
 
@@ -119,7 +119,7 @@ func TestWhatCannotBeDecodedIsRefusedAndNothingElse(t *testing.T) {
 	open := o.A.Session()
 	require.NoError(t, postgres.Run(t.Context(), open, "BEGIN; "+poison+"; "+streamed))
 	o.goesOn()
-	require.Equal(t, "22021", pgtest.Wait(t, o.aborted, "AbortSession").Code)
+	require.Equal(t, "22P05", pgtest.Wait(t, o.aborted, "AbortSession").Code)
 	pgtest.Until(t, "the session is ended", func() bool { return postgres.Run(t.Context(), open, "SELECT") != nil })
 
 	gid := o.GID()

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
@@ -218,7 +219,7 @@ func (s *captureStream) boundary(ctx context.Context, m pgoutput.Message) error 
 		return s.forgetUser(m.GID)
 	case pgoutput.StreamStart:
 		if s.streams[m.XID] == nil {
-			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
+			s.streams[m.XID] = newCapturedTxn(s.newWriter())
 			s.streams[m.XID].subxacts = subxacts{top: m.XID, open: map[uint32]bool{}}
 			s.streams[m.XID].ahead.capture = s.Capture
 			s.streams[m.XID].out.Follow(s.streams[m.XID].ahead.follow)
@@ -290,7 +291,17 @@ func (s *captureStream) writerFor(gid string) *payload.Writer {
 	if !ours || g.Origin != s.cfg.Node {
 		return nil
 	}
-	return payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
+	return s.newWriter()
+}
+
+func (s *captureStream) newWriter() *payload.Writer {
+	w := payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
+	if s.cfg.RequiresUTF8 != nil && pgpool.AnyBytes(s.conn) {
+		if refusal := s.cfg.RequiresUTF8(); refusal != nil {
+			w.RequireUTF8(refusal)
+		}
+	}
+	return w
 }
 
 func (s *captureStream) streamAbort(m pgoutput.StreamAbort) error {

@@ -3,11 +3,11 @@ package capture
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
 
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/pgoutput"
 )
@@ -106,7 +106,7 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 // addDDL records the identifiers and constants of a DDL statement, a ddl.Message in JSON, to detect a concurrent rename or drop of what they name.
 func (w *writtenNames) addDDL(message []byte) {
 	var d ddl.Message
-	if json.Unmarshal(message, &d) != nil {
+	if anybytes.Unmarshal(message, &d) != nil {
 		return // no node can run a malformed statement message
 	}
 	text := ddl.ScanText(d.Text, d.Escapes())
@@ -131,7 +131,7 @@ func (w *writtenNames) addComputed(message []byte) {
 		Head struct{ Columns, Generated []computedColumn }
 		Type uint32
 	}
-	if json.Unmarshal(message, &m) != nil {
+	if anybytes.Unmarshal(message, &m) != nil {
 		// The message with the values that a DDL statement computed is malformed. No other node can apply it, so the names in it do not matter.
 		return
 	}
@@ -139,7 +139,7 @@ func (w *writtenNames) addComputed(message []byte) {
 	columns := slices.Concat(m.Head.Columns, m.Head.Generated)
 	var values struct{ Rows, Generated [][]string }
 	isAlias := func(c computedColumn) bool { return slices.Contains(objectAliases, c.Type) }
-	read := slices.ContainsFunc(columns, isAlias) && json.Unmarshal(message, &values) == nil
+	read := slices.ContainsFunc(columns, isAlias) && anybytes.Unmarshal(message, &values) == nil
 	for _, c := range columns {
 		// Record the type of each column, except of a regclass or similar one, whose values are recorded below. Going by that type alone, any
 		// concurrent DROP would abort the transaction.
@@ -165,7 +165,7 @@ func (w *writtenNames) addComputed(message []byte) {
 // message is the statement's report of its effects (payload.PrefixReport).
 func (w *writtenNames) addReport(message []byte) {
 	var report struct{ Uses string }
-	if json.Unmarshal(message, &report) == nil {
+	if anybytes.Unmarshal(message, &report) == nil {
 		w.uses.add([]byte(report.Uses))
 	}
 }

@@ -1,9 +1,8 @@
 package capture
 
 import (
-	"encoding/json"
-
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -14,7 +13,7 @@ const orderFlags = mtm.PayloadDDL | mtm.PayloadBound | mtm.PayloadUsersRows
 
 // orderFrame encodes the logical message that makes the other nodes commit or roll back a user's prepared transaction, as o says.
 func orderFrame(o mtm.Order) ([]byte, error) {
-	content, err := json.Marshal(payload.UserFinishMessage{V: 1, GID: o.Of, Commits: o.Commit})
+	content, err := anybytes.Marshal(payload.UserFinishMessage{V: 1, GID: o.Of, Commits: o.Commit})
 	return logicalBody(&pgoutput.Logical{Transactional: true, Prefix: payload.PrefixUserFinish, Content: content}), err
 }
 

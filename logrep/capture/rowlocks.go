@@ -2,7 +2,6 @@ package capture
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/pgoutput"
@@ -77,7 +77,7 @@ func (s *captureStream) addRowLocks(ctx context.Context, t *capturedTxn, xid uin
 }
 
 func (t *capturedTxn) addLocks(f mtm.Footprint) error {
-	content, err := json.Marshal(f)
+	content, err := anybytes.Marshal(f)
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,10 @@ package capture
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -84,7 +84,7 @@ func (t *capturedTxn) preparedRow(subxid uint32, inserted bool, row map[string]p
 	var err error
 	if inserted {
 		m.Prefix = payload.PrefixUserPrepare
-		m.Content, err = json.Marshal(payload.UserPrepareMessage{V: 1, GID: text("gid"), Name: text("name"), Owner: text("owner"), Prepared: text("prepared")})
+		m.Content, err = anybytes.Marshal(payload.UserPrepareMessage{V: 1, GID: text("gid"), Name: text("name"), Owner: text("owner"), Prepared: text("prepared")})
 		t.announced = append(t.announced, announcement{subxid, text("gid"), logicalBody(m)})
 		return err
 	}

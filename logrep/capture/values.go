@@ -3,10 +3,10 @@ package capture
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/readback"
@@ -106,7 +106,7 @@ func (s *captureStream) checkComputed(ctx context.Context, t *capturedTxn, subxi
 		Schema, Name, Column, Value string // of an added column; Value is an array of one
 		Type                        uint32
 	}
-	if t.out == nil || m.Prefix != payload.PrefixRows && m.Prefix != payload.PrefixMissing || json.Unmarshal(m.Content, &sent) != nil {
+	if t.out == nil || m.Prefix != payload.PrefixRows && m.Prefix != payload.PrefixMissing || anybytes.Unmarshal(m.Content, &sent) != nil {
 		return nil //nolint:nilerr // see above
 	}
 	if m.Prefix == payload.PrefixMissing {
@@ -122,7 +122,7 @@ func (s *captureStream) checkComputed(ctx context.Context, t *capturedTxn, subxi
 	}
 	columns, err := s.fragileAmong(ctx, sent.Head.Columns)
 	var values struct{ Rows [][]*string }
-	if err != nil || columns == nil || json.Unmarshal(m.Content, &values) != nil {
+	if err != nil || columns == nil || anybytes.Unmarshal(m.Content, &values) != nil {
 		return err
 	}
 	for _, texts := range values.Rows {

@@ -2,12 +2,12 @@ package initcopy
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 )
 
 // A database restored from pg_dump's output can differ from the original in NOT NULL constraints and their names, in shell operators and in tablespaces.
@@ -69,7 +69,7 @@ func readAmendments(ctx context.Context, conn *pgx.Conn, d *Description) (err er
 
 // recordsOf returns an SQL FROM item named x, which has a row for each element of list, and the given column definitions.
 func recordsOf[T NotNull | Placement](list []T, columns string) string {
-	data, _ := json.Marshal(append([]T{}, list...)) // marshaling structs of strings cannot fail
+	data, _ := anybytes.Marshal(append([]T{}, list...)) // marshaling structs of strings cannot fail
 	return fmt.Sprintf("json_to_recordset(%s) x (%s)", mtm.QuoteLiteral(string(data)), columns)
 }
 

@@ -41,6 +41,7 @@ type Source struct {
 	print    string // of the schema, as the snapshot shows it
 	pgDump   string
 	options  string // of pg_dump's session
+	encoding string // of all sessions
 }
 
 // lockPatience is how long a table's lock is waited for.
@@ -77,6 +78,7 @@ func (s *Source) findPgDump(ctx context.Context, conn *pgx.Conn) error {
 	if err := conn.QueryRow(ctx, `SELECT setting, ARRAY(SELECT name FROM pg_settings) FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir, &known); err != nil {
 		return err
 	}
+	s.encoding = conn.PgConn().ParameterStatus("client_encoding")
 	s.pgDump, s.options = filepath.Join(dir, "pg_dump"), pgpool.Options(known)
 	if _, err := os.Stat(s.pgDump); err != nil {
 		if s.pgDump, err = exec.LookPath("pg_dump"); err != nil {
@@ -198,7 +200,7 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	if err != nil {
 		return logrep.HideConnInfo(err)
 	}
-	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
+	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", s.encoding, "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
 	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password, "PGOPTIONS="+os.Getenv("PGOPTIONS")+s.options)
 	var said bytes.Buffer
@@ -308,7 +310,7 @@ func connectWith(ctx context.Context, dsn, database string, styles map[string]st
 	if database != "" {
 		conf.Database = database
 	}
-	conf.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	conf.DefaultQueryExecMode = pgx.QueryExecModeExec
 	pgpool.Unpin(conf.RuntimeParams)
 	maps.Copy(conf.RuntimeParams, styles)
 	maps.Copy(conf.RuntimeParams, map[string]string{"lc_monetary": "C", "check_function_bodies": "off", "synchronous_commit": "off", "default_tablespace": ""})

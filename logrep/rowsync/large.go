@@ -2,8 +2,8 @@ package rowsync
 
 import (
 	"context"
-	"encoding/json"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/rowdigest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -42,7 +42,7 @@ func (w *writer) mendObjects(ctx context.Context, ctids []string, rows [][]byte)
 			}
 		}
 	}
-	change, err := json.Marshal(struct {
+	change, err := anybytes.Marshal(struct {
 		Old []string            `json:"old,omitempty"`
 		New []map[string]string `json:"new"`
 	}{ctids, objects})

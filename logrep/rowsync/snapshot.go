@@ -2,7 +2,6 @@ package rowsync
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -11,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
 	"mtm/logrep/internal/executor"
@@ -192,7 +192,7 @@ func fetch(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, 
 	}
 	for i, row := range rows {
 		var texts []*string
-		if err := json.Unmarshal(row[0], &texts); err != nil {
+		if err := anybytes.Unmarshal(row[0], &texts); err != nil {
 			return nil, fmt.Errorf("a row that mtm.read_as returned: %w", err)
 		}
 		rows[i] = make([][]byte, len(texts))

@@ -45,13 +45,13 @@ func withHarmlessCode(t *testing.T) (h *harness, replace func(body string)) {
 func TestOnlyBlocksThatSeemToReadAreGuessed(t *testing.T) {
 	h, _ := withHarmlessCode(t)
 	for block, want := range map[string]bool{
-		"":                                true,
-		"table t|":                        true,
-		"table ones|select 1 ### 1|":      true,
+		"":                                  true,
+		"table t|":                          true,
+		"table ones|select 1 ### 1|":        true,
 		"set local app.tenant = 1|table t|": true,
 		"select set_config('app.tenant', '1', true)|table t|": true,
-		"savepoint a|table t|rollback to a|":                true,
-		"declare c cursor for table t|fetch c|":             true,
+		"savepoint a|table t|rollback to a|":                  true,
+		"declare c cursor for table t|fetch c|":               true,
 
 		"declare c cursor with hold for table t|": false,
 		"select from t for share|":                false,

@@ -67,7 +67,7 @@ func (o *own) from(known uint64) *Channels {
 // Listen says that a client is about to LISTEN. It returns when what another member in reach commits from now on will come here,
 // or after listenWait. nil is undone by one Unlisten; an error is for the client.
 func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
-	if checkName([]byte(channel)) != nil {
+	if r.cfg.checkName([]byte(channel)) != nil {
 		return nil // PostgreSQL has its own word about that
 	}
 	r.meet()

@@ -25,6 +25,8 @@ type Config struct {
 	Peers func() mtm.NodeSet
 	// Members are the nodes that can commit, for which LISTEN waits; nil: all Peers. It must not block.
 	Members func() mtm.NodeSet
+	// AnyBytes reports whether all nodes take text that is not UTF-8, as a database in SQL_ASCII has; nil: they do not. It must not block.
+	AnyBytes func() bool
 	// Call hands a message to Receive of another node. It must end within a few seconds.
 	Call func(ctx context.Context, to mtm.NodeID, m Message) (Answer, error)
 	// Have is what is committed on this node: at least all that was committed when it was called.
@@ -120,32 +122,32 @@ func (b Batch) size() int {
 	return sum
 }
 
-func (n Note) check() error {
-	if err := checkName(n.Channel); err != nil {
+func (n Note) check(cfg *Config) error {
+	if err := cfg.checkName(n.Channel); err != nil {
 		return err
 	}
 	if len(n.Payload) > maxPayload {
 		return fmt.Errorf("payload is too long (%d bytes, at most %d)", len(n.Payload), maxPayload)
 	}
-	return checkText(n.Payload)
+	return cfg.checkText(n.Payload)
 }
 
-func checkName(name []byte) error {
+func (cfg *Config) checkName(name []byte) error {
 	if len(name) == 0 || len(name) > maxName {
 		return fmt.Errorf("invalid channel name length (%d bytes, must be 1 to %d)", len(name), maxName)
 	}
-	return checkText(name)
+	return cfg.checkText(name)
 }
 
-func checkText(text []byte) error {
-	if !utf8.Valid(text) || strings.IndexByte(string(text), 0) >= 0 {
+func (cfg *Config) checkText(text []byte) error {
+	if !utf8.Valid(text) && (cfg.AnyBytes == nil || !cfg.AnyBytes()) || strings.IndexByte(string(text), 0) >= 0 {
 		return errors.New("text is not valid UTF-8")
 	}
 	return nil
 }
 
 // check refuses what no node sends.
-func (m *Message) check() error {
+func (m *Message) check(cfg *Config) error {
 	switch {
 	case !m.From.Valid():
 		return fmt.Errorf("from node %d: the node ID must be 1 to %d", m.From, mtm.MaxNodes)
@@ -153,7 +155,7 @@ func (m *Message) check() error {
 		return errors.New("the message has neither channels nor notifications")
 	case m.Batch != nil:
 		for _, n := range m.Batch.Notes {
-			if err := n.check(); err != nil {
+			if err := n.check(cfg); err != nil {
 				return err
 			}
 		}
@@ -164,7 +166,7 @@ func (m *Message) check() error {
 			return fmt.Errorf("too many channels (%d, at most %d)", len(names), MaxChannels)
 		}
 		for _, name := range names {
-			if err := checkName(name); err != nil {
+			if err := cfg.checkName(name); err != nil {
 				return err
 			}
 		}

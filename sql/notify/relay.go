@@ -192,7 +192,7 @@ func (r *Relay) up(ctx context.Context, p *peer, work func() bool) error {
 
 // Receive takes a message of another node. An error means that it is to be repeated, or was refused.
 func (r *Relay) Receive(ctx context.Context, m Message) (Answer, error) {
-	if err := m.check(); err != nil {
+	if err := m.check(&r.cfg); err != nil {
 		return Answer{}, fmt.Errorf("notifications: %w", err)
 	}
 	if m.From == r.cfg.Node {

@@ -103,7 +103,7 @@ func (r *Relay) session(ctx context.Context) error {
 
 // begin ends what an earlier session left behind, which might still say something that this one would take for a client's.
 func (r *Relay) begin(ctx context.Context, conn *pgx.Conn) error {
-	_, err := conn.Exec(ctx, `SELECT pg_catalog.set_config('client_encoding', 'UTF8', false), pg_catalog.set_config('synchronous_commit', 'off', false),
+	_, err := conn.Exec(ctx, `SELECT pg_catalog.set_config('synchronous_commit', 'off', false),
 		pg_catalog.set_config('search_path', 'pg_catalog', false)`)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (r *Relay) hear(n Note) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case n.check() != nil, r.union[string(n.Channel)] == 0:
+	case n.check(&r.cfg) != nil, r.union[string(n.Channel)] == 0:
 		return
 	case r.bytes+n.size() > maxQueue:
 		r.lost(0, 1)

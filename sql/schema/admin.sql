@@ -46,7 +46,7 @@ CREATE OR REPLACE FUNCTION mtm.carry_out(beginning text, argument text) RETURNS 
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    words text := translate(encode(convert_to(argument, 'UTF8'), 'base64'), E'\n', '');
+    words text := translate(encode(convert_to(argument, mtm.text_encoding()), 'base64'), E'\n', '');
 BEGIN
     PERFORM mtm.ask('N' || substr(words, 1, 36));
     FOR i IN 1 .. length(words) / 36 LOOP

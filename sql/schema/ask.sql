@@ -14,7 +14,7 @@
 CREATE OR REPLACE FUNCTION mtm.proof(pid int, nonce text, question text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT left(encode(sha256(d.key || sha256(d.key || convert_to(format('%s %s %s', pid, nonce, question), 'UTF8'))), 'hex'), 12)
+    SELECT left(encode(sha256(d.key || sha256(d.key || convert_to(format('%s %s %s', pid, nonce, question), mtm.text_encoding()))), 'hex'), 12)
     FROM mtm.daemon_state d;
 END;
 
@@ -65,7 +65,7 @@ BEGIN
         END IF;
         IF substring(bytes FROM 1 FOR 3) = substring(int4send(nonce) FROM 2) AND position(zero IN substring(bytes FROM 4)) > 0 THEN
             bytes := substring(bytes FROM 4);
-            answer := convert_from(substring(bytes FROM 1 FOR position(zero IN bytes) - 1), 'UTF8');
+            answer := convert_from(substring(bytes FROM 1 FOR position(zero IN bytes) - 1), mtm.text_encoding());
             EXIT;
         END IF;
         IF clock_timestamp() > give_up THEN

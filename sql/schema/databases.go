@@ -3,12 +3,12 @@ package schema
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 )
 
 //go:embed databases.sql
@@ -98,7 +98,7 @@ type DatabaseOrder struct {
 
 // SendDatabaseOrder applies o in tx, which must commit on all nodes.
 func SendDatabaseOrder(ctx context.Context, tx pgx.Tx, o DatabaseOrder) error {
-	text, err := json.Marshal(o)
+	text, err := anybytes.Marshal(o)
 	if err == nil {
 		// The marks account for its writes to pg_database.
 		_, err = tx.Exec(ctx, `SELECT mtm.say('mtm.mark', 'roles'), mtm.apply_database($1), mtm.say('mtm.mark', 'told'), mtm.say('mtm.database', $1)`, string(text))

@@ -3,11 +3,11 @@ package schema
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 )
 
 //go:embed dumps.sql
@@ -18,14 +18,14 @@ const SettingDroppedDatabases Setting = "dropped_databases"
 
 // DroppedDatabases gives the value of SettingDroppedDatabases.
 func (s Settings) DroppedDatabases() (names []string) {
-	_ = json.Unmarshal([]byte(s[SettingDroppedDatabases]), &names) // none without the setting
+	_ = anybytes.Unmarshal([]byte(s[SettingDroppedDatabases]), &names) // none without the setting
 	return names
 }
 
 // asRestore has schema mtm tell the other nodes what a transaction of mtmd does, as it does for a restore through the gateway. It waits for a
 // lock as long as DROP DATABASE waits for sessions.
 const asRestore = `SET LOCAL mtm.gateway = on; SET LOCAL row_security = off; SET LOCAL check_function_bodies = off;
-	SET LOCAL client_encoding = UTF8; SET LOCAL standard_conforming_strings = on; SET LOCAL lock_timeout = '5s'`
+	SET LOCAL client_encoding = DEFAULT; SET LOCAL standard_conforming_strings = on; SET LOCAL lock_timeout = '5s'`
 
 // ChangeShared runs one statement about roles or the properties of a database as role, in tx, which must commit on all nodes.
 // It must be one that runs no code of users.

@@ -77,7 +77,7 @@ BEGIN
             ) n (objoid, classoid, writer, provider, note) WHERE classoid = 'pg_largeobject'::regclass AND mtm.is_own(writer)));
     END IF;
     IF said IS NOT NULL THEN
-        PERFORM pg_logical_emit_message(true, 'mtm.objects', convert_to(token || ' ' || said, 'UTF8'));
+        PERFORM pg_logical_emit_message(true, 'mtm.objects', convert_to(token || ' ' || said, mtm.text_encoding()));
     END IF;
     PERFORM mtm.send_pages(part -> 'blocks', convert_to(token || ' ', 'UTF8')) WHERE part ? 'blocks';
 END $$;

@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION mtm.sign_request(process int, request text) RETURNS t
 DECLARE
     key CONSTANT bytea := mtm.said_key();
 BEGIN
-    RETURN encode(sha256(key || sha256(key || convert_to(format('locks %s %s', process, request), 'UTF8'))), 'hex');
+    RETURN encode(sha256(key || sha256(key || convert_to(format('locks %s %s', process, request), mtm.text_encoding()))), 'hex');
 END $$;
 
 -- The schema in which a role creates an object under a search_path. A temporary schema is given as pg_catalog, since to ask for it would create it.
@@ -36,7 +36,7 @@ BEGIN
         RETURN;
     END IF;
     request := encode(convert_to((ddl || client - '{settings,planner}'::text[]
-        || jsonb_build_object('ticket', ticket, 'schema', mtm.creation_schema(client ->> 'role', client ->> 'search_path')))::text, 'UTF8'), 'hex');
+        || jsonb_build_object('ticket', ticket, 'schema', mtm.creation_schema(client ->> 'role', client ->> 'search_path')))::text, mtm.text_encoding()), 'hex');
     RAISE INFO '% %', mtm.sign_request(pg_backend_pid(), request), request USING ERRCODE = 'MTM04';
     BEGIN
         LOOP

@@ -56,7 +56,7 @@ BEGIN
     EXCEPTION WHEN SQLSTATE 'MTM03' THEN
         line := string_to_array(pg_read_file(mtm.order_file(slot)), ' ');
     END;
-    RETURN CASE WHEN line[2] = before[2] AND line[3] <> before[3] THEN convert_from(decode(line[5], 'hex'), 'UTF8')::json END;
+    RETURN CASE WHEN line[2] = before[2] AND line[3] <> before[3] THEN convert_from(decode(line[5], 'hex'), mtm.text_encoding())::json END;
 END $$;
 
 -- Runs a statement of the gateway's with the caller's rights and search_path, and returns the last row of a query.

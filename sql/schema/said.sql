@@ -28,6 +28,10 @@ EXCEPTION WHEN SQLSTATE 'MTM00' THEN
     key := coalesce(key, uuid_send(gen_random_uuid()));
 END $$;
 
+-- The encoding in which mtmd gets text. In SQL_ASCII a conversion to UTF8 would change nothing, but refuse some bytes.
+CREATE OR REPLACE FUNCTION mtm.text_encoding() RETURNS name LANGUAGE sql STABLE PARALLEL SAFE
+AS $$ SELECT CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END::pg_catalog.name $$;
+
 -- Encrypts a text. PostgreSQL has no cipher, so the key stream is the KDF of ANSI X9.63: block n is SHA-512(key, n, nonce). The result is the
 -- nonce and the blocks, in base64. At least 8 zeros fill the last block, and show the reader that it has the right key.
 -- A custom plan would have the key as a constant, and any role can have plans printed.
@@ -36,7 +40,7 @@ LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp SET plan_cache_mod
 DECLARE
     key CONSTANT bytea := mtm.said_key();
     nonce CONSTANT bytea := uuid_send(gen_random_uuid());
-    plain CONSTANT bytea := convert_to(content, 'UTF8') || decode(repeat('00', 8 + 63), 'hex');
+    plain CONSTANT bytea := convert_to(content, mtm.text_encoding()) || decode(repeat('00', 8 + 63), 'hex');
 BEGIN
     RETURN (SELECT encode(nonce || string_agg(substr(varbit_send(('x' || encode(substr(plain, n * 64 - 63, 64), 'hex'))::varbit
             # ('x' || encode(sha512(key || int4send(n) || nonce), 'hex'))::varbit), 5), ''), 'base64')

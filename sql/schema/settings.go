@@ -3,13 +3,13 @@ package schema
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 )
 
 //go:embed settings.sql
@@ -51,7 +51,7 @@ func (s Settings) AllDatabases() bool { return s[SettingAllDatabases] == "on" }
 
 // LocalDatabases are those that the operator has excluded from replication.
 func (s Settings) LocalDatabases() (names []string) {
-	_ = json.Unmarshal([]byte(s[SettingLocalDatabases]), &names) // none without the setting
+	_ = anybytes.Unmarshal([]byte(s[SettingLocalDatabases]), &names) // none without the setting
 	return names
 }
 

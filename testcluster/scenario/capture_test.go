@@ -15,7 +15,7 @@ import (
 func TestCaptureFaults(t *testing.T) {
 	t.Parallel()
 	var o testcluster.Options
-	o.Nodes, o.Encoding = 2, "SQL_ASCII"
+	o.Nodes, o.Encoding = 2, "WIN1252"
 	c := testcluster.Start(t, o)
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE captured (id serial PRIMARY KEY, v text)")
 	for _, fault := range []struct {
@@ -39,7 +39,7 @@ func TestCaptureFaults(t *testing.T) {
 
 func invalidBytes(t *testing.T, c *testcluster.Cluster) {
 	const (
-		bad  = "INSERT INTO captured (v) VALUES (chr(255)); "
+		bad  = "INSERT INTO captured (v) VALUES (chr(129)); " // which has no form in UTF-8
 		many = "INSERT INTO captured (v) SELECT repeat('x', 200) FROM generate_series(1, 3000); "
 	)
 	for _, sql := range []string{bad, bad + many, "NOTIFY somebody; " + bad} {
@@ -50,7 +50,7 @@ func invalidBytes(t *testing.T, c *testcluster.Cluster) {
 		for try := 1; try < 5 && code == "40001" && strings.HasPrefix(sql, "NOTIFY"); try++ {
 			code = commit()
 		}
-		require.Equal(t, "22021", code, sql)
+		require.Equal(t, "22P05", code, sql)
 	}
 }
 

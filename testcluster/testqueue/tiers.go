@@ -49,6 +49,8 @@ var subjects = []struct{ paths, jobs string }{
 	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},
 	{"logrep/initcopy/ internal/members/", "ThatRunsIsCopied IsRehearsed NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
 	{"internal/base/pgpool/", "HostileSettings"},
+	{"internal/base/anybytes/ internal/base/pgpool/ internal/base/remote/codec.go logrep/internal/payload/encoding.go", "TestAnyBytes"},
+	{"testcluster/scenario/testdata/bytes/", "TestAnyBytes"},
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"cmd/ internal/admin/ internal/cluster/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"internal/health/pgmonitor/ logrep/apply/finish.go", "TestOlderCopy"},

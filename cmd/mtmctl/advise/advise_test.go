@@ -256,7 +256,7 @@ func serverSettings(w world) {
 }
 
 func encodingCountsOnceThereAreTables(w world) {
-	w.exec("CREATE DATABASE bytes TEMPLATE template0 ENCODING SQL_ASCII LOCALE_PROVIDER libc LOCALE 'C'")
+	w.exec("CREATE DATABASE bytes TEMPLATE template0 ENCODING WIN1252 LOCALE_PROVIDER libc LOCALE 'C'")
 	require.Equal(w, []advise.GapKind{advise.OtherDatabases}, gaps(w.advise("postgres")))
 	defer w.exec("DROP DATABASE bytes WITH (FORCE)")
 	config := w.conn.Config()
@@ -265,7 +265,7 @@ func encodingCountsOnceThereAreTables(w world) {
 	w.conn, err = pgx.ConnectConfig(w.Context(), config)
 	require.NoError(w, err)
 	defer func() { _ = w.conn.Close(w.Context()) }()
-	for _, want := range [][]string{nil, {"undecodable-text: encoding SQL_ASCII"}} {
+	for _, want := range [][]string{nil, {"undecodable-text: encoding WIN1252"}} {
 		r, err := advise.Run(w.Context(), config)
 		require.NoError(w, err)
 		require.Equal(w, want, found(r))

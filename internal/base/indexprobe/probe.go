@@ -3,7 +3,6 @@ package indexprobe
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/printed"
 )
 
@@ -67,7 +67,7 @@ func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Setti
 
 func decodeFaults(text string, err error) (f Faults, _ error) {
 	if err == nil {
-		err = json.Unmarshal([]byte(text), &f)
+		err = anybytes.Unmarshal([]byte(text), &f)
 	}
 	return f, err
 }

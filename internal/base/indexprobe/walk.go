@@ -2,11 +2,11 @@ package indexprobe
 
 import (
 	"context"
-	"encoding/json"
 	"strconv"
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/printed"
 )
 
@@ -44,7 +44,7 @@ func (p *Prober) Ahead(ctx context.Context, s Subject, after *string, n int64, s
 			"WHERE fits AND num_nulls(k) = 0 OFFSET %s LIMIT 1), 'null')", s.Keys[0], span, s.entries(span), printed.Plain(strconv.FormatInt(n-1, 10)))
 	})
 	if err == nil {
-		err = json.Unmarshal([]byte(text), &key)
+		err = anybytes.Unmarshal([]byte(text), &key)
 	}
 	return key, err
 }

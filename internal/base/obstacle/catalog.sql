@@ -53,7 +53,7 @@ WITH here AS (
     UNION ALL
     SELECT 'remote-write', 'foreign table', name FROM relations WHERE relkind = 'f'
     UNION ALL
-    SELECT 'undecodable-text', 'encoding', e::text FROM getdatabaseencoding() e WHERE e ~ '^(SQL_ASCII|WIN)' AND EXISTS (SELECT FROM relations WHERE relkind = 'r')
+    SELECT 'undecodable-text', 'encoding', e::text FROM getdatabaseencoding() e WHERE e ~ '^WIN' AND EXISTS (SELECT FROM relations WHERE relkind = 'r')
     UNION ALL
     SELECT 'lossy-output', 'column', name || '.' || quote_ident(attname) FROM relations JOIN pg_attribute ON attrelid = oid
     WHERE relkind IN ('r', 'p') AND NOT relispartition AND attgenerated = '' AND atttypid IN (SELECT oid FROM pg_type WHERE typname IN ('xml', '_xml', 'box2d'))

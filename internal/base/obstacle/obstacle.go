@@ -68,7 +68,7 @@ var advice = map[Kind]Advice{
 		"Use ordinary triggers: what they write is replicated."},
 	RemoteWrite: {"A write to a foreign table or by dblink is no part of the cluster's commit. It fails with 25006 if it goes directly to a node's PostgreSQL.",
 		"Let each node reach the other server. If that is this cluster, connect to a gateway."},
-	UndecodableText: {"This encoding accepts text that has no UTF-8 form. Writing such text fails with 22021 or 22P05.",
+	UndecodableText: {"This encoding accepts text that has no UTF-8 form. Writing such text fails with 22P05.",
 		"Store it as bytea, or move to a database in UTF8."},
 	LossyOutput: {"Values are replicated in their output form, which for these types can lose an XML declaration or digits.",
 		"If the exact value matters, store its text, and derive the value in a generated column."},

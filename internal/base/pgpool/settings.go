@@ -23,7 +23,7 @@ type params = map[string]string
 var login = params{
 	"statement_timeout": "0", "lock_timeout": "0", "transaction_timeout": "0", "idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0",
 	"wal_sender_timeout": "60s", "tcp_user_timeout": "0", "role": "none", "local_preload_libraries": "", "exit_on_error": "off",
-	"client_encoding": "UTF8", "standard_conforming_strings": "on", "jit": "off",
+	clientEncoding: "UTF8", "standard_conforming_strings": "on", "jit": "off",
 }
 
 // working are the others that any role may set.
@@ -151,6 +151,7 @@ func afterLogin(conf *pgconn.Config, sql func() string) {
 // logIn connects with the settings of login. It leaves out those that the server lacks.
 func logIn[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
 	fill(conf.RuntimeParams, login)
+	connect = inItsEncoding(conf, connect)
 	known := knownOf(conf)
 	if known.plain {
 		plainFirst(conf)

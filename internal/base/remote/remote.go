@@ -35,6 +35,7 @@ func Dial(target string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: clientQuiet, Timeout: clientWait}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: ConnectWait}),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(newCodec())),
 	}, opts...)...)
 }
 
@@ -54,6 +55,7 @@ func NewPatientServer(idle, wait time.Duration, opts ...grpc.ServerOption) *grpc
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idle, Time: serverQuiet, Timeout: max(wait, ServerWait)}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: serverQuiet / 2, PermitWithoutStream: true}),
 		grpc.ConnectionTimeout(ConnectWait),
+		grpc.ForceServerCodecV2(newCodec()),
 	}, opts...)...)
 }
 

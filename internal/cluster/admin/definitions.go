@@ -2,8 +2,8 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/cluster/definitions"
 	"mtm/proto/mtmpb"
 )
@@ -12,18 +12,18 @@ const definitionCalls = "the repair of definitions"
 
 // ReadDefinitions has a node describe objects.
 func ReadDefinitions(ctx context.Context, c *Conn, objects []string) (d definitions.Description, _ error) {
-	request, _ := json.Marshal(definitions.Description{Objects: objects}) // strings always encode
+	request, _ := anybytes.MarshalForPeer(definitions.Description{Objects: objects}) // strings always encode
 	answer, err := mtmpb.NewDefinitionsClient(c.conn).ReadDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
 	if err != nil {
 		return d, c.explainTyped(definitionCalls, err)
 	}
-	err = json.Unmarshal(answer.GetJson(), &d)
+	err = anybytes.Unmarshal(answer.GetJson(), &d)
 	return d, err
 }
 
 // MendDefinitions has a node make objects what want says.
 func MendDefinitions(ctx context.Context, c *Conn, want definitions.Description) error {
-	request, _ := json.Marshal(want) // strings and numbers always encode
+	request, _ := anybytes.MarshalForPeer(want) // strings and numbers always encode
 	mended, err := mtmpb.NewDefinitionsClient(c.conn).MendDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
 	if mended.GetBusy() {
 		return ErrBusy

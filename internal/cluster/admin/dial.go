@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/remote"
 	"mtm/proto/mtmpb"
 )
@@ -57,7 +57,7 @@ func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 	if in == nil {
 		in = struct{}{}
 	}
-	body, err := json.Marshal(in)
+	body, err := anybytes.MarshalForPeer(in)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 	if out == nil {
 		return nil
 	}
-	if err := json.Unmarshal(answer.GetJson(), out); err != nil {
+	if err := anybytes.Unmarshal(answer.GetJson(), out); err != nil {
 		return fmt.Errorf("mtmd at %s sent an invalid response to %q: %w", c.peer, method, err)
 	}
 	return nil
@@ -79,7 +79,7 @@ func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 func (c *Conn) Watch(ctx context.Context, method string, in any, each func([]byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the call when each has had enough
-	body, err := json.Marshal(in)
+	body, err := anybytes.MarshalForPeer(in)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/conninfo"
 )
 
@@ -165,6 +166,8 @@ func (k *Keys) search(ctx context.Context, key *ForeignKey, choices map[string]C
 	var s *search
 	run := func() error {
 		s, k.choices = &search{Keys: k, key: key}, choices
+		s.leaving.anyBytes = pgpool.AnyBytes(k.v.conns[0].PgConn())
+		s.referring.anyBytes = s.leaving.anyBytes
 		s.leaving.do = func(values []string) error { return s.findChildren(ctx, values) }
 		s.referring.do = func(values []string) error { return s.findOrphans(ctx, values) }
 		return k.v.withRights(ctx, func() error {
@@ -192,11 +195,13 @@ type batch struct {
 	values []string
 	has    map[string]bool
 	do     func([]string) error
+
+	anyBytes bool // a value need not be UTF-8
 }
 
 // add passes over an empty value, and over one that a damaged page has garbled.
 func (b *batch) add(value string) error {
-	if value == "" || b.has[value] || !utf8.ValidString(value) {
+	if value == "" || b.has[value] || !b.anyBytes && !utf8.ValidString(value) {
 		return nil
 	}
 	if b.has == nil {
@@ -388,6 +393,6 @@ func (k *ForeignKey) show(value string) string {
 	for _, c := range k.Columns {
 		names, texts = append(names, c.Parent), append(texts, "null")
 	}
-	_ = json.Unmarshal([]byte(value), &texts) // to_json has written it; a null leaves its element as it is
+	_ = anybytes.Unmarshal([]byte(value), &texts) // to_json has written it; a null leaves its element as it is
 	return fmt.Sprintf("(%s) = (%.*s)", strings.Join(names, ", "), shownText, strings.Join(texts, ", "))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
 )
 
@@ -139,7 +140,7 @@ func (s *stream) next() error {
 		s.key = strconv.FormatInt(s.hash, 10)
 		s.now.text = copies(s.now)
 	}
-	if !utf8.ValidString(s.key) {
+	if !utf8.ValidString(s.key) && !pgpool.AnyBytes(s.rows.Conn().PgConn()) {
 		return errGarbledKey
 	}
 	return nil

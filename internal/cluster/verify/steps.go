@@ -108,7 +108,7 @@ type sized struct {
 func NewStepper(ctx context.Context, names []string, conns []*pgx.Conn, align func(context.Context) error) (*Stepper, error) {
 	v := &verifier{Options: Options{}.withDefaults(), conns: conns, readers: make([]*printed.Reader, len(conns)), result: &Result{Nodes: names}, align: align}
 	return &Stepper{v: v}, v.each(func(i int) error {
-		_, err := conns[i].Exec(ctx, "SET search_path = pg_catalog; SET client_encoding = UTF8; "+settings)
+		_, err := conns[i].Exec(ctx, "SET search_path = pg_catalog; RESET client_encoding; "+settings)
 		return err
 	})
 }

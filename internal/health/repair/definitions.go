@@ -3,7 +3,6 @@ package repair
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -11,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/definitions"
@@ -32,7 +32,7 @@ func (d definitionService) ReadDefinitions(ctx context.Context, req *mtmpb.Objec
 	var which definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
-	} else if err := json.Unmarshal(req.GetJson(), &which); err != nil {
+	} else if err := anybytes.Unmarshal(req.GetJson(), &which); err != nil {
 		return nil, admin.Refusal(err)
 	}
 	conn, err := d.svc.cfg.Connect(ctx, pgpool.Compare)
@@ -44,7 +44,7 @@ func (d definitionService) ReadDefinitions(ctx context.Context, req *mtmpb.Objec
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}
-	text, err := json.Marshal(have)
+	text, err := anybytes.MarshalForPeer(have)
 	return &mtmpb.ObjectDefinitions{Json: text}, err
 }
 
@@ -52,7 +52,7 @@ func (d definitionService) MendDefinitions(ctx context.Context, req *mtmpb.Objec
 	var want definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
-	} else if err := json.Unmarshal(req.GetJson(), &want); err != nil {
+	} else if err := anybytes.Unmarshal(req.GetJson(), &want); err != nil {
 		return nil, admin.Refusal(err)
 	}
 	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, definitions.ErrBusy) {

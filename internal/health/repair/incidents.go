@@ -3,7 +3,6 @@ package repair
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/durable"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/admin"
@@ -68,7 +68,7 @@ func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
 	var r record
 	data, err := os.ReadFile(in.path)
 	if err == nil {
-		err = json.Unmarshal(data, &r)
+		err = anybytes.Unmarshal(data, &r)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r = record{Total: 1, Last: fmt.Sprintf("unknown, because %s cannot be read: %v", in.path, err), At: time.Now()}
@@ -231,7 +231,7 @@ func (in *Incidents) forget() error {
 
 // save replaces the file, so that a crash leaves the old or the new record.
 func (in *Incidents) save(r record) error {
-	data, err := json.Marshal(r)
+	data, err := anybytes.Marshal(r)
 	if err != nil {
 		return err
 	}

@@ -61,6 +61,7 @@ func (t *turn) connect(ctx context.Context, id mtm.NodeID) (_ *pgx.Conn, wait fu
 		wait()
 		return nil, nil, errors.Join(relayed, err)
 	}
+	pgpool.KeepBytes(conn)
 	return conn, wait, nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"mtm/internal/base/remote"
 	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 )
@@ -25,7 +26,7 @@ func (s *Scrubber) load() error {
 	stored := &mtmpb.ScrubState{}
 	data, err := s.cfg.Store.Get(stateKey)
 	if err == nil {
-		err = proto.Unmarshal(data, stored)
+		err = remote.Unmarshal(data, stored)
 	}
 	if err != nil {
 		return fmt.Errorf("read the state of the scrub from the journal: %w", err)
@@ -46,7 +47,7 @@ func (s *Scrubber) merge(other *mtmpb.ScrubState) error {
 	if next.GetOrders() == old.GetOrders() && next.GetProgress() == old.GetProgress() {
 		return nil
 	}
-	data, err := proto.Marshal(next)
+	data, err := remote.Marshal(next)
 	if err == nil {
 		err = s.cfg.Store.Put(stateKey, data)
 	}
@@ -64,7 +65,7 @@ type versioned interface {
 // later gives all nodes the same choice, also between two of one version.
 func later[M versioned](ours, theirs M) M {
 	encoded := func(m M) string {
-		data, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m) // it has been decoded or stored
+		data, _ := remote.Marshal(m) // it has been decoded or stored
 		return string(data)
 	}
 	if theirs.GetVersion() > ours.GetVersion() || theirs.GetVersion() == ours.GetVersion() && encoded(theirs) > encoded(ours) {

@@ -2,7 +2,6 @@ package databases
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/hidden"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
@@ -45,7 +45,7 @@ type arrangement struct {
 // Arrange implements logrep.Databases.
 func (r *Registry) Arrange(ctx context.Context, gid mtm.GID, text string) (done func(), err error) {
 	var order schema.DatabaseOrder
-	if err := json.Unmarshal([]byte(text), &order); err != nil {
+	if err := anybytes.Unmarshal([]byte(text), &order); err != nil {
 		return nil, fmt.Errorf("%w: an order about a database: %w", logrep.ErrPayload, err)
 	}
 	conn, err := r.orderSession(ctx)
@@ -65,7 +65,7 @@ func (r *Registry) Arrange(ctx context.Context, gid mtm.GID, text string) (done 
 // Undisturbed implements logrep.Databases (D2).
 func (r *Registry) Undisturbed(text string) error {
 	var order schema.DatabaseOrder
-	if err := json.Unmarshal([]byte(text), &order); err != nil {
+	if err := anybytes.Unmarshal([]byte(text), &order); err != nil {
 		return err
 	}
 	return r.undisturbed(order)

@@ -3,7 +3,6 @@ package databases
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/hidden"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
@@ -140,7 +140,7 @@ func (s restore) keepReplicated(ctx context.Context, db subject) (taken bool, er
 	dropped := s.settings.DroppedDatabases()
 	others := slices.DeleteFunc(append([]string{}, dropped...), func(name string) bool { return name == db.Name })
 	note := func(names []string) error {
-		value, _ := json.Marshal(names[max(len(names)-Limit, 0):]) // strings cannot fail
+		value, _ := anybytes.Marshal(names[max(len(names)-Limit, 0):]) // strings cannot fail
 		return s.cfg.Settings.Change(ctx, s.settings, schema.SettingDroppedDatabases, string(value))
 	}
 	if s.Verb == statement.DropDatabase && db.ID != 0 && db.Owned {

@@ -61,13 +61,14 @@ type Config struct {
 	Connect  localpg.ConnectFunc
 	Lost     prometheus.Counter // of notifications that may not have arrived
 	Log      *slog.Logger
+	AnyBytes func() bool // see notify.Config
 }
 
 // New makes a Relay. It starts no goroutine.
 func New(cfg Config) Relay {
 	calls := &notifyCalls{nodes: cfg.Nodes, database: cfg.Database, conns: map[mtm.NodeID]*notifyConn{}}
 	return Relay{calls: calls, Relay: notify.New(notify.Config{
-		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log,
+		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log, AnyBytes: cfg.AnyBytes,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Notify) },
 		Peers: func() mtm.NodeSet {
 			if r, err := cfg.Nodes.Roster(); err == nil {

@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 
 	"mtm"
 	"mtm/dmq"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
@@ -251,7 +251,7 @@ func (a *adder) fill(ctx context.Context, req CopyRequest, load func(context.Con
 			if a.start.Copy != "" {
 				return nil
 			}
-			if err := json.Unmarshal(text, &a.start); err != nil {
+			if err := anybytes.Unmarshal(text, &a.start); err != nil {
 				return err
 			}
 			close(started)

@@ -3,7 +3,6 @@ package membership
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/logkey"
@@ -169,7 +169,7 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 		return nil, fmt.Errorf("on node %d, a publication FOR ALL TABLES would lack later schemas: %w", req.NodeID, admin.ErrTooOld)
 	}
 	start.Copy, start.Nodes = rand.Text(), r.now.Load().Nodes
-	text, err := json.Marshal(start)
+	text, err := anybytes.MarshalForPeer(start)
 	if err == nil {
 		c := &heldCopy{
 			src: src, node: req.NodeID, name: start.Copy, start: text, done: make(chan struct{}), stop: make(chan struct{}), left: time.Now(),

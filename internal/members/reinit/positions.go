@@ -3,7 +3,6 @@ package reinit
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
@@ -82,7 +82,7 @@ func (sup *Supervisor) savePositions(ctx context.Context, id mtm.DatabaseID, con
 }
 
 func (sup *Supervisor) writePositions(p initcopy.Positions) error {
-	text, err := json.Marshal(p)
+	text, err := anybytes.Marshal(p)
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", positionsFile, err)
 	}
@@ -93,7 +93,7 @@ func (sup *Supervisor) writePositions(p initcopy.Positions) error {
 func (sup *Supervisor) Positions() (p initcopy.Positions) {
 	text, err := os.ReadFile(sup.path(positionsFile))
 	if err == nil {
-		err = json.Unmarshal(text, &p)
+		err = anybytes.Unmarshal(text, &p)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		sup.log.Warn("ignoring the saved positions of the sequences", "file", sup.path(positionsFile), logkey.Error, err)

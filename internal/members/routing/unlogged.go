@@ -2,13 +2,13 @@ package routing
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"slices"
 	"time"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
@@ -70,7 +70,7 @@ func (u *unlogged) settle(ctx context.Context, seen settings.Values, lastTry boo
 	self, now, before := u.cfg.NodeID, seen.Appointment, seen.Appointment
 	note, err := u.cfg.State.Get(settledKey)
 	if err == nil && len(note) > 0 {
-		err = json.Unmarshal(note, &before)
+		err = anybytes.Unmarshal(note, &before)
 	}
 	if err != nil {
 		return fmt.Errorf("read the journal: %w", err)
@@ -86,7 +86,7 @@ func (u *unlogged) settle(ctx context.Context, seen settings.Values, lastTry boo
 			u.cfg.Log.Error("this node leads with unlogged rows of an earlier term: truncate their tables", events.Key, overview.EventWarning, logkey.Error, err)
 		}
 	}
-	if note, err = json.Marshal(now); err == nil {
+	if note, err = anybytes.Marshal(now); err == nil {
 		err = u.cfg.State.Put(settledKey, note)
 	}
 	if err != nil {

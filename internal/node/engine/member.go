@@ -51,6 +51,8 @@ type Member struct {
 	gone     chan struct{} // gone is closed when this node has left, and the other nodes go on without it.
 	older    chan struct{} // older is closed when this node turns out to have been restored from an older copy of itself.
 	parts    []func(context.Context) error
+
+	abilities *abilities
 }
 
 // Attach connects the restored state machine to the drivers that do its I/O: peer messages, logical decoding, and applying and finishing
@@ -71,8 +73,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	e.gate.serial.inherit(r.prepared)
 	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
+	lr.RequiresUTF8 = func() *mtm.Error { return e.requiresUTF8(r.abilities) }
 	lr.SlotLost = renew.slotLost
-	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
+	m := &Member{Queue: queue, abilities: r.abilities, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)

@@ -2,13 +2,13 @@ package settings
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/hidden"
 	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
@@ -73,7 +73,7 @@ func (c *Cluster) Exclude(ctx context.Context, e admin.Exclusion) error {
 	case !e.Undo:
 		names = append(names, e.Name)
 	}
-	value, err := json.Marshal(append([]string{}, names...))
+	value, err := anybytes.Marshal(append([]string{}, names...))
 	if err != nil {
 		return err
 	}

@@ -36,8 +36,11 @@ func refusal(writes []*write, f facts) *mtm.Error {
 		return ""
 	}
 	direct := func(c catalog) *mtm.Error {
-		return refuse("a direct change of system catalog "+string(c)+" cannot be replicated",
-			"Use the DDL statement that has this effect, or make the change on a direct connection to each node.")
+		hint := "Use the DDL statement that has this effect, or make the change on a direct connection to each node."
+		if c == "pg_extension" {
+			hint = "Use ALTER EXTENSION. Instead of postgis_extensions_upgrade(), run ALTER EXTENSION postgis UPDATE, and the same for each other extension of PostGIS."
+		}
+		return refuse("a direct change of system catalog "+string(c)+" cannot be replicated", hint)
 	}
 	unseen := func(what string) *mtm.Error {
 		return refuse("the way in which "+what+" was created or changed cannot be replicated",

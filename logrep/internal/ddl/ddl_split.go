@@ -2,13 +2,13 @@ package ddl
 
 import (
 	"cmp"
-	"encoding/json"
 	"slices"
 	"strings"
 	"unicode"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -16,7 +16,7 @@ import (
 // comes from PostgreSQL's error context, which has the whole string of an EXECUTE, or the whole body of an SQL function.
 func RunningStatement(content []byte) []byte {
 	var d Message
-	if json.Unmarshal(content, &d) != nil || d.Nth == 0 || !strings.Contains(d.Text, ";") {
+	if anybytes.Unmarshal(content, &d) != nil || d.Nth == 0 || !strings.Contains(d.Text, ";") {
 		return content
 	}
 	all := splitStatements(d.Text, d.Escapes())
@@ -27,7 +27,7 @@ func RunningStatement(content []byte) []byte {
 		return content
 	}
 	d.Text, d.Nth = all[(d.Nth-1)%len(all)].String(), 0
-	one, err := json.Marshal(d)
+	one, err := anybytes.Marshal(d)
 	if err != nil {
 		return content
 	}

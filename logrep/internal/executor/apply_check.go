@@ -2,7 +2,6 @@ package executor
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
@@ -274,7 +274,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 		return nil, &stmtError{err: &pgconn.PgError{Severity: "ERROR", Code: "42P01", Message: "relation " + name + " does not exist"}}
 	}
 	f := &catalog.TableFacts{}
-	if err := json.Unmarshal([]byte(rows[0]), f); err != nil {
+	if err := anybytes.Unmarshal([]byte(rows[0]), f); err != nil {
 		return nil, fmt.Errorf("foreign keys of %s: %w", name, err)
 	}
 	for _, fk := range f.ForeignKeys {

@@ -1,12 +1,12 @@
 package executor
 
 import (
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
@@ -49,7 +49,7 @@ type missingMessage struct {
 // It is marked as being rewritten, with its TOAST table, so that no publication sends its rows as those of a table.
 func (t *applyTxn) fill(content []byte) error {
 	var m rowsMessage
-	if err := json.Unmarshal(content, &m); err != nil {
+	if err := anybytes.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixRows, err)
 	}
 	r := pgoutput.Relation{Schema: m.Head.Schema, Name: m.Head.Name}
@@ -181,7 +181,7 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 // fillMissing sets a value as PostgreSQL keeps it, in the catalog. The default may have given NULL on one node only.
 func (t *applyTxn) fillMissing(content []byte) error {
 	var m missingMessage
-	if err := json.Unmarshal(content, &m); err != nil {
+	if err := anybytes.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixMissing, err)
 	}
 	table, column := mtm.QuoteLiteral(postgres.QuoteIdent(m.Schema, m.Name)), mtm.QuoteLiteral(m.Column)
@@ -209,7 +209,7 @@ func (t *applyTxn) restoreMissing(m missingMessage) (string, error) {
 		return "", err
 	}
 	var columns map[string][]textform.Path
-	if err := json.Unmarshal([]byte(strings.Join(rows, "")), &columns); err != nil {
+	if err := anybytes.Unmarshal([]byte(strings.Join(rows, "")), &columns); err != nil {
 		return "", fmt.Errorf("the type of column %s: %w", m.Column, err)
 	}
 	paths := columns[m.Column]
@@ -232,7 +232,7 @@ func (t *applyTxn) followBounds() error {
 	var values []string
 	for _, content := range t.replay.bounds {
 		var m boundsMessage
-		if err := json.Unmarshal(content, &m); err != nil {
+		if err := anybytes.Unmarshal(content, &m); err != nil {
 			return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixBounds, err)
 		}
 		for _, b := range m {
@@ -266,7 +266,7 @@ type setvalMessage struct {
 // followSetval moves this node's sequence on, to where the client wanted it.
 func (t *applyTxn) followSetval(content []byte) error {
 	var m setvalMessage
-	if err := json.Unmarshal(content, &m); err != nil {
+	if err := anybytes.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixSetval, err)
 	}
 	follow := "follow_setval"
@@ -292,7 +292,7 @@ var wholeNumber = regexp.MustCompile(`^-?[0-9]{1,30}$`)
 // followBlock notes what was drawn, so that this node does not draw it.
 func (t *applyTxn) followBlock(content []byte) error {
 	var m blockMessage
-	if err := json.Unmarshal(content, &m); err != nil {
+	if err := anybytes.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixBlock, err)
 	}
 	start := "NULL"

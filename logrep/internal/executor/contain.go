@@ -36,7 +36,7 @@ func unaltered(f, role string) string {
 }
 
 // secure puts right what matters for the safety of the statements that follow. Nothing in it is looked up in search_path before that is right.
-const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', true), pg_catalog.set_config(''client_encoding'', ''UTF8'', true), ` +
+const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', true), pg_catalog.set_config(''client_encoding'', NULL, true), ` +
 	`pg_catalog.set_config(''standard_conforming_strings'', ''on'', true), pg_catalog.set_config(''DateStyle'', ''ISO, MDY'', true), ` +
 	`pg_catalog.set_config(''IntervalStyle'', ''postgres'', true), pg_catalog.set_config(''TimeZone'', ''UTC'', true), ` +
 	`pg_catalog.set_config(''lc_monetary'', ''C'', true), pg_catalog.set_config(''row_security'', ''off'', true); EXECUTE ''CLOSE ALL''; ` +

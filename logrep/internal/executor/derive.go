@@ -3,7 +3,6 @@ package executor
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
@@ -11,6 +10,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
@@ -135,7 +135,7 @@ func (e *UnsetError) Error() string {
 
 func parseWriter(message []byte) (*writer, error) {
 	w := &writer{message: string(message)}
-	if err := json.Unmarshal(message, &w.settings); err != nil {
+	if err := anybytes.Unmarshal(message, &w.settings); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", payload.ErrPayload, payload.PrefixDerive, err)
 	}
 	if w.login, w.role = w.get("login"), w.get("role"); w.role == "none" {
@@ -355,7 +355,7 @@ func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	if err != nil {
 		return rule, err
 	}
-	if err := json.Unmarshal([]byte(strings.Join(rows, "")), &rule); err != nil {
+	if err := anybytes.Unmarshal([]byte(strings.Join(rows, "")), &rule); err != nil {
 		return rule, fmt.Errorf("rights on %s: %w", rel.name, err)
 	}
 	if d.paths == nil || len(d.paths) >= maxPaths {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
@@ -62,7 +63,7 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 // soon as its values are complete, so a client cannot override them by emitting a further logical message.
 func (t *applyTxn) takeValues(message []byte) error {
 	var fields []json.RawMessage
-	if err := json.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
+	if err := anybytes.Unmarshal(message, &fields); err != nil || len(fields) < 2 || len(fields)%2 != 0 {
 		return fmt.Errorf("%w: %s: generated values", payload.ErrPayload, payload.PrefixDerive)
 	}
 	w := &t.waiting
@@ -93,7 +94,7 @@ func (t *applyTxn) takeValues(message []byte) error {
 // jsonText returns the content of a JSON string, or nil if value is not a string.
 func jsonText(value json.RawMessage) []byte {
 	var text *string
-	if json.Unmarshal(value, &text) != nil || text == nil {
+	if anybytes.Unmarshal(value, &text) != nil || text == nil {
 		return nil
 	}
 	return []byte(*text)
@@ -134,12 +135,12 @@ func (t *applyTxn) given(rel *applyRel) string {
 	for name, value := range t.waiting.made {
 		if paths := rel.facts.XML[name]; paths != nil && rel.facts.Types[name].OID != xmlOID { // a plain xml comes as it is stored
 			if text := jsonText(value); textform.MayLoseNewline(text) {
-				value, _ = json.Marshal(string(textform.Restore(text, paths))) // Marshaling a string cannot fail.
+				value, _ = anybytes.Marshal(string(textform.Restore(text, paths))) // Marshaling a string cannot fail.
 			}
 		}
 		if paths := rel.aliases[name]; paths != nil {
 			if moved := moveDangling(jsonText(value), paths); moved != nil {
-				value, _ = json.Marshal(string(moved)) // Marshaling a string cannot fail.
+				value, _ = anybytes.Marshal(string(moved)) // Marshaling a string cannot fail.
 			}
 		}
 		fields = append(fields, fmt.Sprintf(`"%04d":%s`, rel.facts.Stored[name], value))

@@ -1,13 +1,13 @@
 package executor
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 )
 
@@ -24,7 +24,7 @@ type position struct {
 
 // parsePositions parses JSON with a position for each quoted name.
 func parsePositions(content []byte) (positions map[string]position, err error) {
-	if err := json.Unmarshal(content, &positions); err != nil {
+	if err := anybytes.Unmarshal(content, &positions); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", payload.ErrPayload, mtm.DrawnPrefix, err)
 	}
 	return positions, nil

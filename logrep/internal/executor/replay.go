@@ -1,12 +1,12 @@
 package executor
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/payload"
@@ -68,7 +68,7 @@ func (t *applyTxn) beginDDL(content []byte) error {
 		return nil
 	}
 	var d ddl.Message
-	if err := json.Unmarshal(content, &d); err != nil {
+	if err := anybytes.Unmarshal(content, &d); err != nil {
 		return fmt.Errorf("%w: mtm.ddl: %v", payload.ErrPayload, err)
 	}
 	if d.V != 1 {

@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
@@ -94,13 +94,13 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 			Head  ddl.TableName `json:"head"`
 			First bool          `json:"first"`
 		}
-		if err := json.Unmarshal(m.Content, &rows); err != nil || !rows.First {
+		if err := anybytes.Unmarshal(m.Content, &rows); err != nil || !rows.First {
 			return err
 		}
 		e.filled = append(e.filled, rows.Head)
 	case payload.PrefixReport:
 		report := &ddl.Report{Raw: string(m.Content)}
-		if err := json.Unmarshal(m.Content, report); err != nil || report.V != 1 {
+		if err := anybytes.Unmarshal(m.Content, report); err != nil || report.V != 1 {
 			// The origin's report of what the DDL statement produced is ignored if its format is newer than this release. The statement is then
 			// replayed from its text alone, and the result is not compared with the origin's.
 			return err
@@ -160,7 +160,7 @@ func (t *applyTxn) checkWrites() error {
 	var differences []string
 	for _, row := range written {
 		var name ddl.TableName
-		if err := json.Unmarshal([]byte(row), &name); err != nil {
+		if err := anybytes.Unmarshal([]byte(row), &name); err != nil {
 			return err
 		}
 		if !slices.Contains(e.filled, name) {

@@ -1,13 +1,13 @@
 package executor
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
 )
@@ -68,7 +68,7 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 				return actor{}, err
 			}
 			facts = &catalog.TableFacts{}
-			if err := json.Unmarshal([]byte(strings.Join(rows, "")), &facts.Rights); err != nil {
+			if err := anybytes.Unmarshal([]byte(strings.Join(rows, "")), &facts.Rights); err != nil {
 				return actor{}, fmt.Errorf("rights on %s: %w", table, err)
 			}
 			t.state.Put(key, facts)

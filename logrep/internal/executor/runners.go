@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -315,7 +315,7 @@ func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err e
 	if err != nil || len(rows) == 0 {
 		return r, err == nil, err
 	}
-	if err := json.Unmarshal([]byte(rows[0]), &r); err != nil {
+	if err := anybytes.Unmarshal([]byte(rows[0]), &r); err != nil {
 		return r, false, fmt.Errorf("runner of role %s: %w", role, err)
 	}
 	r.Made = r.Made || t.makeRunner(r.Role)

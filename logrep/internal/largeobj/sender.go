@@ -2,7 +2,6 @@ package largeobj
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -127,7 +127,7 @@ func (s *Sender) Next(ctx context.Context, conn *pgconn.PgConn) (string, error) 
 		p.Say.Writes = s.writes
 	}
 	s.writes, s.reads, s.steps = 0, s.reads-1, s.steps[1:]
-	text, err := json.Marshal(p)
+	text, err := anybytes.Marshal(p)
 	return string(text), err
 }
 
@@ -239,7 +239,7 @@ func removedPages(ctx context.Context, conn *pgconn.PgConn, blocks []wal.Blocks,
 
 // queryWith runs a query whose parameter is list, in JSON.
 func queryWith[T string | wal.Blocks](ctx context.Context, conn *pgconn.PgConn, query string, list []T) ([][][]byte, error) {
-	param, err := json.Marshal(list)
+	param, err := anybytes.Marshal(list)
 	if err != nil {
 		return nil, err
 	}

@@ -2,11 +2,11 @@ package payload
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 )
 
 // logicalHeader is the bytes of a logical message before its prefix: flags and LSN.
@@ -53,7 +53,7 @@ func AddRowLocks(all []mtm.RowLocks, more mtm.RowLocks) []mtm.RowLocks {
 // mode or kind of key.
 func ParseFootprint(content []byte) (mtm.Footprint, error) {
 	var f mtm.Footprint
-	if err := json.Unmarshal(content, &f); err != nil {
+	if err := anybytes.Unmarshal(content, &f); err != nil {
 		return f, fmt.Errorf("%w: footprint: %w", ErrPayload, err)
 	}
 	for _, l := range f.Advisory {

@@ -2,8 +2,9 @@ package payload
 
 import (
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
+
+	"mtm/internal/base/anybytes"
 )
 
 // The kinds of frames that carry large objects. They are not logical messages, because a release that does not know a frame's kind refuses the
@@ -59,7 +60,7 @@ type Note struct {
 
 // ParseLargeObjects reads the body of a frame of KindObjects.
 func ParseLargeObjects(body []byte) (l LargeObjects, err error) {
-	if err := json.Unmarshal(body, &l); err != nil {
+	if err := anybytes.Unmarshal(body, &l); err != nil {
 		return l, fmt.Errorf("%w: large objects: %w", ErrPayload, err)
 	}
 	return l, nil

@@ -42,6 +42,8 @@ type Writer struct {
 	spill  SpillWriter
 	size   int64
 	follow following
+
+	notUTF8 error // see RequireUTF8
 }
 
 func NewWriter(spills Spills, limit int) *Writer {
@@ -50,6 +52,10 @@ func NewWriter(spills Spills, limit int) *Writer {
 
 // Frame appends one message.
 func (w *Writer) Frame(subxid uint32, kind byte, body []byte) error {
+	kind, err := w.kindFor(kind, body)
+	if err != nil {
+		return err
+	}
 	w.data = binary.BigEndian.AppendUint32(w.data, uint32(len(body)+1))
 	w.data = binary.BigEndian.AppendUint32(w.data, subxid)
 	w.data = append(append(w.data, kind), body...)
@@ -238,6 +244,9 @@ func (r *Reader) Next() (Frame, error) {
 			return Frame{}, err
 		}
 		if subxid == 0 || b[0] == 'R' || !r.aborted[subxid] {
+			if b[0] == kindBytes {
+				return Frame{Kind: 'M', Body: b[1:]}, nil
+			}
 			return Frame{Kind: b[0], Body: b[1:]}, nil
 		}
 	}

@@ -1,11 +1,11 @@
 package payload
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/pgoutput"
 )
 
@@ -36,7 +36,7 @@ type UserFinishMessage struct {
 
 // ParseUser unmarshals a UserPrepareMessage or a UserFinishMessage into v, and checks its version. version must point to the field V of v.
 func ParseUser(content []byte, v any, version *int) error {
-	if err := json.Unmarshal(content, v); err != nil {
+	if err := anybytes.Unmarshal(content, v); err != nil {
 		return fmt.Errorf("%w: prepared transaction: %v", ErrPayload, err)
 	}
 	if *version != 1 {

@@ -1,8 +1,7 @@
 package pgtest
 
 import (
-	"encoding/json"
-
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/ddl"
 )
 
@@ -12,7 +11,7 @@ func DDL(d ddl.Message) []string {
 	if d.SearchPath == "" {
 		d.SearchPath = `"$user", public`
 	}
-	content, _ := json.Marshal(d)
+	content, _ := anybytes.Marshal(d)
 	return []string{
 		Say("mtm.ddl", string(content)),
 		d.Text,

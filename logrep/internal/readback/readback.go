@@ -5,7 +5,6 @@ package readback
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -14,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
 )
@@ -79,7 +79,7 @@ func (known Types) Fragile(ctx context.Context, conn *pgconn.PgConn, typ uint32)
 	if typ >= firstUserOID {
 		rows, err := postgres.Query(ctx, conn, typePartsSQL, postgres.Decimal(typ))
 		if err == nil {
-			err = json.Unmarshal(rows[0][0], &parts)
+			err = anybytes.Unmarshal(rows[0][0], &parts)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("look into type %d: %w", typ, err)

@@ -2,13 +2,13 @@ package rowkeys
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -80,7 +80,7 @@ func (d *Definitions) define(ctx context.Context, conn *pgconn.PgConn, files []w
 		Files [][]uint32
 		Keys  [][]foreignKey
 	}
-	if err := json.Unmarshal(answer[0][0], &found); err != nil {
+	if err := anybytes.Unmarshal(answer[0][0], &found); err != nil {
 		return false, err
 	}
 	for i, keys := range found.Keys {

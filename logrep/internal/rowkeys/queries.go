@@ -2,7 +2,6 @@ package rowkeys
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -134,7 +134,7 @@ func (f *Finder) begin(ctx context.Context, files []wal.File, own alterations) (
 	}
 	answer := results[1].Rows[0]
 	if answer[1] != nil {
-		if err := json.Unmarshal(answer[1], &tables); err != nil {
+		if err := anybytes.Unmarshal(answer[1], &tables); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -187,7 +187,7 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	}
 	var rows []row
 	if answer := result.Rows[0][0]; answer != nil {
-		if err := json.Unmarshal(answer, &rows); err != nil {
+		if err := anybytes.Unmarshal(answer, &rows); err != nil {
 			return nil, fmt.Errorf("keys of locked rows: %w", err)
 		}
 	}

@@ -3,13 +3,13 @@ package catalog
 import (
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
@@ -90,7 +90,7 @@ var ErrHeldTrap = &mtm.Error{
 // has made the transaction read-only, so a function that traps errors would hide its failed write. answer is the result of HeldCursorsSQL.
 func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	var held heldCursors
-	if err := json.Unmarshal([]byte(answer), &held); err != nil {
+	if err := anybytes.Unmarshal([]byte(answer), &held); err != nil {
 		return &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no list of cursors", Err: err}
 	}
 	known, failure := c.committed(held.Temporary)

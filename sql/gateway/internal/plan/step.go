@@ -3,13 +3,13 @@ package plan
 import (
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"mtm"
+	"mtm/internal/base/anybytes"
 	"mtm/sql/gateway/internal/catalog"
 )
 
@@ -195,11 +195,14 @@ func Bare(e *mtm.Error) *mtm.Error {
 	return &mtm.Error{Code: e.Code, Msg: e.Msg, Detail: e.Detail, Hint: e.Hint}
 }
 
+// TextEncoding is mtm.text_encoding(), also for a database without schema mtm.
+const TextEncoding = "CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END"
+
 // Decode parses a query result that is hex-encoded JSON. Queries use hexadecimal so that client_encoding cannot alter the result.
 func Decode[T any](answer string, into *T) *mtm.Error {
 	text, err := hex.DecodeString(answer)
 	if err == nil {
-		err = json.Unmarshal(text, into)
+		err = anybytes.Unmarshal(text, into)
 	}
 	if err != nil {
 		return &mtm.Error{Code: "XX000", Msg: "could not read an answer of PostgreSQL: " + err.Error(), Err: err}

@@ -3,7 +3,6 @@ package procedure
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	random "math/rand/v2"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/anybytes"
 	"mtm/sql/gateway/internal/own"
 )
 
@@ -71,7 +71,7 @@ func (c *Call) Give(ctx context.Context, o Order) error {
 	if c.closed {
 		return ErrClosed
 	}
-	body, err := json.Marshal(o)
+	body, err := anybytes.Marshal(o)
 	if err != nil {
 		return fmt.Errorf("encode an order: %w", err)
 	}

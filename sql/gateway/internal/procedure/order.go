@@ -1,9 +1,9 @@
 package procedure
 
 import (
-	"encoding/json"
 	"strings"
 
+	"mtm/internal/base/anybytes"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -58,7 +58,7 @@ func (c *Call) Report(notice []byte) (r Report, ok bool) {
 		return r, false
 	}
 	event, rows, _ := strings.Cut(text, " ")
-	if r.Event = Event(event); r.Event == Ran && json.Unmarshal([]byte(rows), &r.Values) != nil {
+	if r.Event = Event(event); r.Event == Ran && anybytes.Unmarshal([]byte(rows), &r.Values) != nil {
 		return Report{}, true
 	}
 	for _, row := range r.Values {

@@ -41,7 +41,7 @@ const maxBytes = 1 << 20
 // analyzeSettingsSQL returns the session's role and settings for an Analyze. The result is JSON in hex, which no client_encoding changes.
 const analyzeSettingsSQL = `SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object('SessionUser', session_user,
 	'Role', pg_catalog.current_setting('role'), 'ClientEncoding', pg_catalog.current_setting('client_encoding'),
-	'Settings', pg_catalog.json_object_agg(name, pg_catalog.current_setting(name)))::pg_catalog.text, 'UTF8'), 'hex')
+	'Settings', pg_catalog.json_object_agg(name, pg_catalog.current_setting(name)))::pg_catalog.text, ` + plan.TextEncoding + `), 'hex')
 FROM pg_catalog.unnest('{search_path,default_statistics_target,vacuum_cost_delay,vacuum_cost_limit,lock_timeout,statement_timeout}'::pg_catalog.text[]) name`
 
 // Statement implements plan.Feature. It remembers a client's ANALYZE in f.open, for the other nodes to repeat when the transaction has ended. Outside

@@ -19,7 +19,7 @@ const restoringSQL = `(SELECT COALESCE(names OPERATOR(pg_catalog.@>) '{client_en
 
 // Question is the query for what the cluster must know before it runs the client's statement $1 on all nodes: the session's role and database, the
 // statement itself, whether a dump is being restored, transaction_read_only and row_security. Each value is UTF-8 in hex. Read parses the result.
-var Question = plan.Qualify(`SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(part, 'UTF8'), 'hex'), ' ')
+var Question = plan.Qualify(`SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(part, ` + plan.TextEncoding + `), 'hex'), ' ')
 	FROM pg_catalog.unnest(ARRAY[current_user::pg_catalog.text, pg_catalog.current_database()::pg_catalog.text, $1::pg_catalog.text,
 		` + restoringSQL + `::pg_catalog.text, pg_catalog.current_setting('transaction_read_only'), pg_catalog.current_setting('row_security')]) part`)
 

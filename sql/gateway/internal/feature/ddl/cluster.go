@@ -21,7 +21,7 @@ var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to
 				'name', t.relname, 'allowed', ` + fmt.Sprintf(mayClusterSQL, "x.indrelid") + `)
 			FROM pg_catalog.pg_partition_tree(top.oid) part JOIN pg_catalog.pg_index x ON x.indexrelid = part.relid::pg_catalog.oid
 				JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid JOIN pg_catalog.pg_class t ON t.oid = x.indrelid
-			WHERE part.isleaf AND i.relkind = 'i'))::pg_catalog.text, 'UTF8'), 'hex')
+			WHERE part.isleaf AND i.relkind = 'i'))::pg_catalog.text, ` + plan.TextEncoding + `), 'hex')
 	FROM pg_catalog.pg_index whole JOIN pg_catalog.pg_class top ON top.oid = whole.indexrelid
 	WHERE whole.indrelid = pg_catalog.to_regclass($1)::pg_catalog.oid AND top.relname = (SELECT name FROM pg_catalog.unnest(pg_catalog.parse_ident($2)::pg_catalog.name[]) name)
 		AND top.relkind = 'I' AND top.relpersistence <> 't' AND ` + fmt.Sprintf(mayClusterSQL, "whole.indrelid"))

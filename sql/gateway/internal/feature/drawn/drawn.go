@@ -36,7 +36,7 @@ const (
 
 // tellSQL writes the positions as a logical message, if there are any.
 var tellSQL = `pg_catalog.pg_logical_emit_message(true, '` + mtm.DrawnPrefix + plan.Qualify(`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || `) +
-	plan.Drawn(2, "$8::pg_catalog.text", "$9::pg_catalog.bool") + `, 'UTF8'))`
+	plan.Drawn(2, "$8::pg_catalog.text", "$9::pg_catalog.bool") + `, ` + plan.TextEncoding + `))`
 
 var (
 	positions = plan.Declare("drawn", "SELECT "+tellSQL)

@@ -56,7 +56,7 @@ const (
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
 		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($5)) OPERATOR(pg_catalog.||) (
 			SELECT pg_catalog.jsonb_object_agg(name, setting::pg_catalog.int8 OPERATOR(pg_catalog.*) 1000000) FROM pg_catalog.pg_settings
-			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
+			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, ` + plan.TextEncoding + `), 'hex')
 		FROM mtm.concurrent_table($1, pg_catalog.to_regclass($2), $3) place WHERE place IS NOT NULL`
 	// indexPublish gives a concurrently built index the user's name and makes it valid for queries, or does the reverse for one that is to be
 	// dropped. $1 is the command tag, $2 the indexed table or the index to drop, $3 the new index's name, and $4 the ID in its internal name.

@@ -29,7 +29,7 @@ type Channels interface {
 // MaxChannels limits the channels that one session may listen to, because all clients of a node share a limited number of channels.
 const MaxChannels = 1000
 
-var listed = plan.Declare("channels", "SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(c, 'UTF8'), 'hex'), ' ') "+
+var listed = plan.Declare("channels", "SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(c, "+plan.TextEncoding+"), 'hex'), ' ') "+
 	"FROM (SELECT pg_catalog.pg_listening_channels() LIMIT "+strconv.Itoa(2*MaxChannels)+") AS l (c)")
 
 // Feature has the other nodes forward their NOTIFY messages for the channels that one session listens to in PostgreSQL.
@@ -111,7 +111,7 @@ func (f *Feature) refresh(ctx context.Context, c plan.Conn) *mtm.Error {
 	}
 	listens := map[string]bool{}
 	for word := range strings.FieldsSeq(answer) {
-		if name, err := hex.DecodeString(word); err == nil && utf8.Valid(name) {
+		if name, err := hex.DecodeString(word); err == nil {
 			listens[string(name)] = true
 		}
 	}

@@ -70,7 +70,7 @@ WITH lists AS MATERIALIZED (
 ), footprint AS MATERIALIZED (
 	SELECT pg_catalog.convert_to(pg_catalog.json_build_object('access', pg_catalog.json_build_object(
 		'reads', pg_catalog.json_agg(name) FILTER (WHERE read), 'writes', pg_catalog.json_agg(name) FILTER (WHERE NOT read)
-	))::pg_catalog.text, 'UTF8') AS content FROM named
+	))::pg_catalog.text, `+plan.TextEncoding+`) AS content FROM named
 )
 SELECT pg_catalog.concat('`+plan.AccessPrefix+`', pg_catalog.encode(content, 'hex'), ' ', (SELECT pg_catalog.string_agg(gid, ' ') FROM mtm.prepared)),
 	pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ', 'UTF8') || content)

@@ -29,7 +29,7 @@ type creator struct {
 // whoCreates returns a creator as JSON, in hex. It does not ask for the schema if that could create the session's temporary one.
 var whoCreates = plan.Declare("who_creates", plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object('role', current_user, 'schema',
   CASE WHEN pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_setting('search_path')), 'pg_temp') = 0 OR pg_catalog.pg_my_temp_schema() <> 0
-    THEN pg_catalog.current_schema() END)::pg_catalog.text, 'UTF8'), 'hex')`))
+    THEN pg_catalog.current_schema() END)::pg_catalog.text, `+plan.TextEncoding+`), 'hex')`))
 
 // freeNameSQL returns the schema and the identifier of a newName, unless a committed object has it or role $5 may not create one. $1 to $3 are
 // its kind, name and beside, and $4 is the schema for a name without one. A schema that is not found may be the transaction's own. A routine

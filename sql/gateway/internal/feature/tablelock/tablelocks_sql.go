@@ -85,7 +85,7 @@ var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held
     ELSE NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock')) END
   LIMIT `+strconv.Itoa(maxLockedTables)+`
 )
-SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, 'UTF8'), 'hex') FROM found`)).Flagged(plan.Pinned)
+SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, `+plan.TextEncoding+`), 'hex') FROM found`)).Flagged(plan.Pinned)
 
 // show returns a step that stores the setting name in value. It uses SHOW, which takes no snapshot.
 func show(name string, value *string) plan.Step {
@@ -105,7 +105,7 @@ var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALI
   WHERE a.object_names[1] <> 'mtm' ORDER BY 1, 2
 )
 SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || pg_catalog.json_build_object(
-  'tables', pg_catalog.json_agg(found))::pg_catalog.text, 'UTF8')) FROM found HAVING pg_catalog.count(*) <> 0`)).Flagged(plan.Pinned)
+  'tables', pg_catalog.json_agg(found))::pg_catalog.text, `+plan.TextEncoding+`)) FROM found HAVING pg_catalog.count(*) <> 0`)).Flagged(plan.Pinned)
 
 // namedParams returns the parameters of namedTables.
 func (f *Feature) namedParams(locks *statement.TableLocks) [5]string {
