@@ -49,7 +49,7 @@ var factsSQL = `SELECT (` + textform.TablePartsSQL + `SELECT pg_catalog.json_bui
           JOIN pg_catalog.pg_attribute ca ON ca.attrelid = c.conrelid AND ca.attnum = k.child
           JOIN pg_catalog.pg_attribute pa ON pa.attrelid = c.confrelid AND pa.attnum = k.parent
           CROSS JOIN LATERAL (WITH RECURSIVE base (oid) AS (SELECT ca.atttypid UNION ALL
-                SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
+                SELECT t.typbasetype FROM base b, LATERAL (SELECT * FROM pg_catalog.pg_type WHERE oid = b.oid OFFSET 0) t WHERE t.typtype = 'd')
               SELECT t.* FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd' LIMIT 1) bt
           JOIN pg_catalog.pg_operator o ON o.oid = k.op JOIN pg_catalog.pg_namespace opn ON opn.oid = o.oprnamespace)))
     FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_constraint c ON c.oid = t.tgconstraint
@@ -80,8 +80,10 @@ var factsSQL = `SELECT (` + textform.TablePartsSQL + `SELECT pg_catalog.json_bui
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> '')))
 FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS NOT NULL`
 
-// planningSQL has factsSQL planned once instead of six times, with its joins as they are written. NULL resets a setting.
-const planningSQL = `SELECT pg_catalog.set_config('plan_cache_mode', $1, true), pg_catalog.set_config('join_collapse_limit', $2, true)`
+// planningSQL has factsSQL planned once instead of six times, with its joins as they are written. They must be lookups however small the catalogs are,
+// since the plan outlives their growth. NULL resets a setting.
+const planningSQL = `SELECT pg_catalog.set_config('plan_cache_mode', $1, true), pg_catalog.set_config('join_collapse_limit', $2, true),
+  pg_catalog.set_config('enable_hashjoin', $3, true), pg_catalog.set_config('enable_mergejoin', $3, true)`
 
 // callsSQL is catalog.TableFacts.Calls of table r. PostgreSQL records no dependency on its own functions.
 const callsSQL = `EXISTS (SELECT FROM (SELECT 'pg_catalog.pg_class'::pg_catalog.regclass, r.oid
@@ -261,12 +263,12 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	if f := t.state.Get(name); f != nil {
 		return f, nil
 	}
-	t.queue(t.statement(planningSQL), [][]byte{[]byte("force_generic_plan"), []byte("1")}, sentStmt{})
+	t.queue(t.lasting(planningSQL), [][]byte{[]byte("force_generic_plan"), []byte("1"), []byte("off")}, sentStmt{})
 	rows, err := t.rowsAgain(factsSQL, name)
 	if err != nil {
 		return nil, err
 	}
-	t.queue(t.statement(planningSQL), [][]byte{nil, nil}, sentStmt{})
+	t.queue(t.lasting(planningSQL), [][]byte{nil, nil, nil}, sentStmt{})
 	if t.planning == planningGeneric {
 		t.planning = planningUnset
 	}

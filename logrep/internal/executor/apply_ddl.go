@@ -23,9 +23,6 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	}
 	t.dropViews()
 	t.settle()
-	if err := t.drain(); err != nil {
-		return err
-	}
 	run := []string{d.Text}
 	if d.Prepare != "" {
 		run = []string{d.Deallocate(), d.Prepare, d.Text, d.Deallocate()}
@@ -43,9 +40,9 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	default:
 		t.tainted = true
 		run = contained(&d, run, t.runner(role), role)
-		if err := t.drain(); err != nil {
-			return err
-		}
+	}
+	if err := t.drain(); err != nil {
+		return err
 	}
 	run = append([]string{d.Locks()}, run...)
 	for _, sql := range run {
@@ -78,7 +75,7 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 func (t *applyTxn) relationsAgain() error {
 	old := t.known
 	t.rels, t.state = map[uint32]*applyRel{}, catalog.NewState()
-	if err := t.forget(); err != nil {
+	if err := t.forgetOutdated(); err != nil {
 		return err
 	}
 	t.known = map[uint32][]byte{}

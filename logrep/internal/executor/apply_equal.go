@@ -23,7 +23,7 @@ const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
       'unique', x.indisunique, 'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
       'type', COALESCE((SELECT ` + operandSQL + `o.oprleft), pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
-          SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
+          SELECT t.typbasetype FROM base b, LATERAL (SELECT * FROM pg_catalog.pg_type WHERE oid = b.oid OFFSET 0) t WHERE t.typtype = 'd')
         SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1)),
       'collate', (SELECT ' COLLATE ' || l.oid::pg_catalog.regcollation FROM pg_catalog.pg_collation l
         WHERE l.oid = k.coll AND l.oid <> a.attcollation AND l.collisdeterministic AND x.indisunique)) AS how

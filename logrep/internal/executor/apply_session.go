@@ -29,8 +29,10 @@ type Session struct {
 	rels   map[string]*applyRel  // by relation message less the sender's OID
 	quirks map[string]quirk      // by quoted name
 	texts  map[string]*applyStmt // by text
-	nstmt  int
-	shared int // what it has added to allStmts
+	nstmt  int                   // the names given, apart from those of lasting statements
+	shared int                   // what it has added to allStmts
+
+	nlasting int // the names given to lasting statements
 
 	fresh  []*applyStmt // prepared in the transaction that is running
 	sent   []sentStmt   // whose answers have not been read
@@ -202,13 +204,6 @@ func (s *Session) queue(st *applyStmt, params [][]byte, note sentStmt) {
 	s.sent = append(s.sent, note)
 }
 
-// queueTimeless is queue for a statement without parameters that no DDL outdates.
-func (s *Session) queueTimeless(sql string, note sentStmt) {
-	stale := s.stale
-	s.queue(s.statement(sql), nil, note)
-	s.stale = stale
-}
-
 // pace writes what is queued if that is much, and bounds how late a failure is noticed.
 func (s *Session) pace() error {
 	switch {
@@ -223,14 +218,18 @@ func (s *Session) pace() error {
 // named prepares st if it was not, and gives its name.
 func (s *Session) named(st *applyStmt) string {
 	if !st.parsed {
-		s.nstmt++
-		st.name = "mtm_" + strconv.Itoa(s.nstmt)
+		prefix, given := usualName, &s.nstmt
+		if st.lasting {
+			prefix, given = lastingName, &s.nlasting
+		}
+		*given++
+		st.name = prefix + strconv.Itoa(*given)
 		s.fe.SendParse(&pgproto3.Parse{Name: st.name, Query: st.sql, ParameterOIDs: st.types})
 		st.parsed = true
 		s.bytes += len(st.sql)
 		s.fresh = append(s.fresh, st)
 	}
-	s.stale = s.stale || st.old
+	s.stale = s.stale || st.old && !st.lasting
 	return st.name
 }
 
@@ -240,8 +239,8 @@ func (s *Session) AllRead() { s.wire.idle() }
 // begin queues BEGIN. All earlier answers must have been read.
 func (s *Session) begin() {
 	s.AllRead()
-	s.queue(s.statement("BEGIN"), nil, sentStmt{})
-	s.stale = false // no DDL outdates BEGIN
+	s.queue(s.lasting("BEGIN"), nil, sentStmt{})
+	s.stale = false
 }
 
 // sendOnce queues a statement that will not come again.
@@ -419,7 +418,7 @@ func (s *Session) forget() error {
 	if err := s.simple("DEALLOCATE ALL"); err != nil { // cancelled, perhaps: the names are still taken
 		return err
 	}
-	s.nstmt = 0
+	s.nstmt, s.nlasting = 0, 0
 	return nil
 }
 
@@ -428,19 +427,18 @@ func (s *Session) rows(sql string, params ...string) ([]string, error) {
 	if err := s.drain(); err != nil {
 		return nil, err
 	}
+	var rows []string
 	s.fe.SendParse(&pgproto3.Parse{Query: sql})
-	return s.fetch("", params)
+	s.fe.SendBind(&pgproto3.Bind{Parameters: postgres.Texts(params)})
+	s.fe.SendExecute(&pgproto3.Execute{})
+	s.sent = append(s.sent, collecting(&rows))
+	err := s.drain()
+	return rows, err
 }
 
-// rowsAgain is rows for a text that comes again and again, and takes long to plan.
-func (s *Session) rowsAgain(sql string, params ...string) ([]string, error) {
-	if s.waived.wary {
-		return s.rows(sql, params...)
-	}
-	if err := s.drain(); err != nil {
-		return nil, err
-	}
-	return s.fetch(s.named(s.statement(sql)), params)
+// collecting appends the first column of a statement's rows to rows.
+func collecting(rows *[]string) sentStmt {
+	return sentStmt{row: func(values [][]byte) { *rows = append(*rows, string(values[0])) }}
 }
 
 // statement is the one with this text.
@@ -451,32 +449,4 @@ func (s *Session) statement(sql string) *applyStmt {
 		s.texts[sql] = st
 	}
 	return st
-}
-
-func (s *Session) fetch(name string, params []string) ([]string, error) {
-	args := make([][]byte, len(params))
-	for i, p := range params {
-		args[i] = []byte(p)
-	}
-	s.fe.SendBind(&pgproto3.Bind{PreparedStatement: name, Parameters: args})
-	s.fe.SendExecute(&pgproto3.Execute{})
-	s.fe.Send(&pgproto3.Flush{})
-	if err := s.Flush(); err != nil {
-		return nil, err
-	}
-	var out []string
-	for {
-		msg, err := postgres.Receive(s.Conn)
-		if err != nil {
-			return nil, &BrokenError{err}
-		}
-		switch msg := msg.(type) {
-		case *pgproto3.DataRow:
-			out = append(out, string(msg.Values[0]))
-		case *pgproto3.CommandComplete:
-			return out, nil
-		case *pgproto3.ErrorResponse:
-			return nil, &stmtError{err: pgconn.ErrorResponseToPgError(msg)}
-		}
-	}
 }

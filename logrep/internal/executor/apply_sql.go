@@ -46,6 +46,7 @@ type applyStmt struct {
 	formats   []int16  // of its parameters; nil: all are text
 	parsed    bool
 	old       bool // in an earlier transaction
+	lasting   bool // see lasting.go
 }
 
 // quirk is what a table has shown to need.

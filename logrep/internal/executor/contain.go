@@ -43,9 +43,9 @@ const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', t
 	`IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN RAISE EXCEPTION USING ERRCODE = ''0A000'', ` +
 	`MESSAGE = ''a function created temporary objects while another node applied the transaction''; END IF; END'`
 
-// discard is DISCARD ALL but for the plans, which PostgreSQL verifies before each use. Those of mtm's event triggers take longer to make
-// than a DDL statement to run.
-const discard = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; " + ownPath + "; " + pgpool.EventTriggersOn + "; DEALLOCATE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; " +
+// discard is DISCARD ALL but for the prepared statements, and the plans, which PostgreSQL verifies before each use. Those of mtm's event triggers take
+// longer to make than a DDL statement to run.
+const discard = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; " + ownPath + "; " + pgpool.EventTriggersOn + "; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; " +
 	"SELECT pg_catalog.pg_advisory_unlock_all()"
 
 // Cleanse gives a session that ran texts of clients its own state back. Nothing else may run in it before.
@@ -54,13 +54,15 @@ func (s *Session) Cleanse() error {
 	restored := !r.called || !s.tainted && s.simple("SELECT mtm.restore_session()") == nil
 	r.called = false
 	maps.DeleteFunc(r.made, func(_ uint32, made bool) bool { return !made })
-	if restored && !s.tainted && (!r.used || s.nstmt <= runnerStmts) {
+	if restored && !s.tainted && (!r.used || s.prepared() <= runnerStmts) {
 		return nil
 	}
 	if err := s.simple(discard); err != nil {
 		return &BrokenError{err}
 	}
-	s.rels, s.texts = map[string]*applyRel{}, map[string]*applyStmt{} // quirks stay: what is learned twice would be tried for ever
-	s.fresh, s.nstmt, s.tainted, r.used = s.fresh[:0], 0, false, false
+	if err := s.forgetOutdated(); err != nil { // quirks stay: what is learned twice would be tried for ever
+		return &BrokenError{err}
+	}
+	s.tainted, r.used = false, false
 	return nil
 }

@@ -16,7 +16,7 @@ var allStmts atomic.Int64
 // crowded reports whether the session must deallocate its prepared statements to save PostgreSQL's memory. It must if it has more than ownStmts, and
 // all sessions of this process together have more than sharedStmts.
 func (s *Session) crowded() bool {
-	if s.share(s.nstmt) <= sharedStmts || s.nstmt <= ownStmts {
+	if s.share(s.prepared()) <= sharedStmts || s.prepared() <= ownStmts {
 		return false
 	}
 	s.share(0)

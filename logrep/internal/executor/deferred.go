@@ -22,7 +22,7 @@ type deferring struct{ scans, tables []byte }
 // checkDeferred queues the query that runs the deferred triggers, if an ordinary role's code may have run in the transaction.
 func (s *Session) checkDeferred() {
 	if s.runners.called || s.tainted {
-		s.queue(s.statement(deferredSQL), [][]byte{s.serverPath, s.deferring.scans, s.deferring.tables}, sentStmt{row: func(row [][]byte) {
+		s.queue(s.lasting(deferredSQL), [][]byte{s.serverPath, s.deferring.scans, s.deferring.tables}, sentStmt{row: func(row [][]byte) {
 			s.deferring = deferring{slices.Clone(row[0]), slices.Clone(row[1])}
 		}})
 	}

@@ -89,6 +89,6 @@ func (t *applyTxn) askForReaders() {
 		return
 	}
 	if sql := job.Readers.question(time.Now()); sql != "" {
-		t.queueTimeless(sql, sentStmt{row: func(row [][]byte) { job.Unread = job.Readers.absent(time.Now(), row) }})
+		t.queue(t.lasting(sql), nil, sentStmt{row: func(row [][]byte) { job.Unread = job.Readers.absent(time.Now(), row) }})
 	}
 }

@@ -28,14 +28,14 @@ func (t *applyTxn) planFor(rel *applyRel) {
 		t.planAsUsual()
 	case t.planning == planningUnset:
 		t.planning = planningGeneric
-		t.queueTimeless("SET LOCAL plan_cache_mode = force_generic_plan", sentStmt{})
+		t.queue(t.lasting("SET LOCAL plan_cache_mode = force_generic_plan"), nil, sentStmt{})
 	}
 }
 
 // planAsUsual leaves the choice of plans to PostgreSQL for the rest of the transaction.
 func (t *applyTxn) planAsUsual() {
 	if t.planning == planningGeneric {
-		t.queueTimeless("SET LOCAL plan_cache_mode TO DEFAULT", sentStmt{})
+		t.queue(t.lasting("SET LOCAL plan_cache_mode TO DEFAULT"), nil, sentStmt{})
 	}
 	t.planning = planningUsual
 }

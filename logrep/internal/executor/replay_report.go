@@ -133,9 +133,9 @@ func (t *applyTxn) beginReplay() error {
 	if err := t.takeForValid(e.report); err != nil {
 		return err
 	}
-	restore, err := t.rows("SELECT mtm.begin_replay($1)", strconv.FormatBool(e.report != nil && e.report.RunsCode))
-	t.replay.restore = strings.Join(restore, "")
-	return err
+	runsCode := strconv.AppendBool(nil, e.report != nil && e.report.RunsCode)
+	t.queue(t.lasting("SELECT mtm.begin_replay($1)"), [][]byte{runsCode}, sentStmt{row: func(row [][]byte) { t.replay.restore = string(row[0]) }})
+	return nil
 }
 
 func (t *applyTxn) takeForValid(report *ddl.Report) error {
@@ -153,7 +153,7 @@ func (t *applyTxn) checkWrites() error {
 	if e.report == nil || !e.report.RunsCode {
 		return nil
 	}
-	written, err := t.rows("SELECT mtm.replay_wrote()")
+	written, err := t.rowsAgain("SELECT mtm.replay_wrote()")
 	if err != nil {
 		return err
 	}
@@ -172,18 +172,24 @@ func (t *applyTxn) checkWrites() error {
 
 // checkEffect ends the replay of a DDL statement, and compares the resulting definitions with the origin's report. A second call does nothing.
 func (t *applyTxn) checkEffect() error {
+	if t.replay.ending == nil {
+		return nil
+	}
+	if err := t.drain(); err != nil { // for the answer of mtm.begin_replay, if nothing was replayed
+		return err
+	}
 	e, restore := t.replay.ending, t.replay.restore
 	t.replay.ending, t.replay.restore = nil, ""
 	if restore != "" {
 		t.sendOnce("DO "+mtm.QuoteLiteral("BEGIN "+restore+" END"), sentStmt{})
 	}
-	if e == nil || e.report == nil {
+	if e.report == nil {
 		return nil
 	}
 	if err := t.takeForValid(e.report); err != nil {
 		return err
 	}
-	differences, err := t.rows("SELECT d FROM mtm.end_replay($1) d LIMIT 3", e.report.Raw)
+	differences, err := t.rowsAgain("SELECT d FROM mtm.end_replay($1) d LIMIT 3", e.report.Raw)
 	if err != nil {
 		return err
 	}

@@ -242,7 +242,7 @@ func (s *Session) endCall() {
 	if len(c.array) > 2*batchBytes {
 		sql += noLockNoticesSQL
 	}
-	st := s.statement(sql)
+	st := s.lasting(sql)
 	st.formats = []int16{0, 1, 0}[:len(params)]
 	s.queue(st, params, sentStmt{call: c.notes})
 }
@@ -311,7 +311,7 @@ func (t *applyTxn) ddlRunner(login, role string) (r ddlRole, trusted bool, err e
 	if login == "" {
 		return r, true, nil
 	}
-	rows, err := t.rows("SELECT r FROM mtm.ddl_runner($1, $2) r WHERE r IS NOT NULL", login, role)
+	rows, err := t.rowsAgain("SELECT r FROM mtm.ddl_runner($1, $2) r WHERE r IS NOT NULL", login, role)
 	if err != nil || len(rows) == 0 {
 		return r, err == nil, err
 	}

@@ -15,10 +15,10 @@ func (s *Session) HasOrigin() bool { return s.hasOrigin }
 // QueueStamp makes the session's next commits and rollbacks carry stamp. It goes out in one write with the simple queries that follow, and its
 // answer comes in one with theirs: call StampAnswer first. It waits for no lock, whose holder could be the transaction that is to be ended.
 func (s *Session) QueueStamp(stamp uint64) {
-	s.queueTimeless("BEGIN", sentStmt{}) // a transaction block can be ended without a Sync, which would cost a write
-	s.queueTimeless("SET LOCAL lock_timeout = 1", sentStmt{})
+	s.queue(s.lasting("BEGIN"), nil, sentStmt{}) // a transaction block can be ended without a Sync, which would cost a write
+	s.queue(s.lasting("SET LOCAL lock_timeout = 1"), nil, sentStmt{})
 	s.queue(s.statement(setStamp), [][]byte{fmt.Appendf(nil, "%X/%X", stamp>>32, uint32(stamp))}, sentStmt{})
-	s.queueTimeless("COMMIT", sentStmt{})
+	s.queue(s.lasting("COMMIT"), nil, sentStmt{})
 }
 
 // StampAnswer reads the answer to QueueStamp. If that has failed, PostgreSQL has skipped the queries that followed.
