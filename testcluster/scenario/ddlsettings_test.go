@@ -29,6 +29,18 @@ func setToTheSameValue(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
+// pinnedSettingsStay: the settings that the gateway fixes for its own queries do not become the session's, which each peer would have to look up.
+func pinnedSettingsStay(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	const own = "SELECT split_part(current_setting('mtm.own_settings'), chr(10), 2)"
+	execSQL(t, db, "CREATE TABLE pinned (n int)")
+	before := one[string](t, db, own)
+	execAll(t, db, "SET application_name = pinned", "CREATE INDEX ON pinned (n)")
+	require.Equal(t, before, one[string](t, db, own))
+	execAll(t, db, "SET enable_nestloop = off", "DROP TABLE pinned")
+	require.Contains(t, one[string](t, db, own), "enable_nestloop")
+}
+
 // tuningTravels: an index function, in which no setting's name can be found, checks the settings of each node's build.
 func tuningTravels(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), `CREATE ROLE tuner LOGIN; CREATE SCHEMA tuner AUTHORIZATION tuner; GRANT SET ON PARAMETER temp_file_limit TO tuner;

@@ -49,6 +49,7 @@ func TestOneCluster(t *testing.T) {
 		{"foreign keys with PERIOD or generated columns", unusualForeignKeys},
 		{"settings that DDL depends on", settingsOfDDL},
 		{"a SET to the same value travels", setToTheSameValue},
+		{"the gateway's own settings do not travel", pinnedSettingsStay},
 		{"the tuning of DDL travels", tuningTravels},
 		{"a concurrent build obeys temp_file_limit", buildObeysTempFileLimit},
 		{"an ordinary role stores the setting role", ordinaryRoleStoresRoleSetting},
