@@ -150,7 +150,8 @@ func retryRows(waits map[int32]mtm.Winner) (rows []*mtmpb.LockRow) {
 
 // locksSQL lists the waits in this database, or with $5 in all, and unless $1 the locks that explain them: advisory locks but for mtmd's own, locks on users'
 // tables and views, and whatever somebody waits for. A wait for a lock of the gateway's stands for one in the cluster, which has a row of its own.
-const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks),
+// pg_locks is long during a migration, so it is not read for waits unless a process has one.
+const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks WHERE NOT $1 OR EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event_type = 'Lock')),
 	l AS MATERIALIZED (SELECT * FROM every WHERE locktype <> 'advisory' OR (database, classid, objid, objsubid) NOT IN (
 		SELECT database, classid, objid, objsubid FROM every JOIN pg_stat_activity USING (pid)
 		WHERE locktype = 'advisory' AND pid = ANY ($4::int4[]) AND application_name = 'mtm_gateway'))

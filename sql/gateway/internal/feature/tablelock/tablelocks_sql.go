@@ -57,7 +57,7 @@ const maxLockedTables = 1000
 // the query runs in another session, to_regclass does not see that a temporary table hides a name. The query therefore finds the temporary
 // schema of process $5 by the number with which its virtual transaction ID begins.
 //
-// pg_locks is read only for names that a temporary table may hide and for tables that the transaction has changed, because it grows with each
+// pg_locks is read only for names that a temporary table may hide and for older tables that the transaction has changed, because it grows with each
 // table that the transaction uses. The subqueries around the parameters let PostgreSQL keep one plan.
 var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held AS MATERIALIZED (
   SELECT relation, mode, 'pg_temp_' || pg_catalog.split_part(virtualtransaction, '/', 1) AS temporary
@@ -82,6 +82,7 @@ var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held
     LATERAL (SELECT oid, nspname FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
   WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm' AND CASE WHEN pg_catalog.age(c.xmin) OPERATOR(pg_catalog.>) 0 THEN true
     WHEN NOT mtm.is_own(c.xmin) THEN true
+    WHEN (SELECT mtm.is_own(xmin) AND attacl IS NULL FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attname = 'ctid') THEN false -- it is new
     ELSE NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock')) END
   LIMIT `+strconv.Itoa(maxLockedTables)+`
 )
