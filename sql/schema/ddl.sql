@@ -35,14 +35,19 @@ END $$;
 -- our own table, which who looks at his locks would see.
 CREATE OR REPLACE FUNCTION mtm.identity_work(rel oid, OUT relid oid, OUT action text) RETURNS SETOF record
 LANGUAGE plpgsql STABLE AS $$ -- not SQL, which would plan it anew each time
+DECLARE
+    plain_key boolean;
 BEGIN
-    -- The commonest case, without a subtransaction: a table with a plain primary key, of which mtm.full_identity cannot have a row.
-    PERFORM FROM pg_class c WHERE c.oid = rel AND c.relreplident = 'd' AND NOT c.relhassubclass
+    -- The commonest case: a table with a plain primary key, of which mtm.full_identity has no row.
+    plain_key := EXISTS (SELECT FROM pg_class c WHERE c.oid = rel AND c.relreplident = 'd' AND NOT c.relhassubclass
         AND EXISTS (SELECT FROM pg_index x WHERE x.indrelid = rel AND x.indisprimary AND x.indisvalid AND x.indimmediate)
         AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = rel AND a.attnum > 0
-            AND (a.attgenerated <> '' OR a.atttypid >= 10000 OR strpos(format_type(a.atttypid, -1), 'reg') > 0));
-    IF FOUND AND mtm.is_empty('mtm.full_identity') THEN
+            AND (a.attgenerated <> '' OR a.atttypid >= 10000 OR strpos(format_type(a.atttypid, -1), 'reg') > 0)));
+    IF plain_key AND mtm.is_empty('mtm.full_identity') THEN
         RETURN;
+    ELSIF plain_key THEN
+        RETURN QUERY SELECT rel, 'forget' FROM mtm.full_identity m WHERE m.relid = rel;
+        RAISE EXCEPTION USING ERRCODE = 'MTM00';
     END IF;
     RETURN QUERY WITH t AS (
         SELECT c.oid, c.relreplident AS ident,
@@ -203,7 +208,7 @@ BEGIN
     RETURN (SELECT json_object_agg(name, setting) FROM (
         SELECT 'mtm.sequence_mode', coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode())
         UNION ALL SELECT n, current_setting(n) FROM unnest(common || string_to_array(substr(known, length(now) + 2), ',')) n
-        WHERE n = ANY (common || others)) x (name, setting));
+        WHERE n = ANY (common) OR n = ANY (others)) x (name, setting));
 END $$;
 CREATE OR REPLACE FUNCTION mtm.ddl_settings() RETURNS pg_catalog.json LANGUAGE sql STABLE RETURN mtm.ddl_settings(now()::text);
 
@@ -416,8 +421,6 @@ BEGIN
     IF large THEN
         PERFORM mtm.mark('large');
     ELSE
-        PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, NULL, schema_name IS NOT DISTINCT FROM 'pg_temp')))
-            FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
         done := mtm.note_touched(tag);
     END IF;
     state := mtm.state();

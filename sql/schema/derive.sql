@@ -195,6 +195,9 @@ END $$;
 -- These relations and all that inherit from them.
 CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET work_mem = 64 AS $$
 BEGIN
+    IF cardinality(rels) = 1 AND NOT EXISTS (SELECT FROM pg_class WHERE oid = rels[1] AND relhassubclass) THEN
+        RETURN rels;
+    END IF;
     RETURN ARRAY(WITH RECURSIVE family(member) AS (
         SELECT unnest(rels) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i)
         SELECT member FROM family);
@@ -222,8 +225,10 @@ BEGIN
     END IF;
     IF tg_event = 'ddl_command_start' THEN
         RETURN;
-    ELSIF tg_tag IN ('ALTER TRIGGER', 'DROP TRIGGER') THEN -- it may have been ours
-        PERFORM mtm.watch_settings(relation) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock';
+    ELSIF tg_tag IN ('ALTER TRIGGER', 'DROP TRIGGER') THEN -- it may have been ours, which it must name. An installer has locked hundreds of relations
+        IF (strpos(mtm.command_words(tg_tag), ' mtm_') > 0) IS NOT FALSE THEN
+            PERFORM mtm.watch_settings(relation) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock';
+        END IF;
     ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')

@@ -50,6 +50,10 @@ CREATE OR REPLACE FUNCTION mtm.refuse_oid_dependent(touched jsonb, since bigint)
 DECLARE
     culprit text;
 BEGIN
+    IF NOT EXISTS (SELECT FROM jsonb_to_recordset(touched) x (class oid, object oid) WHERE class IN ('pg_class'::regclass, 'pg_type'::regclass)
+        OR class = 'pg_proc'::regclass AND EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid) = (class, object) OFFSET 0)) THEN
+        RETURN;
+    END IF;
     WITH RECURSIVE affected (class, id) AS (
         SELECT * FROM jsonb_to_recordset(touched) x (class oid, object oid) WHERE class IN ('pg_class'::regclass, 'pg_type'::regclass, 'pg_proc'::regclass)
         UNION SELECT n.* FROM affected, LATERAL (SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (class, id)

@@ -7,18 +7,21 @@
 CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    message jsonb;
     ended mtm.ddl_state;
     closing text;
     done text; -- PERFORM would start an executor
 BEGIN
     IF current_setting('transaction_read_only') = 'on' THEN
         RETURN;
-    ELSIF prefix = 'mtm.ddl' AND content::jsonb ? 'light' AND mtm.begin_light() THEN
-        content := content::jsonb - 'light';
+    END IF;
+    message := CASE prefix WHEN 'mtm.ddl' THEN content::jsonb END;
+    IF (message ? 'light') IS TRUE AND mtm.begin_light() THEN
+        content := message - 'light';
     ELSIF prefix = 'mtm.ddl' THEN
         done := mtm.forget_state(); -- nothing is kept of what a client may have set
-        done := mtm.change_state(jsonb_build_object('announcer', 'gateway', 'depth', 0, 'scope', CASE WHEN (content::jsonb -> 'temporary')::boolean THEN 'temporary' END));
-        content := mtm.begin_ddl(content::jsonb - 'temporary' - 'light');
+        done := mtm.change_state(jsonb_build_object('announcer', 'gateway', 'depth', 0, 'scope', CASE WHEN (message -> 'temporary')::boolean THEN 'temporary' END));
+        content := mtm.begin_ddl(message - 'temporary' - 'light');
         done := mtm.mark('reset command leave');
     ELSIF (mtm.state()).words = 'light' THEN
         done := mtm.mark('enter sent send leave');
@@ -139,19 +142,32 @@ CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text) RETUR
         'alike', type IN ('table', 'view', 'materialized view', 'foreign table', 'schema', 'function', 'procedure', 'extension'))::text
 $$;
 
--- For mtm.on_ddl.
+-- For mtm.on_ddl: notes the scope of a command, and what it has changed and created.
 CREATE OR REPLACE FUNCTION mtm.note_touched(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+DECLARE
+    c record;
+    temporary boolean;
+    permanent boolean;
+    touched text[];
+    effects text[];
+    done text;
 BEGIN
-    IF NOT mtm.is_watched() THEN
-        RETURN;
+    FOR c IN SELECT classid, objid, command_tag, object_type, schema_name, object_identity FROM pg_event_trigger_ddl_commands() LOOP
+        temporary := mtm.is_temporary(c.classid, c.objid, NULL, c.schema_name IS NOT DISTINCT FROM 'pg_temp');
+        permanent := CASE WHEN permanent THEN true ELSE coalesce(NOT temporary, permanent) END;
+        IF c.schema_name IS DISTINCT FROM 'mtm' AND (c.classid IS NULL OR NOT temporary) THEN
+            touched := array_append(touched, ',' || jsonb_build_object('class', c.classid, 'object', c.objid, 'tag', tag, 'type', c.object_type)::text);
+            effects := array_append(effects, CASE WHEN c.command_tag ~ '^(CREATE|SELECT) ' THEN mtm.effect('created', c.object_type, c.object_identity) END);
+        END IF;
+    END LOOP;
+    IF FOUND AND tag <> 'REINDEX' THEN -- this node's own; from 17 on it fires
+        done := mtm.note_ddl(permanent);
     END IF;
-    PERFORM mtm.change_state(jsonb_build_object('tag', tag)),
-        mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('class', classid, 'object', objid, 'tag', tag, 'type', object_type)::text, '')),
-        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity), '')
-            FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
-    FROM pg_event_trigger_ddl_commands()
-    WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, NULL, schema_name IS NOT DISTINCT FROM 'pg_temp'));
+    IF mtm.is_watched() THEN
+        done := mtm.change_state(jsonb_build_object('tag', tag)) || mtm.append_setting('mtm.ddl_touched', array_to_string(touched, ''))
+            || mtm.append_setting('mtm.ddl_effects', array_to_string(effects, ''));
+    END IF;
 END $$;
 
 -- For mtm.on_drop: what was named, and the relations that went with it. The names of PostgreSQL's own triggers have OIDs in them.
@@ -213,9 +229,11 @@ BEGIN
     SELECT coalesce(jsonb_path_query_array(jsonb_agg(described), '$[*][*] ? (@ != null)'), '[]'), jsonb_agg(own_name ORDER BY object) FILTER (WHERE own_name IS NOT NULL) INTO parts, made
     FROM (SELECT DISTINCT class, object FROM mtm.touched_objects(touched, since)) o, mtm.object_name(class, object) name,
         LATERAL (SELECT bool_or(deptype = 'e'), bool_or(mtm.written_since(xmin, cmin, 0)) FROM pg_depend WHERE (classid, objid) = (class, object)) e (member, fresh),
-        LATERAL (SELECT (SELECT jsonb_agg(jsonb_build_object('class', class, 'name', name, 'part', part, 'shape', shape, 'printed', printed,
+        LATERAL (SELECT CASE WHEN (SELECT mtm.written_since(x.xmin, x.cmin, since) OR (SELECT mtm.written_since(xmin, cmin, since) FROM pg_class WHERE oid = object)
+                FROM pg_index x WHERE class = 'pg_class'::regclass AND x.indexrelid = object) IS NOT FALSE -- most of a table's indexes are as they were
+            THEN (SELECT jsonb_agg(jsonb_build_object('class', class, 'name', name, 'part', part, 'shape', shape, 'printed', printed,
                     'alike', object >= 16384 AND (tag !~ 'EXTENSION' OR part = 'extension') AND member IS NOT TRUE))
-                FROM mtm.describe(class, object, since) WHERE name !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (part <> 'privileges' OR with_rights)),
+                FROM mtm.describe(class, object, since) WHERE name !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (part <> 'privileges' OR with_rights)) END,
             (SELECT jsonb_build_object('schema', (pg_identify_object_as_address(class, object, 0)).object_names[1], 'name', relname, 'kind', relkind) FROM pg_class
                 WHERE with_names AND fresh AND class = 'pg_class'::regclass AND oid = object AND relkind IN ('S', 'i', 'I')) OFFSET 0) x (described, own_name);
 END $$;

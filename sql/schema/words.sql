@@ -13,8 +13,13 @@ CREATE OR REPLACE FUNCTION mtm.command_words(tag text) RETURNS text LANGUAGE plp
 DECLARE
     tagged CONSTANT text := '% ' || replace(lower(tag), ' ', ' %') || ' %';
     sent text;
+    words text;
 BEGIN
     GET DIAGNOSTICS sent = PG_CONTEXT;
-    sent := concat(sent, ' ', CASE WHEN mtm.words(sent) NOT LIKE tagged THEN current_query() END);
-    RETURN CASE WHEN strpos(sent, '&"') = 0 AND strpos(sent, 'SQL function "') = 0 AND mtm.words(sent) LIKE tagged THEN mtm.words(sent) END;
+    words := mtm.words(sent);
+    IF words NOT LIKE tagged THEN
+        sent := concat(sent, ' ', current_query());
+        words := mtm.words(sent);
+    END IF;
+    RETURN CASE WHEN strpos(sent, '&"') = 0 AND strpos(sent, 'SQL function "') = 0 AND words LIKE tagged THEN words END;
 END $$;
