@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/sqltoken"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
@@ -169,7 +170,7 @@ func (w *writer) schemas() (names []string) {
 		if len(name) > 1 && name[0] == '"' {
 			name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
 		} else {
-			name = strings.ToLower(name)
+			name = sqltoken.Fold(name)
 		}
 		if name == "$user" {
 			name = cmp.Or(w.role, w.login)
