@@ -30,6 +30,7 @@ var layers = []struct {
 	{"proto", 1, "proto"},
 	{"internal/base/turns", 0, "turns"},
 	{"internal/base/anybytes", 0, "anybytes"},
+	{"internal/base/seqhead", 0, "seqhead"},
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/base", 2, "base"},

@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/seqhead"
 	"mtm/internal/base/turns"
 	"mtm/proto/mtmpb"
 )
@@ -28,7 +29,7 @@ const (
 
 // Supported is the features of this daemon.
 func Supported() Features {
-	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature | anybytes.Feature
+	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature | anybytes.Feature | seqhead.Feature
 }
 
 // Has reports whether f includes all of need.

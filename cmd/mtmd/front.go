@@ -16,6 +16,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/seqhead"
 	"mtm/internal/cluster/movein"
 	"mtm/internal/cluster/overview"
 	"mtm/logrep"
@@ -83,7 +84,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 
 func (d *daemon) sessionDefaults() gateway.ClusterDefaults {
 	now := d.settings.Current()
-	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode()}
+	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode(), Heads: d.engine.AllHad(seqhead.Feature)}
 }
 
 func (d *daemon) currentAccess() gateway.Access {

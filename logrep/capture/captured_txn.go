@@ -152,6 +152,10 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
+	case payload.PrefixHead: // it overtakes the DDL statement that is running, whose replay depends on it
+		t.defines(0)
+		t.changes[subxid]++
+		t.late = t.late || t.told
 	case payload.PrefixSetting, payload.PrefixDatabase:
 		t.defines(mtm.PayloadBound) // caches of the settings are read again
 		fallthrough

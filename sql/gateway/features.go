@@ -92,6 +92,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	}
 	wantsLeader, _ := l.WantsLeader() // only an invalid mtm.route fails, which was refused during the login
 	f.drawn.Routed = wantsLeader && !l.ClaimsAdmin
+	f.drawn.Heads, _ = conf.Numbers.(drawn.Heads)
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
 	f.serial.Reports, _ = conf.Certifier.(serial.Reports)
 	f.serial.Own = db.signals

@@ -130,7 +130,8 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 		if err := finishInstall(ctx, tx, p, false); err != nil {
 			return err
 		}
-		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.set_watches()`); err != nil {
+		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.leave_head(seqid) FROM mtm.sequences m WHERE mtm.owns_head(m)
+			UNION ALL SELECT mtm.set_watches()`); err != nil {
 			return fmt.Errorf("discard the donor's sequence ranges: %w", err)
 		}
 		return tx.QueryRow(ctx, `SELECT coalesce(array_agg(c.oid::regclass::text), '{}')

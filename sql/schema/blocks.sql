@@ -258,6 +258,9 @@ DECLARE
     w record;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true); -- the sooner other sessions see the new bounds; what is lost in a crash is repeated
+    IF NOT mtm.is_empty('mtm.contested') THEN
+        PERFORM mtm.tend_heads();
+    END IF;
     FOR seq IN SELECT seqid FROM mtm.blocks WHERE NOT open LOOP
         BEGIN
             w := mtm.block_work(seq, asked);

@@ -191,7 +191,7 @@ BEGIN
 END $$;
 
 -- The settings that go with a DDL statement (tuning.sql): the common ones, and of the others those that the session has its own.
--- mtm.sequence_mode is not in pg_settings.
+-- mtm.sequence_mode and mtm.sequence_heads are not in pg_settings.
 -- To read pg_settings takes a millisecond. So the session remembers which of the others are its own, for as long as their values and the
 -- stamp stay. That is the gateway's count of its SETs, or else stands for the transaction.
 CREATE OR REPLACE FUNCTION mtm.ddl_settings(stamp text) RETURNS pg_catalog.json LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -207,6 +207,7 @@ BEGIN
     END IF;
     RETURN (SELECT json_object_agg(name, setting) FROM (
         SELECT 'mtm.sequence_mode', coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode())
+        UNION ALL SELECT 'mtm.sequence_heads', CASE current_setting('mtm.sequence_heads', true) WHEN 'on' THEN 'on' ELSE 'off' END
         UNION ALL SELECT n, current_setting(n) FROM unnest(common || string_to_array(substr(known, length(now) + 2), ',')) n
         WHERE n = ANY (common) OR n = ANY (others)) x (name, setting));
 END $$;

@@ -58,7 +58,8 @@ BEGIN
 END $$;
 
 -- mtm.drawn for a transaction whose code can draw only from these sequences, and sets none. A draw from one of counted shows in the statistics; one
--- from silent may not. Those with names, in one of schemas, are counted too. regular: the gateway knows that each is told, and is stepped or counts by one.
+-- from silent may not. Those with names, in one of schemas, are counted too. regular: the gateway knows that each is told, and is stepped or counts by one,
+-- and on the leader that none has a head.
 -- The lists err towards too many, so they will do where it is harmless to carry a position in vain: if the transaction has
 -- only drawn, and in its node's classes. Otherwise it returns NULL, and the gateway calls mtm.drawn. The array is empty if there is nothing to tell.
 --
@@ -87,7 +88,8 @@ BEGIN
             CONTINUE WHEN NOT FOUND;
         END IF;
         class := pg_sequence_parameters(seq);
-        IF ((class.increment % 16 = 0 OR standing IN ('leader', 'asking')) AND NOT (regular AND class.cycle_option)
+        IF ((class.increment % 16 = 0 OR standing = 'asking' OR regular AND standing = 'leader' OR mtm.may_count(seq, class.start_value, standing))
+            AND NOT (regular AND class.cycle_option) AND (currval(seq) - class.start_value) / class.increment >= 0 -- else it may be in another node's head
             AND (currval(seq) - class.start_value) % class.increment = 0 AND (pg_sequence_last_value(seq) - class.start_value) % class.increment = 0
             AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)) IS NOT TRUE THEN
             RAISE EXCEPTION USING ERRCODE = 'MTM00';
@@ -154,7 +156,11 @@ END $$;
 -- Whether own_last, the session's last value, is of another node's class, and no earlier commit has dealt with it.
 CREATE OR REPLACE FUNCTION mtm.has_foreign_value(s mtm.sequences, own_last bigint) RETURNS boolean LANGUAGE sql STABLE
 RETURN s.mode <> 'block' AND mtm.shares_values(s, own_last) AND (own_last::numeric - s.set_start) % (16 * s.grain::numeric) <> 0
-    AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last);
+    AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last)
+    AND NOT (mtm.is_parked(s) AND mtm.own_value(s, own_last) = s.set_start); -- it may be of the time when this node owned the head
+
+CREATE OR REPLACE FUNCTION mtm.note_foreign(seq oid, own_last bigint) RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config('mtm.foreign_values', right(format('%s(%s %s)', current_setting('mtm.foreign_values', true), seq, own_last), 10000), false);
 
 -- For the commit of a transaction that has used a sequence which is out of its class (astray), or has been. It returns whether the
 -- transaction may share values with an open one of another node. One that has not set the sequence itself is refused if that node may have
@@ -174,7 +180,7 @@ BEGIN
         RAISE EXCEPTION 'sequence % has given a value of another node', s.seqid::regclass USING ERRCODE = 'serialization_failure',
             DETAIL = 'A concurrent setval had taken it out of this node''s class.', HINT = 'The transaction might succeed if retried.';
     END IF;
-    PERFORM set_config('mtm.foreign_values', right(format('%s(%s %s)', current_setting('mtm.foreign_values', true), s.seqid, own_last), 10000), false);
+    PERFORM mtm.note_foreign(s.seqid, own_last);
     RETURN drew;
 END $$;
 
@@ -212,14 +218,13 @@ BEGIN
         ELSE mtm.repeated(s.seqid, written, 'NOT mtm.is_own(xmin)') <= coalesce(meant, 0) END;
 END $$;
 
--- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
--- It is false, and does nothing, if a user's event trigger would fire.
+-- mtm.own_sequence, unless a user's event trigger would fire: then it is false, and does nothing.
 CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
         RETURN false;
     END IF;
-    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
+    PERFORM mtm.own_sequence(seq);
     RETURN true;
 END $$;
 
@@ -270,6 +275,7 @@ DECLARE
     returned numeric; -- to its class, before this commit
     traceless boolean; -- it may have left its class, and been set back into it
     unseen text;
+    restarted boolean;
     positions jsonb;
 BEGIN
     IF current_setting('mtm.old_snapshot', true) = 'true' THEN -- set by the gateway; pg_identify_object ignores the snapshot
@@ -283,6 +289,9 @@ BEGIN
     FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
         s := mtm.known_sequence(cat, false);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
+        IF mtm.has_head(s) AND (pg_sequence_parameters(s.seqid)).increment <> s.set_increment THEN -- the snapshot is older than this node's role
+            SELECT increment, start_value INTO s.set_increment, s.set_start FROM pg_sequence_parameters(s.seqid);
+        END IF;
         reads := pg_stat_get_xact_blocks_fetched(s.seqid);
         returned := mtm.returned_at(s.seqid);
         last := pg_sequence_last_value(s.seqid);
@@ -292,6 +301,12 @@ BEGIN
         END IF;
         own_last := mtm.own_last(s.seqid);
         sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
+        restarted := restarted OR last IS NULL AND mtm.is_parked(s);
+        IF mtm.owns_head(s) AND standing <> 'asking' THEN
+            positions := nullif(coalesce(positions, '{}') || jsonb_strip_nulls(jsonb_build_object(s.seqid::regclass,
+                mtm.close_head(s, may_lock AND sure AND current_setting('transaction_read_only') = 'off'))), '{}');
+            CONTINUE;
+        END IF;
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
         IF sure AND s.stepped AND s.mode <> 'block' AND current_setting('transaction_read_only') = 'off' AND standing <> 'asking'
             AND (shared OR mtm.shares_values(s, own_last)) THEN
@@ -320,6 +335,9 @@ BEGIN
             PERFORM mtm.refuse_dense(s.seqid::regclass::text);
         END IF;
     END LOOP;
+    IF restarted AND standing <> 'asking' AND current_setting('transaction_read_only') = 'off' THEN -- perhaps, by a TRUNCATE in a function
+        PERFORM mtm.reopen_heads();
+    END IF;
     RETURN positions;
 END $$;
 
@@ -342,17 +360,31 @@ END $$;
 -- shared is as the origin has found it. NULL: the transaction may be committed already, and is not refused.
 CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean, meant bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    last bigint := pg_sequence_last_value(seq);
+    last bigint;
     s pg_sequence;
     m mtm.sequences;
     here boolean; -- it shares its values on this node
 BEGIN
+    SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
+    IF mtm.owns_head(m) THEN -- before the lock, for which it would queue behind mtm.leave_head
+        PERFORM mtm.meet_head(m, seen, shared);
+        SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
+        IF mtm.owns_head(m) THEN
+            RETURN;
+        END IF;
+    END IF;
+    last := pg_sequence_last_value(seq);
     SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
     IF NOT FOUND OR s.seqcycle THEN
         PERFORM mtm.follow_cycle(s, seen) WHERE s.seqcycle;
         RETURN;
+    ELSIF (s.seqincrement, s.seqstart) <> (m.set_increment, m.set_start) THEN -- it has waited for a transaction that changed them
+        SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
+        IF mtm.owns_head(m) THEN
+            PERFORM mtm.follow_drawn(seq, seen, shared, meant);
+            RETURN;
+        END IF;
     END IF;
-    SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
     BEGIN
         WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
             IF s.seqcache > 1 THEN
@@ -366,7 +398,15 @@ BEGIN
     EXCEPTION WHEN sequence_generator_limit_exceeded THEN
     END;
     here := mtm.shares_values(m, last); -- its steps have kept its class
-    IF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m, meant) -- whoever draws from now on is beyond seen
+    IF meant = -1 THEN -- the origin has counted beyond the head (mtm.close_head)
+        IF mtm.is_used_here(seq, true) THEN
+            IF shared THEN
+                RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
+                    DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
+            END IF;
+            PERFORM mtm.await_sequence(seq); -- which aborts them
+        END IF;
+    ELSIF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m, meant) -- whoever draws from now on is beyond seen
         WHEN shared OR shared IS NOT NULL AND here AND m.stepped THEN mtm.is_used_here(seq, true) END) THEN
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.
@@ -392,7 +432,7 @@ BEGIN
     RETURN EXISTS (WITH l AS MATERIALIZED (SELECT * FROM pg_lock_status())
         SELECT FROM l WHERE relation = seq AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND mode <> 'AccessShareLock'
             AND pid IS DISTINCT FROM pg_backend_pid()
-            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) a WHERE a.pid = l.pid AND application_name = 'mtm_apply'
+            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) a WHERE a.pid = l.pid AND application_name IN ('mtm_apply', 'mtm_patient')
                 AND usesysid = (SELECT oid FROM pg_authid WHERE rolname = session_user))
             AND NOT EXISTS (SELECT FROM l x WHERE l.pid IS NULL AND x.virtualtransaction = l.virtualtransaction
                 AND (x.transactionid = ANY (before) OR x.transactionid IN (SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote))));

@@ -11,7 +11,7 @@ DECLARE
         object_key, outcome, own_objects, own_value, pending_gids, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
         reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_roles, tell_row, text_encoding, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
-        meaning_settings, replay_findings, tuning_of, tuning_settings}';
+        class_value, has_head, is_parked, owns_head, reopen_heads, meaning_settings, replay_findings, tuning_of, tuning_settings}';
 BEGIN
     EXECUTE (SELECT format('REVOKE ALL ON ROUTINE %s FROM public', string_agg(p.oid::regprocedure::text, ', '))
         FROM mtm.schema_members() m JOIN pg_proc p ON (p.tableoid, p.oid) = (m.classid, m.objid)

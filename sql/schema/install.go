@@ -56,6 +56,8 @@ var (
 	repackSQL string
 	//go:embed blocks.sql
 	blocksSQL string
+	//go:embed heads.sql
+	headsSQL string
 	//go:embed local.sql
 	localSQL string
 	//go:embed roles.sql
@@ -137,7 +139,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
-	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
+	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, headsSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
 }

@@ -129,7 +129,7 @@ END $$;
 -- The settings in which a replay of DDL gathers what its statement has done. They must outlast the RESET ALL that follows a role's code.
 CREATE OR REPLACE FUNCTION mtm.replay_findings() RETURNS jsonb LANGUAGE sql STABLE
 RETURN jsonb_build_object('mtm.ddl_effects', current_setting('mtm.ddl_effects', true), 'mtm.ddl_touched', current_setting('mtm.ddl_touched', true),
-    'mtm.sequence_mode', current_setting('mtm.sequence_mode', true));
+    'mtm.sequence_mode', current_setting('mtm.sequence_mode', true), 'mtm.sequence_heads', current_setting('mtm.sequence_heads', true));
 
 -- For a worker: calls the runner of role, and restores the session. Only the settings stay by which a replay of DDL is watched.
 -- Role 0 runs the statements with the worker's own rights.

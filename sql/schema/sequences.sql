@@ -6,7 +6,8 @@
 -- No ALTER changes that, so two nodes never give the same value, however far each has counted. START is the node's own too, because
 -- TRUNCATE ... RESTART IDENTITY goes back to it, and so is the bound to which a cycle wraps.
 --
--- Other files: what DDL does (sequences_ddl.sql), what a commit tells (drawn.sql), setval.sql, monotonic.sql and blocks.sql.
+-- Other files: what DDL does (sequences_ddl.sql), what a commit tells (drawn.sql), the first values (heads.sql), setval.sql,
+-- monotonic.sql and blocks.sql.
 
 -- The mode for a session that has none. The gateway gives it to each at its start, also in the databases that do not have these settings.
 CREATE OR REPLACE FUNCTION mtm.default_sequence_mode() RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -35,9 +36,21 @@ LANGUAGE sql STABLE AS $$
     WHERE d.classid = 'pg_class'::regclass AND d.objid = seq AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
 $$;
 
+-- This node's role in a sequence that has a head (heads.sql).
+CREATE OR REPLACE FUNCTION mtm.owns_head(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN s.stepped AND s.mode = 'ascending' AND s.set_increment % 16 <> 0;
+CREATE OR REPLACE FUNCTION mtm.is_parked(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN s.stepped AND s.mode = 'ascending' AND s.set_increment % 16 = 0 AND div(s.set_start::numeric - s.user_start, s.set_increment) >= 1;
+CREATE OR REPLACE FUNCTION mtm.has_head(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN mtm.owns_head(s) OR mtm.is_parked(s);
+
+-- The first value from v on that is of this node's class.
+CREATE OR REPLACE FUNCTION mtm.class_value(s mtm.sequences, v numeric) RETURNS numeric LANGUAGE sql IMMUTABLE
+RETURN v + mod(mod(s.set_start - v, s.set_increment) + s.set_increment, s.set_increment);
+
 -- The first value from v on that is this node's. It may be out of range.
 CREATE OR REPLACE FUNCTION mtm.own_value(s mtm.sequences, v numeric) RETURNS numeric LANGUAGE sql IMMUTABLE
-RETURN CASE WHEN s.stepped AND s.mode <> 'block' THEN v + mod(mod(s.set_start - v, s.set_increment) + s.set_increment, s.set_increment) ELSE v END;
+RETURN CASE WHEN NOT s.stepped OR s.mode = 'block' OR mtm.owns_head(s) THEN v
+    WHEN (s.set_start - v) * s.set_increment > 0 AND mtm.is_parked(s) THEN s.set_start ELSE coalesce(mtm.class_value(s, v), v) END;
 
 -- The end of the user's range, towards which a sequence counts.
 CREATE OR REPLACE FUNCTION mtm.range_end(s mtm.sequences) RETURNS bigint LANGUAGE sql IMMUTABLE
@@ -68,6 +81,12 @@ BEGIN
     PERFORM mtm.mark('enter'), mtm.change_state('{"own": true}'), mtm.mark('leave');
     EXECUTE command;
     PERFORM mtm.mark('enter'), mtm.change_state(jsonb_build_object('own', before)), mtm.mark('leave');
+END $$;
+
+-- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
+CREATE OR REPLACE FUNCTION mtm.own_sequence(seq oid) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
 END $$;
 
 -- Writes a sequence's row of the catalog. ALTER would wait for all who use it, and fire event triggers.
@@ -114,12 +133,12 @@ BEGIN
     turn := ((SELECT id FROM mtm.node) - 1) * n * n * n % 16; -- the j of this node: n to the fourth is 1 modulo 16
     s.set_increment := step;
     s.set_start := (s.anchor + turn * n * s.grain) % step;
-    first := mtm.own_value(s, s.user_start);
+    first := mtm.class_value(s, s.user_start);
     s.set_start := CASE WHEN first BETWEEN s.user_min AND s.user_max THEN first ELSE first - step END;
     IF cycles AND step > 0 THEN
-        s.set_min := mtm.own_value(s, s.user_min);
+        s.set_min := mtm.class_value(s, s.user_min);
     ELSIF cycles THEN
-        s.set_max := mtm.own_value(s, s.user_max);
+        s.set_max := mtm.class_value(s, s.user_max);
     END IF;
     RETURN s;
 END $$;
@@ -135,7 +154,7 @@ BEGIN
         RETURN NULL;
     ELSIF place.called THEN
         target := CASE WHEN target = place.last OR s.set_increment = s.user_increment THEN target ELSE mtm.own_value(s, place.last::numeric + s.user_increment) END;
-        IF target <> place.last AND target = s.set_start AND (s.mode = 'dense' OR s.user_increment <> old.user_increment) THEN
+        IF target <> place.last AND target = s.set_start AND (s.mode = 'dense' OR s.user_increment <> old.user_increment OR mtm.is_parked(s)) THEN
             RETURN target + s.set_increment; -- at its start it would look unused
         END IF;
         RETURN CASE WHEN target <> place.last AND target BETWEEN s.set_min AND s.set_max THEN target END;
@@ -147,7 +166,7 @@ BEGIN
         target := s.set_start;
     ELSIF s.stepped AND s.user_increment <> old.user_increment AND place.last = mtm.own_value(old, place.last) THEN
         target := mtm.own_value(s, place.last::numeric + s.user_increment); -- it may have been moved here from a value just before
-    ELSIF s.mode = 'dense' AND target = s.set_start AND NOT EXISTS (SELECT FROM mtm.filled_columns(s.seqid)) THEN
+    ELSIF target = s.set_start AND (mtm.is_parked(s) OR s.mode = 'dense' AND NOT EXISTS (SELECT FROM mtm.filled_columns(s.seqid))) THEN
         target := target + s.stepped::int * s.set_increment; -- at its start it would look unused, and no rows would tell otherwise
     END IF;
     RETURN nullif(target, place.last);
@@ -171,6 +190,9 @@ BEGIN
         s.stepped := true;
     ELSE
         s := mtm.derive_sequence(s, cat.seqcycle, adopted => s.user_increment = old.user_increment AND old.user_increment = old.set_increment);
+        IF fresh AND current_setting('mtm.sequence_heads', true) = 'on' OR mtm.has_head(old) THEN
+            s := mtm.derive_head(old, s, cat, fresh);
+        END IF;
     END IF;
     IF fresh OR s <> old THEN
         IF NOT fresh OR EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq) THEN -- a DELETE of no row would fire the guard too
@@ -186,7 +208,10 @@ BEGIN
         PERFORM mtm.set_block(old, s);
         RETURN;
     ELSIF NOT fresh AND (s.set_increment <> old.set_increment OR mtm.sequence_target(old, s) IS NOT NULL) THEN
-        PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, cat.seqcache)); -- see mtm.lock_sequence
+        PERFORM mtm.own_sequence(seq);
+    END IF;
+    IF NOT fresh AND mtm.owns_head(old) AND old.set_start <> old.user_start THEN -- it was contested
+        PERFORM mtm.go_to(seq, old.set_start::numeric + old.user_increment) FROM mtm.sequence_place(seq) WHERE (old.set_start - next) * old.user_increment >= 0;
     END IF;
     target := mtm.sequence_target(old, s);
     done := mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);
@@ -195,7 +220,7 @@ BEGIN
     END IF;
     done := mtm.go_to(seq, target);
     IF (SELECT relpersistence = 'u' FROM pg_class WHERE oid = seq) THEN -- a crash takes it back to where it stood when its file was made
-        PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, cat.seqcache));
+        PERFORM mtm.own_sequence(seq);
     ELSIF s.mode = 'dense' AND old.stepped AND NOT s.stepped THEN -- it looks unused, as it does if it was set to a value before its start
         PERFORM mtm.pass_rows(seq);
     END IF;

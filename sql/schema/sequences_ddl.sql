@@ -18,6 +18,7 @@ DECLARE
     state mtm.ddl_state := mtm.state();
     words text;
     any_option boolean; -- else only bounds of the node's own could be in the way
+    bounds boolean;
     seq oid;
     s mtm.sequences;
 BEGIN
@@ -25,18 +26,21 @@ BEGIN
         RETURN;
     END IF;
     words := mtm.command_words(tag);
-    IF words LIKE ANY ('{"% minvalue %","% maxvalue %"}') AND current_setting('mtm.gateway', true) = 'on' THEN
+    bounds := words LIKE ANY ('{"% minvalue %","% maxvalue %"}');
+    IF bounds AND current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.say_position(seqid, last, called) FROM (SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid -- all nodes check it against new bounds
-            JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND mtm.is_followed(m) OFFSET 0) used,
+            JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND NOT mtm.owns_head(m)
+                AND mtm.is_followed(m) OFFSET 0) used,
             mtm.sequence_place(seqid) WHERE last <> set_start;
     END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
-    IF NOT any_option AND words NOT LIKE '% restart %' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+    IF NOT any_option AND NOT bounds AND words NOT LIKE '% restart %' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
-        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND words LIKE '% restart %')
+        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND words LIKE '% restart %'
+                OR mtm.has_head(m) AND (bounds OR words LIKE '% restart %'))
             AND mtm.is_among(c.relname, words)
             AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
@@ -46,7 +50,9 @@ BEGIN
         UPDATE pg_sequence SET seqcache = seqcache WHERE seqrelid = seq; -- not FOR UPDATE: with a savepoint, the WAL could show a later update as a deletion
         CONTINUE WHEN NOT FOUND;
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-        IF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
+        IF mtm.has_head(s) THEN
+            PERFORM mtm.show_head(seq, bounds AND words NOT LIKE '% restart %');
+        ELSIF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
         ELSIF s.mode = 'dense' AND s.set_start <> s.user_start THEN -- this transaction may have set it to its start, where it would look unused
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq), pg_lock_status() l JOIN pg_class c ON c.oid = relation
@@ -82,7 +88,7 @@ BEGIN
         IF FOUND THEN
             RETURN s;
         END IF;
-    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks')) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
+    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks') OR NOT mtm.is_empty('mtm.contested')) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
         SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source
         WHERE m.stepped AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)
             AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
@@ -124,8 +130,8 @@ BEGIN
             CONTINUE WHEN NOT EXISTS (SELECT FROM pg_depend d, LATERAL (SELECT FROM pg_sequence WHERE seqrelid = d.objid OFFSET 0) s
                 WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.oid);
             PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
-            WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.oid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
-                AND m.stepped = (r.relpersistence = 'p') AND ((mtm.state()).shown ? m.seqid::text) IS NOT TRUE;
+            WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.oid AND d.classid = 'pg_class'::regclass
+                AND (m.mode = 'dense' AND m.stepped = (r.relpersistence = 'p') OR mtm.has_head(m) AND r.relpersistence <> 'p') AND ((mtm.state()).shown ? m.seqid::text) IS NOT TRUE;
         ELSIF r.fresh AND r.relnamespace = to_regnamespace('repack') THEN
             -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
             PERFORM mtm.refuse_direct_repack(), mtm.set_sequence(r.oid, true, 'monotonic');

@@ -68,7 +68,7 @@ BEGIN
     fits := NOT called OR s.mode NOT IN ('ascending', 'dense');
     next := mtm.own_value(s, v::numeric + (called AND fits)::int * s.user_increment);
     value := greatest(s.set_min, least(s.set_max, next));
-    fits := fits AND value = next AND NOT (s.mode = 'dense' AND next = s.set_start AND v <> s.user_start); -- there it would look unused
+    fits := fits AND value = next AND NOT ((s.mode = 'dense' OR mtm.is_parked(s)) AND next = s.set_start AND v <> s.user_start); -- there it would look unused
 END $$;
 
 -- Who may set a sequence may tell the other nodes so: checked as who does it. Nothing stays in the table.
@@ -135,7 +135,7 @@ BEGIN
         RETURN;
     ELSIF s.mode = 'block' THEN
         UPDATE mtm.blocks SET first = NULL, last = NULL WHERE seqid = seq AND (v::numeric - first) * s.user_increment >= 0;
-    ELSIF (called OR s.mode = 'dense' AND s.stepped AND v <> s.user_start) AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
+    ELSIF (called OR (s.mode = 'dense' AND s.stepped OR mtm.has_head(s)) AND v <> s.user_start) AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
         PERFORM mtm.follow_drawn(seq, v, NULL);
     END IF;
     PERFORM mtm.advance(seq, next - sign(s.user_increment::numeric));

@@ -79,7 +79,7 @@ func (m *recipe) requireOnAll(want, sql string) {
 
 func scheduleCron(m *recipe) {
 	m.needs("pg_cron", hasExtension("pg_cron"))
-	m.c.Node(1).Psql("CREATE TABLE tick (minute timestamptz DEFAULT date_trunc('minute', now()), id serial)")
+	m.c.Node(1).Psql("SET mtm.sequence_mode = step; CREATE TABLE tick (minute timestamptz DEFAULT date_trunc('minute', now()), id serial)")
 	m.sh("mtmctl databases exclude cron")
 	for _, n := range m.c.Nodes() {
 		m.ask(fmt.Sprintf("-h db%d -p 5432 postgres", n.ID), "CREATE DATABASE cron")

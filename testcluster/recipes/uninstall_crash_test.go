@@ -79,6 +79,6 @@ func TestUninstallContinuesAfterAFailureAtEachStep(t *testing.T) {
 	for id := 1; id <= 3; id++ {
 		m.requirePlain(id, want)
 	}
-	require.Equal(t, "2|35", m.ask("-h db1 -p 5432", "SELECT count(*), nextval('tickets') FROM orders"))
+	require.Equal(t, "2|2051", m.ask("-h db1 -p 5432", "SELECT count(*), nextval('tickets') FROM orders"))
 	m.sh("mtmctl verify --url 'host=db1 port=5432' --url 'host=db2 port=5432' --url 'host=db3 port=5432'")
 }

@@ -68,6 +68,8 @@ func TestIDsAscend(t *testing.T) {
 	execSQL(t, sessions[2], "INSERT INTO numbered SELECT generate_series(1, 10)")
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
 
+	newSequencesCount(t, sessions)
+	headsEndWithoutErrors(t, sessions)
 	smallSequence(t, sessions)
 	sequencesMoveByEffect(t, sessions)
 	setvalWarnsIfPeersStayAhead(t, c.Node(1), sessions[1])

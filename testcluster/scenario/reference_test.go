@@ -129,7 +129,7 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 		CREATE INDEX ON failing (fail_twice(code, tries))`)
 	insert := func(code string, block bool) error {
 		tries := fmt.Sprintf("public.tries_%s_%t", code, block)
-		retried(t, db, "CREATE SEQUENCE "+tries)
+		retried(t, db, "SET LOCAL mtm.sequence_mode = step; CREATE SEQUENCE "+tries)
 		return execIn(t.Context(), db, block, "INSERT INTO failing VALUES ($1, $2)", code, tries)
 	}
 	require.NoError(t, insert("40P01", true), "after a deadlock node 2 tries again by itself")

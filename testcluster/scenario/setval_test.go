@@ -111,7 +111,7 @@ func setvalWarnsIfPeersStayAhead(t *testing.T, n *testcluster.Node, peer *pgx.Co
 func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 	t.Helper()
 	const set, insert = "PERFORM setval('keyless_id_seq', max(id)) FROM keyless;", "INSERT INTO keyless DEFAULT VALUES;"
-	execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, "CREATE TABLE keyless (id serial)", "RESET mtm.sequence_mode")
+	execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, "CREATE TABLE keyless (id serial)", "RESET mtm.sequence_mode", insert) // node 2 is not the first to draw
 	for _, code := range []string{set + insert, set + insert + set, set + "INSERT INTO keyless SELECT FROM generate_series(1, 33);"} {
 		do := "DO $$ BEGIN " + code + " END $$"
 		execAll(t, sessions[1], "DELETE FROM keyless", insert)

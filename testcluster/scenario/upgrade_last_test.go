@@ -174,6 +174,9 @@ func (u *upgrade) requireSequenceMode(mode string) {
 	db := u.c.Node(1).Connect()
 	execSQL(u.t, db, "CREATE SEQUENCE after_the_upgrade")
 	require.Equal(u.t, mode, one[string](u.t, db, "SELECT mode FROM mtm.sequences WHERE seqid = 'after_the_upgrade'::regclass"))
+	if mode == "ascending" {
+		require.Equal(u.t, "1 2", one[string](u.t, db, "SELECT nextval('after_the_upgrade') || ' ' || nextval('after_the_upgrade')"))
+	}
 	const guard = "SELECT (tgqual IS NULL)::text FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard'"
 	requireOnAll(u.t, u.c, "true", guard)
 }

@@ -41,6 +41,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
 	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
+	{"sql/schema/heads.sql sql/schema/drawn.sql internal/jobs/seqalloc/ sql/gateway/internal/feature/drawn/", "IDsAscend FirstIDs"},
 	{"logrep/internal/audit/ sql/schema/ddl.sql sql/schema/repack.sql sql/schema/monotonic.sql", "TestRepack"},
 	{"sql/gateway/internal/procedure/ sql/gateway/internal/session/ sql/schema/procedures.sql sql/schema/copies.sql", "TestProceduresCommit LeavesAPrefix"},
 	{"logrep/internal/executor/ sql/gateway/ sql/schema/", "TestNothingGrows"},

@@ -61,6 +61,10 @@ type Blocks struct {
 
 	needed chan struct{} // closed by need
 	need   func()
+
+	heads      heads
+	headOrders chan headOrder
+	brief      sync.Mutex // held while a head is asked for in a session of its own
 }
 
 // reservation asks for n numbers of a sequence, at once.
@@ -88,13 +92,14 @@ func (q blockEnd) ask(ctx context.Context, conn *pgx.Conn) (is bool, err error) 
 // New makes Blocks. It starts no goroutine.
 func New(cfg Config) *Blocks {
 	b := &Blocks{cfg: cfg, wanted: make(chan chan struct{}), ends: make(chan blockEnd), orders: make(chan reservation), needed: make(chan struct{})}
+	b.headOrders = make(chan headOrder)
 	if b.need = sync.OnceFunc(func() { close(b.needed) }); !cfg.OnDemand {
 		b.need()
 	}
 	return b
 }
 
-// Look finds out, in another task's session, whether the database has got a sequence of mode block. See Config.OnDemand.
+// Look finds out, in another task's session, whether the database has got a sequence of mode block, or a contested head. See Config.OnDemand.
 func (b *Blocks) Look(ctx context.Context, conn *pgx.Conn) error {
 	select {
 	case <-b.needed:
@@ -102,7 +107,7 @@ func (b *Blocks) Look(ctx context.Context, conn *pgx.Conn) error {
 	default:
 	}
 	var has bool
-	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.blocks)").Scan(&has)
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.blocks) OR EXISTS (SELECT FROM mtm.contested)").Scan(&has)
 	if has {
 		b.need()
 	}
@@ -211,6 +216,14 @@ func (b *Blocks) session(ctx context.Context) error {
 			}
 			r.done <- failure
 			continue
+		case order := <-b.headOrders:
+			answer, err := b.carryOut(ctx, conn, order)
+			if err != nil {
+				close(order.done)
+				return err
+			}
+			order.done <- answer
+			continue
 		case done := <-b.wanted:
 			waiting = append(waiting, done)
 		case <-timer.C:
@@ -254,7 +267,7 @@ func (b *Blocks) round(ctx context.Context, conn *pgx.Conn, asked bool) (again, 
 	if err != nil || len(seqs) == 0 {
 		return false, false, err
 	}
-	failure, err := b.draw(ctx, conn, `SELECT mtm.draw_blocks($1, $2) > 0`, seqs, wants)
+	failure, err := b.draw(ctx, conn, new(bool), `SELECT mtm.draw_blocks($1, $2) > 0`, seqs, wants)
 	if err != nil {
 		return false, false, err
 	}
@@ -296,7 +309,7 @@ func (b *Blocks) fill(ctx context.Context, conn *pgx.Conn, r reservation) (failu
 		return failure, nil
 	}
 	for try := 0; try < 5; try++ {
-		failure, err = b.draw(ctx, conn, `SELECT mtm.draw_block($1, $2)`, r.seq, r.n)
+		failure, err = b.draw(ctx, conn, new(bool), `SELECT mtm.draw_block($1, $2)`, r.seq, r.n)
 		if err != nil || failure == nil || !mtm.SafeToRetry(failure) {
 			break
 		}
@@ -311,9 +324,9 @@ func (b *Blocks) fill(ctx context.Context, conn *pgx.Conn, r reservation) (failu
 	return nil, err
 }
 
-// draw is one transaction of the whole cluster, in which the query draws, and says whether it did. failure: it was not committed, or nobody
+// draw is one transaction of the whole cluster, in which the query draws, and says in drawn whether it did. failure: it was not committed, or nobody
 // knows; err: the session is of no use.
-func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, query string, args ...any) (failure *mtm.Error, err error) {
+func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, drawn *bool, query string, args ...any) (failure *mtm.Error, err error) {
 	tx, err := conn.BeginTx(ctx, drawing)
 	if err != nil {
 		return nil, err
@@ -323,11 +336,10 @@ func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, query string, args ..
 			tx.Rollback(context.WithoutCancel(ctx)) //nolint:errcheck // the session is broken then
 		}
 	}()
-	var drawn bool
-	if err := tx.QueryRow(ctx, query, args...).Scan(&drawn); err != nil {
+	if err := tx.QueryRow(ctx, query, args...).Scan(drawn); err != nil {
 		return refusedDraw(err)
 	}
-	if !drawn {
+	if !*drawn {
 		return nil, nil
 	}
 	gid, err := b.cfg.Commits.Permit(ctx, 0)

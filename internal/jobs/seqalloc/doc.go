@@ -1,3 +1,3 @@
 // Package seqalloc allocates ranges for the sequences of mode block, ahead of the sessions that use them. Each allocation is a transaction
-// of the whole cluster, so no two nodes get the same range.
+// of the whole cluster, so no two nodes get the same range. It also asks other nodes for the first values of ascending sequences.
 package seqalloc

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"mtm"
 	"mtm/internal/node/demand"
@@ -201,6 +202,14 @@ func (d Database) Decoded() mtm.LSN {
 		return m.others.captureIn(d.id).Confirmed()
 	}
 	return 0
+}
+
+// AllHad reports whether each configured node supported feature when it was last connected. No node is downgraded, so one that is away counts too.
+func (e *Engine) AllHad(feature proto.Features) bool {
+	m, status := e.current.Load(), e.Status()
+	return m != nil && status != nil && !slices.ContainsFunc(status.Generation.Configured.Without(e.cfg.NodeID).IDs(), func(id mtm.NodeID) bool {
+		return !m.abilities.of(id).Has(feature)
+	})
 }
 
 // AllHave returns an error unless all configured nodes are connected members that support feature. On success it returns the number of the

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/seqhead"
 	"mtm/internal/base/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
@@ -145,7 +146,11 @@ func (d *Message) Enter() string {
 		fmt.Fprintf(&b, ", (%s, %s)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
 	}
 	b.WriteString(") s (n, v) WHERE pg_catalog.strpos(n, '.') > 0 " +
-		"OR pg_catalog.current_setting(n, true) IS NOT NULL;")
+		"OR pg_catalog.current_setting(n, true) IS NOT NULL")
+	if d.Settings[seqhead.Setting] == "on" { // fails until schema mtm is upgraded, which would not leave a new sequence's first values to the origin
+		b.WriteString(" OR 'mtm.contested'::pg_catalog.regclass IS NULL")
+	}
+	b.WriteString(";")
 	if d.SessionUser != "" {
 		fmt.Fprintf(&b, "SET LOCAL SESSION AUTHORIZATION %s;", postgres.QuoteIdent(d.SessionUser))
 	}

@@ -18,7 +18,7 @@ type position struct {
 	Shared bool `json:"shared"`
 	// Meant is how many values that the transaction wrote to this sequence's columns already occurred in older rows on its own node, as after setval,
 	// or nil if no count was sent. Finding more duplicates here means that another transaction used the same numbers, which is a conflict (see
-	// mtm.check_new_values).
+	// mtm.check_new_values). It is -1 if the origin has counted beyond the sequence's head.
 	Meant *int64 `json:"meant"`
 }
 

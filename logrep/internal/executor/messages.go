@@ -32,6 +32,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.changeDatabase(string(m.Content))
 	case m.Prefix == payload.PrefixSetval:
 		return t.followSetval(m.Content)
+	case m.Prefix == payload.PrefixHead:
+		return t.followHead(m.Content)
 	case m.Prefix == mtm.DrawnPrefix:
 		return t.followDrawn(m.Content)
 	case m.Prefix == payload.PrefixBlock:

@@ -27,6 +27,9 @@ func (s *Session) Curable(err error) (again, news bool) {
 	if !errors.As(err, &st) || s == nil {
 		return false, false
 	}
+	if met, yielded := s.yieldHead(st); met {
+		return true, yielded
+	}
 	switch st.err.Code {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
 		// These errors are worth a retry: a late cancel signal that was meant for the worker's previous transaction, a deadlock within this node, and

@@ -49,10 +49,11 @@ var askBlockers = &question{"blockers", blockersSQL, []string{"{}"}}
 
 // blockersSQL lists the blockers of the processes $1. A prepared transaction's locks have no pid, so they are matched by virtual transaction:
 // each of them, a subtransaction's too, has that of the lock on the prepared transaction's own xid. Locks on a page or on the extension of a
-// relation are held for an instant, and do not count.
+// relation are held for an instant, and do not count. Nor does the bounded wait of a worker that calls itself mtm_patient (heads.sql).
 const blockersSQL = `
 WITH waiting AS MATERIALIZED (
   SELECT pid FROM unnest($1::int4[]) p, pg_stat_get_activity(p) WHERE wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page')
+    AND application_name <> 'mtm_patient'
 ), blocking AS MATERIALIZED (
   SELECT DISTINCT pid, unnest(pg_blocking_pids(pid)) AS blocker FROM waiting
 ), locks AS MATERIALIZED (

@@ -30,6 +30,9 @@ const (
 	// PrefixSetval is the prefix of the logical message that makes the other nodes move their copy of a sequence after a client's setval().
 	PrefixSetval = "mtm.setval"
 
+	// PrefixHead is the prefix of the logical message by which a node takes, gives up or asks for the first values of a sequence. See headMessage.
+	PrefixHead = "mtm.head"
+
 	// PrefixBlock is the prefix of the logical message by which a node tells the others that it has reserved a range of a sequence's values for its
 	// own use, or has restarted the sequence. See blockMessage.
 	PrefixBlock = "mtm.block"

@@ -52,6 +52,10 @@ const (
 	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)
 		AND NOT (SELECT seqcycle FROM pg_sequence WHERE seqrelid = seqid)`
 
+	// headsSQL selects those that have graph.Head, and whether they have graph.Parked. It spells mtm.has_head out, which an older schema lacks.
+	headsSQL = `SELECT seqid, set_increment % 16 = 0, coalesce(pg_relation_filenode(seqid), 0) FROM mtm.sequences WHERE seqid = ANY ($1) AND stepped AND mode = 'ascending'
+		AND (set_increment % 16 <> 0 OR div(set_start::numeric - user_start, set_increment) >= 1)`
+
 	// functionsSQL selects functionRows. A function whose body is stored as a parse tree has no source text; edgesSQL covers that body.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
 			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
@@ -86,6 +90,12 @@ type nameRow struct {
 	Sequence, Cached, Temporary bool
 	Schema                      uint32
 	Serials                     []*string
+}
+
+type headRow struct {
+	OID    uint32
+	Parked bool
+	File   uint32
 }
 
 type functionRow struct {
@@ -226,6 +236,16 @@ func (r *reader) addModes(ctx context.Context, sequences []uint32) error {
 	regular, err := collectOIDs(ctx, r.conn, regularSQL, sequences)
 	for _, oid := range regular {
 		r.objects[oid].Traits &^= graph.Irregular
+	}
+	if err != nil {
+		return err
+	}
+	heads, err := collect[headRow](ctx, r.conn, headsSQL, sequences)
+	for _, h := range heads {
+		if r.objects[h.OID].Traits |= graph.Head; h.Parked {
+			r.objects[h.OID].Traits |= graph.Parked
+			r.objects[h.OID].File = h.File
+		}
 	}
 	return err
 }

@@ -89,6 +89,8 @@ const (
 	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL, whose updates need a workaround
 	// Irregular marks a sequence unless it is known that a commit which draws from it only has to tell its position.
 	Irregular
+	Head    // a sequence whose first values one node counts through
+	Parked  // one that has Head, on a node that is not that one
 	Commits // code that may run COMMIT or ROLLBACK
 )
 
@@ -103,6 +105,7 @@ type Object struct {
 	Refused bool
 	Session Session // of a built-in function
 	Schema  uint32  // of a relation
+	File    uint32  // of a sequence that is Parked: its relfilenode, which changes when it restarts
 	Name    string  // of a sequence
 	// Serials has the columns of a table whose defaults use sequences, if each of them does nothing but draw, and no rule replaces an INSERT.
 	Serials []string

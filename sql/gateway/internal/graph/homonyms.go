@@ -50,7 +50,7 @@ func (g *Graph) bareDraws(n Node) *Draws {
 
 // isSequenceBeside reports whether o is a plain sequence in the schema of table, with a name that every client encoding has. Either may be nil.
 func (o *Object) isSequenceBeside(table *Object) bool {
-	return o != nil && table != nil && o.Traits&^Irregular == Sequence && o.Schema == table.Schema &&
+	return o != nil && table != nil && o.Traits&^(Irregular|Head|Parked) == Sequence && o.Schema == table.Schema &&
 		!strings.ContainsFunc(o.Name, func(r rune) bool { return r > unicode.MaxASCII })
 }
 

@@ -108,3 +108,23 @@ func (g *Graph) defaultsOf(table uint32) (sequences []uint32) {
 	}
 	return sequences
 }
+
+// LikelyDraws returns the sequences that code names in a call of nextval(), or that are in the defaults of a table into which it inserts. It
+// leaves out names that several relations have.
+func (g *Graph) LikelyDraws(code *statement.Code) (sequences []uint32) {
+	if len(code.Written) > 0 && Mentions(code, "insert", "copy") {
+		for _, name := range code.Written {
+			if tables := g.From(Node{Kind: Use, Name: name}); len(tables) == 1 {
+				sequences = append(sequences, g.defaultsOf(tables[0].OID)...)
+			}
+		}
+	}
+	if slices.Contains(code.Calls, "nextval") {
+		for _, name := range code.Names {
+			if named := g.From(Node{Kind: Use, Name: name}); len(named) == 1 && g.Traits(named[0].OID)&Sequence != 0 {
+				sequences = append(sequences, named[0].OID)
+			}
+		}
+	}
+	return sequences
+}

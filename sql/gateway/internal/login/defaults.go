@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/seqhead"
 	"mtm/internal/base/turns"
 	"mtm/sql/gateway/internal/plan"
 )
@@ -23,6 +24,7 @@ const (
 	settingClientCheck setting = "client_connection_check_interval"
 	settingIsolation   setting = "default_transaction_isolation"
 	settingSequences   setting = "mtm.sequence_mode"
+	settingHeads       setting = seqhead.Setting
 	settingTurns       setting = turns.Setting
 )
 
@@ -36,6 +38,7 @@ var knownSettings = []string{
 type ClusterDefaults struct {
 	Route        string // the default of mtm.route: whether sessions run on the "local" node or on the "leader"
 	SequenceMode string // the default of mtm.sequence_mode: how the nodes share the values of a new sequence
+	Heads        bool   // all nodes can leave the first values of a new sequence to one of them
 }
 
 // settings maps the names of settings to their values. A missing setting has PostgreSQL's built-in default.
@@ -94,6 +97,9 @@ func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *
 			if values[name] == "" && value != "" {
 				values[name], st.params = value, append(st.params, [2]string{string(name), value})
 			}
+		}
+		if cluster.Heads {
+			st.params = append(st.params, [2]string{string(settingHeads), "on"})
 		}
 	}
 	return values, nil

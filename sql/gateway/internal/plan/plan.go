@@ -73,6 +73,9 @@ type Plan struct {
 	// and its commit.
 	Serializable bool
 
+	// Thrifty is true if the statement must not be cancelled and repeated merely because it is slow: its sequence is expected to leave no gap.
+	Thrifty bool
+
 	Action  Action
 	Refusal *mtm.Error
 	// Warning, if not nil, is sent to the client before the statement's response.

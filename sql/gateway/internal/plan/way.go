@@ -168,7 +168,7 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	}
 	// Send PREPARE TRANSACTION together with a statement only if it has run before and was not slow. Its commit is then admitted in advance, and
 	// changes of cluster membership wait for admitted commits. So a slow one is cancelled and repeated, which wastes its sequence values.
-	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
+	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() && !plans[0].Thrifty {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil || unlisted(facts)
 		a.AtOnce = !mayWaitForNodes && !plans[0].Serializable && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) &&

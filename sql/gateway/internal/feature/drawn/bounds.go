@@ -33,6 +33,7 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 // value. Statement restores the user's bounds around code that calls setval(). That locks the sequences, so for a function, which may run often, it
 // happens only after a setval() has failed. A DO block need not fail first, except on a cycling sequence.
 func (f *Feature) Statement(p *plan.Plan) {
+	f.planHeads(p)
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {
 	case !p.Where.Open():

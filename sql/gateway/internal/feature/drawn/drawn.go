@@ -52,6 +52,7 @@ type Feature struct {
 	// Routed is set if the session has mtm.route = leader, and so runs on the node that was the elected leader at its login. Only such sessions may
 	// use sequences whose values are not divided among the nodes.
 	Routed bool
+	Heads  Heads // may be nil
 
 	writer atomic.Pointer[Writer]
 	// lifts is set if a setval() has failed, since the session's last commit, because mtm narrows the sequence's MINVALUE and MAXVALUE on each node
@@ -84,6 +85,9 @@ func (f *Feature) Closing(c *plan.Closing) {
 		is = former
 	}
 	if !c.State.DrawsNothing(c.Reach) {
+		if is == leader && c.Reach.Traits&graph.Head != 0 { // in the catalog, the owner of a head looks like a dense sequence
+			c.Reach.Traits |= graph.Irregular
+		}
 		params := slices.Concat([]string{c.Reach.Condition(true)}, c.State.Draws(c.Reach), []string{string(is), strconv.FormatBool(!c.TwoPhase)})
 		if c.Before = c.State.NoteSequences(c.Before); c.State.OnlyDraws(c.Reach) && !c.Checks {
 			c.Emit = emitDrawn.With(params...)
