@@ -163,6 +163,9 @@ func ordinaryRole(w world) {
 }
 
 func noCodeOfUsersRuns(w world) {
+	w.exec("CREATE TABLE u AS SELECT g::oid AS kept FROM generate_series(1, 2000) g", "CREATE FUNCTION trap() RETURNS oid LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN 1; END'",
+		"CREATE INDEX ON u (kept) WHERE kept > trap()", "CREATE OR REPLACE FUNCTION trap() RETURNS oid LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RAISE division_by_zero; END'")
+	require.Equal(w, []string{"stored-oid: column public.u.kept"}, found(w.advise("postgres")))
 	w.exec(`CREATE FUNCTION pg_get_userbyid(oid) RETURNS name LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END'`,
 		`CREATE VIEW pg_stat_statements AS SELECT public.pg_get_userbyid(1)`, `ALTER DATABASE postgres SET search_path = public, pg_catalog`)
 	require.Empty(w, w.advise("postgres").Gaps)

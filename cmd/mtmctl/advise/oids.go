@@ -3,8 +3,9 @@ package advise
 import (
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -21,12 +22,38 @@ const sampledRows = 1000
 // oidColumn is a column of type oid. Both names are quoted.
 type oidColumn struct{ table, name string }
 
-// Neither a policy nor a view that takes the place of the table meanwhile is run.
-const beginSample = begin + `; SET LOCAL lock_timeout = '2s'; SET LOCAL row_security = off;
-	SELECT set_config(name, 'view, foreign-table', true) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'`
+var errEnough = errors.New("the sample is complete")
 
-const sampleSQL = `SELECT count(*), count(*) FILTER (WHERE EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = v))
-	FROM (SELECT %s::oid FROM %s LIMIT %d) ` + obstacle.Mark + ` (v) WHERE v <> 0`
+// sample takes the lines of a COPY, which writes each by itself.
+type sample []string
+
+// Write implements io.Writer.
+func (s *sample) Write(line []byte) (int, error) {
+	if *s = append(*s, strings.TrimSpace(string(line))); len(*s) == sampledRows {
+		return 0, errEnough
+	}
+	return len(line), nil
+}
+
+// values returns the OIDs in the column's first rows, and none if the role may not read it. A query would be planned, which can run the
+// functions of indexes. A COPY is not, but ends early only with its session.
+func (c oidColumn) values(ctx context.Context, config *pgx.ConnConfig) ([]string, error) {
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	var lines sample
+	if _, err = conn.Exec(ctx, begin+"; SET LOCAL lock_timeout = '2s'; SET LOCAL row_security = off"); err == nil {
+		_, err = conn.PgConn().CopyTo(ctx, &lines, "COPY "+c.table+" ("+c.name+") TO STDOUT (NULL '0') /* "+obstacle.Mark+" */")
+	}
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused || errors.Is(err, errEnough) {
+		err = nil
+	}
+	return slices.DeleteFunc(lines, func(oid string) bool { return oid == "0" }), err
+}
+
+const largeSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata WHERE oid OPERATOR(pg_catalog.=) ANY ($1::pg_catalog.text[]::pg_catalog.oid[])) AS ` + obstacle.Mark
 
 // catalogName matches the names that PostgreSQL and its users give to the OID of a catalog's row.
 var catalogName = regexp.MustCompile(`(?i)(^"?|_|att|con|ind)(rel|relation|class|table|tbl|index|type?|proc|func|role|schema|nsp|namespace|db|database|obj)_?o?id"?$`)
@@ -34,16 +61,17 @@ var catalogName = regexp.MustCompile(`(?i)(^"?|_|att|con|ind)(rel|relation|class
 func (s *survey) readOIDColumns(ctx context.Context, conn *pgx.Conn) error {
 	var unknown []string
 	for _, c := range s.oidColumns {
-		var values, large int
-		err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: beginSample}, func(tx pgx.Tx) error {
-			return tx.QueryRow(ctx, fmt.Sprintf(sampleSQL, c.name, c.table, sampledRows), pgx.QueryExecModeExec).Scan(&values, &large)
-		})
-		if _, refused := errors.AsType[*pgconn.PgError](err); err != nil && !refused {
+		var large bool
+		values, err := c.values(ctx, conn.Config())
+		if err == nil {
+			err = conn.QueryRow(ctx, largeSQL, values).Scan(&large)
+		}
+		if err != nil {
 			return err
 		}
 		switch object := "column " + c.table + "." + c.name; {
-		case large > 0:
-		case values > 0 || catalogName.MatchString(c.name):
+		case large:
+		case len(values) > 0 || catalogName.MatchString(c.name):
 			s.add(StoredOID, object)
 		default:
 			unknown = append(unknown, object)

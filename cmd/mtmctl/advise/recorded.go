@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -108,7 +109,7 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 
 func (s *survey) addRecorded(r recorded, text string) {
 	statements, ok := sentStatements(text)
-	if len(statements) > 0 && statements[0].mentions(obstacle.Mark) {
+	if strings.Contains(text, obstacle.Mark) {
 		return
 	}
 	if s.onNode() && len(statements) > 0 {
