@@ -1,11 +1,11 @@
 package executor
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 
+	"mtm/internal/base/anybytes"
 	"mtm/logrep/internal/payload"
 )
 
@@ -21,7 +21,7 @@ type headMessage struct {
 
 func (t *applyTxn) followHead(content []byte) error {
 	var m headMessage
-	if err := json.Unmarshal(content, &m); err != nil {
+	if err := anybytes.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %w", payload.ErrPayload, payload.PrefixHead, err)
 	}
 	_, err := t.rows("SELECT mtm.follow_head($1, $2, $3, $4, $5)", m.Schema, m.Name, m.Request, strconv.FormatInt(m.Value, 10), strconv.FormatBool(t.job.Refusable))
