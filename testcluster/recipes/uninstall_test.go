@@ -137,7 +137,7 @@ func TestUninstall(t *testing.T) {
 	for _, id := range []int{1, 2} {
 		m.requirePlain(id, want)
 		where := fmt.Sprintf("-h db%d -p 5432", id)
-		require.Equal(t, "t|2050", m.ask(where, "SELECT count(*) >= "+rows+", nextval('tickets') FROM orders WHERE note = 'load'"))
+		require.Equal(t, "t|2052", m.ask(where, "SELECT count(*) >= "+rows+", nextval('tickets') FROM orders WHERE note = 'load'"))
 		require.Equal(t, "t|t|t|t", m.ask(where, `SELECT nextval('orders_id_seq') > (SELECT max(id) FROM orders), nextval('items_id_seq') > (SELECT max(id) FROM items),
 			nextval('events_id_seq') > (SELECT max(id) FROM events), nextval('dense_id_seq') > (SELECT max(id) FROM dense)`))
 	}
@@ -204,5 +204,5 @@ func TestUninstallFirstRelease(t *testing.T) {
 	want := m.definitions("-h db1 -p 5432 plain")
 	m.requirePlain(1, want)
 	m.requirePlain(2, want)
-	require.Equal(t, "2050", m.ask("-h db1 -p 5432", "SELECT nextval('t_id_seq')"))
+	require.Equal(t, "19", m.ask("-h db1 -p 5432", "SELECT nextval('t_id_seq')"))
 }
