@@ -44,10 +44,6 @@ type Config struct {
 	// RowLocks reports, cheaply, whether row locks travel with their transactions; nil: they do not.
 	RowLocks func() bool
 
-	// RequiresUTF8 returns, cheaply, the refusal of text that is not UTF-8 while some node cannot store it, and otherwise nil. It is asked only
-	// in a database in SQL_ASCII; nil: all nodes can.
-	RequiresUTF8 func() *mtm.Error
-
 	// Certify is asked before the applier prepares a SERIALIZABLE transaction; an error refuses it. It must not block. nil: all pass.
 	Certify func(gid mtm.GID, access mtm.Access) *mtm.Error
 
@@ -127,7 +123,6 @@ func (c Config) inner() postgres.Config {
 		Genuine:         c.Genuine,
 		Proves:          c.Proves,
 		RowLocks:        c.RowLocks,
-		RequiresUTF8:    c.RequiresUTF8,
 		Certify:         c.Certify,
 		AbortSession:    c.AbortSession,
 		SlotLost:        c.SlotLost,

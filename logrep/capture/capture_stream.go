@@ -294,10 +294,16 @@ func (s *captureStream) writerFor(gid string) *payload.Writer {
 	return s.newWriter()
 }
 
+// encodingSink is an optional interface of a CaptureSink, which is asked in a database in SQL_ASCII.
+type encodingSink interface {
+	// RequiresUTF8 returns, cheaply, the refusal of text that is not UTF-8 while some node cannot store it, and otherwise nil.
+	RequiresUTF8() *mtm.Error
+}
+
 func (s *captureStream) newWriter() *payload.Writer {
 	w := payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
-	if s.cfg.RequiresUTF8 != nil && pgpool.AnyBytes(s.conn) {
-		if refusal := s.cfg.RequiresUTF8(); refusal != nil {
+	if peers, ok := s.sink.(encodingSink); ok && pgpool.AnyBytes(s.conn) {
+		if refusal := peers.RequiresUTF8(); refusal != nil {
 			w.RequireUTF8(refusal)
 		}
 	}

@@ -73,7 +73,6 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	e.gate.serial.inherit(r.prepared)
 	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
-	lr.RequiresUTF8 = func() *mtm.Error { return e.requiresUTF8(r.abilities) }
 	lr.SlotLost = renew.slotLost
 	m := &Member{Queue: queue, abilities: r.abilities, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }

@@ -42,7 +42,6 @@ type Config struct {
 	Genuine         func(token string) bool
 	Proves          func(proof, use string) bool
 	RowLocks        func() bool
-	RequiresUTF8    func() *mtm.Error
 	Certify         func(gid mtm.GID, access mtm.Access) *mtm.Error
 	AbortSession    func(pid uint32, cause *mtm.Error) bool
 	SlotLost        func(cause error)
