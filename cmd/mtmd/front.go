@@ -16,7 +16,6 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/internal/base/pgpool"
-	"mtm/internal/base/seqhead"
 	"mtm/internal/cluster/movein"
 	"mtm/internal/cluster/overview"
 	"mtm/logrep"
@@ -84,7 +83,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 
 func (d *daemon) sessionDefaults() gateway.ClusterDefaults {
 	now := d.settings.Current()
-	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode(), Heads: d.engine.AllHad(seqhead.Feature)}
+	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode()}
 }
 
 func (d *daemon) currentAccess() gateway.Access {

@@ -79,6 +79,9 @@ func New(conf Config) (*Server, error) {
 	if watch, ok := conf.Commits.(loginWatcher); ok {
 		s.gate.Hangs = watch.LoginsHang
 	}
+	if all, ok := conf.Commits.(interface{ KnowHeads() bool }); ok {
+		s.gate.Heads = all.KnowHeads
+	}
 	for _, addr := range slices.Concat(conf.Listen, conf.LeaderListen) {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/seqhead"
 	"mtm/internal/node/demand"
 	"mtm/logrep"
 	"mtm/logrep/apply"
@@ -204,8 +205,11 @@ func (d Database) Decoded() mtm.LSN {
 	return 0
 }
 
-// AllHad reports whether each configured node supported feature when it was last connected. No node is downgraded, so one that is away counts too.
-func (e *Engine) AllHad(feature proto.Features) bool {
+// KnowHeads tells the gateway whether all nodes can leave the first values of a new sequence to one of them.
+func (g *gate) KnowHeads() bool { return g.allHad(seqhead.Feature) }
+
+// allHad reports whether each configured node supported feature when it was last connected. No node is downgraded, so one that is away counts too.
+func (e *Engine) allHad(feature proto.Features) bool {
 	m, status := e.current.Load(), e.Status()
 	return m != nil && status != nil && !slices.ContainsFunc(status.Generation.Configured.Without(e.cfg.NodeID).IDs(), func(id mtm.NodeID) bool {
 		return !m.abilities.of(id).Has(feature)

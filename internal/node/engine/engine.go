@@ -76,6 +76,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
+	e.gate.allHad = e.allHad
 	e.gate.grace, e.gate.hang, e.gate.reserve = cfg.OutageGrace, cfg.LoginsHang, cmp.Or(cfg.Reserve, e.gate.reserve)
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
 	// Block clients' requests until the journal is replayed. Other nodes may have acknowledged commits that are only prepared here, trusting the

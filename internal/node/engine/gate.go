@@ -13,6 +13,7 @@ import (
 	"mtm/internal/base/fulldisk"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/metrics"
+	"mtm/proto"
 	"mtm/sql/gateway"
 )
 
@@ -28,6 +29,7 @@ type gate struct {
 	slow    time.Duration // a commit that takes so long is logged; 0: none is
 	grace   time.Duration // see OutageGrace
 	hang    func() bool   // Config.LoginsHang
+	allHad  func(proto.Features) bool
 
 	expect     atomic.Pointer[func(mtm.GID)] // tells capture that gid is due; nil before the node serves
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open

@@ -38,7 +38,6 @@ var knownSettings = []string{
 type ClusterDefaults struct {
 	Route        string // the default of mtm.route: whether sessions run on the "local" node or on the "leader"
 	SequenceMode string // the default of mtm.sequence_mode: how the nodes share the values of a new sequence
-	Heads        bool   // all nodes can leave the first values of a new sequence to one of them
 }
 
 // settings maps the names of settings to their values. A missing setting has PostgreSQL's built-in default.
@@ -98,7 +97,7 @@ func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *
 				values[name], st.params = value, append(st.params, [2]string{string(name), value})
 			}
 		}
-		if cluster.Heads {
+		if g.Heads != nil && g.Heads() {
 			st.params = append(st.params, [2]string{string(settingHeads), "on"})
 		}
 	}

@@ -38,6 +38,7 @@ type Gate struct {
 	Stopping    func() bool                       // reports whether the node is shutting down
 	Hangs       func() bool                       // reports whether PostgreSQL answers no login; may be nil
 	Shed        func(sessions int) int            // ends about so many of mtmd's idle sessions, and returns how many at least; may be nil
+	Heads       func() bool                       // reports whether all nodes can leave the first values of a new sequence to one of them; may be nil
 	Uninstalled func()                            // is called when a login finds that the database has no schema mtm
 	Cluster     func() ClusterDefaults            // returns the cluster's default settings; may be nil
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
