@@ -161,16 +161,21 @@ END $$;
 -- Shared catalogs keep the bytes of whichever database wrote them, and a database in UTF8 cannot read those of another encoding.
 CREATE OR REPLACE FUNCTION mtm.check_shared_text() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    written text;
 BEGIN
-    IF getdatabaseencoding() = 'UTF8' THEN
+    IF getdatabaseencoding() = 'UTF8' OR NOT EXISTS (SELECT FROM pg_database WHERE datallowconn AND pg_encoding_to_char(encoding) <> getdatabaseencoding()) THEN
         RETURN;
-    ELSIF EXISTS (SELECT FROM pg_database WHERE oid IN (SELECT mtm.replicated_databases()) AND pg_encoding_to_char(encoding) <> getdatabaseencoding())
-        AND EXISTS (SELECT FROM (SELECT xmin, rolname::text FROM pg_authid UNION ALL SELECT xmin, setconfig::text FROM pg_db_role_setting
-            UNION ALL SELECT xmin, description FROM pg_shdescription) shared (wrote, words) WHERE mtm.is_own(wrote) AND words !~ '^[[:ascii:]]*$')
+    END IF;
+    SELECT string_agg(words, ' ') INTO written FROM (SELECT xmin, rolname::text FROM pg_authid UNION ALL SELECT xmin, setconfig::text FROM pg_db_role_setting
+        UNION ALL SELECT xmin, description FROM pg_shdescription) shared (wrote, words) WHERE mtm.is_own(wrote) AND words !~ '^[[:ascii:]]*$';
+    IF written IS NOT NULL
+        AND EXISTS (SELECT FROM pg_database WHERE oid IN (SELECT mtm.replicated_databases()) AND pg_encoding_to_char(encoding) <> getdatabaseencoding())
     THEN
         RAISE EXCEPTION 'names, settings and comments of roles and databases must be ASCII in a database with encoding %', getdatabaseencoding()
             USING ERRCODE = 'feature_not_supported', DETAIL = 'Another replicated database has another encoding.', HINT = 'Run the statement in a database with encoding UTF8.';
     END IF;
+    PERFORM convert_to(written, 'UTF8'); -- fails for other bytes, which a copy of the node could not write through such a database
 END $$;
 
 -- mtm.check_commit, for a transaction that may have written a catalog or a mark.

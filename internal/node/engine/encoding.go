@@ -17,17 +17,17 @@ func (e *Engine) AnyBytes() bool {
 // RequiresUTF8 tells capture to refuse other text.
 func (s *sink) RequiresUTF8() *mtm.Error { return requiresUTF8(s.status(), s.abilities) }
 
-// requiresUTF8 names a node that cannot store other text. A node that is away counts too, since it could not catch up. One that was never connected
-// does not: it is being added, and would refuse what it cannot store.
+// requiresUTF8 names a node that cannot store other text. A node that is away counts too, since it could not catch up, and so does one that this
+// node has never met.
 func requiresUTF8(status *coordinator.Status, known *abilities) *mtm.Error {
 	if status == nil {
 		return nil
 	}
 	for _, id := range status.Generation.Configured.Without(status.ID).IDs() {
-		if features := known.of(id); features != 0 && !features.Has(anybytes.Feature) {
+		if !known.of(id).Has(anybytes.Feature) {
 			return &mtm.Error{
 				Code: "22021", Msg: fmt.Sprintf("text that is not UTF-8 cannot be replicated to node %d", id),
-				Detail: "It runs an older release of mtm.", Hint: "Upgrade mtmd on all nodes.",
+				Detail: "It runs an older release of mtm, or has never connected to this node.", Hint: "Upgrade and start mtmd on all nodes.",
 			}
 		}
 	}

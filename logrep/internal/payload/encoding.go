@@ -28,10 +28,10 @@ func (w *Writer) kindFor(kind byte, body []byte) (byte, error) {
 	return kind, w.notUTF8
 }
 
-// isUTF8 reports whether all texts of a message are UTF-8. Large objects, and the content of a client's message, are no text.
+// isUTF8 reports whether all texts of a message are UTF-8. The data of large objects, and the content of a client's message, are no text.
 func isUTF8(kind byte, body []byte) bool {
 	if (Frame{Kind: kind}).IsLarge() {
-		return true
+		return kind == KindPages || utf8.Valid(body)
 	}
 	var parser pgoutput.Parser
 	var values pgoutput.Tuple

@@ -13,6 +13,8 @@ func TestTextThatIsNotUTF8(t *testing.T) {
 	refusal := errors.New("an older node")
 	for text, isText := range map[string]bool{"café": true, "caf\xe9": false} {
 		row := pgoutput.Tuple{{Kind: pgoutput.Text, Data: []byte(text)}}
+		require.Equal(t, isText, isUTF8(KindObjects, []byte(text)))
+		require.True(t, isUTF8(KindPages, []byte(text)))
 		for _, m := range []pgoutput.Message{
 			&pgoutput.Insert{New: row}, &pgoutput.Update{OldKind: 'K', Old: row, New: pgoutput.Tuple{{Kind: pgoutput.Null}}}, &pgoutput.Delete{OldKind: 'K', Old: row},
 			pgoutput.Relation{Name: text, Identity: 'd'}, pgoutput.Relation{Identity: 'd', Columns: []pgoutput.Column{{Name: text}}},
