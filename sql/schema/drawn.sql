@@ -153,11 +153,12 @@ BEGIN
 EXCEPTION WHEN SQLSTATE 'MTM00' THEN
 END $$;
 
--- Whether own_last, the session's last value, is of another node's class, and no earlier commit has dealt with it.
+-- Whether own_last, the session's last value, is of another node's class, and no earlier commit has dealt with it. On a parked node, a value of
+-- the head is the owner's if a setval() has just been there. Otherwise it is of the time when this node owned the head.
 CREATE OR REPLACE FUNCTION mtm.has_foreign_value(s mtm.sequences, own_last bigint) RETURNS boolean LANGUAGE sql STABLE
-RETURN s.mode <> 'block' AND mtm.shares_values(s, own_last) AND (own_last::numeric - s.set_start) % (16 * s.grain::numeric) <> 0
-    AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last)
-    AND NOT (mtm.is_parked(s) AND mtm.own_value(s, own_last) = s.set_start); -- it may be of the time when this node owned the head
+RETURN s.mode <> 'block' AND mtm.shares_values(s, own_last) AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last)
+    AND CASE WHEN mtm.is_parked(s) AND mtm.own_value(s, own_last) = s.set_start THEN mtm.returned_at(s.seqid) IS NOT NULL
+        ELSE (own_last::numeric - s.set_start) % (16 * s.grain::numeric) <> 0 END;
 
 CREATE OR REPLACE FUNCTION mtm.note_foreign(seq oid, own_last bigint) RETURNS text LANGUAGE sql VOLATILE
 RETURN set_config('mtm.foreign_values', right(format('%s(%s %s)', current_setting('mtm.foreign_values', true), seq, own_last), 10000), false);
@@ -218,7 +219,7 @@ BEGIN
         ELSE mtm.repeated(s.seqid, written, 'NOT mtm.is_own(xmin)') <= coalesce(meant, 0) END;
 END $$;
 
--- mtm.own_sequence, unless a user's event trigger would fire: then it is false, and does nothing.
+-- mtm.own_sequence, unless that may have to disable a user's event trigger: then it is false, and does nothing.
 CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
@@ -416,7 +417,9 @@ BEGIN
                 DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
         END IF;
     END IF;
-    IF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
+    IF meant = -1 AND s.seqcache > 1 THEN
+        PERFORM mtm.own_sequence(seq); -- that voids what sessions have cached
+    ELSIF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- likewise
         RAISE EXCEPTION 'another node may have cached the same values of sequence %', seq USING ERRCODE = 'feature_not_supported',
             DETAIL = 'An event trigger that is enabled ALWAYS or REPLICA prevents discarding them.', HINT = 'Give the sequence CACHE 1.';
     END IF;

@@ -47,10 +47,9 @@ BEGIN
     IF s.mode <> 'ascending' OR NOT s.stepped OR cat.seqcycle OR s.user_increment % 16 = 0 OR (s.anchor, s.grain) <> (s.user_start, s.user_increment)
         OR (behind - s.user_start) / s.user_increment < 16 * cat.seqcache::numeric OR (SELECT relpersistence <> 'p' FROM pg_class WHERE oid = s.seqid) THEN
         RETURN s;
+    ELSIF (CASE WHEN fresh AND mtm.is_empty('mtm.local_tables') THEN false ELSE NOT mtm.is_followed(s) END) THEN
+        RETURN s;
     ELSIF NOT fresh THEN
-        IF NOT mtm.is_followed(s) THEN
-            RETURN s;
-        END IF;
         place := mtm.sequence_place(s.seqid);
         owns := mtm.head_used(s, place.last) < 1 AND CASE WHEN mtm.owns_head(old) THEN old.set_start = old.user_start ELSE owns AND NOT place.called END;
         PERFORM mtm.say_head(s.seqid, 'park') WHERE owns AND NOT mtm.owns_head(old);
@@ -129,9 +128,8 @@ BEGIN
     PERFORM mtm.write_sequence(s.seqid, s.set_increment, s.set_start, s.set_min, s.set_max);
 END $$;
 
--- For a worker, when another node has drawn up to seen: parks the owner, or else makes it contested.
-CREATE OR REPLACE FUNCTION mtm.yield_head(seq oid, seen bigint) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' SET application_name = 'mtm_patient' AS $$
+-- For a worker, when another node has drawn up to seen: parks the owner, or else makes it contested. To wait for an ALTER is a conflict.
+CREATE OR REPLACE FUNCTION mtm.leave_or_contest(seq oid, seen bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     s mtm.sequences;
 BEGIN
@@ -141,13 +139,20 @@ BEGIN
     END IF;
 END $$;
 
+-- The same for a transaction that can be refused. It fails rather than abort another.
+CREATE OR REPLACE FUNCTION mtm.yield_head(seq oid, seen bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' SET application_name = 'mtm_patient' AS $$
+BEGIN
+    PERFORM mtm.leave_or_contest(seq, seen);
+END $$;
+
 -- For mtm.follow_drawn on the owner. If the transaction can be refused, the worker gets an error, calls mtm.yield_head in a transaction of its own
 -- (package executor), and comes again: the sequence's users must see a contest before the vote, and must not wait for a prepared transaction.
 CREATE OR REPLACE FUNCTION mtm.meet_head(s mtm.sequences, seen bigint, shared boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF shared IS NULL THEN
         PERFORM mtm.leave_head(s.seqid, seen) WHERE NOT mtm.is_used_here(s.seqid, false);
-        PERFORM mtm.yield_head(s.seqid, seen);
+        PERFORM mtm.leave_or_contest(s.seqid, seen);
     ELSIF s.set_start = s.user_start OR (seen::numeric - s.set_start) * s.user_increment > 0 THEN
         RAISE EXCEPTION 'another node is using the first values of sequence %', s.seqid::regclass USING ERRCODE = 'serialization_failure',
             HINT = 'The transaction might succeed if retried.', COLUMN = s.seqid || ' ' || seen;
@@ -191,7 +196,8 @@ DECLARE
     overrun boolean;
 BEGIN
     s.set_start := start;
-    overrun := mtm.is_overrun(s, own_last);
+    overrun := mtm.is_overrun(s, own_last) -- a restart leaves currval() as it was, and meets the users of all nodes itself
+        AND (place.called OR mtm.head_used(s, place.last) >= 1 OR NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid));
     IF overrun AND contested THEN
         RAISE EXCEPTION 'sequence % may have given values of another node', s.seqid::regclass USING ERRCODE = 'serialization_failure',
             DETAIL = 'Another node began to use it while a transaction on this node was using its first values.',
@@ -221,9 +227,12 @@ BEGIN
     RETURN true;
 END $$;
 
--- Moves a parked node beyond a widened head. It is false if an open transaction may have drawn before that.
+-- Moves a parked node beyond a widened head. It is false if a session may have drawn or cached a value before that.
 CREATE OR REPLACE FUNCTION mtm.pass_wide(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
+    IF (SELECT seqcache > 1 FROM pg_sequence WHERE seqrelid = s.seqid) THEN
+        RETURN false;
+    END IF;
     PERFORM mtm.advance(s.seqid, mtm.wide_end(s));
     RETURN NOT mtm.is_used_here(s.seqid, false);
 END $$;
@@ -255,6 +264,7 @@ END $$;
 
 -- For a worker. The requests are:
 --   park   the origin has restarted the sequence, and is its owner;
+--   reset  no node has committed a value, so what a rollback has left here must not fail the new bounds that follow;
 --   drop   the owner has given up the head, in which it had counted to v;
 --   claim  the origin is the owner, unless a node has used the sequence. Two claims meet at its row;
 --   yield  the origin is about to draw, so the owner parks if it can;
@@ -269,6 +279,12 @@ DECLARE
 BEGIN
     IF request = 'drop' THEN
         PERFORM mtm.drop_head(seq, v) WHERE mtm.has_head(s);
+    ELSIF request = 'reset' THEN
+        SELECT * INTO s FROM mtm.sequences m WHERE seqid = seq AND mtm.has_head(m) FOR UPDATE;
+        IF FOUND THEN
+            PERFORM mtm.own_sequence(seq);
+            PERFORM mtm.take_role(p, p.set_start, false) FROM mtm.parked(s) p;
+        END IF;
     ELSIF request = 'park' OR NOT refusable THEN
         PERFORM FROM mtm.sequences WHERE seqid = seq FOR UPDATE;
         PERFORM mtm.leave_head(seq);
@@ -305,23 +321,43 @@ BEGIN
     PERFORM mtm.take_role(s, mtm.own_value(s, v), true) FROM mtm.sequences m, mtm.derive_sequence(m, false, false) s WHERE m.seqid = seq;
 END $$;
 
+-- Makes a sequence one without a head, when no commit will tell of its draws any more.
+CREATE OR REPLACE FUNCTION mtm.end_head(seq oid) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM FROM mtm.sequences WHERE seqid = seq FOR UPDATE;
+    PERFORM mtm.own_sequence(seq), mtm.leave_head(seq);
+    PERFORM mtm.take_role(s, CASE WHEN called OR last <> m.set_start THEN last ELSE s.set_start END, called)
+    FROM mtm.sequences m, mtm.derive_sequence(m, false, false) s, mtm.sequence_place(seq) WHERE m.seqid = seq;
+END $$;
+
+-- Whether a statement with these words may give a sequence a type that ends within its head, or a widened one.
+CREATE OR REPLACE FUNCTION mtm.may_narrow(s mtm.sequences, words text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN words LIKE ANY ('{"% as %","% type %"}') AND (words LIKE ANY ('{"% smallint %","% int2 %"}')
+    OR words LIKE ANY ('{"% integer %","% int %","% int4 %"}') AND abs(mtm.wide_end(s) + 32::numeric * s.user_increment) >= 2147483647);
+
 -- Before an ALTER of a sequence that has a head. PostgreSQL checks new bounds against the position, so a parked node must come back if it can:
--- to the start if the sequence is unused, and else to where the owner stands, which only the owner's client can tell it.
+-- to the start if the sequence is unused, and else to where the owner stands. Only the origin knows which, so it tells the others.
+-- bounds: the statement may change them, and does not restart the sequence; NULL: unknown.
 CREATE OR REPLACE FUNCTION mtm.show_head(seq oid, bounds boolean) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+    tells CONSTANT boolean := bounds IS NOT FALSE AND current_setting('mtm.gateway', true) IS NOT DISTINCT FROM 'on';
     s mtm.sequences;
-    place record := mtm.sequence_place(seq);
+    place record;
 BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq FOR UPDATE;
-    IF (CASE WHEN mtm.owns_head(s) THEN bounds AND place.called AND s.set_start = s.user_start AND current_setting('mtm.gateway', true) = 'on'
-        ELSE NOT place.called AND place.last = s.set_start END) THEN
-        PERFORM mtm.own_sequence(seq);
-        place := mtm.sequence_place(seq);
-        IF mtm.owns_head(s) THEN
-            PERFORM mtm.say_head(seq, 'drop', place.last), mtm.drop_head(seq, place.last);
-        ELSIF NOT place.called THEN
-            PERFORM setval(seq, s.user_start, false);
-        END IF;
+    place := mtm.sequence_place(seq);
+    IF NOT (CASE WHEN mtm.owns_head(s) THEN tells ELSE NOT place.called AND place.last = s.set_start END) THEN
+        RETURN;
+    END IF;
+    PERFORM mtm.own_sequence(seq);
+    place := mtm.sequence_place(seq);
+    IF mtm.owns_head(s) AND s.set_start <> s.user_start THEN -- it is contested, so the bounds must hold what the others have drawn
+        PERFORM mtm.leave_head(seq);
+    ELSIF NOT place.called AND place.last = s.set_start THEN
+        PERFORM mtm.say_head(seq, 'reset') WHERE tells;
+        PERFORM setval(seq, s.user_start, false);
+    ELSIF mtm.owns_head(s) AND bounds THEN
+        PERFORM mtm.say_head(seq, 'drop', place.last), mtm.drop_head(seq, place.last);
     END IF;
 END $$;
 

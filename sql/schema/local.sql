@@ -55,8 +55,8 @@ BEGIN
     END IF;
     EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', NEW.relid);
     PERFORM mtm.check_local(NEW.relid);
-    -- No commit will tell of draws from its sequences any more.
-    PERFORM mtm.leave_head(objid) FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = NEW.relid AND classid = refclassid;
+    PERFORM mtm.end_head(seqid) FROM pg_depend JOIN mtm.sequences m ON seqid = objid
+    WHERE refclassid = 'pg_class'::regclass AND refobjid = NEW.relid AND classid = refclassid AND mtm.has_head(m);
     PERFORM mtm.allow_writes('pg_class');
     UPDATE pg_class SET relname = relname WHERE oid = NEW.relid; -- so that logical decoding describes it again, and capture looks
     PERFORM mtm.must_send(); -- the other nodes must hear of it, whoever calls this

@@ -84,9 +84,24 @@ BEGIN
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
-CREATE OR REPLACE FUNCTION mtm.own_sequence(seq oid) RETURNS void LANGUAGE plpgsql AS $$
+-- Users' event triggers that mtm.own_ddl would fire are disabled meanwhile, which no other transaction sees.
+CREATE OR REPLACE FUNCTION mtm.own_sequence(seq oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    firing CONSTANT pg_event_trigger[] := ARRAY(SELECT e FROM pg_event_trigger e WHERE evtenabled IN ('A', 'R') AND left(evtname, 5) NOT IN ('!mtm_', '~mtm_')
+        AND starts_with(evtevent, 'ddl_command') AND coalesce('ALTER SEQUENCE' = ANY (evttags), true) ORDER BY oid);
+    t pg_event_trigger;
+    disabled pg_event_trigger[] := '{}';
 BEGIN
+    FOREACH t IN ARRAY firing LOOP
+        PERFORM mtm.allow_writes('pg_event_trigger');
+        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE oid = t.oid AND evtenabled = t.evtenabled;
+        disabled := CASE WHEN FOUND THEN disabled || t ELSE disabled END;
+    END LOOP;
     PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
+    FOREACH t IN ARRAY disabled LOOP
+        PERFORM mtm.allow_writes('pg_event_trigger');
+        UPDATE pg_event_trigger SET evtenabled = t.evtenabled WHERE oid = t.oid;
+    END LOOP;
 END $$;
 
 -- Writes a sequence's row of the catalog. ALTER would wait for all who use it, and fire event triggers.

@@ -34,13 +34,13 @@ BEGIN
             mtm.sequence_place(seqid) WHERE last <> set_start;
     END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
-    IF NOT any_option AND NOT bounds AND words NOT LIKE '% restart %' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+    IF NOT any_option AND NOT bounds AND words NOT LIKE ALL ('{"% restart %","% as %","% type %"}') AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
         WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND words LIKE '% restart %'
-                OR mtm.has_head(m) AND (bounds OR words LIKE '% restart %'))
+                OR mtm.has_head(m) AND (bounds OR words LIKE '% restart %' OR mtm.may_narrow(m, words)))
             AND mtm.is_among(c.relname, words)
             AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
@@ -51,7 +51,7 @@ BEGIN
         CONTINUE WHEN NOT FOUND;
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
         IF mtm.has_head(s) THEN
-            PERFORM mtm.show_head(seq, bounds AND words NOT LIKE '% restart %');
+            PERFORM mtm.show_head(seq, (bounds OR mtm.may_narrow(s, words)) AND words NOT LIKE '% restart %');
         ELSIF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
         ELSIF s.mode = 'dense' AND s.set_start <> s.user_start THEN -- this transaction may have set it to its start, where it would look unused
@@ -89,10 +89,17 @@ BEGIN
             RETURN s;
         END IF;
     ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks') OR NOT mtm.is_empty('mtm.contested')) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
-        SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source
-        WHERE m.stepped AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)
+        SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source,
+            LATERAL (SELECT (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)) c (equal)
+        WHERE m.stepped AND (equal OR current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND mtm.has_head(m)
+                AND (SELECT currtid2('pg_sequence', ctid) <> ctid FROM pg_sequence WHERE seqrelid = m.seqid))
             AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
-            AND source.rel IN (SELECT unnest(ARRAY[relation, pg_partition_root(relation)::oid]) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel);
+            AND source.rel IN (SELECT unnest(ARRAY[relation, pg_partition_root(relation)::oid]) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel)
+        ORDER BY equal DESC;
+        IF (s.set_min, s.set_max, s.set_start, s.set_increment) <> (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement) THEN -- LIKE ignores the snapshot
+            RAISE EXCEPTION 'sequence % has changed since the snapshot of this transaction', s.seqid::regclass USING ERRCODE = 'serialization_failure',
+                HINT = 'The transaction might succeed if retried.';
+        END IF;
     END IF;
     RETURN ROW(cat.seqrelid, false, coalesce(s.anchor, cat.seqstart), coalesce(s.grain, cat.seqincrement),
         coalesce(s.user_increment, cat.seqincrement), coalesce(s.user_start, cat.seqstart), coalesce(s.user_min, cat.seqmin), coalesce(s.user_max, cat.seqmax),

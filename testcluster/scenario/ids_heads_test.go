@@ -55,6 +55,51 @@ func newSequencesCount(t *testing.T, sessions []*pgx.Conn) {
 	require.IsIncreasing(t, append([]int64{3}, inTurn(t, sessions, "SELECT -nextval('falling')")...))
 }
 
+// headsAllowNarrowBounds lowers bounds into the first values, behind which the other nodes stand.
+func headsAllowNarrowBounds(t *testing.T, sessions []*pgx.Conn) {
+	t.Helper()
+	for _, by := range sessions[:2] { // the owner, and a node that is parked
+		execSQL(t, sessions[0], seedsTable)
+		sendEach(t, sessions[2], "BEGIN", "DO 'BEGIN INSERT INTO seeds DEFAULT VALUES; END'", "ROLLBACK")
+		sendEach(t, by, "ALTER SEQUENCE seeds_id_seq MAXVALUE 1000")
+		require.Equal(t, []int64{1, 2}, draws(t, by, newSeed, 2))
+	}
+	const high = "DROP TABLE seeds; CREATE TABLE seeds (id int GENERATED ALWAYS AS IDENTITY (START %d))"
+	for _, c := range [][]string{
+		{seedsTable, "ALTER SEQUENCE seeds_id_seq RESTART WITH 100", "ALTER SEQUENCE seeds_id_seq MAXVALUE 1000"},
+		{fmt.Sprintf(high, 32000), "ALTER SEQUENCE seeds_id_seq AS smallint"},
+		{fmt.Sprintf(high, 32000), newSeed, "ALTER TABLE seeds ALTER id TYPE int2"},
+		{"DROP TABLE seeds; CREATE TABLE seeds (id bigint GENERATED ALWAYS AS IDENTITY (START 2147483000))", newSeed, "ALTER TABLE seeds ALTER id TYPE int"},
+	} {
+		sendEach(t, sessions[0], c...)
+		require.IsIncreasing(t, inTurn(t, sessions, newSeed), c)
+	}
+}
+
+// restartForgetsAnOverrun has a session whose last value is beyond the first values restart the sequence.
+func restartForgetsAnOverrun(t *testing.T, sessions []*pgx.Conn) {
+	t.Helper()
+	sendEach(t, sessions[0], seedsTable, fmt.Sprintf(manySeeds, 3000), "TRUNCATE seeds RESTART IDENTITY")
+	require.EqualValues(t, 1, one[int64](t, sessions[1], newSeed))
+}
+
+// headsFireNoEventTrigger changes the nodes' roles while a trigger forbids all DDL.
+func headsFireNoEventTrigger(t *testing.T, admin *pgx.Conn, sessions []*pgx.Conn) {
+	t.Helper()
+	execSQL(t, sessions[0], seedsTable+"; CREATE SEQUENCE frozen")
+	execAll(t, admin, "CREATE FUNCTION frozen() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no DDL'; END$$",
+		"CREATE EVENT TRIGGER frozen ON ddl_command_start EXECUTE FUNCTION frozen()", "ALTER EVENT TRIGGER frozen ENABLE ALWAYS")
+	sendEach(t, sessions[0], fmt.Sprintf(manySeeds, 1500))
+	require.Greater(t, one[int64](t, sessions[0], newSeed), int64(2048))
+	sendEach(t, sessions[2], "TRUNCATE seeds RESTART IDENTITY")
+	require.IsIncreasing(t, inTurn(t, sessions, newSeed))
+	require.IsIncreasing(t, inTurn(t, sessions, "SELECT nextval('frozen')"))
+	for _, db := range sessions {
+		require.Equal(t, "A", one[string](t, db, "SELECT evtenabled::text FROM pg_event_trigger WHERE evtname = 'frozen'"))
+	}
+	execSQL(t, admin, "DROP EVENT TRIGGER frozen")
+}
+
 // headsEndWithoutErrors has the first node count past its first values, alone and while others begin to draw.
 func headsEndWithoutErrors(t *testing.T, sessions []*pgx.Conn) {
 	t.Helper()
@@ -111,15 +156,16 @@ func TestFirstIDsStayUniqueWhateverFails(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	owner := c.Node(2).Connect()
-	execAll(t, owner, seedsTable, "CREATE SEQUENCE unused; CREATE SEQUENCE counted; CREATE SEQUENCE alone")
+	execAll(t, owner, seedsTable, "CREATE SEQUENCE unused; CREATE SEQUENCE counted; CREATE SEQUENCE alone; CREATE SEQUENCE narrowed")
 	require.Equal(t, []int64{1, 2}, draws(t, owner, "SELECT nextval('counted')", 2))
 	require.EqualValues(t, 1, one[int64](t, owner, "SELECT nextval('alone')"))
 
 	// The owner is cut off in a bulk load, and in a draw from a sequence that another node then takes over.
-	sendEach(t, owner, "BEGIN", fmt.Sprintf(manySeeds, 5000), "SELECT nextval('unused')")
+	sendEach(t, owner, "BEGIN", fmt.Sprintf(manySeeds, 5000), "SELECT nextval('unused'), nextval('narrowed')")
 	c.Partition("2/1,3")
 	other := c.Node(1).Connect()
 	retried(t, other, "CREATE SEQUENCE meanwhile")
+	execSQL(t, other, "ALTER SEQUENCE narrowed MAXVALUE 1000")
 	require.Equal(t, []int64{1, 2}, draws(t, other, newSeed, 2))
 	require.EqualValues(t, 1, one[int64](t, other, "SELECT nextval('unused')"))
 	require.EqualValues(t, 1, one[int64](t, other, "SELECT nextval('meanwhile')"))

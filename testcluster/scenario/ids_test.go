@@ -69,6 +69,9 @@ func TestIDsAscend(t *testing.T) {
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
 
 	newSequencesCount(t, sessions)
+	headsAllowNarrowBounds(t, sessions)
+	restartForgetsAnOverrun(t, sessions)
+	headsFireNoEventTrigger(t, c.Node(1).Connect(), sessions)
 	headsEndWithoutErrors(t, sessions)
 	smallSequence(t, sessions)
 	sequencesMoveByEffect(t, sessions)
