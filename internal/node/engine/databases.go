@@ -15,7 +15,7 @@ import (
 )
 
 // Each replicated database other than the home database has its own Capture (logical decoding) and Finisher (COMMIT and ROLLBACK PREPARED). They
-// run while the database has transactions in flight on this node, and linger afterwards: a start costs as much as twenty commits.
+// run while the database has transactions in flight on this node, and linger afterwards: a start costs as much as ten commits or more.
 
 var taskPlace = retry.Task{Failure: "could not find the database of a prepared transaction", Hint: retry.SeePostgres}
 
