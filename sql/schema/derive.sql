@@ -52,7 +52,8 @@ BEGIN
     SELECT string_agg(tree, ' '), string_agg(pg_get_expr(mtm.node_tree(textout(tree)), owner), ' '), bool_and(mtm.is_pure(tree, stored)) FILTER (WHERE tree IS NOT NULL AND stored IS NOT NULL)
     INTO trees, printed, pure FROM (
         SELECT unnest(ARRAY[indexprs::text, indpred::text]), rel, false FROM pg_index WHERE indrelid = rel
-        UNION ALL SELECT adbin::text, rel, attgenerated = 's' FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = rel AND attgenerated <> ''
+        UNION ALL SELECT adbin::text, rel, attgenerated = 's' FROM pg_attrdef,
+            LATERAL (SELECT attgenerated FROM pg_attribute WHERE (attrelid, attnum) = (adrelid, adnum) OFFSET 0) a WHERE adrelid = rel AND attgenerated <> ''
         UNION ALL SELECT partexprs::text, NULL, false FROM pg_partitioned_table WHERE partrelid = ANY (ARRAY(SELECT pg_partition_ancestors(rel)::oid))
         UNION ALL SELECT ':funcid ' || amproc::oid, NULL, NULL FROM pg_index, unnest(indclass) class, pg_opclass c JOIN pg_amproc ON amprocfamily = opcfamily
             WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner, stored);
