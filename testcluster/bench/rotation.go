@@ -29,6 +29,9 @@ type rotor struct {
 func (l *lab) rotation(ctx context.Context) (goals []goal, err error) {
 	rotors := make([]*rotor, len(rotations))
 	for i, r := range rotations {
+		if l.quick || l.seconds > 0 { // to create the databases takes minutes
+			r.databases = i + 1
+		}
 		s, failure := l.start(ctx, fmt.Sprintf("%d databases", r.databases), devcluster.Options{Nodes: 3, NoProxy: true, AllDatabases: true})
 		if failure != nil {
 			return nil, failure
