@@ -164,7 +164,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     written text;
 BEGIN
-    IF getdatabaseencoding() = 'UTF8' OR NOT EXISTS (SELECT FROM pg_database WHERE datallowconn AND pg_encoding_to_char(encoding) <> getdatabaseencoding()) THEN
+    IF getdatabaseencoding() = 'UTF8' THEN
+        RETURN;
+    ELSIF NOT EXISTS (SELECT FROM pg_database WHERE datallowconn AND pg_encoding_to_char(encoding) <> getdatabaseencoding()) THEN
         RETURN;
     END IF;
     SELECT string_agg(words, ' ') INTO written FROM (SELECT xmin, rolname::text FROM pg_authid UNION ALL SELECT xmin, setconfig::text FROM pg_db_role_setting
