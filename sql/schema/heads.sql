@@ -285,6 +285,8 @@ BEGIN
             PERFORM mtm.own_sequence(seq);
             PERFORM mtm.take_role(p, p.set_start, false) FROM mtm.parked(s) p;
         END IF;
+    ELSIF request = 'yield' AND NOT refusable THEN -- it must not wait: a user's prepared transaction may end only later in the recovery
+        PERFORM mtm.try_leave_head(seq);
     ELSIF request = 'park' OR NOT refusable THEN
         PERFORM FROM mtm.sequences WHERE seqid = seq FOR UPDATE;
         PERFORM mtm.leave_head(seq);

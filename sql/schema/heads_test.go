@@ -110,3 +110,15 @@ func TestHeadInADumpDoesNotBecomeDense(t *testing.T) {
 	mustExec(t, worker, restoredSQL)
 	require.Equal(t, []string{"ascending"}, query(t, worker, `SELECT mode FROM mtm.sequences WHERE seqid = 's'::regclass; ROLLBACK`))
 }
+
+func TestHeadIsAskedForInRecoveryWithoutAWait(t *testing.T) {
+	testsize.Long(t)
+	worker, client := headSessions(t)
+	mustExec(t, client, `CREATE SEQUENCE s`)
+	mustExec(t, client, `BEGIN; SELECT nextval('s')`)
+	mustExec(t, worker, `SET statement_timeout = '20s'; SELECT mtm.follow_head('public', 's', 'yield', 0, false)`)
+	require.Equal(t, []string{"owner"}, query(t, worker, headRole+`'s'::regclass`))
+	mustExec(t, client, `ROLLBACK`)
+	mustExec(t, worker, `SELECT mtm.follow_head('public', 's', 'yield', 0, false)`)
+	require.Equal(t, []string{"parked"}, query(t, worker, headRole+`'s'::regclass`))
+}
