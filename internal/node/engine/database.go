@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"mtm"
+	"mtm/coordinator"
 	"mtm/internal/base/seqhead"
 	"mtm/internal/node/demand"
 	"mtm/logrep"
@@ -208,12 +208,20 @@ func (d Database) Decoded() mtm.LSN {
 // KnowHeads tells the gateway whether all nodes can leave the first values of a new sequence to one of them.
 func (g *gate) KnowHeads() bool { return g.allHad(seqhead.Feature) }
 
-// allHad reports whether each configured node supported feature when it was last connected. No node is downgraded, so one that is away counts too.
+// allHad reports whether each configured node supported feature when it was last connected.
 func (e *Engine) allHad(feature proto.Features) bool {
 	m, status := e.current.Load(), e.Status()
-	return m != nil && status != nil && !slices.ContainsFunc(status.Generation.Configured.Without(e.cfg.NodeID).IDs(), func(id mtm.NodeID) bool {
-		return !m.abilities.of(id).Has(feature)
-	})
+	return m != nil && status != nil && m.abilities.firstWithout(feature, status) == 0
+}
+
+// firstWithout returns a configured peer that is not known to support feature, or 0. No node is downgraded, so one that is away counts as it was.
+func (a *abilities) firstWithout(feature proto.Features, status *coordinator.Status) mtm.NodeID {
+	for _, id := range status.Generation.Configured.Without(status.ID).IDs() {
+		if !a.of(id).Has(feature) {
+			return id
+		}
+	}
+	return 0
 }
 
 // AllHave returns an error unless all configured nodes are connected members that support feature. On success it returns the number of the

@@ -23,12 +23,10 @@ func requiresUTF8(status *coordinator.Status, known *abilities) *mtm.Error {
 	if status == nil {
 		return nil
 	}
-	for _, id := range status.Generation.Configured.Without(status.ID).IDs() {
-		if !known.of(id).Has(anybytes.Feature) {
-			return &mtm.Error{
-				Code: "22021", Msg: fmt.Sprintf("text that is not UTF-8 cannot be replicated to node %d", id),
-				Detail: "It runs an older release of mtm, or has never connected to this node.", Hint: "Upgrade and start mtmd on all nodes.",
-			}
+	if id := known.firstWithout(anybytes.Feature, status); id != 0 {
+		return &mtm.Error{
+			Code: "22021", Msg: fmt.Sprintf("text that is not UTF-8 cannot be replicated to node %d", id),
+			Detail: "It runs an older release of mtm, or has never connected to this node.", Hint: "Upgrade and start mtmd on all nodes.",
 		}
 	}
 	return nil
