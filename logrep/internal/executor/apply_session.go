@@ -436,6 +436,18 @@ func (s *Session) rows(sql string, params ...string) ([]string, error) {
 	return rows, err
 }
 
+// drainToReady is drain with a Sync, after which it also waits until PostgreSQL is ready.
+func (s *Session) drainToReady() error {
+	s.sync()
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	if err := s.answers(); err != nil {
+		return err
+	}
+	return s.ready()
+}
+
 // collecting appends the first column of a statement's rows to rows.
 func collecting(rows *[]string) sentStmt {
 	return sentStmt{row: func(values [][]byte) { *rows = append(*rows, string(values[0])) }}

@@ -51,14 +51,7 @@ func (s *Session) forgetOutdated() error {
 	}
 	left, replaced := 0, false
 	s.sendOnce(madeBySQL, sentStmt{row: func(values [][]byte) { left, replaced = left+1, replaced || string(values[0]) != "f" }})
-	s.sync()
-	if err := s.Flush(); err != nil {
-		return err
-	}
-	if err := s.answers(); err != nil {
-		return err
-	}
-	if err := s.ready(); err != nil {
+	if err := s.drainToReady(); err != nil {
 		return err
 	}
 	if replaced || left != len(s.texts) {

@@ -74,14 +74,7 @@ func (s *RecoverSession) run(ctx context.Context, group []RecoverJob, together *
 	for _, sql := range ending {
 		s.sendOnce(sql, sentStmt{})
 	}
-	s.sync()
-	if err := s.Flush(); err != nil {
-		return err
-	}
-	if err := s.answers(); err != nil {
-		return err
-	}
-	if err := s.ready(); err != nil {
+	if err := s.drainToReady(); err != nil {
 		return err
 	}
 	s.settled()
