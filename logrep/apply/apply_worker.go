@@ -204,10 +204,11 @@ func (a *Applier) finishable(ctx context.Context, job *applyJob) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, finishPatience)
 	defer cancel()
-	if a.cfg.Finishable(ctx, job.Payload.Database) != nil {
+	err := a.cfg.Finishable(ctx, job.Payload.Database)
+	if err != nil && !errors.Is(err, postgres.ErrNoDatabase) {
 		return errNoFinisher
 	}
-	return nil
+	return err
 }
 
 // verdict is the error to tell: a cancelled job's is that, whatever it looks like.

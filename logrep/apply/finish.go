@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -26,6 +27,7 @@ type Finisher struct {
 	dog  *executor.Watchdog
 
 	sessions atomic.Int32  // that its workers have
+	absences atomic.Int32  // how often they have found that the database does not exist
 	busy     chan struct{} // a job has found no idle worker; see finishWorker.helps
 
 	mu     sync.Mutex
@@ -78,9 +80,20 @@ func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, 
 // Stamp leaves a stamp in the WAL for a transaction that another session is going to commit, and then calls done, which must not block.
 func (f *Finisher) Stamp(done func()) { f.put(finishJob{stamped: done}) }
 
-// Connected returns when a worker has a session, or with the error of ctx.
+// Connected returns when a worker has a session, with postgres.ErrNoDatabase when one finds that the database does not exist, or with the error
+// of ctx.
 func (f *Finisher) Connected(ctx context.Context) error {
-	return await.Until(ctx, func() bool { return f.sessions.Load() > 0 })
+	before, absent := f.absences.Load(), error(nil)
+	err := await.Until(ctx, func() bool {
+		if f.sessions.Load() > 0 {
+			return true
+		}
+		if f.absences.Load() != before {
+			absent = postgres.ErrNoDatabase
+		}
+		return absent != nil
+	})
+	return cmp.Or(err, absent)
 }
 
 func (f *Finisher) put(jobs ...finishJob) {
@@ -270,6 +283,9 @@ func (w *finishWorker) connect(ctx context.Context) error {
 	s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
 	if postgres.OriginTaken(err) { // by a frozen session of an earlier Finisher
 		w.origin += w.cfg.FinishConns
+	}
+	if errors.Is(err, postgres.ErrNoDatabase) {
+		w.absences.Add(1)
 	}
 	if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
 		w.mu.Lock()

@@ -112,6 +112,9 @@ func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, erro
 	}
 	if err != nil {
 		p.release()
+		if errors.Is(err, logrep.ErrNoDatabase) {
+			return nil, placement{}, mtm.Conflict("the database was dropped")
+		}
 		return nil, placement{}, whyEnded(limited)
 	}
 	return m, p, nil
