@@ -295,7 +295,7 @@ func TestDoomedBlockStillParses(t *testing.T) {
 func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 	cause := mtm.Conflict("a transaction of node 2 was first")
 	for name, c := range map[string]struct{ catalog, does, end string }{
-		"does it write":          {"pg_cursors", "select pg_advisory_xact_lock(1)", "commit"},
+		"does it write":          {"pg_locks", "do 'begin end'", "commit"},
 		"can it be prepared":     {"pg_trigger", "insert into t select count(*), 'x' from t", "commit"},
 		"can it be, and chained": {"pg_trigger", "insert into t select count(*), 'x' from t", "commit and chain"},
 	} {

@@ -46,8 +46,8 @@ type address struct{ Class, ID uint32 }
 // kindOfClass maps the OIDs of pg_type, pg_proc, pg_class and pg_operator to kinds of graph nodes. These OIDs are the same in all versions.
 var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259: graph.Use, 2617: graph.Field}
 
-// NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
-const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
+// NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared. The view pg_cursors would cost a lock each time.
+const NewHeldCursors = "pg_catalog.pg_cursor() WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
 // tableParts lists the system catalogs for tables, their defaults, triggers and the like, and large objects. After DDL that changed only these, the
 // gateway can still work out whether a cursor WITH HOLD may run a function that writes during COMMIT, too late for replication.

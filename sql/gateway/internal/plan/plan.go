@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
@@ -104,6 +105,17 @@ type Plan struct {
 	Instead Job
 	// Finally runs after the request has been answered, before its ReadyForQuery.
 	Finally Job
+
+	facts   graph.Facts
+	factsOf *statement.Statement // nil until Facts is called
+}
+
+// Facts is State.Facts of the statement, for the features that plan it. It is computed once.
+func (p *Plan) Facts() graph.Facts {
+	if st := p.Statement.Statement; p.factsOf != st {
+		p.factsOf, p.facts = st, p.State.Facts(st)
+	}
+	return p.facts
 }
 
 // ErrDeclined is returned by code that was to run in place of a client's statement (Plan.Instead), if it has done nothing. The session then sends the

@@ -51,7 +51,7 @@ func (a *Feature) Observe(e plan.Event) {
 // mayLockUnseen reports whether the statement may take an advisory lock by a call that the gateway cannot rewrite to mtm's cluster-wide version, such
 // as one inside a function. Only pg_locks then shows the lock.
 func (a *Feature) mayLockUnseen(p *plan.Plan) bool {
-	if !p.State.Facts(p.Statement.Statement).May(plan.TakesLock) {
+	if !p.Facts().May(plan.TakesLock) {
 		return false
 	}
 	if !p.Has(statement.AsksForLocks) || p.Timing != statement.Direct || p.State.Block.DDL || p.State.Temporary || a.unredirected.Load() {
@@ -72,7 +72,7 @@ func (a *Feature) Statement(p *plan.Plan) {
 	} else if p.Kind == statement.Read && p.Has(statement.Lasting) && a.hidden.Load() && p.State.Block.Effects&plan.TakesLock != 0 {
 		a.planTrial(p) // FETCH and MOVE run the query of an earlier statement
 	}
-	effects := p.State.Facts(p.Statement.Statement).All()
+	effects := p.Facts().All()
 	if effects&statement.SessionLock != 0 && p.State.Node.ClusterLocks {
 		a.used.Store(true)
 	}

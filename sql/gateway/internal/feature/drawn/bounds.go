@@ -37,7 +37,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
 	switch {
 	case !p.Where.Open():
-	case f.lifts.Load() && p.State.Facts(p.Statement.Statement).Runs(statement.SetsSequence):
+	case f.lifts.Load() && p.Facts().Runs(statement.SetsSequence):
 		p.Before, p.After = append([]plan.Step{liftAll}, p.Before...), append(p.After, restoreAll)
 	case p.Body.Commands&setsInDo == setsInDo:
 		p.Before, p.After = append([]plan.Step{liftBlocks}, p.Before...), append(p.After, restoreBlocks)

@@ -56,7 +56,7 @@ func (f *Feature) lacks(channel string) bool {
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	if p.Channel != "" || p.State.Facts(p.Statement.Statement).Runs(statement.Listens) {
+	if p.Channel != "" || p.Facts().Runs(statement.Listens) {
 		f.stale.Store(true)
 	}
 	if channel := p.Channel; channel != "" && f.lacks(channel) {
