@@ -133,10 +133,15 @@ func (o *others) forget(id mtm.DatabaseID) {
 
 // services gives those that answer another node's call about a database.
 func (o *others) services(ctx context.Context, id mtm.DatabaseID) (databases.Services, func(), error) {
-	if _, err := o.ByID(ctx, id); err != nil {
-		return nil, nil, fmt.Errorf("node %d, database with ID %d: %w", o.d.cfg.NodeID, id, err)
+	o.mu.Lock()
+	s := o.byID[id]
+	o.mu.Unlock()
+	if s == nil { // Each DDL makes two calls, so a known database is not looked up. If it is gone, the service fails to connect.
+		if _, err := o.ByID(ctx, id); err != nil {
+			return nil, nil, fmt.Errorf("node %d, database with ID %d: %w", o.d.cfg.NodeID, id, err)
+		}
+		s = o.of(id)
 	}
-	s := o.of(id)
 	return s.services, s.keep(), nil
 }
 

@@ -1,6 +1,7 @@
 package indexbuild
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -24,6 +25,8 @@ var taskSweep = retry.Task{
 const (
 	// sweepInterval is the least time between two sweeps of a node that serves. Each opens a session.
 	sweepInterval = 2 * time.Second
+	// sweepDelay is the longest that a sweep waits for a pause in DDL, so that an installer does not cause one login after another.
+	sweepDelay = 30 * time.Second
 	// sweepLockTimeoutMs bounds the wait for a transaction that uses the table, so that other tables get their turn.
 	sweepLockTimeoutMs = 5000
 	// recoveryLockTimeoutMs is that bound while the node recovers: recovery queues behind the drop.
@@ -32,22 +35,29 @@ const (
 
 var errInUse = errors.New("a build or a drop is under way on the table")
 
-// Run drops the hidden indexes that no call keeps, until ctx ends. It looks at startup, after each call, and after DDL, which may have hidden one.
+// Run drops the hidden indexes that no call keeps, until ctx ends. It looks at startup, after each call, and when DDL pauses, since that may have
+// hidden one.
 func (svc *Service) Run(ctx context.Context) error {
 	changed := svc.cfg.Core.WatchCatalog()
-	var last time.Time
+	var last, firstDDL, lastDDL time.Time // the two of DDL are zero if a sweep has followed it
 	svc.setDirty(true)
 	for period := pollInterval; retry.Pause(ctx, period) == nil; {
 		recovering, st := svc.recovering(), svc.cfg.Core.Status()
 		if period = pollInterval; st != nil && st.Status == mtm.StatusOnline {
 			period = sweepInterval / 4
 		}
+		if changed() {
+			lastDDL = time.Now()
+			firstDDL = cmp.Or(firstDDL, lastDDL)
+		}
 		if !recovering && (st == nil || st.Status != mtm.StatusOnline || time.Since(last) < sweepInterval) {
 			continue
 		}
-		if dirty := svc.setDirty(false); !changed() && !dirty {
+		due := !lastDDL.IsZero() && (recovering || time.Since(lastDDL) >= sweepInterval || time.Since(firstDDL) >= sweepDelay)
+		if dirty := svc.setDirty(false); !due && !dirty {
 			continue
 		}
+		firstDDL, lastDDL = time.Time{}, time.Time{}
 		if err := svc.sweep(ctx, recovering); err != nil {
 			if pg, _ := errors.AsType[*pgconn.PgError](err); errors.Is(err, errInUse) || pg != nil && pg.Code == "55P03" {
 				svc.cfg.Log.Debug("hidden indexes are not dropped yet", logkey.Error, err)
