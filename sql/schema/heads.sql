@@ -332,10 +332,14 @@ BEGIN
     FROM mtm.sequences m, mtm.derive_sequence(m, false, false) s, mtm.sequence_place(seq) WHERE m.seqid = seq;
 END $$;
 
--- Whether a statement with these words may give a sequence a type that ends within its head, or a widened one.
-CREATE OR REPLACE FUNCTION mtm.may_narrow(s mtm.sequences, words text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN words LIKE ANY ('{"% as %","% type %"}') AND (words LIKE ANY ('{"% smallint %","% int2 %"}')
-    OR words LIKE ANY ('{"% integer %","% int %","% int4 %"}') AND abs(mtm.wide_end(s) + 32::numeric * s.user_increment) >= 2147483647);
+-- Where the narrowest type ends that a statement with these words may give a sequence. NULL: the words are unknown.
+CREATE OR REPLACE FUNCTION mtm.narrowest_end(words text) RETURNS numeric LANGUAGE sql IMMUTABLE
+RETURN CASE WHEN words IS NULL THEN NULL WHEN words NOT LIKE ALL ('{"% as %","% type %"}') THEN 'Infinity'::numeric
+    WHEN words LIKE ANY ('{"% smallint %","% int2 %"}') THEN 32767 WHEN words LIKE ANY ('{"% integer %","% int %","% int4 %"}') THEN 2147483647 ELSE 'Infinity' END;
+
+-- Whether a type with that end may not hold the head of a sequence, or a widened one.
+CREATE OR REPLACE FUNCTION mtm.head_passes(s mtm.sequences, type_end numeric) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN greatest(abs(s.user_start::numeric), abs(mtm.wide_end(s) + 32::numeric * s.user_increment)) >= type_end;
 
 -- Before an ALTER of a sequence that has a head. PostgreSQL checks new bounds against the position, so a parked node must come back if it can:
 -- to the start if the sequence is unused, and else to where the owner stands. Only the origin knows which, so it tells the others.

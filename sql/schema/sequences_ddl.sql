@@ -19,6 +19,8 @@ DECLARE
     words text;
     any_option boolean; -- else only bounds of the node's own could be in the way
     bounds boolean;
+    restarts boolean;
+    type_end numeric;
     seq oid;
     s mtm.sequences;
 BEGIN
@@ -34,13 +36,15 @@ BEGIN
             mtm.sequence_place(seqid) WHERE last <> set_start;
     END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
-    IF NOT any_option AND NOT bounds AND words NOT LIKE ALL ('{"% restart %","% as %","% type %"}') AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+    restarts := words LIKE '% restart %';
+    type_end := mtm.narrowest_end(words);
+    IF NOT any_option AND NOT bounds AND NOT restarts AND type_end = 'Infinity' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
-        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND words LIKE '% restart %'
-                OR mtm.has_head(m) AND (bounds OR words LIKE '% restart %' OR mtm.may_narrow(m, words)))
+        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND restarts
+                OR (bounds OR restarts OR mtm.head_passes(m, type_end)) AND mtm.has_head(m))
             AND mtm.is_among(c.relname, words)
             AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
@@ -51,8 +55,8 @@ BEGIN
         CONTINUE WHEN NOT FOUND;
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
         IF mtm.has_head(s) THEN
-            PERFORM mtm.show_head(seq, (bounds OR mtm.may_narrow(s, words)) AND words NOT LIKE '% restart %');
-        ELSIF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
+            PERFORM mtm.show_head(seq, (bounds OR mtm.head_passes(s, type_end)) AND NOT restarts);
+        ELSIF s.mode = 'block' AND restarts IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
         ELSIF s.mode = 'dense' AND s.set_start <> s.user_start THEN -- this transaction may have set it to its start, where it would look unused
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq), pg_lock_status() l JOIN pg_class c ON c.oid = relation
