@@ -20,7 +20,7 @@ func (s *sink) RequiresUTF8() *mtm.Error { return requiresUTF8(s.status(), s.abi
 // requiresUTF8 names a node that cannot store other text. A node that is away counts too, since it could not catch up, and so does one that this
 // node has never met.
 func requiresUTF8(status *coordinator.Status, known *abilities) *mtm.Error {
-	if status == nil {
+	if status == nil { // No commit has a permit yet, so capture is only decoding again what it has checked before.
 		return nil
 	}
 	if id := known.firstWithout(anybytes.Feature, status); id != 0 {
