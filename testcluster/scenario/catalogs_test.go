@@ -92,6 +92,7 @@ func TestCatalogAudit(t *testing.T) {
 		run  func(catalogClient)
 	}{
 		{"direct writes", directCatalogWrites},
+		{"the upgrade of PostGIS", postgisUpgrade},
 		{"commands without event triggers", eventlessCommands},
 		{"CLUSTER in nested code", clusterMarksAllNodes},
 		{"every way to commit", catalogWritesOnEveryPath},
@@ -152,6 +153,14 @@ func directCatalogWrites(k catalogClient) {
 		k.refused(cause, ddl, "TRUNCATE scratch", inFunction(sql), "TRUNCATE scratch", "CLUSTER theirs USING theirs_pkey")
 		k.refused(cause, `DO $$ BEGIN ALTER ROLE idle LOGIN; `+sql+`; END $$`)
 		assert.NoError(k.t, k.commit("SAVEPOINT s", sql, "ROLLBACK TO s", writeRow), sql)
+	}
+}
+
+// postgisUpgrade does what postgis_extensions_upgrade() begins with.
+func postgisUpgrade(k catalogClient) {
+	var e *pgconn.PgError
+	if assert.ErrorAs(k.t, k.commit(inFunction(`UPDATE pg_extension SET extversion = 'ANY'`)), &e) {
+		assert.Contains(k.t, e.Hint, "ALTER EXTENSION postgis UPDATE")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -100,14 +101,34 @@ func rollWithDatabases(t *testing.T, release string, records ...byte) {
 		requireContent(t, u.c, 7, []byte(writers))
 		requireOnAll(t, archive, writers, "SELECT string_agg(node::text, '' ORDER BY id) FROM writers")
 	}
+	requireBytes := u.addBytesDatabase()
 	u.roll(releaseTraits{
 		records:      records,
 		sequenceMode: "ascending",
-		afterFirst:   requireWritten,
+		afterFirst:   func() { requireWritten(); requireNoHead(t, archive) },
 		afterSecond:  requireWritten,
-		beforeLast:   requireWritten,
-		afterLast:    requireWritten,
+		beforeLast:   func() { requireWritten(); requireBytes("22021") },
+		afterLast:    func() { requireWritten(); requireBytes("") },
 	})
+}
+
+// addBytesDatabase replicates a database in SQL_ASCII. The result has node 1 write a byte that is not UTF-8 there, and requires that SQLSTATE.
+func (u *upgrade) addBytesDatabase() (requireBytes func(state string)) {
+	files := u.c.In("files")
+	execSQL(u.t, u.c.Node(1).Connect(), "CREATE DATABASE files TEMPLATE template0 ENCODING SQL_ASCII LOCALE 'C'")
+	runReleasedMtmctl(u.t, u.release, "databases", "add", "files", "--dev", u.c.Dev().Dir())
+	execVisiting(u.t, files.Node(1), "CREATE TABLE names (name text PRIMARY KEY)")
+	return func(state string) {
+		visit(u.t, files.Node(1), func(db *pgx.Conn) { require.Equal(u.t, state, stateOf(u.t, db, "INSERT INTO names VALUES (chr(233))")) })
+		requireOnAll(u.t, files, strconv.FormatBool(state == ""), "SELECT EXISTS (TABLE names)::text")
+	}
+}
+
+// requireNoHead: while node 3 is old, a sequence that the new node 1 creates keeps each node to its series from the first value on.
+func requireNoHead(t *testing.T, c *testcluster.Cluster) {
+	execVisiting(t, c.Node(1), "CREATE TABLE mixed (id serial PRIMARY KEY)", "INSERT INTO mixed SELECT FROM generate_series(1, 2)")
+	execVisiting(t, c.Node(3), "INSERT INTO mixed DEFAULT VALUES")
+	requireOnAll(t, c, "1 1 3", "SELECT string_agg((id % 16)::text, ' ' ORDER BY id) FROM mixed")
 }
 
 // releaseTraits is what differs between the releases from 0.2.0 on. Its functions run while all three nodes are online.
