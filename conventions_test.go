@@ -44,6 +44,10 @@ func TestOnePackageReadsSQLTokens(t *testing.T) {
 	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/base/sqltoken", "use sqltoken.Scan")
 }
 
+func TestOnePackageReadsNames(t *testing.T) {
+	forbid(t, "ReplaceAll\\([^\\n]*, `\"\"`, `\"`\\)|\\w += 63\\b", "internal/base/pgname", "use package pgname")
+}
+
 func TestOnePackageHashesRows(t *testing.T) {
 	forbid(t, `hashtextextended\(`, "internal/base/rowdigest", "use package rowdigest, whose values are the same in all releases")
 }

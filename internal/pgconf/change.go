@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/retry"
 )
 
@@ -88,7 +89,7 @@ func (all Server) Try(ctx context.Context, conn *pgx.Conn, changes Changes) (t T
 	}
 	t.before = strings.TrimRight(string(file), "\n")
 	lines := slices.DeleteFunc(strings.Split(t.before, "\n"), func(line string) bool {
-		_, changed := changes[strings.ToLower(strings.TrimSpace(nameOf.FindString(line)))]
+		_, changed := changes[pgname.Fold(strings.TrimSpace(nameOf.FindString(line)))]
 		return changed
 	})
 	next := all.With(changes)
@@ -109,7 +110,7 @@ func (all Server) Try(ctx context.Context, conn *pgx.Conn, changes Changes) (t T
 	values := next.Next()
 	err = shell(ctx, conn, trialScript, slices.Concat([]string{programs, values["config_file"], strings.Join(lines, "\n"), values["huge_pages"], logDirectory(values),
 		values["log_filename"], values["unix_socket_group"]},
-		items(values["unix_socket_directories"], false))...)
+		pgname.Files(values["unix_socket_directories"]))...)
 	if err != nil {
 		return t, fmt.Errorf("PostgreSQL would not start: %w", err)
 	}

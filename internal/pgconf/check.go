@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 )
 
 var errLockedOut = errors.New("mtmd might not reach its server any more. Change it by hand on a drained node, together with postgres in mtmd.toml")
@@ -69,13 +70,13 @@ func (all Server) check(ctx context.Context, conn *pgx.Conn, name string) error 
 			return errors.New("errors that the gateway handles would end its clients' sessions: leave it off")
 		}
 	case "output_plugin_libraries":
-		if !slices.Contains(items(value, false), "pgoutput") {
+		if !slices.Contains(pgname.Files(value), "pgoutput") {
 			return errors.New("mtm needs pgoutput")
 		}
 	case "session_preload_libraries", "local_preload_libraries":
-		return load(ctx, conn, name, items(value, false))
+		return load(ctx, conn, name, pgname.Files(value))
 	case "archive_library":
-		return load(ctx, conn, name, items(value, false))
+		return load(ctx, conn, name, pgname.Files(value))
 	case "dynamic_library_path":
 		return checkLibraryPath(ctx, conn, value)
 	case "synchronous_standby_names":
@@ -110,7 +111,7 @@ func checkLibraryPath(ctx context.Context, conn *pgx.Conn, path string) error {
 	if err := conn.QueryRow(ctx, `SELECT current_setting('session_preload_libraries') WHERE set_config('dynamic_library_path', $1, false) IS NOT NULL`, path).Scan(&preloaded); err != nil {
 		return err
 	}
-	if err := load(ctx, conn, "", append(items(preloaded, false), "plpgsql", "pgoutput")); err != nil {
+	if err := load(ctx, conn, "", append(pgname.Files(preloaded), "plpgsql", "pgoutput")); err != nil {
 		return fmt.Errorf("the path must include $libdir, and all that sessions preload: %w", plain(err))
 	}
 	return nil
@@ -129,7 +130,7 @@ func checkStandbys(ctx context.Context, conn *pgx.Conn, names string) error {
 
 // checkAccess fails for a new value that closes the way by which conn has come.
 func checkAccess(ctx context.Context, conn *pgx.Conn, name, value string) error {
-	host, list := conn.Config().Host, items(value, false)
+	host, list := conn.Config().Host, pgname.Files(value)
 	remote, tcp := conn.PgConn().Conn().RemoteAddr().(*net.TCPAddr)
 	_, secure := conn.PgConn().Conn().(*tls.Conn)
 	open := true

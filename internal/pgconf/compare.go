@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // What is known to change no result. Any other setting counts, so also one of a later version or of an extension.
@@ -78,7 +80,7 @@ var charset = regexp.MustCompile(`\.[^@]*`)
 func (s Setting) meaning(value string) string {
 	switch {
 	case s.Name == "search_path":
-		return strings.Join(items(value, true), "\x00")
+		return strings.Join(pgname.Names(value), "\x00")
 	case s.Name == "DateStyle":
 		return dateStyle(value)
 	case s.Name == "default_text_search_config":
@@ -95,7 +97,7 @@ func (s Setting) meaning(value string) string {
 
 func dateStyle(value string) string {
 	style, order := "iso", ""
-	for _, word := range items(value, true) {
+	for _, word := range pgname.Names(value) {
 		switch {
 		case word == "dmy" || word == "mdy" || word == "ymd":
 			order = word
@@ -125,7 +127,7 @@ type Difference struct {
 
 // Fix says what to do about it.
 func (d Difference) Fix() string {
-	return fmt.Sprintf("Give all nodes one value: mtmctl config set %s=VALUE", strings.ToLower(d.Name))
+	return fmt.Sprintf("Give all nodes one value: mtmctl config set %s=VALUE", pgname.Fold(d.Name))
 }
 
 // Compare lists the differences, by name.

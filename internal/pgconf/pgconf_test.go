@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/testpg"
 )
 
@@ -177,6 +178,6 @@ func FuzzItems(f *testing.F) {
 	f.Add(`a, "b`, ` c`)
 	f.Fuzz(func(t *testing.T, a, b string) {
 		quote := func(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
-		require.Equal(t, []string{a, b}, items(quote(a)+", "+quote(b), true))
+		require.Equal(t, []string{a, b}, pgname.Names(quote(a)+", "+quote(b)))
 	})
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/base/pgname"
 )
 
 // Querier is a session or a transaction.
@@ -84,7 +86,7 @@ func Read(ctx context.Context, q Querier) (all Server, err error) {
 		all[line.Name] = s
 	}
 	for _, found := range option.FindAllStringSubmatch(string(options), -1) {
-		name := strings.ToLower(strings.ReplaceAll(found[1], "-", "_"))
+		name := pgname.Fold(strings.ReplaceAll(found[1], "-", "_"))
 		if s := all[name]; s.hidden() {
 			s.Source, s.Value = fromCommandLine, found[2]
 			all[name] = s
@@ -165,7 +167,7 @@ var (
 
 // canonical spells a valid value as pg_settings.setting does.
 func (s Setting) canonical(value string) string {
-	lower := strings.ToLower(value)
+	lower := pgname.Fold(value)
 	switch s.Type {
 	case "string":
 		return value
@@ -204,21 +206,6 @@ func (s Setting) number(value string) string {
 		n = math.RoundToEven(n)
 	}
 	return strconv.FormatFloat(n, 'f', -1, 64)
-}
-
-var listItem = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s](?:[^,]*[^,\s])?`)
-
-// items splits a value that is a list. fold: what is not quoted is an identifier.
-func items(value string, fold bool) []string {
-	all := listItem.FindAllString(value, -1)
-	for i, item := range all {
-		if quoted, is := strings.CutPrefix(item, `"`); is {
-			all[i] = strings.ReplaceAll(strings.TrimSuffix(quoted, `"`), `""`, `"`)
-		} else if fold {
-			all[i] = strings.ToLower(item)
-		}
-	}
-	return all
 }
 
 // Custom reports whether a name is that of an extension's or an application's setting.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/largeobj"
 	"mtm/logrep/internal/payload"
@@ -225,7 +226,7 @@ func noteFlags(note string) (flags mtm.PayloadFlags) {
 	words := strings.FieldsFunc(note, func(r rune) bool { return strings.ContainsRune(" \t\r\n,;", r) })
 	for _, w := range words {
 		name, value, _ := strings.Cut(w, "=")
-		switch strings.ToLower(value) {
+		switch pgname.Fold(value) {
 		case "off", "false", "0", "no":
 			if name == "wait" {
 				flags |= mtm.PayloadWaitLocal

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/pgname"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/pgoutput"
 )
@@ -27,7 +28,6 @@ var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 
 const (
 	firstUserOID = 16384
-	maxName      = 63 // the length in bytes at which PostgreSQL truncates a name
 	// noWord is the placeholder word for a name that has no ASCII letter, digit or underscore. A transaction is aborted if its text has all words of
 	// a concurrently dropped or renamed object's name. Any text with other characters gets this word too, and so matches such a name.
 	noWord = "?"
@@ -210,7 +210,7 @@ func (s *wordSet) add(text []byte) {
 	}
 	for word := range bytes.FieldsFuncSeq(text, separates) {
 		if len(*s) < maxNameWords {
-			(*s)[strings.ToLower(string(word[:min(len(word), maxName)]))] = true
+			(*s)[pgname.Fold(string(word[:min(len(word), pgname.MaxBytes)]))] = true
 		}
 	}
 }

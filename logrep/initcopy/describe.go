@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/base/pgname"
 )
 
 // Description is what a snapshot holds, but for the schema and the rows. Names are quoted, and have their schema.
@@ -171,26 +170,19 @@ func readRoles(ctx context.Context, conn *pgx.Conn, d *Description) error {
 // lists are settings whose values are lists of names.
 var lists = map[string]bool{"search_path": true, "local_preload_libraries": true, "session_preload_libraries": true, "temp_tablespaces": true}
 
-var listElement = regexp.MustCompile(`\s*("(?:[^"]|"")*"|[^,\s]*)\s*(?:,|$)`)
-
 // settingValue is a stored value as SET takes it. With SET … FROM CURRENT, any role can store any text in a list.
 func settingValue(name, value string) string {
 	if !lists[name] {
 		return mtm.QuoteLiteral(value)
 	}
-	var quoted []string
-	for _, m := range listElement.FindAllStringSubmatch(value, -1) {
-		switch element := m[1]; {
-		case element == "":
-		case len(element) > 1 && element[0] == '"' && element[len(element)-1] == '"':
-			quoted = append(quoted, mtm.QuoteLiteral(strings.ReplaceAll(element[1:len(element)-1], `""`, `"`)))
-		case strings.HasSuffix(name, "libraries"):
-			quoted = append(quoted, mtm.QuoteLiteral(element))
-		default:
-			quoted = append(quoted, mtm.QuoteLiteral(sqltoken.Fold(element)))
-		}
+	items := pgname.Names(value)
+	if strings.HasSuffix(name, "libraries") {
+		items = pgname.Files(value)
 	}
-	return cmp.Or(strings.Join(quoted, ", "), "''")
+	for i, item := range items {
+		items[i] = mtm.QuoteLiteral(item)
+	}
+	return cmp.Or(strings.Join(items, ", "), "''")
 }
 
 // readSettings leaves out the guard against direct writes, which is ours.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -34,10 +35,8 @@ func (l lexed) word(i int) string {
 
 // name returns token i as an identifier, without quotes.
 func (l lexed) name(i int) string {
-	if word := l.word(i); len(word) > 1 && word[0] == '"' {
-		return strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
-	}
-	return l.word(i)
+	name, _ := pgname.Unquote(l.word(i))
+	return name
 }
 
 // names returns the unquoted parts of a qualified name, or the items of a comma-separated list of names.

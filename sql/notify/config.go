@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 )
 
 // Config is what a Relay needs. All of it is required, but for Lost.
@@ -82,7 +83,6 @@ type Answer struct {
 // Bounds. A channel's name has 1 to 63 bytes, a payload less than 8000: PostgreSQL's own.
 const (
 	MaxChannels = 10_000   // that the clients of one node listen to
-	maxName     = 63       // bytes
 	maxPayload  = 7999     // bytes
 	maxQueue    = 16 << 20 // bytes of notifications that wait: for one other node, of one, or to be passed on
 	maxBatch    = 256 << 10
@@ -133,8 +133,8 @@ func (n Note) check(cfg *Config) error {
 }
 
 func (cfg *Config) checkName(name []byte) error {
-	if len(name) == 0 || len(name) > maxName {
-		return fmt.Errorf("invalid channel name length (%d bytes, must be 1 to %d)", len(name), maxName)
+	if len(name) == 0 || len(name) > pgname.MaxBytes {
+		return fmt.Errorf("invalid channel name length (%d bytes, must be 1 to %d)", len(name), pgname.MaxBytes)
 	}
 	return cfg.checkText(name)
 }

@@ -3,7 +3,8 @@ package schema
 import (
 	"fmt"
 	"regexp"
-	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // captureName is the application_name of mtmd's replication connection, by which PostgreSQL would choose it as a standby.
@@ -20,7 +21,7 @@ func CheckStandbys(names string) CheckResult {
 	}
 	r.Fix = "Each commit will wait for that standby, too, on this node. If that is not wanted: " + reload(r.Name, "''")
 	for _, word := range standbyName.FindAllString(names, -1) {
-		if word = strings.Trim(word, `"`); word == "*" || strings.EqualFold(word, captureName) {
+		if word, _ = pgname.Unquote(word); word == "*" || pgname.SameFolded(word, captureName) {
 			r.Severity = Fatal
 			r.Detail += " makes mtmd's own replication connection (" + captureName + ") a synchronous standby: commits wait for it, and may not wait for a real standby"
 			r.Fix = "List the real standbys by their application_name, or: " + reload(r.Name, "''")

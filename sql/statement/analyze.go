@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // Analysis is what ANALYZE, or VACUUM with that option, collects statistics of.
@@ -19,7 +21,7 @@ func (w words) analysis() *Analysis {
 	analyzes, i := w.at(0) != t.Token_VACUUM, 1
 	if w.at(i) == '(' {
 		for _, option := range w.inside(i).list() {
-			on := !slices.Contains([]string{"false", "off", "0"}, strings.ToLower(strings.Trim(option.word(1), `'"`)))
+			on := !slices.Contains([]string{"false", "off", "0"}, pgname.Fold(strings.Trim(option.word(1), `'"`)))
 			switch identifier(option.word(0)) {
 			case "analyze", "analyse":
 				analyzes = on

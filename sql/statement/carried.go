@@ -6,6 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/internal/command"
 )
 
@@ -218,7 +219,7 @@ func (w words) valueRead(i int) string {
 		prefix = command.SerialOf
 		name, constant = w.constant(call + 2)
 	}
-	if !constant || len(name) > maxIdentifier || strings.Trim(CodeName(name), "0123456789") == "" || strings.Contains(name, computedName) {
+	if !constant || len(name) > pgname.MaxBytes || strings.Trim(CodeName(name), "0123456789") == "" || strings.Contains(name, computedName) {
 		return command.Currval + AnyName
 	}
 	return prefix + CodeName(name)

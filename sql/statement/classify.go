@@ -6,6 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -164,7 +165,7 @@ func classifyOther(w words, s *Statement, level int) {
 			s.Analysis = w.analysis()
 		}
 		if w.at(0) != t.Token_ANALYZE && w.at(0) != t.Token_ANALYSE && w.at(0) != t.Token_LOAD {
-			s.Flags, s.Verb = s.Flags|Maintains, strings.ToLower(w.word(0))
+			s.Flags, s.Verb = s.Flags|Maintains, pgname.Fold(w.word(0))
 		}
 		if s.catalog(w, 1); w.at(0) == t.Token_CLUSTER && !s.Has(Exclusive) {
 			classifyCluster(w, s)
@@ -172,39 +173,20 @@ func classifyOther(w words, s *Statement, level int) {
 	}
 }
 
-// maxIdentifier is NAMEDATALEN less one, in bytes.
-const maxIdentifier = 63
-
 // identifier is what PostgreSQL makes of a name, if that does not depend on the locale; else empty.
 func identifier(word string) string {
-	switch {
-	case len(word) > 2 && word[0] == '"' && word[len(word)-1] == '"':
-		word = strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
-	case strings.ContainsRune(word, '"'): // U&"…"
-		return ""
-	default:
-		b := []byte(word)
-		for i, c := range b {
-			if c >= 'A' && c <= 'Z' {
-				b[i] = c + 'a' - 'A'
-			}
-			if c >= 0x80 {
-				return ""
-			}
-		}
-		word = string(b)
-	}
-	if !utf8.ValidString(word) {
+	if !strings.HasPrefix(word, `"`) && strings.ContainsFunc(word, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return ""
 	}
-	for n := 0; n < len(word); { // cut between characters
-		_, size := utf8.DecodeRuneInString(word[n:])
-		if n+size > maxIdentifier {
-			return word[:n]
-		}
-		n += size
+	return catalogName(word)
+}
+
+// catalogName is identifier, but takes unquoted letters beyond ASCII as they are, as PostgreSQL does in UTF-8.
+func catalogName(word string) string {
+	if _, quoted := pgname.Unquote(word); !quoted && strings.ContainsRune(word, '"') || !utf8.ValidString(word) { // the first is U&"…"
+		return ""
 	}
-	return word
+	return pgname.Clip(pgname.Read(word))
 }
 
 func classifySet(w words, s *Statement) {
@@ -265,7 +247,7 @@ func classifyTransaction(w words, s *Statement) {
 		s.Kind = FinishPrepared
 	}
 	if s.Kind == PrepareTx || s.Kind == FinishPrepared {
-		gid, plain := plainLiteral(w.word(2))
+		gid, plain := sqltoken.Plain(w.word(2))
 		if s.GID = gid; !plain {
 			s.Kind, s.Why = Refused, "the identifier of a prepared transaction must be a plain string literal"
 		}
@@ -275,32 +257,13 @@ func classifyTransaction(w words, s *Statement) {
 	}
 }
 
-// plainLiteral is the value of a string constant without escapes. That a backslash is none elsewhere is for who splits to know.
-func plainLiteral(word string) (string, bool) {
-	if len(word) > 0 && word[0]|0x20 == 'e' {
-		if strings.Contains(word, `\`) {
-			return "", false
-		}
-		word = word[1:]
-	}
-	if tag, _, dollar := strings.Cut(strings.TrimPrefix(word, "$"), "$"); dollar && strings.HasPrefix(word, "$") && len(word) >= 2*len(tag)+4 {
-		return word[len(tag)+2 : len(word)-len(tag)-2], true
-	}
-	if len(word) < 2 || word[0] != '\'' {
-		return "", false
-	}
-	inner := word[1 : len(word)-1]
-	value := strings.ReplaceAll(inner, "''", "'")
-	return value, 2*strings.Count(value, "'") == strings.Count(inner, "'")
-}
-
 // mentions looks for names of things that mtm must show otherwise than PostgreSQL has them.
 func mentions(w words, s *Statement) {
 	for i, tok := range w.tokens {
-		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[strings.ToLower(w.word(i))] {
+		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[pgname.Fold(w.word(i))] {
 			s.Flags |= Temporary
 		}
-		if s.Kind == Session && strings.HasPrefix(strings.ToLower(w.word(i)), `u&"`) { // whatever it spells
+		if s.Kind == Session && strings.HasPrefix(pgname.Fold(w.word(i)), `u&"`) { // whatever it spells
 			s.Flags |= ShowsReadOnly
 		}
 		if tok.End-tok.Start < len("transaction_read_only") {
@@ -330,7 +293,7 @@ const LargeObjects = "large objects cannot be replicated"
 var unpreparable = map[string]bool{"pg_notify": true, "pg_export_snapshot": true}
 
 // containsFold is strings.Contains for ASCII letters of any case; part is in lower case.
-func containsFold(s, part string) bool { return strings.Contains(strings.ToLower(s), part) }
+func containsFold(s, part string) bool { return strings.Contains(pgname.Fold(s), part) }
 
 // catalog notes that the table named from token i on is one of PostgreSQL's own.
 func (s *Statement) catalog(w words, i int) {

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // maxNesting bounds how deep code is read inside of code: a DO in an EXECUTE in a function has three levels.
@@ -39,7 +41,7 @@ func (c *Code) readSource(language, source string, depth int) {
 		c.guess(source)
 	}
 	if c.Effects&LocksRows != 0 {
-		c.Locked = lockedNames(strings.ToLower(source))
+		c.Locked = lockedNames(pgname.Fold(source))
 	}
 }
 
@@ -108,7 +110,7 @@ func (w words) among(i int, codes ...t.Token) bool { return slices.Contains(code
 
 // beginsCommand reports whether token i may be the first of a statement in PL/pgSQL.
 func (w words) beginsCommand(i int) bool {
-	return w.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || strings.EqualFold(w.word(i-1), "loop")
+	return w.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || pgname.SameFolded(w.word(i-1), "loop")
 }
 
 // codeName is how the name at token i stands in a Code.
@@ -164,7 +166,7 @@ func (c *Code) readNextval(w words, i int) {
 	if w.at(end) == t.Token_TYPECAST && w.nameAt(end+1) == "regclass" {
 		end += 2
 	}
-	mayBeCut := len(name[strings.LastIndexByte(name, '.')+1:]) > maxIdentifier || len(name) > maxIdentifier && strings.Contains(name, `"`)
+	mayBeCut := len(name[strings.LastIndexByte(name, '.')+1:]) > pgname.MaxBytes || len(name) > pgname.MaxBytes && strings.Contains(name, `"`)
 	name = CodeName(name)
 	isOID := strings.Trim(name, "0123456789") == ""
 	if constant && w.at(i+1) == '(' && w.at(end) == ')' && !isOID && !mayBeCut && !strings.Contains(name, computedName) {

@@ -3,6 +3,8 @@ package statement
 import (
 	"regexp"
 	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // Control is for a text that Split does not take. It reports whether that begins with a word of transaction control (or does not tell how it
@@ -21,7 +23,7 @@ func Control(text string) (bare string, control bool) {
 	if i := strings.IndexFunc(rest, func(r rune) bool { return r|0x20 < 'a' || r|0x20 > 'z' }); i >= 0 {
 		word = rest[:i]
 	}
-	if !controls[strings.ToLower(word)] && !isCut(rest) {
+	if !controls[pgname.Fold(word)] && !isCut(rest) {
 		return "", false
 	}
 	if strings.ContainsAny(text, `'"$`) {
@@ -49,7 +51,7 @@ var controls = map[string]bool{
 // isCut reports whether more text could make rest a comment or a word of transaction control. Of a long query, Control gets only the beginning.
 func isCut(rest string) bool {
 	for word := range controls {
-		if len(rest) < len(word) && strings.EqualFold(rest, word[:len(rest)]) {
+		if len(rest) < len(word) && pgname.SameFolded(rest, word[:len(rest)]) {
 			return true
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -83,7 +84,7 @@ func (w words) forbidsConnections() bool {
 		if i++; w.at(i) == '=' {
 			i++
 		}
-		if value := strings.ToLower(strings.Trim(w.word(i), "'")); value != "true" && value != "on" && value != "1" {
+		if value := pgname.Fold(strings.Trim(w.word(i), "'")); value != "true" && value != "on" && value != "1" {
 			return true
 		}
 	}

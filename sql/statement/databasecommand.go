@@ -5,6 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -112,12 +113,12 @@ func (c *DatabaseCommand) read(w words, i int) string {
 	word := w.word(i)
 	switch {
 	case len(word) > 2 && word[0] == '"':
-		return strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
 	case len(word) > 2 && word[0] == '\'' && !strings.ContainsAny(word, "\\\n\r"):
-		return strings.ReplaceAll(word[1:len(word)-1], "''", "'")
+		name, _ := sqltoken.Plain(word)
+		return name
 	case word == "" || strings.ContainsAny(word, `"'`) || word[0] == '$':
 		c.Unreadable = true
 		return ""
 	}
-	return sqltoken.Fold(word)
+	return pgname.Read(word)
 }

@@ -5,12 +5,13 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
 // classifyDDL is for statements on the catalog: which are for all nodes, which for this one, which for none.
 func classifyDDL(w words, s *Statement) {
-	s.Kind, s.Verb = DDL, strings.ToLower(w.word(0))
+	s.Kind, s.Verb = DDL, pgname.Fold(w.word(0))
 	s.Clauses = sqltoken.ReadClauses(w.text, w.tokens).String()
 	i := 1
 	if w.at(0) == t.Token_GRANT || w.at(0) == t.Token_REVOKE {
@@ -54,11 +55,7 @@ func classifyDDL(w words, s *Statement) {
 		s.Flags |= Routine
 	}
 	if k := w.find(t.Token_EXECUTE); k > 0 && w.at(k-1) == t.Token_AS {
-		if s.Runs = w.word(k + 1); strings.HasPrefix(s.Runs, `"`) {
-			s.Runs = strings.ReplaceAll(strings.Trim(s.Runs, `"`), `""`, `"`)
-		} else {
-			s.Runs = strings.ToLower(s.Runs)
-		}
+		s.Runs = pgname.Read(w.word(k + 1))
 	}
 	if w.is(0, t.Token_CREATE, t.Token_EVENT, t.Token_TRIGGER) && identifier(w.word(5)) == "login" {
 		s.OnLogin = CodeName(identifier(w.word(len(w.tokens) - 3))) // the statement ends with name ( )

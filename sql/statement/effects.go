@@ -7,6 +7,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/internal/command"
 )
 
@@ -105,7 +106,7 @@ func BuiltinEffects(name string) Effects { return builtinEffects[name] }
 // CodeName is how an object of that name stands in a Code: the last word of it in lower case. A word that is not ASCII is empty,
 // because a client spells it in its own encoding.
 func CodeName(name string) string {
-	lower := strings.TrimRightFunc(strings.ToLower(name), notInName)
+	lower := strings.TrimRightFunc(pgname.Fold(name), notInName)
 	word := lower[strings.LastIndexFunc(lower, notInName)+1:]
 	if strings.ContainsFunc(word, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return ""

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // Index is a CREATE INDEX, or a DROP INDEX of one index. Names are as written.
@@ -105,7 +107,7 @@ var inertKeywords = strings.Fields(`and any array as asc case cast collate desc 
 // isInert reports whether token i is no reserved word, or one of inertKeywords.
 func isInert(w words, i int) bool {
 	token := w.tokens[i]
-	word := strings.ToLower(w.text[token.Start:token.End])
+	word := pgname.Fold(w.text[token.Start:token.End])
 	return token.Alias || word[0] < 'a' || word[0] > 'z' || slices.Contains(inertKeywords, word)
 }
 

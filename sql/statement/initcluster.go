@@ -2,8 +2,8 @@ package statement
 
 import (
 	"slices"
-	"strings"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -15,11 +15,7 @@ func InitCluster(text string) (self, peers string, ok bool) {
 	}
 	words := make([]string, len(tokens))
 	for i, t := range tokens {
-		if words[i] = text[t.Start:t.End]; strings.HasPrefix(words[i], `"`) {
-			words[i] = strings.Trim(words[i], `"`)
-		} else {
-			words[i] = strings.ToLower(words[i])
-		}
+		words[i] = pgname.Read(text[t.Start:t.End])
 	}
 	end := len(words)
 	for end > 0 && words[end-1] == ";" {
@@ -35,7 +31,7 @@ func InitCluster(text string) (self, peers string, ok bool) {
 
 // initArguments divides what stands between the parentheses into the two arguments, given by position or by name.
 func initArguments(text string, tokens []sqltoken.Token) (self, peers string, ok bool) {
-	word := func(t sqltoken.Token) string { return strings.ToLower(text[t.Start:t.End]) }
+	word := func(t sqltoken.Token) string { return pgname.Fold(text[t.Start:t.End]) }
 	depth, comma := 0, -1
 	for i, t := range tokens {
 		switch w := word(t); {

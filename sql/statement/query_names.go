@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // Query is what the text of a query or DML statement tells of its row locks. The statement may also store it, or run a stored one.
@@ -17,7 +19,7 @@ type Query struct {
 }
 
 // QueryName is how an object of that name stands in a Query.
-func QueryName(name string) string { return "." + CalledAs(strings.ToLower(name)) }
+func QueryName(name string) string { return "." + CalledAs(pgname.Fold(name)) }
 
 // noteQuery sets s.Query.
 func noteQuery(w words, s *Statement) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // RowStrength is the strength of a locking clause.
@@ -69,7 +71,7 @@ func rowLocks(w words, s *Statement) {
 	}
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
-		s.Body.Locked = lockedNames(strings.ToLower(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]))
+		s.Body.Locked = lockedNames(pgname.Fold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]))
 	}
 }
 
@@ -297,20 +299,6 @@ func (w words) aliasAt(i int) string {
 		return w.word(i)
 	}
 	return ""
-}
-
-// catalogName is identifier, but takes unquoted letters beyond ASCII as they are, as PostgreSQL does in UTF-8.
-func catalogName(word string) string {
-	if word == "" || strings.ContainsRune(word, '"') {
-		return identifier(word)
-	}
-	lower := []byte(word)
-	for i, c := range lower {
-		if c >= 'A' && c <= 'Z' {
-			lower[i] = c + 'a' - 'A'
-		}
-	}
-	return identifier(`"` + string(lower) + `"`)
 }
 
 // claimsOnly reports whether each of these subqueries picks rows with SKIP LOCKED, from a table that the statement updates or deletes from.

@@ -6,6 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/internal/command"
 )
 
@@ -42,7 +43,7 @@ func settings(w words, s *Statement) {
 // setsGuard reports whether token i begins a SET or RESET of default_transaction_read_only.
 func (w words) setsGuard(i int) bool {
 	name, ok := w.value(i + 1)
-	return w.among(i, t.Token_SET, t.Token_RESET) && (w.at(i+1) == t.Token_ALL || !ok || strings.EqualFold(name, guard))
+	return w.among(i, t.Token_SET, t.Token_RESET) && (w.at(i+1) == t.Token_ALL || !ok || pgname.SameFolded(name, guard))
 }
 
 // altersGuard reports whether a DO has the words for such a change of a database, in its code or in its constants.
@@ -111,7 +112,7 @@ func (c *Code) readSet(w words) {
 // readMarked notes whether w names a setting that has a pseudo-name.
 func (c *Code) readMarked(w words) {
 	for i := range w.tokens {
-		switch name, _ := w.value(i); strings.ToLower(name) {
+		switch name, _ := w.value(i); pgname.Fold(name) {
 		case "seed":
 			c.Fields = append(c.Fields, command.Seed)
 		case "lock_timeout":
@@ -124,7 +125,7 @@ func (c *Code) readMarked(w words) {
 func (c *Code) readPath(w words) {
 	for i := range w.tokens {
 		name, ok := w.value(i)
-		if name = strings.ToLower(name); w.at(i) == t.Token_TO || w.at(i) == '=' {
+		if name = pgname.Fold(name); w.at(i) == t.Token_TO || w.at(i) == '=' {
 			return
 		}
 		if w.isName(i) && !ok || strings.Contains(name, computedName) || slices.Contains(pathWords, name) {
@@ -138,7 +139,7 @@ var pathWords = []string{"search_path", "schema", "role", "authorization", "sess
 // readCounting notes whether the name of a setting in w may switch PostgreSQL's statistics, if only for the transaction.
 func (c *Code) readCounting(w words) {
 	for i := range w.tokens {
-		if name, _ := w.value(i); strings.EqualFold(name, "track_counts") || i == 1 && w.at(i) == t.Token_ALL {
+		if name, _ := w.value(i); pgname.SameFolded(name, "track_counts") || i == 1 && w.at(i) == t.Token_ALL {
 			c.Commands |= Unlisted
 		}
 	}
@@ -149,7 +150,7 @@ const maxSetting = 256
 
 func (c *Code) sets(names ...string) {
 	for _, name := range names {
-		switch name = strings.Clone(strings.ToLower(name)); {
+		switch name = strings.Clone(pgname.Fold(name)); {
 		case name == "transaction_isolation", name == "transaction_read_only", name == "transaction_deferrable", name == "seed": // no value stays
 			continue
 		case name == "session_authorization":

@@ -282,6 +282,8 @@ func TestDDLThatNeedsMore(t *testing.T) {
 	require.Len(t, stmts[1].Without, 1)
 	require.Equal(t, "P", stmts[2].Runs)
 	require.Equal(t, "q", stmts[3].Runs)
+	stmts, _ = Split(`create table a as execute ÄRZTE; create table b as execute """p"""`)
+	require.Equal(t, []string{"Ärzte", `"p"`}, []string{stmts[0].Runs, stmts[1].Runs})
 }
 
 func TestLike(t *testing.T) {

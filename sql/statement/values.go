@@ -5,6 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -18,7 +19,7 @@ func (w words) value(i int) (value string, ok bool) {
 	word := w.word(i)
 	switch w.at(i) {
 	case t.Token_SCONST, t.Token_USCONST, t.Token_UIDENT:
-		if value, ok = plainLiteral(word); ok {
+		if value, ok = sqltoken.Plain(word); ok {
 			return value, true
 		}
 		if w.at(i+1) == t.Token_UESCAPE {
@@ -26,13 +27,8 @@ func (w words) value(i int) (value string, ok bool) {
 		}
 		return sqltoken.Unquote(word)
 	}
-	if len(word) > 2 && word[0] == '"' {
-		word = strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
-	} else {
-		word = sqltoken.Fold(word)
-	}
-	if len(word) > maxIdentifier {
-		return word[:maxIdentifier], CalledAs(word) != "" // where other characters are cut depends on the encoding
+	if word = pgname.Read(word); len(word) > pgname.MaxBytes {
+		return word[:pgname.MaxBytes], CalledAs(word) != "" // where other characters are cut depends on the encoding
 	}
 	return word, true
 }
@@ -165,4 +161,4 @@ func (w words) allWords(depth int) (all []string) {
 	return all
 }
 
-func wordsOf(text string) []string { return strings.FieldsFunc(strings.ToLower(text), notInName) }
+func wordsOf(text string) []string { return strings.FieldsFunc(pgname.Fold(text), notInName) }

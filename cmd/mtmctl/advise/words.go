@@ -2,10 +2,10 @@ package advise
 
 import (
 	"slices"
-	"strings"
 
 	pgquery "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -39,30 +39,15 @@ func lex(text string) (w words, ok bool) {
 	for _, t := range tokens {
 		switch raw := text[t.Start:t.End]; {
 		case t.Code == pgquery.Token_SCONST:
-			w = append(w, word{unquote(raw), literal})
+			value, _ := sqltoken.Unquote(raw)
+			w = append(w, word{value, literal})
 		case len(raw) > 1 && raw[0] == '"':
-			w = append(w, word{strings.ReplaceAll(raw[1:len(raw)-1], `""`, `"`), quoted})
+			w = append(w, word{pgname.Read(raw), quoted})
 		default:
-			w = append(w, word{sqltoken.Fold(raw), bare})
+			w = append(w, word{pgname.Fold(raw), bare})
 		}
 	}
 	return w, ok
-}
-
-var escapes = strings.NewReplacer(`''`, `'`, `\'`, `'`, `\\`, `\`, `\n`, "\n", `\r`, "\r", `\t`, "\t")
-
-// unquote gives the value of a string constant. Numeric escapes stay as they are: no rule's word needs one.
-func unquote(raw string) string {
-	if rest, dollar := strings.CutPrefix(raw, "$"); dollar {
-		tag, body, _ := strings.Cut(rest, "$")
-		return strings.TrimSuffix(body, "$"+tag+"$")
-	}
-	prefix, body, _ := strings.Cut(raw, "'")
-	body = strings.TrimSuffix(body, "'")
-	if strings.EqualFold(prefix, "e") {
-		return escapes.Replace(body)
-	}
-	return strings.ReplaceAll(body, "''", "'")
 }
 
 func (w words) at(i int) word {
@@ -83,7 +68,7 @@ func (w words) names(i int, names ...string) bool {
 }
 
 // says reports whether word i is this value of a setting, which may be a name or a string constant.
-func (w words) says(i int, value string) bool { return strings.EqualFold(w.at(i).text, value) }
+func (w words) says(i int, value string) bool { return pgname.SameFolded(w.at(i).text, value) }
 
 // phrase reports whether these keywords follow each other from word i on.
 func (w words) phrase(i int, keywords ...string) bool {

@@ -18,6 +18,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/pgname"
 	"mtm/referee"
 )
 
@@ -28,8 +29,6 @@ const (
 	role = "mtm"
 	// passwordFile is in the certificate directory, in the format of libpq's PGPASSFILE.
 	passwordFile = "pgpass"
-	// maxIdentifier is the length in bytes at which PostgreSQL truncates names.
-	maxIdentifier = 63
 )
 
 // Bundle is what one machine needs to know of its cluster. It holds that machine's private key and the password of mtmd's role.
@@ -113,8 +112,8 @@ func PlanBundles(s Site) (*Plan, error) {
 	if s.Database == "" {
 		s.Database = s.Cluster
 	}
-	if len(s.Database) > maxIdentifier {
-		return nil, refuse("the database name %q is longer than %d bytes: choose another with --database", s.Database, maxIdentifier)
+	if len(s.Database) > pgname.MaxBytes {
+		return nil, refuse("the database name %q is longer than %d bytes: choose another with --database", s.Database, pgname.MaxBytes)
 	}
 	s.planCertificate(p, cert.AdminName, "")
 	password, err := s.planPassword(p)

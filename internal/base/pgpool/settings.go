@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/base/pgname"
 )
 
 // This file has the settings of all of mtm's sessions. They override what a server, a database or a role sets for clients: mtm's own work takes
@@ -72,7 +74,7 @@ func Pins(name string) bool {
 
 // Unpin removes from the parameters of an operator's connection string what would take the place of mtm's own values.
 func Unpin(parameters map[string]string) {
-	maps.DeleteFunc(parameters, func(name, _ string) bool { return Pins(strings.ToLower(name)) })
+	maps.DeleteFunc(parameters, func(name, _ string) bool { return Pins(pgname.Fold(name)) })
 }
 
 // fill gives p the values of the settings that it does not name.

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/base/pgname"
 )
 
 // Clauses are the facts of a DDL statement that only its text has, or that are needed before it runs.
@@ -93,7 +95,7 @@ var plainTypes = []string{"text", "uuid", "json", "jsonb", "date", "timestamptz"
 func (s phrase) isPlainColumn(text string) bool {
 	keywords := []t.Token{t.Token_SMALLINT, t.Token_INT_P, t.Token_INTEGER, t.Token_BIGINT, t.Token_REAL, t.Token_FLOAT_P, t.Token_NUMERIC, t.Token_DECIMAL_P,
 		t.Token_BOOLEAN_P, t.Token_VARCHAR, t.Token_CHARACTER, t.Token_CHAR_P, t.Token_TIMESTAMP, t.Token_TIME, t.Token_INTERVAL}
-	if len(s) == 0 || !slices.Contains(keywords, s[0].Code) && !slices.Contains(plainTypes, strings.ToLower(text[s[0].Start:s[0].End])) {
+	if len(s) == 0 || !slices.Contains(keywords, s[0].Code) && !slices.Contains(plainTypes, pgname.Fold(text[s[0].Start:s[0].End])) {
 		return false
 	}
 	if s = s.from(1).without(t.Token_VARYING).without('(', t.Token_ICONST, ')').without('(', t.Token_ICONST, ',', t.Token_ICONST, ')'); s.from(1).begins(t.Token_TIME, t.Token_ZONE) {

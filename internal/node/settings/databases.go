@@ -10,13 +10,13 @@ import (
 
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/hidden"
+	"mtm/internal/base/pgname"
 	"mtm/internal/cluster/admin"
 	"mtm/sql/schema"
 )
 
 // The bounds of a database's name in bytes, which is PostgreSQL's, and of the number of those that are excluded.
 const (
-	maxName     = 63
 	maxExcluded = 1000
 )
 
@@ -62,8 +62,8 @@ func (c *Cluster) Exclude(ctx context.Context, e admin.Exclusion) error {
 	switch {
 	case err != nil:
 		return err
-	case e.Name == "" || len(e.Name) > maxName:
-		return fmt.Errorf("the name of a database has 1 to %d bytes", maxName)
+	case e.Name == "" || len(e.Name) > pgname.MaxBytes:
+		return fmt.Errorf("the name of a database has 1 to %d bytes", pgname.MaxBytes)
 	case slices.ContainsFunc(all, func(d admin.Database) bool { return d.Name == e.Name && d.State == admin.Replicated }):
 		return errors.New("that database is replicated: to end its replication, drop it, or run mtmctl uninstall")
 	case !e.Undo && len(names) >= maxExcluded:

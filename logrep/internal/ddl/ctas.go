@@ -6,6 +6,7 @@ import (
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -127,7 +128,7 @@ func cutWithData(text string, tokens []sqltoken.Token) int {
 }
 
 func isWith(text string, tok sqltoken.Token) bool {
-	return strings.EqualFold(text[tok.Start:tok.End], "with")
+	return pgname.SameFolded(text[tok.Start:tok.End], "with")
 }
 
 // textEnd is the end of the last token that is not the final semicolon.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -21,10 +22,7 @@ func (s Text) nameAt(i int) string {
 		name, _ = sqltoken.Unquote(name)
 		return name
 	}
-	if quoted, is := strings.CutPrefix(name, `"`); is {
-		return strings.ReplaceAll(strings.TrimSuffix(quoted, `"`), `""`, `"`)
-	}
-	return sqltoken.Fold(name)
+	return pgname.Read(name)
 }
 
 // databaseList returns the index of the first name after ON DATABASE (as in GRANT) or IN DATABASE (in ALTER ROLE), or 0 if there is none.
@@ -45,7 +43,7 @@ func (s Text) databaseList() int {
 // nil if a name is written with Unicode escapes.
 func (s Text) NamedDatabases() (names []string) {
 	for i := s.databaseList(); i > 0 && i < len(s.tokens); i += 2 {
-		if strings.HasPrefix(strings.ToLower(s.text[s.tokens[i].Start:s.tokens[i].End]), `u&"`) {
+		if strings.HasPrefix(pgname.Fold(s.text[s.tokens[i].Start:s.tokens[i].End]), `u&"`) {
 			return nil
 		}
 		if names = append(names, s.nameAt(i)); s.word(i+1) != "," {

@@ -9,6 +9,7 @@ import (
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -90,7 +91,7 @@ func (s Text) word(i int) string {
 	if i < 0 || i >= len(s.tokens) {
 		return ""
 	}
-	return strings.ToLower(s.text[s.tokens[i].Start:s.tokens[i].End])
+	return pgname.Fold(s.text[s.tokens[i].Start:s.tokens[i].End])
 }
 
 func splitStatements(text string, escapes bool) (all []Text) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/seqhead"
 	"mtm/internal/base/sqltoken"
@@ -107,7 +108,7 @@ func (d *Message) AddSettings(s Text, r *Report) {
 		for _, entry := range r.Configured {
 			name, value, _ := strings.Cut(entry, "=")
 			if _, sent := d.Settings[name]; !sent {
-				named[sqltoken.Fold(name)] = value
+				named[pgname.Fold(name)] = value
 			}
 		}
 	}
@@ -117,7 +118,7 @@ func (d *Message) AddSettings(s Text, r *Report) {
 func (d *Message) names() []string {
 	names := []string{"search_path"}
 	for name := range d.Settings {
-		if !workerSettings[strings.ToLower(name)] {
+		if !workerSettings[pgname.Fold(name)] {
 			names = append(names, name)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -141,7 +142,7 @@ func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 		}
 		typed := momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
 		if typed || r == nil && s.word(i-1) == "until" || r != nil && !kept().has(value) {
-			frozen := momentWord.ReplaceAllStringFunc(value, func(w string) string { return values[strings.ToLower(w)] })
+			frozen := momentWord.ReplaceAllStringFunc(value, func(w string) string { return values[pgname.Fold(w)] })
 			edits = append(edits, Edit{i, i, mtm.QuoteLiteral(frozen)})
 		}
 	}
@@ -204,7 +205,7 @@ func (s Text) constant(i int) string {
 
 // wordsOf returns the distinct words of text, in lower case and sorted.
 func wordsOf(text string) string {
-	words := strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return c < 'a' || c > 'z' })
+	words := strings.FieldsFunc(pgname.Fold(text), func(c rune) bool { return c < 'a' || c > 'z' })
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
 }

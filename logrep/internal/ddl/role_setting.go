@@ -3,6 +3,8 @@ package ddl
 import (
 	"slices"
 	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // An ordinary role's DDL is replayed in a SECURITY DEFINER procedure, so that no code that it runs can return to the worker's rights. There PostgreSQL
@@ -16,7 +18,7 @@ func (s Text) roleClause(all bool) int {
 		if depth += s.tokens[i].Nesting(); depth > 0 {
 			continue
 		}
-		verb, next := s.word(i), strings.ToLower(s.nameAt(i+1))
+		verb, next := s.word(i), pgname.Fold(s.nameAt(i+1))
 		switch {
 		case verb == "begin" && next == "atomic":
 			return -1

@@ -5,13 +5,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/base/pgname"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
@@ -161,17 +160,10 @@ func (w *writer) get(name string) string {
 	return ""
 }
 
-var pathEntry = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
-
 // schemas returns the schemas in the search_path of the remote client w, with $user resolved. It omits mtm's own schema and temporary schemas,
 // because the session that applies the client's rows on this node would find other objects there than the client did.
 func (w *writer) schemas() (names []string) {
-	for _, name := range pathEntry.FindAllString(w.get("search_path"), -1) {
-		if len(name) > 1 && name[0] == '"' {
-			name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
-		} else {
-			name = sqltoken.Fold(name)
-		}
+	for _, name := range pgname.Names(w.get("search_path")) {
 		if name == "$user" {
 			name = cmp.Or(w.role, w.login)
 		}
@@ -380,7 +372,7 @@ func (t *applyTxn) learnDDLSettings(rel *applyRel, more map[string]*string) erro
 	w := &writer{settings: maps.Clone(usual.settings), login: d.SessionUser, role: d.Role}
 	for _, settings := range []map[string]string{d.Settings, {"search_path": d.SearchPath}} {
 		for name, value := range settings {
-			if name = strings.ToLower(name); w.settings[name] != nil {
+			if name = pgname.Fold(name); w.settings[name] != nil {
 				w.settings[name] = &value
 			}
 		}

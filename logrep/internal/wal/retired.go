@@ -1,6 +1,10 @@
 package wal
 
-import "slices"
+import (
+	"slices"
+
+	"mtm/internal/base/pgname"
+)
 
 // Retirement records that a transaction may have renamed or dropped an object, so that a concurrent transaction which uses the old name cannot be
 // replicated. It comes from a row in which mtm's event trigger logs the old name, or from a change of a shared catalog. A client could insert a
@@ -19,7 +23,7 @@ const retirePrefix = "mtm.name"
 
 // maxRetirement is the greatest length of the text by which an event trigger logs a renamed or dropped object in the WAL. The text has a digit (1 if
 // concurrent DDL must be searched for the name too), the object's name, a slash and the schema's name, each name between blanks.
-const maxRetirement = 2 + 2*(1+63+1)
+const maxRetirement = 2 + 2*(1+pgname.MaxBytes+1)
 
 // maxRetired is how many of the latest renames and drops of objects are remembered at least, for all committed transactions together and for each
 // open transaction.

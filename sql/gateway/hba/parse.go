@@ -6,13 +6,12 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // MaxSize is the largest file that Parse accepts, in bytes.
 const MaxSize = 1 << 20
-
-// maxName is PostgreSQL's limit for a name, in bytes. PostgreSQL truncates the names that clients send, so a longer name would match nobody.
-const maxName = 63
 
 // LineError is an error in one line of a rules file.
 type LineError struct {
@@ -139,8 +138,8 @@ func (p *parser) names(what string) (field, error) {
 			return nil, fmt.Errorf("%s %.70q: regular expressions are not supported; list the names", what, t.text)
 		case t.text[0] == '@' && !t.quoted:
 			return nil, fmt.Errorf("%s %.70q: lists in other files are not supported; list the names", what, t.text)
-		case name == "" || len(name) > maxName:
-			return nil, fmt.Errorf("%s %.70q: a name has 1 to %d bytes", what, t.text, maxName)
+		case name == "" || len(name) > pgname.MaxBytes:
+			return nil, fmt.Errorf("%s %.70q: a name has 1 to %d bytes", what, t.text, pgname.MaxBytes)
 		}
 	}
 	return f, err

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"mtm/cert"
+	"mtm/internal/base/pgname"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/variables"
 	"mtm/logrep/conninfo"
@@ -25,7 +26,6 @@ const (
 	port           = "5432"                // of its socket, and of the gateway
 	defaultCertDir = "/etc/mtm/certs"
 	defaultHealth  = ":8434"
-	maxName        = 63 // bytes of a role's or a database's name
 )
 
 // Config is what the environment says.
@@ -64,8 +64,8 @@ func ReadConfig(getenv func(string) string, hostname string) (*Config, error) {
 		return nil, fmt.Errorf("PGDATA is %q: it must be an absolute path in the volume", c.data)
 	case c.user == role:
 		return nil, fmt.Errorf("POSTGRES_USER is %q, which is the role of mtmd: choose another name", role)
-	case len(c.user) > maxName || len(c.database) > maxName:
-		return nil, fmt.Errorf("POSTGRES_USER and POSTGRES_DB may have %d bytes at most", maxName)
+	case len(c.user) > pgname.MaxBytes || len(c.database) > pgname.MaxBytes:
+		return nil, fmt.Errorf("POSTGRES_USER and POSTGRES_DB may have %d bytes at most", pgname.MaxBytes)
 	case strings.ContainsAny(c.password, "\r\n"):
 		return nil, errors.New("POSTGRES_PASSWORD has several lines: it must be one")
 	case !slices.Contains([]string{"scram-sha-256", "md5", "password", "trust"}, c.method):

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/seqhead"
 	"mtm/internal/base/turns"
 	"mtm/sql/gateway/internal/plan"
@@ -157,11 +158,11 @@ func (st *startup) settings() settings {
 			continue
 		}
 		if name, value, ok := strings.Cut(word, "="); ok {
-			values[setting(strings.ToLower(strings.ReplaceAll(name, "-", "_")))] = value
+			values[setting(pgname.Fold(strings.ReplaceAll(name, "-", "_")))] = value
 		}
 	}
 	for _, p := range st.params {
-		values[setting(strings.ToLower(p[0]))] = p[1]
+		values[setting(pgname.Fold(p[0]))] = p[1]
 	}
 	return values
 }
@@ -204,7 +205,7 @@ type Defaults struct {
 func (a *Login) applyDefaults(st *startup) []byte {
 	interval := a.values[settingClientCheck]
 	a.Defaults = Defaults{
-		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: strings.EqualFold(a.values[settingIsolation], "serializable"),
+		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: pgname.SameFolded(a.values[settingIsolation], "serializable"),
 		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true", Virtual: a.values[settingVirtual] == "true",
 		Turns: a.values[settingTurns],
 	}

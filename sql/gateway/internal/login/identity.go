@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/wire"
 
 	"github.com/jackc/pgx/v5"
@@ -39,11 +39,8 @@ type Identity struct {
 	Physical       bool // a physical replication connection
 }
 
-// maxName is NAMEDATALEN less one, in bytes. PostgreSQL truncates the names in a startup packet to this length.
-const maxName = 63
-
 // ClipName truncates a user or database name to 63 bytes, as PostgreSQL does with the names in a startup packet.
-func ClipName(name string) string { return name[:min(len(name), maxName)] }
+func ClipName(name string) string { return name[:min(len(name), pgname.MaxBytes)] }
 
 // rulesSQL lists, in order, the rules of pg_hba.conf that may apply to user $1 and database $2 ($3: physical replication) from address $4
 // (empty: the Unix socket; $5: by TLS), and whether each applies for certain. A line that PostgreSQL cannot load has no method;
@@ -169,7 +166,7 @@ var inertParams = []string{"user", "database", "replication", "application_name"
 func (a *Login) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Error {
 	bare := &startup{version: st.version}
 	for _, p := range st.params {
-		if slices.Contains(inertParams, strings.ToLower(p[0])) {
+		if slices.Contains(inertParams, pgname.Fold(p[0])) {
 			bare.params = append(bare.params, p)
 		}
 	}

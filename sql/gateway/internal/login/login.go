@@ -13,11 +13,11 @@ import (
 	"crypto/x509"
 	"log/slog"
 	"net"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/hba"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
@@ -143,7 +143,7 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	a.applyLeaderPort(st)
 	replication := st.get("replication")
 	a.who = Identity{User: ClipName(st.get("user")), Database: ClipName(cmp.Or(st.get("database"), st.get("user"))), Physical: plan.MeansOn(replication)}
-	a.Logical = strings.EqualFold(replication, "database")
+	a.Logical = pgname.SameFolded(replication, "database")
 	a.ClaimsAdmin = st.get("application_name") == AdminName && !a.Logical
 	switch {
 	case g.Stopping():

@@ -3,10 +3,10 @@ package login
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -15,7 +15,7 @@ const settingRoute setting = "mtm.route"
 // WantsLeader reports whether the session has mtm.route = leader, and so must run on the one node that the cluster has elected for such sessions,
 // whichever node the client connected to.
 func (a *Login) WantsLeader() (bool, *mtm.Error) {
-	switch value := a.values[settingRoute]; strings.ToLower(value) {
+	switch value := a.values[settingRoute]; pgname.Fold(value) {
 	case "", "local":
 		return false, nil
 	case "leader":

@@ -1,8 +1,9 @@
 package login
 
 import (
-	"regexp"
 	"strings"
+
+	"mtm/internal/base/pgname"
 )
 
 // For a role named mtm, "$user" in search_path is mtm's schema, whose tables (node, version, blocks) would hide the user's own. The gateway therefore
@@ -14,15 +15,12 @@ const (
 	BuiltinSearchPath = `"$user", public`
 )
 
-// pathElement finds the elements of a search_path.
-var pathElement = regexp.MustCompile(`(?:"[^"]*"|[^,"\s])+`)
-
 // userLast returns the search_path path with its element "$user", if any, moved to the end.
 func userLast(path string) string {
 	var others []string
 	found := false
-	for _, element := range pathElement.FindAllString(path, -1) {
-		if element == `"$user"` || strings.EqualFold(element, "$user") {
+	for _, element := range pgname.Items(path) {
+		if pgname.Read(element) == "$user" {
 			found = true
 		} else {
 			others = append(others, element)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/wire"
 
 	"mtm"
@@ -227,7 +228,7 @@ func (st *startup) guarded() []byte {
 		case p[0] == "options": // in this case only; names of settings may have any
 			p[1] = strings.TrimRight(p[1], " ") + " " + guardOption
 			option = true
-		case strings.ToLower(p[0]) == "default_transaction_read_only", strings.ToLower(p[0]) == "mtm.gateway":
+		case pgname.Fold(p[0]) == "default_transaction_read_only", pgname.Fold(p[0]) == "mtm.gateway":
 			continue
 		}
 		b = wire.CString(wire.CString(b, p[0]), p[1])

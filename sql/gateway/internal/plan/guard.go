@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"mtm/internal/base/pgname"
 	"mtm/sql/statement"
 )
 
@@ -190,7 +191,7 @@ func (r *ReadOnlyDefault) note(st Statement) {
 
 // MeansOn reports whether PostgreSQL parses word as the boolean true. Prefixes of "true" and "yes" count.
 func MeansOn(word string) bool {
-	word = strings.ToLower(word)
+	word = pgname.Fold(word)
 	return word == "on" || word == "1" || word != "" && (strings.HasPrefix("true", word) || strings.HasPrefix("yes", word))
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
@@ -49,7 +50,7 @@ func CallHead(text string) string {
 			break
 		}
 		if tokens, ok := sqltoken.Scan(text[:end]); ok && len(tokens) > 0 && tokens[len(tokens)-1].End == end {
-			if strings.EqualFold(text[tokens[0].Start:tokens[0].End], "call") {
+			if pgname.SameFolded(text[tokens[0].Start:tokens[0].End], "call") {
 				return text[:end]
 			}
 			break

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/statement"
 )
 
@@ -67,7 +68,7 @@ func (s *State) noteSettings(names ...string) {
 // know when to read the setting.
 func (s *State) MaySet(st Statement, name string) bool {
 	return slices.Contains(s.Block.sets, name) || slices.Contains(st.Body.Settings, statement.AnyName) ||
-		(st.Kind == statement.Session || slices.Contains(st.Body.Calls, "set_config")) && strings.Contains(strings.ToLower(st.Own()), name)
+		(st.Kind == statement.Session || slices.Contains(st.Body.Calls, "set_config")) && strings.Contains(pgname.Fold(st.Own()), name)
 }
 
 // CustomSettings returns the names of the custom settings (with a dot and without a blank) that the session is known to have set.

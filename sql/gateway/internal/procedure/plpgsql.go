@@ -2,11 +2,10 @@ package procedure
 
 import (
 	"slices"
-	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/base/pgname"
 	"mtm/sql/statement"
 )
 
@@ -20,7 +19,7 @@ func (s source) until(i int, word string) int {
 			depth++
 		case s.among(i, ')', ']'):
 			depth--
-		case depth <= 0 && strings.EqualFold(s.word(i), word):
+		case depth <= 0 && pgname.SameFolded(s.word(i), word):
 			return i
 		}
 	}
@@ -32,7 +31,7 @@ func (s source) starts() []bool {
 	starts, declares := make([]bool, len(s.tokens)), false
 	for i := 0; i < len(s.tokens); i++ {
 		starts[i] = !declares
-		switch word := sqltoken.Fold(s.word(i)); {
+		switch word := pgname.Fold(s.word(i)); {
 		case word == "declare", word == "begin":
 			declares = word == "declare"
 		case declares:
@@ -58,7 +57,7 @@ func (s source) starts() []bool {
 func (s source) clusterLocks(redirects func(function string) bool) (patches []statement.Patch) {
 	stores, callee := false, -1
 	for i := range s.tokens {
-		switch name := sqltoken.Fold(s.word(i)); {
+		switch name := pgname.Fold(s.word(i)); {
 		case s.at(i) == t.Token_ATOMIC, s.at(i) == t.Token_RULE && s.among(i-1, t.Token_CREATE, t.Token_REPLACE): // their bodies have semicolons
 			return nil
 		case s.among(i, ';', t.Token_CREATE, t.Token_ALTER):
@@ -68,7 +67,7 @@ func (s source) clusterLocks(redirects func(function string) bool) (patches []st
 		case stores, i <= callee, s.at(i) != t.Token_IDENT, s.at(i+1) != '(', statement.BuiltinEffects(name)&statement.AdvisoryEffects == 0, !redirects(name):
 		case s.at(i-1) != '.':
 			patches = append(patches, s.before(i, " mtm."))
-		case sqltoken.Fold(s.word(i-2)) == "pg_catalog":
+		case pgname.Fold(s.word(i-2)) == "pg_catalog":
 			patches = append(patches, s.instead(i-2, i-2, " mtm"))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -160,7 +160,7 @@ func (w *rewriter) hooks(s source, depth int) (patches []statement.Patch) {
 		case s.leads(i) && starts[i]:
 			patches = append(patches, w.redirect(s, i, depth)...)
 		case s.leads(i): // a name, which in quotes cannot be a statement after all
-			patches = append(patches, s.instead(i, i, ` "`+sqltoken.Fold(s.word(i))+`" `))
+			patches = append(patches, s.instead(i, i, ` "`+pgname.Fold(s.word(i))+`" `))
 		}
 	}
 	return append(patches, s.clusterLocks(w.st.Redirects)...)

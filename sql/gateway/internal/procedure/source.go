@@ -7,6 +7,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 	"mtm/sql/statement"
 )
@@ -70,7 +71,7 @@ func (s source) semicolon(i int) int {
 
 // begins reports whether a statement may begin at token i. PL/pgSQL's grammar has no other place for one that is not a block or a loop.
 func (s source) begins(i int) bool {
-	return s.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || strings.EqualFold(s.word(i-1), "loop")
+	return s.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || pgname.SameFolded(s.word(i-1), "loop")
 }
 
 // ends reports whether a COMMIT or ROLLBACK begins at token i, and not a use of a variable or column with that name.
@@ -106,7 +107,7 @@ func (s source) isBlock() bool {
 func (s source) controls() bool {
 	for i := range s.tokens {
 		if s.begins(i) && (s.ends(i) || s.leads(i)) || s.at(i) == t.Token_FREEZE ||
-			slices.Contains([]string{"transaction", "transaction_read_only", "pg_export_snapshot"}, sqltoken.Fold(s.word(i))) {
+			slices.Contains([]string{"transaction", "transaction_read_only", "pg_export_snapshot"}, pgname.Fold(s.word(i))) {
 			return true
 		}
 	}
@@ -171,19 +172,14 @@ func (s source) block(i int) (code string, at int, ok bool) {
 	}
 	end := i + 2
 	if s.at(rest) == t.Token_LANGUAGE {
-		if end = i + 4; sqltoken.Fold(s.word(rest+1)) != "plpgsql" && !slices.Contains([]string{"'plpgsql'", `"plpgsql"`}, s.word(rest+1)) {
+		if end = i + 4; pgname.Fold(s.word(rest+1)) != "plpgsql" && !slices.Contains([]string{"'plpgsql'", `"plpgsql"`}, s.word(rest+1)) {
 			return "", 0, false
 		}
 	}
 	if s.at(at) != t.Token_SCONST || !s.among(end, ';', t.Token_NUL) || s.word(at)[0] != '$' && (s.word(at)[0] != '\'' || strings.Contains(s.word(at), `\`)) {
 		return "", 0, false
 	}
-	word := s.word(at)
-	if word[0] == '$' {
-		tag := strings.IndexByte(word[1:], '$') + 2
-		return word[tag : len(word)-tag], at, true
-	}
-	code, ok = sqltoken.Unquote(word)
+	code, ok = sqltoken.Unquote(s.word(at))
 	return code, at, ok
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -40,7 +41,7 @@ func (w *sharedWatch) fromClient(head []byte) (before []byte) {
 	if head[0] != 'Q' && head[0] != 'P' {
 		return nil
 	}
-	text := strings.ToLower(strings.ReplaceAll(string(head[5:]), "\x00", " "))
+	text := pgname.Fold(strings.ReplaceAll(string(head[5:]), "\x00", " "))
 	maybe := strings.Contains(text, "grant") || strings.Contains(text, "revoke") || strings.Contains(text, "alter") || strings.Contains(text, "do")
 	w.named.Store(maybe && sharedText.MatchString(text))
 	return nil

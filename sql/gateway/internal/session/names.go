@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -186,13 +187,10 @@ func (n names) resolve(r *request, owed []backend.Expect, state *plan.State) {
 	}
 }
 
-// maxName is how many bytes of the name of a prepared statement or portal PostgreSQL compares.
-const maxName = 63
-
 // keyOf returns the part of a name that PostgreSQL compares. It cuts only ASCII, whose length no encoding changes.
 func keyOf(name []byte) string {
-	if len(name) > maxName && !slices.ContainsFunc(name[:maxName], func(b byte) bool { return b >= utf8.RuneSelf }) {
-		name = name[:maxName]
+	if len(name) > pgname.MaxBytes && !slices.ContainsFunc(name[:pgname.MaxBytes], func(b byte) bool { return b >= utf8.RuneSelf }) {
+		name = name[:pgname.MaxBytes]
 	}
 	return string(name)
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
@@ -144,14 +145,14 @@ func (f *Feature) Observe(e plan.Event) {
 	configures := false
 	for _, st := range e.Stmts {
 		if st.Kind == statement.Begin || st.Kind == statement.Session {
-			names := strings.Contains(strings.ToLower(st.Text(e.Text)), serializable)
+			names := strings.Contains(pgname.Fold(st.Text(e.Text)), serializable)
 			if f.Likely = f.Likely || names; names && st.Kind == statement.Session {
 				f.lowerDefault = 0
 			}
 		}
 		configures = configures || slices.Contains(st.Body.Calls, "set_config")
 	}
-	f.Likely = f.Likely || configures && strings.Contains(strings.ToLower(e.Text), "transaction_isolation")
+	f.Likely = f.Likely || configures && strings.Contains(pgname.Fold(e.Text), "transaction_isolation")
 }
 
 // Closing implements plan.Feature. It collects the tables that a serializable transaction read and wrote, to check for conflicts with other nodes.

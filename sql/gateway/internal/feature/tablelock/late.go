@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/patience"
@@ -23,7 +24,7 @@ import (
 // mayLockLate reports whether st, which is DDL or locks tables, may take a late lock. Only then does its commit read pg_locks, whose size depends on
 // the other sessions. A wrong false costs a conflict with a reader.
 func mayLockLate(st plan.Statement) bool {
-	text := strings.ToLower(st.Own())
+	text := pgname.Fold(st.Own())
 	if st.Verb == "create" {
 		return strings.Contains(text, "replace") && (strings.Contains(text, "view") || strings.Contains(text, "rule"))
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 	"mtm/sql/statement"
 )
@@ -107,7 +108,7 @@ func (r *reader) word(i int) string {
 // skip reads words, if they come next.
 func (r *reader) skip(words ...string) bool {
 	for i, word := range words {
-		if !strings.EqualFold(r.word(i), word) {
+		if !pgname.SameFolded(r.word(i), word) {
 			return false
 		}
 	}
@@ -131,7 +132,7 @@ func (r *reader) object() string {
 		return ""
 	}
 	for _, words := range [][]string{{r.word(0), r.word(1)}, {r.word(0)}} {
-		if object := strings.ToLower(strings.Join(words, " ")); kinds[object] != "" && r.skip(words...) {
+		if object := pgname.Fold(strings.Join(words, " ")); kinds[object] != "" && r.skip(words...) {
 			return object
 		}
 	}
@@ -151,7 +152,7 @@ func (r *reader) name() string {
 func (r reader) named(kind string) []newName {
 	n := newName{kind: kind, name: r.name()}
 	for i, depth := 0, 0; kind == "routine" && i < len(r.tokens) && (i == 0 || depth > 0); i++ {
-		n.signature, depth = n.signature+" "+strings.ToLower(r.word(i)), depth+r.tokens[i].Nesting()
+		n.signature, depth = n.signature+" "+pgname.Fold(r.word(i)), depth+r.tokens[i].Nesting()
 	}
 	return []newName{n}
 }
