@@ -79,7 +79,7 @@ func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 // them at its end, but a user's function that the restore calls earlier, as for an index expression, may need the privileges.
 func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	for i, e := range entries {
-		if e.grants() && run(ctx, conn, e.sql) == nil {
+		if e.grants() && run(ctx, conn, e.Source) == nil {
 			entries[i].lexed = lexed{}
 		}
 	}

@@ -35,8 +35,8 @@ const (
 // entry mean, and from PostgreSQL 17 on an index build ignores it. The table is the first relation that the entry names.
 func (o object) lendPathSQL(r reach) string {
 	var schemas, names []string
-	for i := range o.tokens {
-		if o.word(i+1) == "." {
+	for i := range o.Tokens {
+		if o.Word(i+1) == "." {
 			schemas, names = append(schemas, o.name(i)), append(names, o.name(i+2))
 		}
 	}
@@ -93,7 +93,7 @@ func (t *Target) create(ctx context.Context, conn *pgx.Conn, e object, rest []ob
 			note = fmt.Sprintf("the functions of unique index %s give equal keys for several rows. Correct those rows, and run: REINDEX INDEX CONCURRENTLY %[1]s", e.index())
 		case note == "" && code == "23503" && e.foreignKey() > 0:
 			text = e.withOrphans()
-			note = fmt.Sprintf("rows of table %s violate its foreign key %s, as on the donor", e.part(e.foreignKey()-3, e.foreignKey()).sql, e.word(e.foreignKey()+2))
+			note = fmt.Sprintf("rows of table %s violate its foreign key %s, as on the donor", e.part(e.foreignKey()-3, e.foreignKey()).Source, e.Word(e.foreignKey()+2))
 		default:
 			return err
 		}
@@ -123,5 +123,5 @@ func (o object) withOrphans() string {
 		END LOOP;
 		UPDATE pg_constraint SET convalidated = true WHERE contype = 'f' AND NOT convalidated AND xmin = pg_current_xact_id()::xid;
 		IF leaf IS DISTINCT FROM root THEN EXECUTE format('ALTER TABLE %%s %%s', root, %[2]s); END IF;
-	END`, mtm.QuoteLiteral(o.part(add-3, add).sql), mtm.QuoteLiteral(o.part(add, o.find(";")).sql)))
+	END`, mtm.QuoteLiteral(o.part(add-3, add).Source), mtm.QuoteLiteral(o.part(add, o.find(";")).Source)))
 }

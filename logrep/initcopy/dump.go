@@ -13,44 +13,33 @@ import (
 // does not quote the names in its headings. So all decisions rest on tokens, and the text of a heading is used only in messages.
 
 // lexed is SQL with its tokens.
-type lexed struct {
-	sql    string
-	tokens []sqltoken.Token
-}
+type lexed struct{ sqltoken.Text }
 
 // lex splits sql into tokens. It returns no tokens for text that the lexer rejects, which PostgreSQL rejects too.
 func lex(sql string) lexed {
-	tokens, _ := sqltoken.Scan(sql)
-	return lexed{sql, tokens}
-}
-
-// word returns the text of token i, or "" if there is no such token. A keyword cannot be confused with a name: pg_dump writes keywords in upper
-// case, and quotes each name that has an upper-case letter.
-func (l lexed) word(i int) string {
-	if i < 0 || i >= len(l.tokens) {
-		return ""
-	}
-	return l.sql[l.tokens[i].Start:l.tokens[i].End]
+	text, _ := sqltoken.Lex(sql)
+	return lexed{text}
 }
 
 // name returns token i as an identifier, without quotes.
 func (l lexed) name(i int) string {
-	name, _ := pgname.Unquote(l.word(i))
+	name, _ := pgname.Unquote(l.Word(i))
 	return name
 }
 
 // names returns the unquoted parts of a qualified name, or the items of a comma-separated list of names.
 func (l lexed) names() (all []string) {
-	for i := 0; i < len(l.tokens); i += 2 {
+	for i := 0; i < len(l.Tokens); i += 2 {
 		all = append(all, l.name(i))
 	}
 	return all
 }
 
-// has reports whether the tokens from i on are these words.
+// has reports whether the tokens from i on are these words, in this case. A keyword cannot be confused with a name: pg_dump writes keywords in upper
+// case, and quotes each name that has an upper-case letter.
 func (l lexed) has(i int, words ...string) bool {
 	for k, word := range words {
-		if l.word(i+k) != word {
+		if l.Word(i+k) != word {
 			return false
 		}
 	}
@@ -59,7 +48,7 @@ func (l lexed) has(i int, words ...string) bool {
 
 // find returns the index of the first token at which the sequence words begins, or -1.
 func (l lexed) find(words ...string) int {
-	for i := range l.tokens {
+	for i := range l.Tokens {
 		if l.has(i, words...) {
 			return i
 		}
@@ -69,24 +58,24 @@ func (l lexed) find(words ...string) int {
 
 // insert returns the SQL with text inserted before token i.
 func (l lexed) insert(i int, text string) string {
-	return l.sql[:l.tokens[i].Start] + text + l.sql[l.tokens[i].Start:]
+	return l.Source[:l.Tokens[i].Start] + text + l.Source[l.Tokens[i].Start:]
 }
 
 // without returns the SQL without the tokens from first to last, inclusive. It returns the SQL unchanged if that range is invalid.
 func (l lexed) without(first, last int) string {
-	if first < 0 || last < first || last >= len(l.tokens) {
-		return l.sql
+	if first < 0 || last < first || last >= len(l.Tokens) {
+		return l.Source
 	}
-	return l.sql[:l.tokens[first].Start] + l.sql[l.tokens[last].End:]
+	return l.Source[:l.Tokens[first].Start] + l.Source[l.Tokens[last].End:]
 }
 
 // part returns the SQL and the tokens from index first up to, but not including, end.
 func (l lexed) part(first, end int) lexed {
-	offset := l.tokens[first].Start
-	p := lexed{l.sql[offset:l.tokens[end-1].End], slices.Clone(l.tokens[first:end])}
-	for i := range p.tokens {
-		p.tokens[i].Start -= offset
-		p.tokens[i].End -= offset
+	offset := l.Tokens[first].Start
+	p := lexed{sqltoken.Text{Source: l.Span(first, end-1), Tokens: slices.Clone(l.Tokens[first:end])}}
+	for i := range p.Tokens {
+		p.Tokens[i].Start -= offset
+		p.Tokens[i].End -= offset
 	}
 	return p
 }
@@ -104,19 +93,19 @@ var errUnreadable = errors.New("the output of pg_dump on the donor cannot be rea
 // split cuts pg_dump's script into entries, and omits those of mtm's own objects. It also omits the settings before the first entry, because
 // connect sets those.
 func split(script string) (all []object, err error) {
-	l := lexed{sql: withoutPsql(script)}
-	var ok bool
-	if l.tokens, ok = sqltoken.Scan(l.sql); !ok || l.find(";", "SET", "standard_conforming_strings", "=", "off") >= 0 {
+	text, ok := sqltoken.Lex(withoutPsql(script))
+	l := lexed{text}
+	if !ok || l.find(";", "SET", "standard_conforming_strings", "=", "off") >= 0 {
 		return nil, errUnreadable
 	}
 	var method string // the latest SET default_table_access_method, which precedes the heading of the first table that uses it
-	for first, end := 0, 1; first < len(l.tokens); end++ {
-		if end < len(l.tokens) && l.heading(end) == "" {
+	for first, end := 0, 1; first < len(l.Tokens); end++ {
+		if end < len(l.Tokens) && l.heading(end) == "" {
 			continue
 		}
 		o, last := object{heading: l.heading(first), settings: method}, end
 		if set := end - 5; set >= first && l.has(set-1, ";", "SET", "default_table_access_method", "=") {
-			method, last = l.part(set, end).sql, set
+			method, last = l.part(set, end).Source, set
 		}
 		if o.heading != "" && first < last {
 			if o.lexed = l.part(first, last); !o.ours() {
@@ -132,12 +121,12 @@ func split(script string) (all []object, err error) {
 // between two tokens that can contain a user's text.
 func (l lexed) heading(i int) string {
 	const mark = "\n-- Name: "
-	gap := l.sql[:l.tokens[i].Start]
+	gap := l.Source[:l.Tokens[i].Start]
 	if i > 0 {
-		if l.word(i-1) != ";" {
+		if l.Word(i-1) != ";" {
 			return ""
 		}
-		gap = gap[l.tokens[i-1].End:]
+		gap = gap[l.Tokens[i-1].End:]
 	}
 	at := strings.LastIndex(gap, mark)
 	if at < 0 {
@@ -178,10 +167,10 @@ func (o object) ours() bool {
 func (o object) uncompressed() object {
 	for at := o.find("SET", "COMPRESSION"); at >= 0 && o.has(0, "CREATE", "FOREIGN", "TABLE"); at = o.find("SET", "COMPRESSION") {
 		first := at
-		for first > 0 && o.word(first-1) != ";" {
+		for first > 0 && o.Word(first-1) != ";" {
 			first--
 		}
-		o.lexed = lex(o.without(first, min(at+3, len(o.tokens)-1)))
+		o.lexed = lex(o.without(first, min(at+3, len(o.Tokens)-1)))
 	}
 	return o
 }
@@ -204,7 +193,7 @@ func (o object) extension() string {
 func (o object) unvalidated() string {
 	add, end := o.find("ADD", "CONSTRAINT"), o.find(";")
 	if !o.has(0, "ALTER", "TABLE") && !o.has(0, "ALTER", "DOMAIN") || add < 0 || !o.has(add+3, "CHECK") || !o.has(end-1, ")") && !o.has(end-2, "NO", "INHERIT") {
-		return o.sql
+		return o.Source
 	}
 	return o.insert(end, " NOT VALID; UPDATE pg_catalog.pg_constraint SET convalidated = true "+
 		"WHERE contype = 'c' AND NOT convalidated AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid")

@@ -77,12 +77,12 @@ func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (o
 		case err != nil:
 			return e, err
 		case available:
-			e.sql = e.insert(e.find(";"), " VERSION "+mtm.QuoteLiteral(x.Version))
+			e.Source = e.insert(e.find(";"), " VERSION "+mtm.QuoteLiteral(x.Version))
 		case x.Version != "" && major == d.Version/10000:
 			return e, fmt.Errorf("this server cannot install version %s of extension %s: install the package that the donor has, or run ALTER EXTENSION %s UPDATE in the cluster",
 				x.Version, x.Name, ident(x.Name))
 		}
-		e.lexed = lex(x.asOwner(e.sql, isSuperuser))
+		e.lexed = lex(x.asOwner(e.Source, isSuperuser))
 		break
 	}
 	return e, nil

@@ -61,9 +61,9 @@ func TestScriptIsSplitByObjects(t *testing.T) {
 	kept, err := split(dumped)
 	require.NoError(t, err)
 	require.Len(t, kept, 2)
-	require.Equal(t, "CREATE TABLE public.t (a integer DEFAULT 1);", kept[0].sql)
+	require.Equal(t, "CREATE TABLE public.t (a integer DEFAULT 1);", kept[0].Source)
 	require.Contains(t, kept[1].heading, "FUNCTION")
-	require.Contains(t, kept[1].sql, "SELECT 2;\nEND;")
+	require.Contains(t, kept[1].Source, "SELECT 2;\nEND;")
 	kept, err = split("")
 	require.NoError(t, err)
 	require.Empty(t, kept)
@@ -89,7 +89,7 @@ func FuzzSplit(f *testing.F) {
 		objects, err := split(strings.Replace(dumped, "DEFAULT 1", value, 1))
 		require.NoError(t, err)
 		require.Len(t, objects, 2)
-		require.Contains(t, objects[0].sql, value)
+		require.Contains(t, objects[0].Source, value)
 	})
 }
 

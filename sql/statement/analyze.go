@@ -18,11 +18,11 @@ type Analysis struct {
 // analysis reads a statement that begins with VACUUM or ANALYZE. It returns nil for one that collects no statistics.
 func (w words) analysis() *Analysis {
 	var a Analysis
-	analyzes, i := w.at(0) != t.Token_VACUUM, 1
-	if w.at(i) == '(' {
+	analyzes, i := w.At(0) != t.Token_VACUUM, 1
+	if w.At(i) == '(' {
 		for _, option := range w.inside(i).list() {
-			on := !slices.Contains([]string{"false", "off", "0"}, pgname.Fold(strings.Trim(option.word(1), `'"`)))
-			switch identifier(option.word(0)) {
+			on := !slices.Contains([]string{"false", "off", "0"}, pgname.Fold(strings.Trim(option.Word(1), `'"`)))
+			switch identifier(option.Word(0)) {
 			case "analyze", "analyse":
 				analyzes = on
 			case "skip_locked":
@@ -31,27 +31,27 @@ func (w words) analysis() *Analysis {
 		}
 		i = w.after(i)
 	}
-	for ; slices.Contains([]t.Token{t.Token_FULL, t.Token_FREEZE, t.Token_VERBOSE, t.Token_ANALYZE, t.Token_ANALYSE}, w.at(i)); i++ {
-		analyzes = analyzes || w.at(i) == t.Token_ANALYZE || w.at(i) == t.Token_ANALYSE
+	for ; slices.Contains([]t.Token{t.Token_FULL, t.Token_FREEZE, t.Token_VERBOSE, t.Token_ANALYZE, t.Token_ANALYSE}, w.At(i)); i++ {
+		analyzes = analyzes || w.At(i) == t.Token_ANALYZE || w.At(i) == t.Token_ANALYSE
 	}
 	if !analyzes {
 		return nil
 	}
-	for _, table := range (words{w.text, w.tokens[i:]}).list() {
-		a.Tables = append(a.Tables, w.text[table.tokens[0].Start:table.tokens[len(table.tokens)-1].End])
+	for _, table := range (words{w.From(i)}).list() {
+		a.Tables = append(a.Tables, w.Source[table.Tokens[0].Start:table.Tokens[len(table.Tokens)-1].End])
 	}
 	return &a
 }
 
 // list splits w at the commas outside of parentheses, and leaves out empty items.
 func (w words) list() (items []words) {
-	for start := 0; start < len(w.tokens); {
+	for start := 0; start < len(w.Tokens); {
 		end := start
-		for end < len(w.tokens) && w.at(end) != ',' {
+		for end < len(w.Tokens) && w.At(end) != ',' {
 			end = w.after(end)
 		}
 		if end > start {
-			items = append(items, words{w.text, w.tokens[start:end]})
+			items = append(items, words{w.Part(start, end)})
 		}
 		start = end + 1
 	}

@@ -16,16 +16,16 @@ func calls(w words, s *Statement) {
 	if s.Kind != Read {
 		return
 	}
-	if w.at(0) == t.Token_EXECUTE {
+	if w.At(0) == t.Token_EXECUTE {
 		s.Calls = []string{""}
 		return
 	}
-	for i := range w.tokens {
-		if w.at(i+1) != '(' || !named(w.word(i)) {
+	for i := range w.Tokens {
+		if w.At(i+1) != '(' || !named(w.Word(i)) {
 			continue
 		}
-		name := identifier(w.word(i))
-		if name == "nextval" || name == "setval" || w.at(i-1) == '.' && identifier(w.word(i-2)) == "pg_temp" {
+		name := identifier(w.Word(i))
+		if name == "nextval" || name == "setval" || w.At(i-1) == '.' && identifier(w.Word(i-2)) == "pg_temp" {
 			s.MarkWrote()
 		}
 		name = CalledAs(name)

@@ -49,12 +49,12 @@ const maxFetch, maxInserts, maxColumns = 50, 4, 100
 
 // readCarried notes the cursors and sequence values that the code may take over from an earlier statement. depth is as for Code.read.
 func (c *Code) readCarried(w words, depth int) {
-	if c.Commands&OpensSequence == 0 && (depth == 0 || !w.has(t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE)) {
+	if c.Commands&OpensSequence == 0 && (depth == 0 || !w.Has(t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE)) {
 		return
 	}
 	f := flow{words: w, branches: [][]deed{nil}, done: map[deed]int{}, changed: map[string]bool{}, skip: -1}
 	var cursors, values []string // that the code has certainly made itself
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		f.follow(i)
 		f.followInsert(i)
 		switch name := w.nameAt(i); {
@@ -64,7 +64,7 @@ func (c *Code) readCarried(w words, depth int) {
 				c.Effects |= Lingers
 			}
 			cursors = append(cursors, w.nameAt(at))
-		case w.at(i+1) != '(':
+		case w.At(i+1) != '(':
 		case name == "nextval" && depth > 0:
 			f.noteDraw(i)
 		case name == "lastval", name == "currval":
@@ -87,30 +87,30 @@ func (c *Code) readCarried(w words, depth int) {
 func (f *flow) follow(i int) {
 	name := f.nameAt(i)
 	_, opened := f.changed[name]
-	switch starts := i == 0 || f.beginsCommand(i); {
-	case f.among(i-1, '.', t.Token_AS): // a column
-	case f.at(i) == t.Token_END_P:
+	switch starts := i == 0 || f.BeginsCommand(i); {
+	case f.Among(i-1, '.', t.Token_AS): // a column
+	case f.At(i) == t.Token_END_P:
 		if f.endBranch(); len(f.branches) == 1 {
 			f.lost = true
 		} else {
 			f.branches = f.branches[:len(f.branches)-1]
 		}
-	case f.at(i-1) == t.Token_END_P && (name == "loop" || f.among(i, t.Token_IF_P, t.Token_CASE)) && (f.at(i+1) == ';' || f.at(i+2) == ';') && f.at(i-2) == ';':
-	case f.among(i, t.Token_BEGIN_P, t.Token_CASE), f.at(i) == t.Token_IF_P && starts, name == "loop":
+	case f.At(i-1) == t.Token_END_P && (name == "loop" || f.Among(i, t.Token_IF_P, t.Token_CASE)) && (f.At(i+1) == ';' || f.At(i+2) == ';') && f.At(i-2) == ';':
+	case f.Among(i, t.Token_BEGIN_P, t.Token_CASE), f.At(i) == t.Token_IF_P && starts, name == "loop":
 		f.branches = append(f.branches, nil)
-	case f.at(i-1) == ';' && slices.Contains([]string{"else", "elsif", "elseif", "when", "exception"}, name):
+	case f.At(i-1) == ';' && slices.Contains([]string{"else", "elsif", "elseif", "when", "exception"}, name):
 		f.endBranch()
-	case name == "alias", f.at(i) == t.Token_PARAM && (starts || f.at(i-1) == t.Token_INTO):
+	case name == "alias", f.At(i) == t.Token_PARAM && (starts || f.At(i-1) == t.Token_INTO):
 		f.lost = true
-	case name == "open" && starts && i > f.skip && f.isName(i+1) && f.at(i+2) != '.':
+	case name == "open" && starts && i > f.skip && f.isName(i+1) && f.At(i+2) != '.':
 		cursor := f.nameAt(i + 1)
-		if f.skip = i + len(f.upToSemicolon(i).tokens) - 1; !f.changed[cursor] {
+		if f.skip = i + len(f.upToSemicolon(i).Tokens) - 1; !f.changed[cursor] {
 			f.changed[cursor] = false // it is watched from here on
 		}
 		f.note(deed{opens, cursor})
 		return
 	}
-	if opened && i > f.skip && f.at(i+1) != '.' && !f.among(i-1, t.Token_OF, t.Token_RETURN, t.Token_NEXT) {
+	if opened && i > f.skip && f.At(i+1) != '.' && !f.Among(i-1, t.Token_OF, t.Token_RETURN, t.Token_NEXT) {
 		f.changed[name] = true
 	}
 }
@@ -118,18 +118,18 @@ func (f *flow) follow(i int) {
 // followInsert notes an INSERT of values once its statement has ended. It has then evaluated the defaults of the columns that it does not name.
 func (f *flow) followInsert(i int) {
 	switch {
-	case f.at(i) == ';' && f.inserting != "":
+	case f.At(i) == ';' && f.inserting != "":
 		f.note(deed{inserts, f.inserting})
 		f.inserted, f.inserting = append(f.inserted, f.inserting), ""
-	case f.among(i, t.Token_LIMIT, t.Token_OFFSET, t.Token_FETCH, t.Token_EXCEPT, t.Token_INTERSECT): // there may be no row
+	case f.Among(i, t.Token_LIMIT, t.Token_OFFSET, t.Token_FETCH, t.Token_EXCEPT, t.Token_INTERSECT): // there may be no row
 		f.inserting = ""
-	case f.is(i, t.Token_INSERT, t.Token_INTO) && (i == 0 || f.beginsCommand(i)):
+	case f.Is(i, t.Token_INSERT, t.Token_INTO) && (i == 0 || f.BeginsCommand(i)):
 		at := f.lastPart(i + 2)
 		switch columns, next := f.columnList(at + 1); {
 		case strings.Contains(f.nameAt(at), computedName):
-		case f.is(next, t.Token_DEFAULT, t.Token_VALUES):
+		case f.Is(next, t.Token_DEFAULT, t.Token_VALUES):
 			f.inserting = CodeName(f.nameAt(at))
-		case f.at(next) == t.Token_VALUES && next > at+1:
+		case f.At(next) == t.Token_VALUES && next > at+1:
 			f.inserting = CodeName(f.nameAt(at)) + " " + strings.Join(columns, " ")
 		}
 	}
@@ -155,23 +155,23 @@ func (f *flow) endBranch() {
 func (f *flow) noteDraw(i int) {
 	sequence, constant := f.sequenceAt(i + 2)
 	before, after := i-1, i+4
-	if f.at(before) == '.' {
+	if f.At(before) == '.' {
 		before -= 2
 	}
-	if f.at(i+3) == t.Token_TYPECAST {
+	if f.At(i+3) == t.Token_TYPECAST {
 		after += 2
 	}
-	if f.at(after) == t.Token_INTO {
+	if f.At(after) == t.Token_INTO {
 		after = f.lastPart(after+1) + 1
 	}
 	first := before
-	if f.at(before) == '=' {
-		if first--; f.at(first-1) == '.' {
+	if f.At(before) == '=' {
+		if first--; f.At(first-1) == '.' {
 			first -= 2
 		}
 	}
-	evaluates := f.among(before, '=', t.Token_SELECT) || f.nameAt(before) == "perform"
-	if constant && f.at(after) == ';' && (f.at(before) == t.Token_COLON_EQUALS || evaluates && (first == 0 || f.beginsCommand(first))) {
+	evaluates := f.Among(before, '=', t.Token_SELECT) || f.nameAt(before) == "perform"
+	if constant && f.At(after) == ';' && (f.At(before) == t.Token_COLON_EQUALS || evaluates && (first == 0 || f.BeginsCommand(first))) {
 		f.note(deed{name: sequence})
 		f.note(deed{})
 	}
@@ -179,16 +179,16 @@ func (f *flow) noteDraw(i int) {
 
 // usesCursor reports whether token i begins a FETCH, MOVE or CLOSE.
 func (w words) usesCursor(i int) bool {
-	return w.among(i, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE) && (i == 0 || w.beginsCommand(i)) &&
-		!w.among(i+1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) // a variable or a column
+	return w.Among(i, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE) && (i == 0 || w.BeginsCommand(i)) &&
+		!w.Among(i+1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) // a variable or a column
 }
 
 // cursorOf returns the token that names the cursor of the FETCH, MOVE or CLOSE at token i, or -1.
 func (w words) cursorOf(i int) int {
 	for at := i + 1; at < i+maxFetch; at++ {
-		if w.among(at+1, t.Token_INTO, ';', t.Token_NUL) && w.isName(at) && w.at(at-1) != '.' {
+		if w.Among(at+1, t.Token_INTO, ';', t.Token_NUL) && w.isName(at) && w.At(at-1) != '.' {
 			return at
-		} else if w.among(at, t.Token_INTO, ';') {
+		} else if w.Among(at, t.Token_INTO, ';') {
 			break
 		}
 	}
@@ -198,10 +198,10 @@ func (w words) cursorOf(i int) int {
 // sequenceAt returns the constant at token i, if it is the whole argument of a call.
 func (w words) sequenceAt(i int) (name string, constant bool) {
 	name, constant = w.constant(i)
-	if w.at(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass" {
+	if w.At(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass" {
 		i += 2
 	}
-	if !constant || name == "" || w.at(i+1) != ')' || strings.Contains(name, computedName) {
+	if !constant || name == "" || w.At(i+1) != ')' || strings.Contains(name, computedName) {
 		return "", false
 	}
 	return name, true
@@ -215,7 +215,7 @@ func (w words) valueRead(i int) string {
 	prefix := command.Currval
 	name, constant := w.sequenceAt(i + 2)
 	if call := w.lastPart(i + 2); w.nameAt(call) == "pg_get_serial_sequence" &&
-		w.is(call+1, '(', t.Token_SCONST, ',', t.Token_SCONST, ')', ')') {
+		w.Is(call+1, '(', t.Token_SCONST, ',', t.Token_SCONST, ')', ')') {
 		prefix = command.SerialOf
 		name, constant = w.constant(call + 2)
 	}

@@ -11,63 +11,25 @@ import (
 )
 
 // words are the tokens of one statement, with what is often asked of them.
-type words struct {
-	text   string
-	tokens []sqltoken.Token
-}
+type words struct{ sqltoken.Text }
 
-// at is the code of token i; NUL past the end.
-func (w words) at(i int) t.Token {
-	if i < 0 || i >= len(w.tokens) {
-		return t.Token_NUL
-	}
-	return w.tokens[i].Code
-}
-
-// is reports whether the tokens from i on are these.
-func (w words) is(i int, codes ...t.Token) bool {
-	for k, c := range codes {
-		if w.at(i+k) != c {
-			return false
-		}
-	}
-	return true
-}
-
-// find is the index of the first of these codes, at any depth; -1 if there is none.
-func (w words) find(codes ...t.Token) int {
-	for i, tok := range w.tokens {
-		for _, c := range codes {
-			if tok.Code == c {
-				return i
-			}
-		}
-	}
-	return -1
-}
-
-func (w words) has(codes ...t.Token) bool { return w.find(codes...) >= 0 }
-
-// word is token i as written.
-func (w words) word(i int) string {
-	if i < 0 || i >= len(w.tokens) {
-		return ""
-	}
-	return w.text[w.tokens[i].Start:w.tokens[i].End]
+// lex reads a client's text. ok is false when the lexer refuses it, or it would cost too much.
+func lex(text string) (_ words, ok bool) {
+	all, ok := sqltoken.LexBounded(text)
+	return words{all}, ok
 }
 
 // maxInner is how deep a statement may lie in others. EXPLAIN and COPY each contain one, and PostgreSQL accepts neither inside them.
 const maxInner = 1
 
 // classify says what the statement of these tokens, at least one, is. level counts the statements around it.
-func classify(text string, tokens []sqltoken.Token, level int) *Statement {
-	w := words{text, tokens}
+func classify(w words, level int) *Statement {
 	s := &Statement{}
 	first := 0
-	for w.at(first) == '(' {
+	for w.At(first) == '(' {
 		first++
 	}
-	switch w.at(first) {
+	switch w.At(first) {
 	case t.Token_SELECT, t.Token_VALUES, t.Token_TABLE, t.Token_WITH, t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P,
 		t.Token_MERGE, t.Token_EXPLAIN:
 		classifyQuery(w, first, s, level)
@@ -109,7 +71,7 @@ func classifyDo(s *Statement) {
 
 // classifyOther is for statements known by their first word.
 func classifyOther(w words, s *Statement, level int) {
-	switch w.at(0) {
+	switch w.At(0) {
 	case t.Token_COPY:
 		classifyCopy(w, s, level)
 	case t.Token_CALL, t.Token_TRUNCATE, t.Token_DO:
@@ -124,26 +86,26 @@ func classifyOther(w words, s *Statement, level int) {
 		s.Kind, s.Flags = Read, Lasting
 	case t.Token_DECLARE:
 		s.Kind, s.Flags = Read, BlockOnly
-		if i := w.find(t.Token_HOLD); i > 0 && w.at(i-1) == t.Token_WITH {
+		if i := w.Find(t.Token_HOLD); i > 0 && w.At(i-1) == t.Token_WITH {
 			s.Flags = Temporary | Holds
 		}
 	case t.Token_CLOSE, t.Token_SHOW, t.Token_RESET, t.Token_DISCARD, t.Token_DEALLOCATE:
 		s.Kind = Session
-		switch w.at(0) {
+		switch w.At(0) {
 		case t.Token_RESET, t.Token_DISCARD:
-			if w.at(1) == t.Token_ALL {
+			if w.At(1) == t.Token_ALL {
 				s.Flags |= ResetsAll
 			}
-			if w.is(0, t.Token_DISCARD, t.Token_ALL) {
+			if w.Is(0, t.Token_DISCARD, t.Token_ALL) {
 				s.Flags |= DiscardsAll
 			}
 		case t.Token_DEALLOCATE:
 			s.Flags |= Lasting
-			if w.at(1) == t.Token_ALL || w.at(2) == t.Token_ALL {
+			if w.At(1) == t.Token_ALL || w.At(2) == t.Token_ALL {
 				s.Flags |= DeallocatesAll
 			}
 		case t.Token_CLOSE:
-			if w.at(1) != t.Token_ALL { // which pools say
+			if w.At(1) != t.Token_ALL { // which pools say
 				s.Flags |= Lasting
 			}
 		case t.Token_SHOW:
@@ -151,23 +113,23 @@ func classifyOther(w words, s *Statement, level int) {
 		}
 	case t.Token_LISTEN, t.Token_NOTIFY, t.Token_UNLISTEN:
 		s.Kind, s.Flags = Session, Temporary
-		if w.at(0) == t.Token_LISTEN {
-			s.Channel = identifier(w.word(1))
+		if w.At(0) == t.Token_LISTEN {
+			s.Channel = identifier(w.Word(1))
 		}
 	case t.Token_SET:
 		classifySet(w, s)
 	case t.Token_VACUUM, t.Token_ANALYZE, t.Token_ANALYSE, t.Token_CHECKPOINT, t.Token_CLUSTER, t.Token_REINDEX, t.Token_LOAD:
 		s.Kind = Local
-		if w.at(0) == t.Token_REINDEX && w.has(t.Token_CONCURRENTLY) {
+		if w.At(0) == t.Token_REINDEX && w.Has(t.Token_CONCURRENTLY) {
 			s.Flags |= Everywhere
 		}
-		if w.at(0) == t.Token_VACUUM || w.at(0) == t.Token_ANALYZE || w.at(0) == t.Token_ANALYSE {
+		if w.At(0) == t.Token_VACUUM || w.At(0) == t.Token_ANALYZE || w.At(0) == t.Token_ANALYSE {
 			s.Analysis = w.analysis()
 		}
-		if w.at(0) != t.Token_ANALYZE && w.at(0) != t.Token_ANALYSE && w.at(0) != t.Token_LOAD {
-			s.Flags, s.Verb = s.Flags|Maintains, pgname.Fold(w.word(0))
+		if w.At(0) != t.Token_ANALYZE && w.At(0) != t.Token_ANALYSE && w.At(0) != t.Token_LOAD {
+			s.Flags, s.Verb = s.Flags|Maintains, w.Folded(0)
 		}
-		if s.catalog(w, 1); w.at(0) == t.Token_CLUSTER && !s.Has(Exclusive) {
+		if s.catalog(w, 1); w.At(0) == t.Token_CLUSTER && !s.Has(Exclusive) {
 			classifyCluster(w, s)
 		}
 	}
@@ -191,8 +153,8 @@ func catalogName(word string) string {
 
 func classifySet(w words, s *Statement) {
 	s.Kind = Session
-	characteristics := w.has(t.Token_CHARACTERISTICS)
-	if w.at(1) != t.Token_TRANSACTION && w.at(2) != t.Token_TRANSACTION && !characteristics {
+	characteristics := w.Has(t.Token_CHARACTERISTICS)
+	if w.At(1) != t.Token_TRANSACTION && w.At(2) != t.Token_TRANSACTION && !characteristics {
 		return
 	}
 	accessMode(w, s)
@@ -202,27 +164,27 @@ func classifySet(w words, s *Statement) {
 }
 
 func accessMode(w words, s *Statement) {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		switch {
-		case w.is(i, t.Token_READ, t.Token_ONLY):
+		case w.Is(i, t.Token_READ, t.Token_ONLY):
 			s.Flags |= AccessMode | ReadOnly
-		case w.is(i, t.Token_READ, t.Token_WRITE):
+		case w.Is(i, t.Token_READ, t.Token_WRITE):
 			s.Flags = s.Flags&^ReadOnly | AccessMode
 		}
 	}
 }
 
 func classifyTransaction(w words, s *Statement) {
-	if w.is(len(w.tokens)-2, t.Token_AND, t.Token_CHAIN) {
+	if w.Is(len(w.Tokens)-2, t.Token_AND, t.Token_CHAIN) {
 		s.Flags |= Chain
 	}
-	prepared := w.at(1) == t.Token_PREPARED
-	switch w.at(0) {
+	prepared := w.At(1) == t.Token_PREPARED
+	switch w.At(0) {
 	case t.Token_BEGIN_P:
 		s.Kind, s.Verb = Begin, "begin"
 		accessMode(w, s)
 	case t.Token_START:
-		if w.at(1) == t.Token_TRANSACTION {
+		if w.At(1) == t.Token_TRANSACTION {
 			s.Kind, s.Verb = Begin, "start transaction"
 			accessMode(w, s)
 		}
@@ -230,28 +192,28 @@ func classifyTransaction(w words, s *Statement) {
 		s.Kind = Commit
 	case t.Token_ROLLBACK, t.Token_ABORT_P:
 		s.Kind = Rollback
-		if w.has(t.Token_TO) {
+		if w.Has(t.Token_TO) {
 			s.Kind = Savepoint
 		}
 	case t.Token_SAVEPOINT, t.Token_RELEASE:
 		s.Kind = Savepoint
 	case t.Token_PREPARE:
 		s.Kind, s.Flags = Session, Lasting
-		if w.at(1) == t.Token_TRANSACTION && w.at(2) != t.Token_AS && w.at(2) != '(' {
+		if w.At(1) == t.Token_TRANSACTION && w.At(2) != t.Token_AS && w.At(2) != '(' {
 			s.Kind, s.Flags = PrepareTx, 0
 		} else {
-			s.Prepares = strings.Clone(catalogName(w.word(1)))
+			s.Prepares = strings.Clone(catalogName(w.Word(1)))
 		}
 	}
-	if prepared && w.at(0) != t.Token_END_P && w.at(0) != t.Token_ABORT_P {
+	if prepared && w.At(0) != t.Token_END_P && w.At(0) != t.Token_ABORT_P {
 		s.Kind = FinishPrepared
 	}
 	if s.Kind == PrepareTx || s.Kind == FinishPrepared {
-		gid, plain := sqltoken.Plain(w.word(2))
+		gid, plain := sqltoken.Plain(w.Word(2))
 		if s.GID = gid; !plain {
 			s.Kind, s.Why = Refused, "the identifier of a prepared transaction must be a plain string literal"
 		}
-		if w.at(0) == t.Token_COMMIT {
+		if w.At(0) == t.Token_COMMIT {
 			s.Flags |= Commits
 		}
 	}
@@ -259,11 +221,11 @@ func classifyTransaction(w words, s *Statement) {
 
 // mentions looks for names of things that mtm must show otherwise than PostgreSQL has them.
 func mentions(w words, s *Statement) {
-	for i, tok := range w.tokens {
-		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[pgname.Fold(w.word(i))] {
+	for i, tok := range w.Tokens {
+		if tok.Code == t.Token_IDENT && w.At(i+1) == '(' && unpreparable[w.Folded(i)] {
 			s.Flags |= Temporary
 		}
-		if s.Kind == Session && strings.HasPrefix(pgname.Fold(w.word(i)), `u&"`) { // whatever it spells
+		if s.Kind == Session && strings.HasPrefix(w.Folded(i), `u&"`) { // whatever it spells
 			s.Flags |= ShowsReadOnly
 		}
 		if tok.End-tok.Start < len("transaction_read_only") {
@@ -272,14 +234,14 @@ func mentions(w words, s *Statement) {
 		if tok.End-tok.Start > 64 {
 			continue
 		}
-		switch word := w.text[tok.Start:tok.End]; {
+		switch word := w.Source[tok.Start:tok.End]; {
 		case containsFold(word, "transaction_read_only"):
 			s.Flags |= ShowsReadOnly
 		case containsFold(word, "pg_prepared_statements"):
 			s.Flags |= ShowsPrepared
 		}
 	}
-	if w.is(0, t.Token_SHOW, t.Token_ALL) {
+	if w.Is(0, t.Token_SHOW, t.Token_ALL) {
 		s.Flags |= ShowsReadOnly
 	}
 }
@@ -297,7 +259,7 @@ func containsFold(s, part string) bool { return strings.Contains(pgname.Fold(s),
 
 // catalog notes that the table named from token i on is one of PostgreSQL's own.
 func (s *Statement) catalog(w words, i int) {
-	for ; i < len(w.tokens); i++ {
+	for ; i < len(w.Tokens); i++ {
 		if name, _ := w.value(i); w.isName(i) && strings.HasPrefix(name, "pg_") {
 			s.Flags |= Exclusive
 			return

@@ -27,14 +27,14 @@ func ReadRoutine(language, source string) Code {
 }
 
 func (c *Code) readSource(language, source string, depth int) {
-	tokens, ok := scan(source)
+	w, ok := lex(source)
 	if !ok || depth > maxNesting || language != "sql" && language != "plpgsql" {
 		c.Effects |= Obscure
 	} else {
-		c.read(words{source, tokens}, depth)
+		c.read(w, depth)
 		if escaped := strings.ReplaceAll(source, `\'`, `''`); escaped != source { // as with standard_conforming_strings = off
-			tokens, _ = scan(escaped)
-			c.read(words{escaped, tokens}, depth)
+			w, _ = lex(escaped)
+			c.read(w, depth)
 		}
 	}
 	if c.Effects&Obscure != 0 {
@@ -65,14 +65,14 @@ func (c *Code) guess(source string) {
 func (c *Code) read(w words, depth int) {
 	var rest words // of the statement
 	long := 0
-	for i, tok := range w.tokens {
-		if len(rest.tokens) <= 1 {
+	for i, tok := range w.Tokens {
+		if len(rest.Tokens) <= 1 {
 			rest, long = w.upToSemicolon(i), 0
 		} else {
-			rest.tokens = rest.tokens[1:]
+			rest.Tokens = rest.Tokens[1:]
 		}
 		if tok.Code == t.Token_Op {
-			c.Fields = append(c.Fields, strings.Clone(w.word(i)))
+			c.Fields = append(c.Fields, strings.Clone(w.Word(i)))
 		}
 		if !w.isName(i) {
 			continue
@@ -81,10 +81,10 @@ func (c *Code) read(w words, depth int) {
 		if c.readWrite(w, i); depth > 0 {
 			c.readPhrase(w, i, depth)
 		}
-		if i > 0 && (depth == 0 || !w.beginsCommand(i)) {
+		if i > 0 && (depth == 0 || !w.BeginsCommand(i)) {
 			continue
 		}
-		if w.among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET) {
+		if w.Among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET) {
 			long++
 		}
 		if long > maxLong {
@@ -99,18 +99,11 @@ func (c *Code) read(w words, depth int) {
 }
 
 func (w words) upToSemicolon(i int) words {
-	rest := words{w.text, w.tokens[i:]}
-	if end := rest.find(';'); end >= 0 {
-		rest.tokens = rest.tokens[:end]
+	rest := words{w.From(i)}
+	if end := rest.Find(';'); end >= 0 {
+		rest.Tokens = rest.Tokens[:end]
 	}
 	return rest
-}
-
-func (w words) among(i int, codes ...t.Token) bool { return slices.Contains(codes, w.at(i)) }
-
-// beginsCommand reports whether token i may be the first of a statement in PL/pgSQL.
-func (w words) beginsCommand(i int) bool {
-	return w.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || pgname.SameFolded(w.word(i-1), "loop")
 }
 
 // codeName is how the name at token i stands in a Code.
@@ -127,10 +120,10 @@ func (c *Code) codeName(w words, i int) string {
 
 func (c *Code) readName(w words, i int) {
 	name, first := c.codeName(w, i), i
-	for w.at(first-1) == '.' && i-first < 4 {
+	for w.At(first-1) == '.' && i-first < 4 {
 		first -= 2
 	}
-	if w.at(i+1) != '.' && !w.is(first-2, t.Token_INSERT, t.Token_INTO) {
+	if w.At(i+1) != '.' && !w.Is(first-2, t.Token_INSERT, t.Token_INTO) {
 		c.Queried = append(c.Queried, name)
 	}
 	switch {
@@ -138,10 +131,10 @@ func (c *Code) readName(w words, i int) {
 		c.readNextval(w, i)
 	case name == "currval", name == "lastval", name == "setval":
 		c.Commands |= OpensSequence
-	case name == "mtm" && w.at(i+1) == '.':
+	case name == "mtm" && w.At(i+1) == '.':
 		c.Commands |= Unlisted
 	}
-	if w.at(i+1) != '(' || w.among(first-1, t.Token_INTO, t.Token_TABLE, t.Token_EXISTS, t.Token_REFERENCES) {
+	if w.At(i+1) != '(' || w.Among(first-1, t.Token_INTO, t.Token_TABLE, t.Token_EXISTS, t.Token_REFERENCES) {
 		if c.Names = append(c.Names, name); first < i {
 			c.Fields, c.Effects = append(c.Fields, name), c.Effects|builtinEffects[name]&WritesLarge
 		}
@@ -154,7 +147,7 @@ func (c *Code) readName(w words, i int) {
 		c.Commands |= SetsSequence
 	case name == "set_config":
 		c.readSetConfig(w.arguments(i + 1))
-	case name == "pg_logical_emit_message" && !w.is(i+2, t.Token_TRUE_P, ','):
+	case name == "pg_logical_emit_message" && !w.Is(i+2, t.Token_TRUE_P, ','):
 		c.Effects |= Lingers
 	}
 }
@@ -163,13 +156,13 @@ func (c *Code) readName(w words, i int) {
 func (c *Code) readNextval(w words, i int) {
 	name, constant := w.constant(i + 2)
 	end := i + 3
-	if w.at(end) == t.Token_TYPECAST && w.nameAt(end+1) == "regclass" {
+	if w.At(end) == t.Token_TYPECAST && w.nameAt(end+1) == "regclass" {
 		end += 2
 	}
 	mayBeCut := len(name[strings.LastIndexByte(name, '.')+1:]) > pgname.MaxBytes || len(name) > pgname.MaxBytes && strings.Contains(name, `"`)
 	name = CodeName(name)
 	isOID := strings.Trim(name, "0123456789") == ""
-	if constant && w.at(i+1) == '(' && w.at(end) == ')' && !isOID && !mayBeCut && !strings.Contains(name, computedName) {
+	if constant && w.At(i+1) == '(' && w.At(end) == ')' && !isOID && !mayBeCut && !strings.Contains(name, computedName) {
 		c.Names = append(c.Names, name)
 	} else {
 		c.Commands |= Unlisted
@@ -178,18 +171,18 @@ func (c *Code) readNextval(w words, i int) {
 
 // readWrite notes the table that a statement at token i changes.
 func (c *Code) readWrite(w words, i int) {
-	inserts := w.is(i-1, t.Token_INSERT, t.Token_INTO)
+	inserts := w.Is(i-1, t.Token_INSERT, t.Token_INTO)
 	switch {
-	case inserts, w.is(i-1, t.Token_MERGE, t.Token_INTO), w.is(i-1, t.Token_DELETE_P, t.Token_FROM):
-	case w.is(i-1, t.Token_DO, t.Token_UPDATE, t.Token_SET): // an upsert of the table that was named last
+	case inserts, w.Is(i-1, t.Token_MERGE, t.Token_INTO), w.Is(i-1, t.Token_DELETE_P, t.Token_FROM):
+	case w.Is(i-1, t.Token_DO, t.Token_UPDATE, t.Token_SET): // an upsert of the table that was named last
 		c.Changed = append(c.Changed, c.Written[max(len(c.Written)-1, 0):]...)
 		return
-	case w.at(i) == t.Token_UPDATE && !w.among(i-1, t.Token_FOR, t.Token_KEY, t.Token_ON, t.Token_DO):
-	case w.is(i-1, t.Token_FOR, t.Token_UPDATE) && w.hasSet(i+1): // OPEN c FOR UPDATE t SET …
+	case w.At(i) == t.Token_UPDATE && !w.Among(i-1, t.Token_FOR, t.Token_KEY, t.Token_ON, t.Token_DO):
+	case w.Is(i-1, t.Token_FOR, t.Token_UPDATE) && w.hasSet(i+1): // OPEN c FOR UPDATE t SET …
 	default:
 		return
 	}
-	if i = w.lastPart(w.skip(w.skip(i+1, t.Token_ONLY), '(')); !w.isName(i) {
+	if i = w.lastPart(w.Skip(w.Skip(i+1, t.Token_ONLY), '(')); !w.isName(i) {
 		return
 	}
 	if c.Written = append(c.Written, c.codeName(w, i)); !inserts {
@@ -200,7 +193,7 @@ func (c *Code) readWrite(w words, i int) {
 // hasSet reports whether SET follows token i as closely as it follows the table of an UPDATE.
 func (w words) hasSet(i int) bool {
 	const longest = 12 // ONLY (a.b.c) AS d SET
-	return words{w.text, w.tokens[min(i, len(w.tokens)):min(i+longest, len(w.tokens))]}.has(t.Token_SET)
+	return w.Part(i, i+longest).Has(t.Token_SET)
 }
 
 // readPhrase notes what token i means anywhere in a routine.
@@ -209,17 +202,17 @@ func (c *Code) readPhrase(w words, i, depth int) {
 	switch strength, _ := w.lockingClause(i); {
 	case strength != 0:
 		c.Effects |= LocksRows
-	case w.is(i, t.Token_WITH, t.Token_HOLD), w.is(i, t.Token_VIEW, t.Token_CONCURRENTLY), w.is(i, t.Token_IMPORT_P, t.Token_FOREIGN):
+	case w.Is(i, t.Token_WITH, t.Token_HOLD), w.Is(i, t.Token_VIEW, t.Token_CONCURRENTLY), w.Is(i, t.Token_IMPORT_P, t.Token_FOREIGN):
 		c.Effects |= Unpreparable
-	case name == "pg_temp" && w.at(i+1) == '.',
-		w.among(i, t.Token_TEMP, t.Token_TEMPORARY) && w.among(i-1, t.Token_CREATE, t.Token_REPLACE, t.Token_LOCAL, t.Token_GLOBAL, t.Token_INTO):
+	case name == "pg_temp" && w.At(i+1) == '.',
+		w.Among(i, t.Token_TEMP, t.Token_TEMPORARY) && w.Among(i-1, t.Token_CREATE, t.Token_REPLACE, t.Token_LOCAL, t.Token_GLOBAL, t.Token_INTO):
 		c.Effects |= Unpreparable | MakesTemporary
-	case name == "exception" && w.at(i+1) == t.Token_WHEN:
+	case name == "exception" && w.At(i+1) == t.Token_WHEN:
 		c.Effects |= Undoes
-	case w.is(i, t.Token_LARGE_P, t.Token_OBJECT_P):
+	case w.Is(i, t.Token_LARGE_P, t.Token_OBJECT_P):
 		c.Effects |= WritesLarge
-	case w.at(i) != t.Token_EXECUTE, w.at(i-1) == '.', w.among(i+1, t.Token_ON, ','): // a column, a privilege
-	case w.among(i+1, t.Token_FUNCTION, t.Token_PROCEDURE) && w.at(w.lastPart(i+2)+1) == '(' && w.isName(i+2) && w.at(i+2) != t.Token_USING: // of a trigger
+	case w.At(i) != t.Token_EXECUTE, w.At(i-1) == '.', w.Among(i+1, t.Token_ON, ','): // a column, a privilege
+	case w.Among(i+1, t.Token_FUNCTION, t.Token_PROCEDURE) && w.At(w.lastPart(i+2)+1) == '(' && w.isName(i+2) && w.At(i+2) != t.Token_USING: // of a trigger
 	default:
 		if text, ok := w.executed(i + 1); ok {
 			c.readSource("sql", text, depth+1)
@@ -231,10 +224,10 @@ func (c *Code) readPhrase(w words, i, depth int) {
 
 // readCommand notes what a statement does by its first words.
 func (c *Code) readCommand(w words, depth int) {
-	if w.among(1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) { // a variable or a column
+	if w.Among(1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) { // a variable or a column
 		return
 	}
-	switch w.at(0) {
+	switch w.At(0) {
 	case t.Token_SET, t.Token_RESET:
 		c.readSet(w)
 	case t.Token_DISCARD, t.Token_CLUSTER:
@@ -259,14 +252,14 @@ func (c *Code) readCommand(w words, depth int) {
 		if depth > 0 {
 			c.Commands |= Unlisted
 		}
-		what := w.skip(w.skip(1, t.Token_ON), t.Token_OR, t.Token_REPLACE)
-		if w.among(what, t.Token_ROLE, t.Token_USER, t.Token_GROUP_P, t.Token_OWNED, t.Token_DATABASE) {
+		what := w.Skip(w.Skip(1, t.Token_ON), t.Token_OR, t.Token_REPLACE)
+		if w.Among(what, t.Token_ROLE, t.Token_USER, t.Token_GROUP_P, t.Token_OWNED, t.Token_DATABASE) {
 			c.Commands |= ChangesRoles
-		} else if w.at(0) == t.Token_CREATE && w.among(what, t.Token_FUNCTION, t.Token_PROCEDURE) {
+		} else if w.At(0) == t.Token_CREATE && w.Among(what, t.Token_FUNCTION, t.Token_PROCEDURE) {
 			c.readBody(w, depth)
 		}
 	default:
-		if w.word(0) == computedName { // quote_ident() leaves most keywords as they are
+		if w.Word(0) == computedName { // quote_ident() leaves most keywords as they are
 			c.Effects |= Obscure
 		}
 	}
@@ -274,19 +267,19 @@ func (c *Code) readCommand(w words, depth int) {
 
 // readBulk reads COPY, TRUNCATE and REFRESH.
 func (c *Code) readBulk(w words) {
-	if w.at(0) == t.Token_COPY {
+	if w.At(0) == t.Token_COPY {
 		way := w.nextOuter(1, t.Token_FROM, t.Token_TO)
-		if w.at(way+1) == t.Token_PROGRAM || w.at(way) == t.Token_TO && !w.among(way+1, t.Token_STDOUT, t.Token_STDIN) {
+		if w.At(way+1) == t.Token_PROGRAM || w.At(way) == t.Token_TO && !w.Among(way+1, t.Token_STDOUT, t.Token_STDIN) {
 			c.Effects |= Lingers
 		}
-		if w.at(way) != t.Token_FROM {
+		if w.At(way) != t.Token_FROM {
 			return
 		}
 	} else {
 		c.Commands |= Unlisted
 	}
-	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_FROM, '('); i++ {
-		if w.at(i) == t.Token_CASCADE {
+	for i := 1; i < len(w.Tokens) && !w.Among(i, t.Token_FROM, '('); i++ {
+		if w.At(i) == t.Token_CASCADE {
 			c.Written = append(c.Written, AnyName)
 		} else if w.isName(i) {
 			c.Written = append(c.Written, c.codeName(w, i))
@@ -297,17 +290,17 @@ func (c *Code) readBulk(w words) {
 // readBody reads the string of DO, or of a routine's definition.
 func (c *Code) readBody(w words, depth int) {
 	language, body := "plpgsql", 0
-	if w.at(0) == t.Token_DO {
+	if w.At(0) == t.Token_DO {
 		body = 1
 	}
-	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_BEGIN_P, t.Token_RETURN); i = w.after(i) {
-		if w.among(i, t.Token_DO, t.Token_CREATE) && w.beginsCommand(i) { // a later body is that command's, and must not be read twice
+	for i := 1; i < len(w.Tokens) && !w.Among(i, t.Token_BEGIN_P, t.Token_RETURN); i = w.after(i) {
+		if w.Among(i, t.Token_DO, t.Token_CREATE) && w.BeginsCommand(i) { // a later body is that command's, and must not be read twice
 			break
 		}
 		switch {
-		case w.at(i) == t.Token_AS:
+		case w.At(i) == t.Token_AS:
 			body = i + 1
-		case w.at(i) == t.Token_LANGUAGE && w.at(i+1) != '(':
+		case w.At(i) == t.Token_LANGUAGE && w.At(i+1) != '(':
 			if language, _ = w.value(i + 1); body == i {
 				body = i + 2
 			}

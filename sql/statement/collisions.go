@@ -12,15 +12,15 @@ import (
 // readCollisions notes what decides whether code that changes no row may still need another transaction's: its locking clauses that wait, and
 // the columns to which its inserts give values.
 func (c *Code) readCollisions(w words) {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		switch {
-		case w.is(i, t.Token_INSERT, t.Token_INTO):
+		case w.Is(i, t.Token_INSERT, t.Token_INTO):
 			c.readInsert(w, w.lastPart(i+2))
-		case w.at(i) == t.Token_COPY && (i == 0 || w.beginsCommand(i)):
-			table := w.lastPart(w.skip(i+1, t.Token_BINARY))
-			if columns, next := w.columnList(table + 1); w.at(next) == t.Token_FROM {
+		case w.At(i) == t.Token_COPY && (i == 0 || w.BeginsCommand(i)):
+			table := w.lastPart(w.Skip(i+1, t.Token_BINARY))
+			if columns, next := w.columnList(table + 1); w.At(next) == t.Token_FROM {
 				c.noteInsert(w, table, columns)
-			} else if w.isName(table) && w.at(next) == '(' { // the list is too long to see the direction
+			} else if w.isName(table) && w.At(next) == '(' { // the list is too long to see the direction
 				c.noteInsert(w, table, []string{AnyName})
 			}
 		case w.waitsForRows(i):
@@ -35,26 +35,26 @@ func (w words) waitsForRows(i int) bool {
 	if strength == 0 {
 		return false
 	}
-	for more := w.at(next) == t.Token_OF; more; more = w.at(next) == ',' {
+	for more := w.At(next) == t.Token_OF; more; more = w.At(next) == ',' {
 		next += 2
 	}
-	return w.at(next) != t.Token_NOWAIT && !w.is(next, t.Token_SKIP, t.Token_LOCKED)
+	return w.At(next) != t.Token_NOWAIT && !w.Is(next, t.Token_SKIP, t.Token_LOCKED)
 }
 
 // readInsert reads an INSERT from the name of its table on.
 func (c *Code) readInsert(w words, table int) {
 	i := table + 1
-	if w.at(i) == t.Token_AS {
+	if w.At(i) == t.Token_AS {
 		i += 2
 	}
 	columns, i := w.columnList(i)
-	if w.at(i) == t.Token_OVERRIDING {
+	if w.At(i) == t.Token_OVERRIDING {
 		i += 3
 	}
 	switch {
-	case w.is(i, t.Token_DEFAULT, t.Token_VALUES):
+	case w.Is(i, t.Token_DEFAULT, t.Token_VALUES):
 		columns = nil
-	case w.at(i) == t.Token_VALUES && !slices.Contains(columns, AnyName):
+	case w.At(i) == t.Token_VALUES && !slices.Contains(columns, AnyName):
 		columns = w.supplied(columns, i+1)
 	}
 	c.noteInsert(w, table, columns)
@@ -67,12 +67,12 @@ func (c *Code) noteInsert(w words, table int, columns []string) {
 // columnList reads the names in the parenthesis at token i, and returns the token behind it. If there is no list of at most maxColumns plain
 // names, it returns AnyName and i.
 func (w words) columnList(i int) (columns []string, next int) {
-	for next = i; w.at(i) == '(' && len(columns) < maxColumns; next += 2 {
+	for next = i; w.At(i) == '(' && len(columns) < maxColumns; next += 2 {
 		name := w.nameAt(next + 1)
-		if name == "" || strings.Contains(name, computedName) || !w.among(next+2, ',', ')') {
+		if name == "" || strings.Contains(name, computedName) || !w.Among(next+2, ',', ')') {
 			break
 		}
-		if columns = append(columns, CodeName(name)); w.at(next+2) == ')' {
+		if columns = append(columns, CodeName(name)); w.At(next+2) == ')' {
 			return columns, next + 3
 		}
 	}
@@ -82,15 +82,15 @@ func (w words) columnList(i int) (columns []string, next int) {
 // supplied returns those of the columns for which some row, from token i on, has a value other than DEFAULT.
 func (w words) supplied(columns []string, i int) (names []string) {
 	given, left := make([]bool, len(columns)), len(columns)
-	for depth, column := 0, 0; left > 0 && (depth > 0 || w.among(i, '(', ',')); i++ {
-		if w.among(i, t.Token_NUL, t.Token_INTO) { // the text is no valid INSERT, and must not be read again for each INTO
+	for depth, column := 0, 0; left > 0 && (depth > 0 || w.Among(i, '(', ',')); i++ {
+		if w.Among(i, t.Token_NUL, t.Token_INTO) { // the text is no valid INSERT, and must not be read again for each INTO
 			return columns
 		}
-		switch depth += w.tokens[i].Nesting(); {
+		switch depth += w.Tokens[i].Nesting(); {
 		case depth == 0:
 			column = 0
-		case depth == 1 && w.among(i, '(', ',') && column < len(columns):
-			if w.at(i+1) != t.Token_DEFAULT && !given[column] {
+		case depth == 1 && w.Among(i, '(', ',') && column < len(columns):
+			if w.At(i+1) != t.Token_DEFAULT && !given[column] {
 				given[column], left = true, left-1
 			}
 			column++

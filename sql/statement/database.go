@@ -7,7 +7,6 @@ import (
 	t "github.com/pganalyze/pg_query_go/v6"
 
 	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
 )
 
 // databaseCommand finds the start of DROP DATABASE and ALTER DATABASE without a lexer. A comment may hide the second word.
@@ -25,12 +24,12 @@ func RemovesDatabase(text, name string) bool {
 	if !containsFold(text, "database") { // a keyword, or the name of a catalog
 		return false
 	}
-	tokens, ok := scan(text)
+	all, ok := lex(text)
 	if !ok {
 		return databaseCommand.MatchString(text)
 	}
-	for one := range sqltoken.Statements(tokens) {
-		if (words{text, one}).removesDatabase(name) {
+	for one := range all.Statements() {
+		if (words{one}).removesDatabase(name) {
 			return true
 		}
 	}
@@ -39,13 +38,13 @@ func RemovesDatabase(text, name string) bool {
 
 func (w words) removesDatabase(name string) bool {
 	switch {
-	case w.is(0, t.Token_DROP, t.Token_DATABASE, t.Token_IF_P, t.Token_EXISTS):
-		return mayName(w.word(4), name)
-	case w.is(0, t.Token_DROP, t.Token_DATABASE):
-		return mayName(w.word(2), name)
-	case w.is(0, t.Token_ALTER, t.Token_DATABASE):
-		return mayName(w.word(2), name) && (w.has(t.Token_RENAME) || w.forbidsConnections())
-	case w.at(0) == t.Token_DO, w.at(0) == t.Token_UPDATE && w.has(t.Token_FALSE_P, t.Token_SCONST) && !w.reopens():
+	case w.Is(0, t.Token_DROP, t.Token_DATABASE, t.Token_IF_P, t.Token_EXISTS):
+		return mayName(w.Word(4), name)
+	case w.Is(0, t.Token_DROP, t.Token_DATABASE):
+		return mayName(w.Word(2), name)
+	case w.Is(0, t.Token_ALTER, t.Token_DATABASE):
+		return mayName(w.Word(2), name) && (w.Has(t.Token_RENAME) || w.forbidsConnections())
+	case w.At(0) == t.Token_DO, w.At(0) == t.Token_UPDATE && w.Has(t.Token_FALSE_P, t.Token_SCONST) && !w.reopens():
 		said := " " + strings.Join(w.allWords(maxNesting), " ") + " "
 		has := func(text string) bool { return strings.Contains(said, " "+strings.Join(wordsOf(text), " ")+" ") }
 		return has(name) && (has("datallowconn") || has("database") && (has("rename") || has("allow_connections")))
@@ -55,36 +54,36 @@ func (w words) removesDatabase(name string) bool {
 
 // reopens reports whether w is the UPDATE of pg_database that opens a database again.
 func (w words) reopens() bool {
-	set := w.find(t.Token_SET)
+	set := w.Find(t.Token_SET)
 	column, _ := w.value(set + 1)
 	value, _ := w.value(set + 3)
-	return column == "datallowconn" && (value == "true" || value == "t") && w.among(set+4, t.Token_NUL, t.Token_WHERE, ',')
+	return column == "datallowconn" && (value == "true" || value == "t") && w.Among(set+4, t.Token_NUL, t.Token_WHERE, ',')
 }
 
 // altersProperties reports whether w is an ALTER DATABASE that changes what mtm.roles_now describes, and can run in a block.
 func (w words) altersProperties() bool {
 	switch {
-	case !w.is(0, t.Token_ALTER, t.Token_DATABASE), w.at(3) == t.Token_REFRESH, w.at(3) == t.Token_RENAME:
+	case !w.Is(0, t.Token_ALTER, t.Token_DATABASE), w.At(3) == t.Token_REFRESH, w.At(3) == t.Token_RENAME:
 		return false
-	case w.at(3) == t.Token_SET, w.at(3) == t.Token_RESET, w.at(3) == t.Token_OWNER:
-		return !w.is(3, t.Token_SET, t.Token_TABLESPACE)
+	case w.At(3) == t.Token_SET, w.At(3) == t.Token_RESET, w.At(3) == t.Token_OWNER:
+		return !w.Is(3, t.Token_SET, t.Token_TABLESPACE)
 	}
-	return !w.has(t.Token_TABLESPACE) && !w.forbidsConnections()
+	return !w.Has(t.Token_TABLESPACE) && !w.forbidsConnections()
 }
 
 // forbidsConnections reports whether an ALTER DATABASE gives ALLOW_CONNECTIONS a value other than true.
 func (w words) forbidsConnections() bool {
-	if w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET {
+	if w.At(3) == t.Token_SET || w.At(3) == t.Token_RESET {
 		return false
 	}
-	for i := 3; i < len(w.tokens); i++ {
-		if w.at(i) != t.Token_UIDENT && identifier(w.word(i)) != "allow_connections" {
+	for i := 3; i < len(w.Tokens); i++ {
+		if w.At(i) != t.Token_UIDENT && identifier(w.Word(i)) != "allow_connections" {
 			continue
 		}
-		if i++; w.at(i) == '=' {
+		if i++; w.At(i) == '=' {
 			i++
 		}
-		if value := pgname.Fold(strings.Trim(w.word(i), "'")); value != "true" && value != "on" && value != "1" {
+		if value := pgname.Fold(strings.Trim(w.Word(i), "'")); value != "true" && value != "on" && value != "1" {
 			return true
 		}
 	}

@@ -51,9 +51,9 @@ func ParseDatabaseCommand(text string) (DatabaseCommand, bool) {
 	if !containsFold(text, "database") {
 		return DatabaseCommand{}, false
 	}
-	tokens, _ := scan(text) // none, if PostgreSQL cannot read it either
-	for one := range sqltoken.Statements(tokens) {
-		if c := (words{text, one}).databaseCommand(); c.Verb != 0 {
+	all, _ := lex(text) // none, if PostgreSQL cannot read it either
+	for one := range all.Statements() {
+		if c := (words{one}).databaseCommand(); c.Verb != 0 {
 			return c, true
 		}
 	}
@@ -62,17 +62,17 @@ func ParseDatabaseCommand(text string) (DatabaseCommand, bool) {
 
 func (w words) databaseCommand() (c DatabaseCommand) {
 	switch {
-	case w.is(0, t.Token_CREATE, t.Token_DATABASE):
+	case w.Is(0, t.Token_CREATE, t.Token_DATABASE):
 		c.Verb, c.Name = CreateDatabase, c.read(w, 2)
 		c.readOptions(w)
-	case w.is(0, t.Token_DROP, t.Token_DATABASE):
+	case w.Is(0, t.Token_DROP, t.Token_DATABASE):
 		at := 2
-		if c.IfExists = w.is(2, t.Token_IF_P, t.Token_EXISTS); c.IfExists {
+		if c.IfExists = w.Is(2, t.Token_IF_P, t.Token_EXISTS); c.IfExists {
 			at = 4
 		}
-		c.Verb, c.Name, c.Force = DropDatabase, c.read(w, at), w.at(len(w.tokens)-2) == t.Token_FORCE && len(w.tokens) > at+2
-	case !w.is(0, t.Token_ALTER, t.Token_DATABASE):
-	case w.is(len(w.tokens)-3, t.Token_RENAME, t.Token_TO), w.is(3, t.Token_RENAME, t.Token_TO):
+		c.Verb, c.Name, c.Force = DropDatabase, c.read(w, at), w.At(len(w.Tokens)-2) == t.Token_FORCE && len(w.Tokens) > at+2
+	case !w.Is(0, t.Token_ALTER, t.Token_DATABASE):
+	case w.Is(len(w.Tokens)-3, t.Token_RENAME, t.Token_TO), w.Is(3, t.Token_RENAME, t.Token_TO):
 		c.Verb, c.Name, c.NewName = RenameDatabase, c.read(w, 2), c.read(w, 5)
 	case w.forbidsConnections():
 		c.Verb, c.Name = CloseDatabase, c.read(w, 2)
@@ -84,33 +84,33 @@ func (w words) databaseCommand() (c DatabaseCommand) {
 func (c *DatabaseCommand) readOptions(w words) {
 	var kept []string
 	i := 3
-	if w.at(i) == t.Token_WITH {
+	if w.At(i) == t.Token_WITH {
 		i++
 	}
-	for i < len(w.tokens) {
-		from, isTemplate := i, identifier(w.word(i)) == "template" && c.Template == ""
-		c.OID = c.OID || identifier(w.word(i)) == "oid"
-		if i++; w.is(from, t.Token_CONNECTION, t.Token_LIMIT) {
+	for i < len(w.Tokens) {
+		from, isTemplate := i, identifier(w.Word(i)) == "template" && c.Template == ""
+		c.OID = c.OID || identifier(w.Word(i)) == "oid"
+		if i++; w.Is(from, t.Token_CONNECTION, t.Token_LIMIT) {
 			i++
 		}
-		for w.at(i) == '=' || w.at(i) == '-' || w.at(i) == '+' {
+		for w.At(i) == '=' || w.At(i) == '-' || w.At(i) == '+' {
 			i++
 		}
 		if i++; !isTemplate {
 			for ; from < i; from++ {
-				kept = append(kept, w.word(from))
+				kept = append(kept, w.Word(from))
 			}
-		} else if w.at(i-1) != t.Token_DEFAULT {
+		} else if w.At(i-1) != t.Token_DEFAULT {
 			c.Template = c.read(w, i-1)
 		}
 	}
 	c.Options = strings.Join(kept, " ")
-	c.Unreadable = c.Unreadable || strings.Contains(c.Options, `\`) || w.has(t.Token_UESCAPE, t.Token_UIDENT)
+	c.Unreadable = c.Unreadable || strings.Contains(c.Options, `\`) || w.Has(t.Token_UESCAPE, t.Token_UIDENT)
 }
 
 // read gives the name that token i stands for.
 func (c *DatabaseCommand) read(w words, i int) string {
-	word := w.word(i)
+	word := w.Word(i)
 	switch {
 	case len(word) > 2 && word[0] == '"':
 	case len(word) > 2 && word[0] == '\'' && !strings.ContainsAny(word, "\\\n\r"):

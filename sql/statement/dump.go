@@ -4,8 +4,6 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
-
-	"mtm/internal/base/sqltoken"
 )
 
 // DumpStep says what a statement of a dump does to its server.
@@ -32,13 +30,13 @@ type DumpCommand struct {
 
 // ParseDumpCommand reads a text of one statement. It does not check the syntax.
 func ParseDumpCommand(text string) (c DumpCommand) {
-	tokens, _ := scan(text) // none, if PostgreSQL cannot read it either
+	all, _ := lex(text) // none, if PostgreSQL cannot read it either
 	first := true
-	for one := range sqltoken.Statements(tokens) {
+	for one := range all.Statements() {
 		if !first {
 			return DumpCommand{}
 		}
-		c, first = words{text, one}.dumpCommand(), false
+		c, first = words{one}.dumpCommand(), false
 	}
 	return c
 }
@@ -48,28 +46,28 @@ func (w words) dumpCommand() (c DumpCommand) {
 		c.Step, c.Tag = StepDatabase, c.Verb.Tag()
 		return c
 	}
-	c.Tag = strings.ToUpper(w.word(0) + " " + w.word(1))
-	last, defines := len(w.tokens)-1, w.among(0, t.Token_CREATE, t.Token_DROP)
+	c.Tag = strings.ToUpper(w.Word(0) + " " + w.Word(1))
+	last, defines := len(w.Tokens)-1, w.Among(0, t.Token_CREATE, t.Token_DROP)
 	switch {
-	case w.is(0, t.Token_ALTER, t.Token_DATABASE) && w.at(3) == t.Token_OWNER:
+	case w.Is(0, t.Token_ALTER, t.Token_DATABASE) && w.At(3) == t.Token_OWNER:
 		c.Step, c.Name = StepOwner, c.read(w, 2)
-	case w.at(0) == t.Token_UPDATE && w.text[w.tokens[0].Start:w.tokens[last].Start] == noTemplate:
+	case w.At(0) == t.Token_UPDATE && w.Source[w.Tokens[0].Start:w.Tokens[last].Start] == noTemplate:
 		c.Step, c.Name, c.Tag = StepNoTemplate, c.read(w, last), "UPDATE 1"
-	case defines && w.at(1) == t.Token_ROLE && (last == 2 || last == 4 && w.at(2) == t.Token_IF_P):
+	case defines && w.At(1) == t.Token_ROLE && (last == 2 || last == 4 && w.At(2) == t.Token_IF_P):
 		c.Step, c.Name = StepRole, c.read(w, last)
-	case w.is(0, t.Token_ALTER, t.Token_ROLE) && w.at(3) == t.Token_WITH:
+	case w.Is(0, t.Token_ALTER, t.Token_ROLE) && w.At(3) == t.Token_WITH:
 		c.Step, c.Name = StepRole, c.read(w, 2)
-	case w.is(0, t.Token_ALTER, t.Token_ROLE) && w.at(3) == t.Token_SET && !w.has(t.Token_FROM):
+	case w.Is(0, t.Token_ALTER, t.Token_ROLE) && w.At(3) == t.Token_SET && !w.Has(t.Token_FROM):
 		c.Step = StepRoleDetail
-	case w.is(0, t.Token_COMMENT, t.Token_ON, t.Token_ROLE):
+	case w.Is(0, t.Token_COMMENT, t.Token_ON, t.Token_ROLE):
 		c.Step, c.Tag = StepRoleDetail, "COMMENT"
-	case w.at(0) == t.Token_GRANT && !w.has(t.Token_ON):
+	case w.At(0) == t.Token_GRANT && !w.Has(t.Token_ON):
 		c.Step, c.Tag = StepRoleDetail, "GRANT ROLE"
-	case defines && w.at(1) == t.Token_TABLESPACE:
+	case defines && w.At(1) == t.Token_TABLESPACE:
 		c.Step = StepTablespace
-	case w.at(0) == t.Token_COPY && w.has(t.Token_STDIN):
+	case w.At(0) == t.Token_COPY && w.Has(t.Token_STDIN):
 		c.Step = StepCopy
-	case defines, w.among(0, t.Token_ALTER, t.Token_GRANT, t.Token_REVOKE) && !w.has(t.Token_DATABASE, t.Token_TABLESPACE, t.Token_PARAMETER):
+	case defines, w.Among(0, t.Token_ALTER, t.Token_GRANT, t.Token_REVOKE) && !w.Has(t.Token_DATABASE, t.Token_TABLESPACE, t.Token_PARAMETER):
 		c.Step = StepDefine
 	}
 	return c

@@ -129,26 +129,26 @@ func (c *Code) tidy() {
 func effects(w words, s *Statement) {
 	c := &s.Body
 	switch {
-	case w.at(0) == t.Token_IMPORT_P: // it opens a transaction on the foreign server
+	case w.At(0) == t.Token_IMPORT_P: // it opens a transaction on the foreign server
 		c.Effects = Unpreparable
-	case s.Kind == Savepoint && w.has(t.Token_TO):
+	case s.Kind == Savepoint && w.Has(t.Token_TO):
 		c.Effects = Undoes
-	case s.Kind == DDL && w.at(w.find(t.Token_LARGE_P)+1) == t.Token_OBJECT_P:
+	case s.Kind == DDL && w.At(w.Find(t.Token_LARGE_P)+1) == t.Token_OBJECT_P:
 		c.Effects = WritesLarge
 		return
-	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter" && w.at(0) != t.Token_REFRESH:
+	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter" && w.At(0) != t.Token_REFRESH:
 		return
-	case w.at(0) == t.Token_DISCARD && !s.Has(DiscardsAll):
+	case w.At(0) == t.Token_DISCARD && !s.Has(DiscardsAll):
 		c.Commands = Unlisted
-	case w.at(0) == t.Token_DO, s.Has(Routine):
+	case w.At(0) == t.Token_DO, s.Has(Routine):
 		c.read(w, 1)
-	case w.among(0, t.Token_SET, t.Token_RESET), s.Has(DiscardsAll):
+	case w.Among(0, t.Token_SET, t.Token_RESET), s.Has(DiscardsAll):
 		c.readSet(w)
-	case s.ReadsOrWrites(), s.Kind == Read, w.at(0) == t.Token_PREPARE:
-		if c.read(w, 0); s.Kind == DDL && w.has(t.Token_NOTIFY) { // a rule
+	case s.ReadsOrWrites(), s.Kind == Read, w.At(0) == t.Token_PREPARE:
+		if c.read(w, 0); s.Kind == DDL && w.Has(t.Token_NOTIFY) { // a rule
 			c.Effects |= Unpreparable
 		}
-		if s.Kind != Read || w.at(0) == t.Token_DECLARE { // any other Read has an insert or a locking clause only behind a plain EXPLAIN
+		if s.Kind != Read || w.At(0) == t.Token_DECLARE { // any other Read has an insert or a locking clause only behind a plain EXPLAIN
 			c.readCollisions(w)
 		}
 	}
@@ -158,25 +158,25 @@ func effects(w words, s *Statement) {
 	if s.Has(PlainDML) {
 		c.Scanned, c.Queried = c.Queried, nil
 	}
-	if w.at(0) == t.Token_DO {
+	if w.At(0) == t.Token_DO {
 		classifyDo(s)
 	}
 	switch {
 	case defines(w, s):
 		s.Timing = Stored
-	case s.ReadsOrWrites() && w.has(t.Token_EXECUTE):
+	case s.ReadsOrWrites() && w.Has(t.Token_EXECUTE):
 		s.Timing = Prepared
 	}
 }
 
 // defines reports whether the code in a statement is stored for later, and does not run now.
 func defines(w words, s *Statement) bool {
-	switch w.at(0) {
+	switch w.At(0) {
 	case t.Token_PREPARE:
 		return s.Kind == Session
 	case t.Token_CREATE:
-		kind := w.find(t.Token_TABLE, t.Token_MATERIALIZED)
-		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) && w.at(w.nextOuter(kind, t.Token_AS)) != t.Token_AS // else it fills a table or view
+		kind := w.Find(t.Token_TABLE, t.Token_MATERIALIZED)
+		return kind < 0 || kind > 3 || !w.Has(t.Token_SELECT, t.Token_EXECUTE) && w.At(w.nextOuter(kind, t.Token_AS)) != t.Token_AS // else it fills a table or view
 	case t.Token_ALTER:
 		return true
 	}

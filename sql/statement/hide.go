@@ -103,15 +103,15 @@ const hiddenIdentity = `(SELECT %soid, relname, relnamespace, reltype, reloftype
 // hide finds the catalogs that a query reads in which rows of ours would show. Who names mtm asks for them. In a query with GROUP BY
 // only those of information_schema are hidden: it may rest on the primary key of a catalog.
 func hide(w words, s *Statement) {
-	if s.Kind != Read || s.Has(OwnSchema) || w.at(0) == t.Token_EXPLAIN {
+	if s.Kind != Read || s.Has(OwnSchema) || w.At(0) == t.Token_EXPLAIN {
 		return
 	}
 	catalogs, information := false, false
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		_, view := w.informationView(i)
 		catalogs, information = catalogs || hidden[w.nameAt(i)] != "", information || view != ""
 	}
-	catalogs = catalogs && !w.has(t.Token_GROUP_P, t.Token_GROUPING)
+	catalogs = catalogs && !w.Has(t.Token_GROUP_P, t.Token_GROUPING)
 	if !catalogs && !information || slices.ContainsFunc(w.allWords(0), isOurs) {
 		return
 	}
@@ -121,19 +121,19 @@ func hide(w words, s *Statement) {
 // setval has the statement's own calls of setval() run as mtm.setval(), which keeps a sequence in its node's class. Other calls are found
 // by their effect, at the commit.
 func setval(w words, s *Statement) {
-	if len(w.tokens) == 0 || s.Kind == DDL || w.at(0) == t.Token_EXPLAIN && s.Kind == Read {
+	if len(w.Tokens) == 0 || s.Kind == DDL || w.At(0) == t.Token_EXPLAIN && s.Kind == Read {
 		return
 	}
-	for i, tok := range w.tokens {
-		if tok.Code != t.Token_IDENT || w.at(i+1) != '(' || identifier(w.word(i)) != "setval" || !w.callsAt(i) {
+	for i, tok := range w.Tokens {
+		if tok.Code != t.Token_IDENT || w.At(i+1) != '(' || identifier(w.Word(i)) != "setval" || !w.callsAt(i) {
 			continue
 		}
 		from := tok.Start
-		if w.at(i-1) == '.' {
-			if identifier(w.word(i-2)) != "pg_catalog" {
+		if w.At(i-1) == '.' {
+			if identifier(w.Word(i-2)) != "pg_catalog" {
 				continue
 			}
-			from = w.tokens[i-2].Start
+			from = w.Tokens[i-2].Start
 		}
 		s.Hide = append(s.Hide, Patch{At: from, Len: tok.End - from, Text: ownSetval})
 		if s.Kind == Read {
@@ -145,7 +145,7 @@ func setval(w words, s *Statement) {
 
 // callsAt is false if the name at i, which a parenthesis follows, is plainly that of a table, alias, statement or procedure.
 func (w words) callsAt(i int) bool {
-	switch w.at(i - 1) {
+	switch w.At(i - 1) {
 	case t.Token_INTO, t.Token_COPY, t.Token_AS, t.Token_WITH, t.Token_RECURSIVE, t.Token_PREPARE, t.Token_EXECUTE, t.Token_CALL,
 		t.Token_ANALYZE, t.Token_IDENT, ')':
 		return false
@@ -172,9 +172,9 @@ func (w words) nameAt(i int) (name string) {
 // shadowed are the names of hidden that the query gives to queries of its own, by WITH.
 func (w words) shadowed() map[string]bool {
 	names := map[string]bool{}
-	for i := range w.tokens {
-		if w.among(i-1, t.Token_WITH, t.Token_RECURSIVE, ',') && hidden[w.nameAt(i)] != "" &&
-			(w.at(i+1) == '(' || w.at(i+1) == t.Token_AS && w.among(i+2, '(', t.Token_NOT, t.Token_MATERIALIZED)) {
+	for i := range w.Tokens {
+		if w.Among(i-1, t.Token_WITH, t.Token_RECURSIVE, ',') && hidden[w.nameAt(i)] != "" &&
+			(w.At(i+1) == '(' || w.At(i+1) == t.Token_AS && w.Among(i+2, '(', t.Token_NOT, t.Token_MATERIALIZED)) {
 			names[w.nameAt(i)] = true
 		}
 	}
@@ -192,16 +192,16 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 		}
 	}
 	system := slices.Clone(systemColumns)
-	if !w.has('*') {
+	if !w.Has('*') {
 		system = append(system, rareColumns...)
 	}
 	system = slices.DeleteFunc(system, func(column string) bool { return !w.mentions(column) })
 	var from []bool // per depth of parentheses: in a FROM list
 	from = append(from, false)
 	table := false // a table may come
-	for i := 0; i < len(w.tokens); i++ {
+	for i := 0; i < len(w.Tokens); i++ {
 		top := len(from) - 1
-		switch w.at(i) {
+		switch w.At(i) {
 		case '(':
 			from = append(from, table)
 			continue
@@ -210,7 +210,7 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 				from = from[:top]
 			}
 		case t.Token_FROM:
-			from[top] = w.at(i-1) != t.Token_DISTINCT
+			from[top] = w.At(i-1) != t.Token_DISTINCT
 			table = from[top]
 			continue
 		case t.Token_JOIN, t.Token_TABLE:
@@ -226,14 +226,14 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 			from[top] = false
 		case t.Token_IDENT, t.Token_UIDENT:
 			first := i
-			if w.at(i+1) == '.' && w.at(i+3) == '.' && (table || w.at(i+5) == '.' && w.nameAt(i) != "pg_catalog") { // the name of the database
+			if w.At(i+1) == '.' && w.At(i+3) == '.' && (table || w.At(i+5) == '.' && w.nameAt(i) != "pg_catalog") { // the name of the database
 				i += 2
 			}
 			name, view := w.informationView(i)
-			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.at(i+1) == '.'
+			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.At(i+1) == '.'
 			switch {
-			case w.at(i+3) == '.' && (view != "" || catalog && hidden[w.nameAt(i+2)] != ""):
-				patches = append(patches, Patch{At: w.tokens[first].Start, Len: w.tokens[i+2].Start - w.tokens[first].Start})
+			case w.At(i+3) == '.' && (view != "" || catalog && hidden[w.nameAt(i+2)] != ""):
+				patches = append(patches, Patch{At: w.Tokens[first].Start, Len: w.Tokens[i+2].Start - w.Tokens[first].Start})
 				i += 2
 			case table && view != "":
 				patches = append(patches, w.subquery(first, i+2, view, name))
@@ -256,7 +256,7 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 func (w words) hiddenAt(first, last int, system []string, class string) (p Patch, ok bool) {
 	name := w.nameAt(last)
 	sub, ok := hidden[name]
-	if !ok || w.at(last+1) == '.' || w.at(last+1) == '(' {
+	if !ok || w.At(last+1) == '.' || w.At(last+1) == '(' {
 		return p, false
 	}
 	if name == "pg_class" {
@@ -276,28 +276,28 @@ func (w words) hiddenAt(first, last int, system []string, class string) (p Patch
 
 // subquery puts sub in the place of the table whose name is tokens first to last, and ends with name.
 func (w words) subquery(first, last int, sub, name string) Patch {
-	if w.at(first-2) == t.Token_ONLY && w.at(first-1) == '(' && w.at(last+1) == ')' {
+	if w.At(first-2) == t.Token_ONLY && w.At(first-1) == '(' && w.At(last+1) == ')' {
 		first, last = first-1, last+1
 	}
-	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].Alias) {
+	if next := last + 1; w.At(next) != t.Token_AS && !(next < len(w.Tokens) && w.Tokens[next].Alias) {
 		sub += " AS " + name
 	}
-	if last+1 < len(w.tokens) && w.tokens[last+1].Start == w.tokens[last].End && w.isName(last+1) { // behind a closing quote
+	if last+1 < len(w.Tokens) && w.Tokens[last+1].Start == w.Tokens[last].End && w.isName(last+1) { // behind a closing quote
 		sub += " "
 	}
-	if w.at(first-1) == t.Token_ONLY {
+	if w.At(first-1) == t.Token_ONLY {
 		first--
 	}
-	if w.at(first-1) == t.Token_TABLE {
+	if w.At(first-1) == t.Token_TABLE {
 		first, sub = first-1, "SELECT * FROM "+sub
 	}
-	at := w.tokens[first].Start
-	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}
+	at := w.Tokens[first].Start
+	return Patch{At: at, Len: w.Tokens[last].End - at, Text: sub}
 }
 
 // mentions reports whether some token is this word, which is in lower case.
 func (w words) mentions(word string) bool {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		if w.nameAt(i) == word {
 			return true
 		}

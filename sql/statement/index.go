@@ -29,16 +29,15 @@ var moment = regexp.MustCompile(`(?i)\b(now|today|tomorrow|yesterday)\b`)
 // ParseIndex reads one statement whose CONCURRENTLY was taken out. ok is false if it is no Index, or if the nodes could not each
 // run it at a time of their own. The syntax is not checked.
 func ParseIndex(text string) (x Index, ok bool) {
-	tokens, ok := scan(text)
-	w := words{text: text, tokens: tokens}
+	w, ok := lex(text)
 	switch {
-	case !ok || w.has(';'):
+	case !ok || w.Has(';'):
 		return Index{}, false
-	case w.is(0, t.Token_DROP, t.Token_INDEX):
+	case w.Is(0, t.Token_DROP, t.Token_INDEX):
 		return droppedIndex(w)
-	case w.is(0, t.Token_CREATE, t.Token_INDEX):
+	case w.Is(0, t.Token_CREATE, t.Token_INDEX):
 		return createdIndex(w, 2)
-	case w.is(0, t.Token_CREATE, t.Token_UNIQUE, t.Token_INDEX):
+	case w.Is(0, t.Token_CREATE, t.Token_UNIQUE, t.Token_INDEX):
 		return createdIndex(w, 3)
 	}
 	return Index{}, false
@@ -54,36 +53,36 @@ func (x Index) Concurrently(name string) string {
 
 func droppedIndex(w words) (Index, bool) {
 	i := 2
-	if w.is(i, t.Token_IF_P, t.Token_EXISTS) {
+	if w.Is(i, t.Token_IF_P, t.Token_EXISTS) {
 		i += 2
 	}
 	name, next := dottedName(w, i)
-	if w.at(next) == t.Token_RESTRICT {
+	if w.At(next) == t.Token_RESTRICT {
 		next++
 	}
-	return Index{Drop: true, Name: name}, name != "" && next == len(w.tokens)
+	return Index{Drop: true, Name: name}, name != "" && next == len(w.Tokens)
 }
 
 // createdIndex reads from token i on, which follows INDEX.
 func createdIndex(w words, i int) (Index, bool) {
-	x := Index{unique: w.at(1) == t.Token_UNIQUE}
-	if w.is(i, t.Token_IF_P, t.Token_NOT, t.Token_EXISTS) {
+	x := Index{unique: w.At(1) == t.Token_UNIQUE}
+	if w.Is(i, t.Token_IF_P, t.Token_NOT, t.Token_EXISTS) {
 		i += 3
 	}
-	if w.at(i) != t.Token_ON {
-		x.Name = w.word(i)
+	if w.At(i) != t.Token_ON {
+		x.Name = w.Word(i)
 		i++
 	}
-	if w.at(i) != t.Token_ON {
+	if w.At(i) != t.Token_ON {
 		return Index{}, false
 	}
-	x.from = w.text[w.tokens[i].Start:]
-	if i++; w.at(i) == t.Token_ONLY {
+	x.from = w.Source[w.Tokens[i].Start:]
+	if i++; w.At(i) == t.Token_ONLY {
 		i++
 	}
 	x.Table, i = dottedName(w, i)
-	for depth := 0; i < len(w.tokens); i++ {
-		switch w.at(i) {
+	for depth := 0; i < len(w.Tokens); i++ {
+		switch w.At(i) {
 		case '(':
 			depth++
 		case ')':
@@ -94,7 +93,7 @@ func createdIndex(w words, i int) (Index, bool) {
 				return Index{}, false
 			}
 		}
-		x.Expressions = x.Expressions || depth > 1 || w.at(i) == t.Token_WHERE
+		x.Expressions = x.Expressions || depth > 1 || w.At(i) == t.Token_WHERE
 		x.Strings = x.Strings || x.Expressions && !isInert(w, i)
 	}
 	return x, x.Table != ""
@@ -106,16 +105,16 @@ var inertKeywords = strings.Fields(`and any array as asc case cast collate desc 
 
 // isInert reports whether token i is no reserved word, or one of inertKeywords.
 func isInert(w words, i int) bool {
-	token := w.tokens[i]
-	word := pgname.Fold(w.text[token.Start:token.End])
+	token := w.Tokens[i]
+	word := pgname.Fold(w.Source[token.Start:token.End])
 	return token.Alias || word[0] < 'a' || word[0] > 'z' || slices.Contains(inertKeywords, word)
 }
 
 // dottedName reads a[.b[.c]] from token i on, without blanks and comments, and returns the token after it.
 func dottedName(w words, i int) (name string, next int) {
-	parts := []string{w.word(i)}
-	for ; w.at(i+1) == '.'; i += 2 {
-		parts = append(parts, w.word(i+2))
+	parts := []string{w.Word(i)}
+	for ; w.At(i+1) == '.'; i += 2 {
+		parts = append(parts, w.Word(i+2))
 	}
 	return strings.Join(parts, "."), i + 1
 }

@@ -28,10 +28,10 @@ var informationSchemas = func() map[string]string {
 // informationView is what a client sees instead of the view of information_schema, or of pg_repack, whose name is tokens i to i+2. It is empty
 // if they are no such name, or the view shows nothing of ours.
 func (w words) informationView(i int) (name, instead string) {
-	if w.at(i+1) == '.' && w.nameAt(i) == "repack" && w.nameAt(i+2) == "tables" {
+	if w.At(i+1) == '.' && w.nameAt(i) == "repack" && w.nameAt(i+2) == "tables" {
 		return "tables", repackView
 	}
-	if w.at(i+1) != '.' || w.nameAt(i) != "information_schema" {
+	if w.At(i+1) != '.' || w.nameAt(i) != "information_schema" {
 		return "", ""
 	}
 	name = w.nameAt(i + 2)

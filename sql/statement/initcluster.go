@@ -9,13 +9,13 @@ import (
 
 // InitCluster finds out whether text is nothing but a call of mtm.init_cluster with two arguments, and gives their expressions.
 func InitCluster(text string) (self, peers string, ok bool) {
-	tokens, ok := scan(text)
+	w, ok := lex(text)
 	if !ok {
 		return "", "", false
 	}
-	words := make([]string, len(tokens))
-	for i, t := range tokens {
-		words[i] = pgname.Read(text[t.Start:t.End])
+	words := make([]string, len(w.Tokens))
+	for i := range words {
+		words[i] = pgname.Read(w.Word(i))
 	}
 	end := len(words)
 	for end > 0 && words[end-1] == ";" {
@@ -23,7 +23,7 @@ func InitCluster(text string) (self, peers string, ok bool) {
 	}
 	for _, head := range [][]string{{"select", "mtm", ".", "init_cluster", "("}, {"select", "*", "from", "mtm", ".", "init_cluster", "("}} {
 		if end > len(head) && slices.Equal(words[:len(head)], head) && words[end-1] == ")" {
-			return initArguments(text, tokens[len(head):end-1])
+			return initArguments(text, w.Tokens[len(head):end-1])
 		}
 	}
 	return "", "", false

@@ -7,7 +7,7 @@ import (
 // classifyQuery is for SELECT, VALUES, TABLE, WITH, the DML statements, and EXPLAIN of them; i is the first token that
 // is no parenthesis.
 func classifyQuery(w words, i int, s *Statement, level int) {
-	switch w.at(i) {
+	switch w.At(i) {
 	case t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P, t.Token_MERGE:
 		s.Kind, s.Flags = Write, PlainDML
 		return
@@ -16,10 +16,10 @@ func classifyQuery(w words, i int, s *Statement, level int) {
 		return
 	}
 	s.Kind = Read
-	with := w.has(t.Token_WITH)
+	with := w.Has(t.Token_WITH)
 	depth := 0
-	for k, tok := range w.tokens {
-		prev := w.at(k - 1)
+	for k, tok := range w.Tokens {
+		prev := w.At(k - 1)
 		switch tok.Code {
 		case '(':
 			depth++
@@ -35,13 +35,13 @@ func classifyQuery(w words, i int, s *Statement, level int) {
 				continue
 			}
 			s.Kind = DDL
-			if next := w.at(k + 1); next == t.Token_TEMP || next == t.Token_TEMPORARY ||
+			if next := w.At(k + 1); next == t.Token_TEMP || next == t.Token_TEMPORARY ||
 				next == t.Token_LOCAL || next == t.Token_GLOBAL {
 				s.Kind, s.Flags = TempDDL, Temporary
 			}
 			return
 		case t.Token_FOR:
-			switch w.at(k + 1) {
+			switch w.At(k + 1) {
 			case t.Token_UPDATE, t.Token_SHARE, t.Token_NO, t.Token_KEY:
 				s.Kind = Write
 			}
@@ -55,13 +55,13 @@ func classifyQuery(w words, i int, s *Statement, level int) {
 // ownSchema reports whether a query names schema mtm, and takes rows from there only. "mtm" must be spelled plainly.
 func ownSchema(w words) bool {
 	own, from := false, false
-	for i := range w.tokens {
-		switch w.at(i) {
+	for i := range w.Tokens {
+		switch w.At(i) {
 		case t.Token_IDENT:
-			own = own || w.word(i) == "mtm" && w.at(i+1) == '.'
+			own = own || w.Word(i) == "mtm" && w.At(i+1) == '.'
 		case t.Token_FROM, t.Token_JOIN:
 			from = true
-			if w.word(i+1) != "mtm" || w.at(i+2) != '.' {
+			if w.Word(i+1) != "mtm" || w.At(i+2) != '.' {
 				return false
 			}
 		case ',':
@@ -79,19 +79,19 @@ func ownSchema(w words) bool {
 func classifyExplain(w words, s *Statement, level int) {
 	s.Kind = Read
 	i, analyze := 1, false
-	if w.at(1) == '(' {
-		for ; i < len(w.tokens) && w.at(i) != ')'; i++ {
-			analyze = analyze || w.at(i) == t.Token_ANALYZE || w.at(i) == t.Token_ANALYSE
+	if w.At(1) == '(' {
+		for ; i < len(w.Tokens) && w.At(i) != ')'; i++ {
+			analyze = analyze || w.At(i) == t.Token_ANALYZE || w.At(i) == t.Token_ANALYSE
 		}
 		i++
 	}
-	for ; w.at(i) == t.Token_ANALYZE || w.at(i) == t.Token_ANALYSE || w.at(i) == t.Token_VERBOSE; i++ {
-		analyze = analyze || w.at(i) != t.Token_VERBOSE
+	for ; w.At(i) == t.Token_ANALYZE || w.At(i) == t.Token_ANALYSE || w.At(i) == t.Token_VERBOSE; i++ {
+		analyze = analyze || w.At(i) != t.Token_VERBOSE
 	}
-	if !analyze || i >= len(w.tokens) || level == maxInner {
+	if !analyze || i >= len(w.Tokens) || level == maxInner {
 		return
 	}
-	inner := classify(w.text, w.tokens[i:], level+1)
+	inner := classify(words{w.From(i)}, level+1)
 	switch inner.Kind {
 	case Read, Write, DDL, TempDDL:
 		s.Kind, s.Flags, s.Runs = inner.Kind, inner.Flags&^(PlainDML|OwnSchema), inner.Runs
@@ -102,12 +102,12 @@ func classifyExplain(w words, s *Statement, level int) {
 func classifyCopy(w words, s *Statement, level int) {
 	s.Kind = Read
 	depth := 0
-	for i := 1; i < len(w.tokens); i++ {
-		switch w.at(i) {
+	for i := 1; i < len(w.Tokens); i++ {
+		switch w.At(i) {
 		case '(':
 			depth++
-			if i == 1 && len(w.tokens) > 2 && level < maxInner {
-				if classify(w.text, w.tokens[2:], level+1).Kind == Write {
+			if i == 1 && len(w.Tokens) > 2 && level < maxInner {
+				if classify(words{w.From(2)}, level+1).Kind == Write {
 					s.Kind = Write
 				}
 			}

@@ -59,7 +59,7 @@ const (
 // rowLocks fills s.Select, and adds LocksRows to s.Body for locking clauses that are not the top level's.
 func rowLocks(w words, s *Statement) {
 	noteQuery(w, s)
-	if !s.ReadsOrWrites() && w.at(0) != t.Token_PREPARE || !w.has(t.Token_FOR) {
+	if !s.ReadsOrWrites() && w.At(0) != t.Token_PREPARE || !w.Has(t.Token_FOR) {
 		return
 	}
 	top, nested := w.lockingLevels()
@@ -71,7 +71,7 @@ func rowLocks(w words, s *Statement) {
 	}
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
-		s.Body.Locked = lockedNames(pgname.Fold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]))
+		s.Body.Locked = lockedNames(pgname.Fold(w.Source[w.Tokens[0].Start:w.Tokens[len(w.Tokens)-1].End]))
 	}
 }
 
@@ -115,23 +115,23 @@ func MergeLocked(a, b []string) []string {
 
 // keyword is the code of token i, but IDENT where a keyword would be a name.
 func (w words) keyword(i int) t.Token {
-	if prev := w.at(i - 1); (prev == '.' || prev == t.Token_AS && w.at(i-2) != t.Token_AS && w.at(i-2) != '.') && named(w.word(i)) {
+	if prev := w.At(i - 1); (prev == '.' || prev == t.Token_AS && w.At(i-2) != t.Token_AS && w.At(i-2) != '.') && named(w.Word(i)) {
 		return t.Token_IDENT
 	}
-	return w.at(i)
+	return w.At(i)
 }
 
 // lockingClause reads a locking clause up to its OF. strength is 0 if none begins at token i.
 func (w words) lockingClause(i int) (strength RowStrength, next int) {
 	switch {
 	case w.keyword(i) != t.Token_FOR:
-	case w.is(i+1, t.Token_UPDATE):
+	case w.Is(i+1, t.Token_UPDATE):
 		return ForUpdate, i + 2
-	case w.is(i+1, t.Token_NO, t.Token_KEY, t.Token_UPDATE):
+	case w.Is(i+1, t.Token_NO, t.Token_KEY, t.Token_UPDATE):
 		return ForNoKeyUpdate, i + 4
-	case w.is(i+1, t.Token_SHARE):
+	case w.Is(i+1, t.Token_SHARE):
 		return ForShare, i + 2
-	case w.is(i+1, t.Token_KEY, t.Token_SHARE):
+	case w.Is(i+1, t.Token_KEY, t.Token_SHARE):
 		return ForKeyShare, i + 3
 	}
 	return 0, i
@@ -140,7 +140,7 @@ func (w words) lockingClause(i int) (strength RowStrength, next int) {
 // lockingLevels reports whether a locking clause stands outside of all parentheses, and lists the opening parenthesis of each other one.
 func (w words) lockingLevels() (top bool, nested []int) {
 	var open []int
-	for i, tok := range w.tokens {
+	for i, tok := range w.Tokens {
 		switch strength, _ := w.lockingClause(i); {
 		case tok.Code == '(':
 			open = append(open, i)
@@ -157,45 +157,37 @@ func (w words) lockingLevels() (top bool, nested []int) {
 
 // after is the token behind token i, or behind the parentheses or brackets that it opens.
 func (w words) after(i int) int {
-	for depth := 0; i < len(w.tokens); {
-		switch w.at(i) {
-		case '(', '[':
-			depth++
-		case ')', ']':
-			depth--
-		}
-		if i++; depth <= 0 {
-			break
-		}
+	if end := w.Closing(i); end >= 0 {
+		return end + 1
 	}
-	return i
+	return max(i, len(w.Tokens))
 }
 
 // inside is what stands in the parentheses that token i opens.
-func (w words) inside(i int) words { return words{w.text, w.tokens[i+1 : max(i+1, w.after(i)-1)]} }
+func (w words) inside(i int) words { return words{w.Part(i+1, max(i+1, w.after(i)-1))} }
 
-// nextOuter is the first of these keywords from token i on that is not in parentheses; len(w.tokens) if there is none.
+// nextOuter is the first of these keywords from token i on that is not in parentheses; len(w.Tokens) if there is none.
 func (w words) nextOuter(i int, codes ...t.Token) int {
-	for i < len(w.tokens) && (!slices.Contains(codes, w.keyword(i)) || w.is(i-1, t.Token_DISTINCT, t.Token_FROM)) {
+	for i < len(w.Tokens) && (!slices.Contains(codes, w.keyword(i)) || w.Is(i-1, t.Token_DISTINCT, t.Token_FROM)) {
 		i = w.after(i)
 	}
-	return min(i, len(w.tokens))
+	return min(i, len(w.Tokens))
 }
 
 // lockingSelect reads a plain SELECT, with or without WITH. It returns nil for anything else.
 func (w words) lockingSelect() *LockingSelect {
 	start := w.nextOuter(0, t.Token_SELECT)
 	from := w.nextOuter(start, t.Token_FROM)
-	if start > 0 && w.at(0) != t.Token_WITH || from == len(w.tokens) || w.at(from-1) == ',' ||
-		w.nextOuter(0, t.Token_UNION, t.Token_INTERSECT, t.Token_EXCEPT) < len(w.tokens) {
+	if start > 0 && w.At(0) != t.Token_WITH || from == len(w.Tokens) || w.At(from-1) == ',' ||
+		w.nextOuter(0, t.Token_UNION, t.Token_INTERSECT, t.Token_EXCEPT) < len(w.Tokens) {
 		return nil
 	}
 	end := w.nextOuter(from, t.Token_WHERE, t.Token_GROUP_P, t.Token_HAVING, t.Token_WINDOW, t.Token_ORDER, t.Token_LIMIT,
 		t.Token_OFFSET, t.Token_FETCH, t.Token_FOR)
 	all, byName := w.strengths(end)
 	queries := w.withNames(start)
-	sel := &LockingSelect{ListEnd: w.tokens[from].Start, EmptyList: from == start+1 || from == start+2 && w.at(start+1) == t.Token_ALL}
-	for _, item := range (words{w.text, w.tokens[from+1 : end]}).fromItems(0) {
+	sel := &LockingSelect{ListEnd: w.Tokens[from].Start, EmptyList: from == start+1 || from == start+2 && w.At(start+1) == t.Token_ALL}
+	for _, item := range (words{w.Part(from+1, end)}).fromItems(0) {
 		item.Strength = max(all, byName[item.alias])
 		switch {
 		case item.Name == "":
@@ -211,8 +203,8 @@ func (w words) lockingSelect() *LockingSelect {
 func (w words) withNames(end int) map[string]bool {
 	names := map[string]bool{}
 	for i := 1; i < end; i = w.after(i) {
-		if prev := w.at(i - 1); prev == t.Token_WITH || prev == t.Token_RECURSIVE || prev == ',' {
-			names[catalogName(w.word(i))] = true
+		if prev := w.At(i - 1); prev == t.Token_WITH || prev == t.Token_RECURSIVE || prev == ',' {
+			names[catalogName(w.Word(i))] = true
 		}
 	}
 	return names
@@ -221,14 +213,14 @@ func (w words) withNames(end int) map[string]bool {
 // strengths reads the locking clauses from token i on: the strongest without OF, and the strongest for each name after OF.
 func (w words) strengths(i int) (all RowStrength, byName map[string]RowStrength) {
 	byName = map[string]RowStrength{}
-	for ; i < len(w.tokens); i = w.after(i) {
+	for ; i < len(w.Tokens); i = w.after(i) {
 		strength, next := w.lockingClause(i)
-		if strength == 0 || w.at(next) != t.Token_OF {
+		if strength == 0 || w.At(next) != t.Token_OF {
 			all = max(all, strength)
 			continue
 		}
-		for more := true; more; more = w.at(next) == ',' {
-			name := catalogName(w.word(next + 1))
+		for more := true; more; more = w.At(next) == ',' {
+			name := catalogName(w.Word(next + 1))
 			byName[name] = max(byName[name], strength)
 			next += 2
 		}
@@ -244,17 +236,17 @@ type fromItem struct {
 
 // fromItems reads a FROM list. Functions and VALUES are left out.
 func (w words) fromItems(depth int) (items []fromItem) {
-	for i := 0; i < len(w.tokens); i = w.nextOuter(i, ',', t.Token_JOIN) + 1 {
-		for w.at(i) == t.Token_LATERAL_P || w.at(i) == t.Token_ONLY {
+	for i := 0; i < len(w.Tokens); i = w.nextOuter(i, ',', t.Token_JOIN) + 1 {
+		for w.At(i) == t.Token_LATERAL_P || w.At(i) == t.Token_ONLY {
 			i++
 		}
-		if w.at(i) != '(' {
+		if w.At(i) != '(' {
 			if item, ok := w.tableAt(i); ok {
 				items = append(items, item)
 			}
 			continue
 		}
-		switch first, alias := w.at(i+1), w.aliasAt(w.after(i)); {
+		switch first, alias := w.At(i+1), w.aliasAt(w.after(i)); {
 		case first == t.Token_VALUES:
 		case alias != "", first == t.Token_SELECT, first == t.Token_WITH, first == t.Token_TABLE, depth == maxJoinDepth:
 			items = append(items, fromItem{alias: catalogName(alias)})
@@ -267,20 +259,20 @@ func (w words) fromItems(depth int) (items []fromItem) {
 
 // tableAt reads a table's name and alias.
 func (w words) tableAt(i int) (item fromItem, ok bool) {
-	if !named(w.word(i)) {
+	if !named(w.Word(i)) {
 		return item, false
 	}
-	item.Name = catalogName(w.word(i))
-	parts := []string{w.word(i)}
-	for i++; w.at(i) == '.'; i += 2 {
-		item.Schema, item.Name = item.Name, catalogName(w.word(i+1))
-		parts = append(parts, w.word(i+1))
+	item.Name = catalogName(w.Word(i))
+	parts := []string{w.Word(i)}
+	for i++; w.At(i) == '.'; i += 2 {
+		item.Schema, item.Name = item.Name, catalogName(w.Word(i+1))
+		parts = append(parts, w.Word(i+1))
 	}
 	item.Reference = strings.Join(parts, ".")
-	if w.at(i) == '(' || w.is(i-1, t.Token_ROWS, t.Token_FROM) {
+	if w.At(i) == '(' || w.Is(i-1, t.Token_ROWS, t.Token_FROM) {
 		return item, false
 	}
-	if w.at(i) == '*' {
+	if w.At(i) == '*' {
 		i++
 	}
 	item.alias = item.Name
@@ -293,10 +285,10 @@ func (w words) tableAt(i int) (item fromItem, ok bool) {
 // aliasAt is the alias that begins at token i, as written; empty if none does.
 func (w words) aliasAt(i int) string {
 	switch {
-	case w.at(i) == t.Token_AS:
-		return w.word(i + 1)
-	case i < len(w.tokens) && w.tokens[i].Alias:
-		return w.word(i)
+	case w.At(i) == t.Token_AS:
+		return w.Word(i + 1)
+	case i < len(w.Tokens) && w.Tokens[i].Alias:
+		return w.Word(i)
 	}
 	return ""
 }
@@ -311,7 +303,7 @@ func (w words) claimsOnly(subqueries []int) bool {
 	for _, open := range subqueries {
 		sub := w.inside(open)
 		sel := sub.lockingSelect()
-		if sel == nil || sel.Partial || !sub.is(sub.nextOuter(sub.nextOuter(0, t.Token_FOR), t.Token_SKIP), t.Token_SKIP, t.Token_LOCKED) ||
+		if sel == nil || sel.Partial || !sub.Is(sub.nextOuter(sub.nextOuter(0, t.Token_FOR), t.Token_SKIP), t.Token_SKIP, t.Token_LOCKED) ||
 			slices.ContainsFunc(sel.Tables, func(table LockedTable) bool { return !changed[table.Name] }) {
 			return false
 		}
@@ -322,14 +314,14 @@ func (w words) claimsOnly(subqueries []int) bool {
 // changedTables is the names that follow UPDATE and DELETE FROM.
 func (w words) changedTables() map[string]bool {
 	names := map[string]bool{}
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		at := i + 1
-		if w.is(i, t.Token_DELETE_P, t.Token_FROM) {
+		if w.Is(i, t.Token_DELETE_P, t.Token_FROM) {
 			at++
-		} else if prev := w.at(i - 1); w.keyword(i) != t.Token_UPDATE || prev == t.Token_FOR || prev == t.Token_KEY {
+		} else if prev := w.At(i - 1); w.keyword(i) != t.Token_UPDATE || prev == t.Token_FOR || prev == t.Token_KEY {
 			continue
 		}
-		if w.at(at) == t.Token_ONLY {
+		if w.At(at) == t.Token_ONLY {
 			at++
 		}
 		if item, ok := w.tableAt(at); ok {

@@ -17,24 +17,24 @@ const AllSettings = "(all)"
 
 // settings notes what a statement does to settings that the gateway must know of.
 func settings(w words, s *Statement) {
-	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && w.setsGuard(3) {
+	if w.Is(0, t.Token_ALTER, t.Token_DATABASE) && w.setsGuard(3) {
 		s.Flags |= SetsGuard
 	}
-	if w.at(0) == t.Token_ALTER && w.is(2, t.Token_ALL, t.Token_IN_P, t.Token_DATABASE) && w.setsGuard(6) {
+	if w.At(0) == t.Token_ALTER && w.Is(2, t.Token_ALL, t.Token_IN_P, t.Token_DATABASE) && w.setsGuard(6) {
 		s.Kind, s.Flags, s.Code = Refused, 0, "0A000"
 		s.Why, s.Hint = "ALTER ROLE ALL IN DATABASE cannot set or reset default_transaction_read_only", "Use ALTER DATABASE, which has the same effect."
 		return
 	}
-	if w.at(0) == t.Token_DO && s.Has(Roles) && w.altersGuard() {
+	if w.At(0) == t.Token_DO && s.Has(Roles) && w.altersGuard() {
 		s.Flags |= SetsGuard
 	}
-	if w.at(0) == t.Token_SET && (w.is(1, t.Token_TRANSACTION, t.Token_SNAPSHOT) || w.is(2, t.Token_TRANSACTION, t.Token_SNAPSHOT)) {
+	if w.At(0) == t.Token_SET && (w.Is(1, t.Token_TRANSACTION, t.Token_SNAPSHOT) || w.Is(2, t.Token_TRANSACTION, t.Token_SNAPSHOT)) {
 		s.Flags |= ImportsSnapshot
 	}
 	const name = "client_connection_check_interval"
-	off := w.at(0) == t.Token_SET && strings.Trim(w.word(len(w.tokens)-1), "'") == "0"
-	for i, tok := range w.tokens {
-		if n := tok.End - tok.Start; !off && n >= len(name) && (n <= len(name)+2 || w.at(0) == t.Token_DO) && containsFold(w.word(i), name) {
+	off := w.At(0) == t.Token_SET && strings.Trim(w.Word(len(w.Tokens)-1), "'") == "0"
+	for i, tok := range w.Tokens {
+		if n := tok.End - tok.Start; !off && n >= len(name) && (n <= len(name)+2 || w.At(0) == t.Token_DO) && containsFold(w.Word(i), name) {
 			s.Flags |= ChecksClient
 		}
 	}
@@ -43,7 +43,7 @@ func settings(w words, s *Statement) {
 // setsGuard reports whether token i begins a SET or RESET of default_transaction_read_only.
 func (w words) setsGuard(i int) bool {
 	name, ok := w.value(i + 1)
-	return w.among(i, t.Token_SET, t.Token_RESET) && (w.at(i+1) == t.Token_ALL || !ok || pgname.SameFolded(name, guard))
+	return w.Among(i, t.Token_SET, t.Token_RESET) && (w.At(i+1) == t.Token_ALL || !ok || pgname.SameFolded(name, guard))
 }
 
 // altersGuard reports whether a DO has the words for such a change of a database, in its code or in its constants.
@@ -64,10 +64,10 @@ var spelledSettings = map[t.Token][]string{
 // settingNames are the settings that a SET or RESET changes for the session.
 func (w words) settingNames() []string {
 	i := 1
-	for w.at(i) == t.Token_SESSION && w.at(i+1) != '.' {
+	for w.At(i) == t.Token_SESSION && w.At(i+1) != '.' {
 		i++
 	}
-	if names, ok := spelledSettings[w.at(i)]; ok && w.at(i+1) != '.' {
+	if names, ok := spelledSettings[w.At(i)]; ok && w.At(i+1) != '.' {
 		return names
 	}
 	var parts []string
@@ -85,16 +85,16 @@ func (w words) settingNames() []string {
 func (c *Code) readSetConfig(args []words) {
 	name := AnyName
 	if len(args) == 3 {
-		if _, ok := args[0].constant(0); !ok || len(args[0].tokens) != 1 {
+		if _, ok := args[0].constant(0); !ok || len(args[0].Tokens) != 1 {
 			c.Commands |= SetsUnnamed
 		}
 		c.readCounting(args[0])
 		c.readPath(args[0])
 		c.readMarked(args[0])
-		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
+		if local, _ := args[2].constant(0); len(args[2].Tokens) == 1 && (args[2].At(0) == t.Token_TRUE_P || local == "true" || local == "t") {
 			return
 		}
-		if constant, ok := args[0].constant(0); ok && len(args[0].tokens) == 1 {
+		if constant, ok := args[0].constant(0); ok && len(args[0].Tokens) == 1 {
 			name = constant
 		}
 	}
@@ -111,7 +111,7 @@ func (c *Code) readSet(w words) {
 
 // readMarked notes whether w names a setting that has a pseudo-name.
 func (c *Code) readMarked(w words) {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		switch name, _ := w.value(i); pgname.Fold(name) {
 		case "seed":
 			c.Fields = append(c.Fields, command.Seed)
@@ -123,9 +123,9 @@ func (c *Code) readMarked(w words) {
 
 // readPath notes whether the name of a setting in w may change which schemas are searched, if only for the transaction.
 func (c *Code) readPath(w words) {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		name, ok := w.value(i)
-		if name = pgname.Fold(name); w.at(i) == t.Token_TO || w.at(i) == '=' {
+		if name = pgname.Fold(name); w.At(i) == t.Token_TO || w.At(i) == '=' {
 			return
 		}
 		if w.isName(i) && !ok || strings.Contains(name, computedName) || slices.Contains(pathWords, name) {
@@ -138,8 +138,8 @@ var pathWords = []string{"search_path", "schema", "role", "authorization", "sess
 
 // readCounting notes whether the name of a setting in w may switch PostgreSQL's statistics, if only for the transaction.
 func (c *Code) readCounting(w words) {
-	for i := range w.tokens {
-		if name, _ := w.value(i); pgname.SameFolded(name, "track_counts") || i == 1 && w.at(i) == t.Token_ALL {
+	for i := range w.Tokens {
+		if name, _ := w.value(i); pgname.SameFolded(name, "track_counts") || i == 1 && w.At(i) == t.Token_ALL {
 			c.Commands |= Unlisted
 		}
 	}
@@ -164,8 +164,8 @@ func (c *Code) sets(names ...string) {
 
 // SetValue is the last value in the text of one SET. ok is false for RESET and DEFAULT.
 func SetValue(text string) (value string, ok bool) {
-	tokens, _ := scan(text)
-	w, last := words{text, tokens}, len(tokens)-1
+	w, _ := lex(text)
+	last := len(w.Tokens) - 1
 	value, _ = w.value(last)
-	return value, w.at(0) == t.Token_SET && w.at(last) != t.Token_DEFAULT
+	return value, w.At(0) == t.Token_SET && w.At(last) != t.Token_DEFAULT
 }

@@ -19,15 +19,15 @@ func slots(w words, s *Statement) {
 	if s.Kind != Read && s.Kind != Write {
 		return
 	}
-	for i := range w.tokens {
-		if w.at(i+1) != '(' {
+	for i := range w.Tokens {
+		if w.At(i+1) != '(' {
 			continue
 		}
 		if function, _ := w.value(i); !slotChangers[function] {
 			continue
 		}
 		argument := i + 2
-		if w.among(argument+1, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS) {
+		if w.Among(argument+1, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS) {
 			argument += 2
 		}
 		if name, _ := w.constant(argument); ownSlot.MatchString(name) {

@@ -6,6 +6,9 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
+// MaxText is the longest text, in bytes, that is given to the lexer.
+const MaxText = sqltoken.MaxText
+
 // Statement is one statement of a string.
 type Statement struct {
 	Kind  Kind
@@ -84,13 +87,13 @@ func (s *Statement) MarkSlow() { s.slow.Store(slowFor) }
 // Split finds the statements of text. ok is false when the lexer refuses it, or it is longer than MaxText: it may then
 // hold any number of statements, of any kind. Empty statements are left out.
 func Split(text string) (stmts []*Statement, ok bool) {
-	tokens, ok := scan(text)
+	all, ok := lex(text)
 	if !ok {
 		return nil, false
 	}
-	for one := range sqltoken.Statements(tokens) {
-		s := classify(text, one, 0)
-		s.Start, s.End = one[0].Start, one[len(one)-1].End
+	for one := range all.Statements() {
+		s := classify(words{one}, 0)
+		s.Start, s.End = one.Tokens[0].Start, one.Tokens[len(one.Tokens)-1].End
 		stmts = append(stmts, s)
 	}
 	return stmts, true

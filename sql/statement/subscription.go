@@ -9,22 +9,22 @@ import (
 // WithoutSlot gives a CREATE SUBSCRIPTION with create_slot = false, which leaves nothing on the publisher and may run in a block.
 // ok is false for any other statement.
 func WithoutSlot(text string) (_ string, ok bool) {
-	tokens, _ := scan(text)
-	w := words{text, tokens}
-	if !w.is(0, t.Token_CREATE, t.Token_SUBSCRIPTION) {
+	w, _ := lex(text)
+	tokens := w.Tokens
+	if !w.Is(0, t.Token_CREATE, t.Token_SUBSCRIPTION) {
 		return "", false
 	}
-	open := w.find('(')
+	open := w.Find('(')
 	if open < 0 {
 		last := len(tokens) - 1
-		for w.at(last) == ';' {
+		for w.At(last) == ';' {
 			last--
 		}
 		return text[:tokens[last].End] + " WITH (create_slot = false)", true
 	}
 	kept, from := []string{text[:tokens[open].End]}, open
 	for i := open + 1; i < len(tokens); i++ {
-		if !w.among(i, ',', ')') {
+		if !w.Among(i, ',', ')') {
 			continue
 		}
 		if w.nameAt(from+1) != "create_slot" {

@@ -11,18 +11,18 @@ import (
 
 // isName reports whether token i is a name, or a keyword, which may be one.
 func (w words) isName(i int) bool {
-	return w.at(i) == t.Token_UIDENT || named(w.word(i)) && !w.among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST)
+	return w.At(i) == t.Token_UIDENT || named(w.Word(i)) && !w.Among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST)
 }
 
 // value is what PostgreSQL makes of the name, number or string constant at token i. ok is false if that is not known.
 func (w words) value(i int) (value string, ok bool) {
-	word := w.word(i)
-	switch w.at(i) {
+	word := w.Word(i)
+	switch w.At(i) {
 	case t.Token_SCONST, t.Token_USCONST, t.Token_UIDENT:
 		if value, ok = sqltoken.Plain(word); ok {
 			return value, true
 		}
-		if w.at(i+1) == t.Token_UESCAPE {
+		if w.At(i+1) == t.Token_UESCAPE {
 			return "", false
 		}
 		return sqltoken.Unquote(word)
@@ -35,7 +35,7 @@ func (w words) value(i int) (value string, ok bool) {
 
 // constant is value for a string constant only.
 func (w words) constant(i int) (string, bool) {
-	if !w.among(i, t.Token_SCONST, t.Token_USCONST) {
+	if !w.Among(i, t.Token_SCONST, t.Token_USCONST) {
 		return "", false
 	}
 	return w.value(i)
@@ -47,9 +47,9 @@ const maxArguments = 2000
 // arguments are those in the parenthesis that token open is; nil if it does not end within maxArguments tokens.
 func (w words) arguments(open int) (args []words) {
 	depth, from := 0, open+1
-	for i := open; i < min(len(w.tokens), open+maxArguments); i++ {
-		if depth += w.tokens[i].Nesting(); depth == 0 || depth == 1 && w.at(i) == ',' {
-			args, from = append(args, words{w.text, w.tokens[from:i]}), i+1
+	for i := open; i < min(len(w.Tokens), open+maxArguments); i++ {
+		if depth += w.Tokens[i].Nesting(); depth == 0 || depth == 1 && w.At(i) == ',' {
+			args, from = append(args, words{w.Part(from, i)}), i+1
 		}
 		if depth == 0 {
 			return args
@@ -66,12 +66,12 @@ const computedName, computedValue = "mtm_computed_name", " $1 "
 func (w words) executed(i int) (string, bool) {
 	var text strings.Builder
 	for ; ; i++ {
-		if identifier(w.word(i)) == "pg_catalog" && w.at(i+1) == '.' {
+		if identifier(w.Word(i)) == "pg_catalog" && w.At(i+1) == '.' {
 			i += 2
 		}
 		part, ok := w.constant(i)
-		if !ok && w.at(i+1) == '(' {
-			part, ok = quoted(identifier(w.word(i)), w.arguments(i+1))
+		if !ok && w.At(i+1) == '(' {
+			part, ok = quoted(identifier(w.Word(i)), w.arguments(i+1))
 			i++
 		} else if n := w.givesName(i); n > 0 {
 			part, ok, i = computedName, true, i+n-1
@@ -80,8 +80,8 @@ func (w words) executed(i int) (string, bool) {
 			return "", false
 		}
 		text.WriteString(part)
-		if i = w.after(i); w.word(i) != "||" {
-			return text.String(), w.among(i, t.Token_NUL, ';', t.Token_INTO, t.Token_USING) || identifier(w.word(i)) == "loop"
+		if i = w.after(i); w.Word(i) != "||" {
+			return text.String(), w.Among(i, t.Token_NUL, ';', t.Token_INTO, t.Token_USING) || identifier(w.Word(i)) == "loop"
 		}
 	}
 }
@@ -89,8 +89,8 @@ func (w words) executed(i int) (string, bool) {
 // givesName is the number of tokens from i on that give the name of a table or schema: a trigger's variable, or a cast to regclass.
 func (w words) givesName(i int) int {
 	switch name := w.nameAt(i); {
-	case name != "" && w.at(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass":
-		if w.at(i+3) == t.Token_TYPECAST && w.nameAt(i+4) == "text" {
+	case name != "" && w.At(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass":
+		if w.At(i+3) == t.Token_TYPECAST && w.nameAt(i+4) == "text" {
 			return 5
 		}
 		return 3
@@ -108,7 +108,7 @@ func quoted(function string, args []words) (string, bool) {
 		return computedName, true
 	case function == "quote_literal", function == "quote_nullable":
 		return computedValue, true
-	case function == "format" && len(args[0].tokens) == 1:
+	case function == "format" && len(args[0].Tokens) == 1:
 		if format, ok := args[0].constant(0); ok {
 			return formatted(format, args[1:])
 		}
@@ -133,7 +133,7 @@ func formatted(format string, args []words) (string, bool) {
 		}
 		part := specifiers[rest[0]]
 		if rest[0] != '%' && len(args) > 0 {
-			if rest[0] == 's' && args[0].givesName(0) == len(args[0].tokens) {
+			if rest[0] == 's' && args[0].givesName(0) == len(args[0].Tokens) {
 				part = computedName
 			}
 			args = args[1:]
@@ -148,11 +148,11 @@ func formatted(format string, args []words) (string, bool) {
 
 // allWords are the words in the names and constants of w, escapes resolved, and so in the constants of constants, up to that depth.
 func (w words) allWords(depth int) (all []string) {
-	for i := range w.tokens {
+	for i := range w.Tokens {
 		value, _ := w.value(i)
-		if depth > 0 && w.among(i, t.Token_SCONST, t.Token_USCONST) {
-			if tokens, ok := scan(value); ok {
-				all = append(all, words{value, tokens}.allWords(depth-1)...)
+		if depth > 0 && w.Among(i, t.Token_SCONST, t.Token_USCONST) {
+			if inner, ok := lex(value); ok {
+				all = append(all, inner.allWords(depth-1)...)
 				continue
 			}
 		}

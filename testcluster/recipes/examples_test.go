@@ -40,10 +40,10 @@ type example struct {
 }
 
 func examplesOf(t *testing.T, block string) (all []example) {
-	tokens, ok := sqltoken.Scan(block)
+	text, ok := sqltoken.Lex(block)
 	require.True(t, ok, "PostgreSQL cannot read this block:\n%s", block)
-	for statement := range sqltoken.Statements(tokens) {
-		start, end := statement[0].Start, statement[len(statement)-1].End
+	for statement := range text.Statements() {
+		start, end := statement.Tokens[0].Start, statement.Tokens[len(statement.Tokens)-1].End
 		e := example{node: 1, sql: block[start:end], rows: returns.FindStringSubmatch(block[end:]), code: failsWith.FindStringSubmatch(block[end:])}
 		if before := nodeLine.FindAllStringSubmatch(block[:start], -1); before != nil {
 			e.node, _ = strconv.Atoi(before[len(before)-1][1])

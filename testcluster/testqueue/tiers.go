@@ -39,7 +39,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"coordinator/recapture.go internal/node/engine/renew.go logrep/capture/ logrep/internal/wal/publication.go", "CaptureIsRenewed"},
 	{"generations/ referee/", "TwoOfThreeDown TestLimping LostWinner"},
 	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
-	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
+	{"logrep/ sql/schema/ sql/gateway/ sql/statement/ internal/base/sqltoken/ internal/base/pgname/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
 	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
 	{"sql/schema/heads.sql sql/schema/drawn.sql internal/jobs/seqalloc/ sql/gateway/internal/feature/drawn/", "IDsAscend FirstIDs"},
 	{"logrep/internal/audit/ sql/schema/ddl.sql sql/schema/repack.sql sql/schema/monotonic.sql", "TestRepack"},

@@ -9,9 +9,6 @@ import (
 	"mtm/internal/base/sqltoken"
 )
 
-// maxText bounds the bytes of a text that is lexed.
-const maxText = 4 << 20
-
 // form is how a word was written.
 type form int
 
@@ -32,12 +29,9 @@ type words []word
 
 // lex reads text; ok is false if it is too long, or the lexer refuses it.
 func lex(text string) (w words, ok bool) {
-	if len(text) > maxText || sqltoken.Slow(text) {
-		return nil, false
-	}
-	tokens, ok := sqltoken.Scan(text)
-	for _, t := range tokens {
-		switch raw := text[t.Start:t.End]; {
+	lexed, ok := sqltoken.LexBounded(text)
+	for i, t := range lexed.Tokens {
+		switch raw := lexed.Word(i); {
 		case t.Code == pgquery.Token_SCONST:
 			value, _ := sqltoken.Unquote(raw)
 			w = append(w, word{value, literal})

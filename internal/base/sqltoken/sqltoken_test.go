@@ -26,10 +26,10 @@ var statements = []string{
 }
 
 func split(t *testing.T, text string) (all []string) {
-	tokens, ok := Scan(text)
+	lexed, ok := Lex(text)
 	require.True(t, ok, text)
-	for one := range Statements(tokens) {
-		all = append(all, text[one[0].Start:one[len(one)-1].End])
+	for one := range lexed.Statements() {
+		all = append(all, one.Span(0, len(one.Tokens)-1))
 	}
 	return all
 }
@@ -63,8 +63,8 @@ func FuzzScan(f *testing.F) {
 		for i, w := range kept {
 			require.Equal(t, Token{int(w.Start), int(w.End), w.Token, tokens[i].Alias}, tokens[i])
 		}
-		for one := range Statements(tokens) {
-			require.NotEmpty(t, one)
+		for one := range (Text{text, tokens}).Statements() {
+			require.NotEmpty(t, one.Tokens)
 		}
 	})
 }

@@ -6,12 +6,12 @@ import (
 	pgquery "github.com/pganalyze/pg_query_go/v6"
 )
 
-// Statements yields the tokens of each statement, without its semicolon. Empty statements are left out.
-func Statements(tokens []Token) iter.Seq[[]Token] {
-	return func(yield func([]Token) bool) {
-		for rest := tokens; len(rest) > 0; {
+// Statements yields each statement, without its semicolon. Empty statements are left out.
+func (x Text) Statements() iter.Seq[Text] {
+	return func(yield func(Text) bool) {
+		for rest := x.Tokens; len(rest) > 0; {
 			n := length(rest)
-			if n > 0 && !yield(rest[:n]) {
+			if n > 0 && !yield(Text{x.Source, rest[:n]}) {
 				return
 			}
 			rest = rest[min(n+1, len(rest)):]

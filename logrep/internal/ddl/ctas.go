@@ -18,7 +18,7 @@ import (
 // (standard_conforming_strings = off), which the lexer does not know; outside of strings it ends nothing, so none of them matters.
 func WithoutRows(text string, escapes bool) (sql string, ok bool) {
 	scanned := ScanText(text, escapes)
-	tokens := topLevel(scanned.tokens)
+	tokens := topLevel(scanned.Tokens)
 	if len(tokens) > 0 && tokens[0].Code == pg_query.Token_EXPLAIN { // ANALYZE, or it would not be here
 		for k, tok := range tokens {
 			switch tok.Code {
@@ -35,7 +35,7 @@ func WithoutRows(text string, escapes bool) (sql string, ok bool) {
 	if len(tokens) == 0 {
 		return text, false
 	}
-	statement := text[:textEnd(scanned.tokens)] // not to be scanned again: that would not be how it was read
+	statement := text[:textEnd(scanned.Tokens)] // not to be scanned again: that would not be how it was read
 	switch tokens[0].Code {
 	case pg_query.Token_CREATE:
 		sql, ok = ctasWithoutRows(statement, tokens)

@@ -9,7 +9,6 @@ import (
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
 	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 )
 
@@ -36,10 +35,7 @@ func RunningStatement(content []byte) []byte {
 }
 
 // Text is a sequence of SQL tokens, without comments, together with the source text that they point into.
-type Text struct {
-	text   string
-	tokens []sqltoken.Token
-}
+type Text struct{ sqltoken.Text }
 
 // ScanText splits text into PostgreSQL's tokens. The result has no tokens if the lexer rejects the text. escapes means that a backslash is an escape
 // in plain strings (standard_conforming_strings = off).
@@ -54,20 +50,20 @@ func ScanText(text string, escapes bool) Text {
 			tokens[i].Code = pg_query.Token_IDENT // After a dot, even a reserved word is an identifier.
 		}
 	}
-	return Text{text, tokens}
+	return Text{sqltoken.Text{Source: text, Tokens: tokens}}
 }
 
-func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.text, s.tokens) }
+func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.Source, s.Tokens) }
 
 // String returns the source text from the first token to the last.
-func (s Text) String() string { return s.text[s.tokens[0].Start:s.tokens[len(s.tokens)-1].End] }
+func (s Text) String() string { return s.Span(0, len(s.Tokens)-1) }
 
 // Constants returns the values of the string constants in s. It omits strings after AS or IS, such as a routine's body or a comment.
 func (s Text) Constants() (all []string) {
-	for i, tok := range s.tokens {
-		if (tok.Code == pg_query.Token_SCONST || tok.Code == pg_query.Token_USCONST) && s.word(i-1) != "as" && s.word(i-1) != "is" {
-			value, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
-			all = append(all, cmp.Or(value, s.text[tok.Start:tok.End]))
+	for i, tok := range s.Tokens {
+		if (tok.Code == pg_query.Token_SCONST || tok.Code == pg_query.Token_USCONST) && s.Folded(i-1) != "as" && s.Folded(i-1) != "is" {
+			value, _ := sqltoken.Unquote(s.Word(i))
+			all = append(all, cmp.Or(value, s.Word(i)))
 		}
 	}
 	return all
@@ -75,28 +71,20 @@ func (s Text) Constants() (all []string) {
 
 // Names returns the tokens of s that may be identifiers or operators, with Unicode escapes resolved.
 func (s Text) Names() (all []string) {
-	for i, tok := range s.tokens {
+	for i, tok := range s.Tokens {
 		if tok.Code == pg_query.Token_UIDENT {
-			name, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
+			name, _ := sqltoken.Unquote(s.Word(i))
 			all = append(all, name)
 		} else if tok.Code != pg_query.Token_SCONST && tok.Code > unicode.MaxASCII || strings.ContainsRune("+-*/<>=%^", rune(tok.Code)) {
-			all = append(all, s.word(i))
+			all = append(all, s.Folded(i))
 		}
 	}
 	return all
 }
 
-// word returns token i in lower case, or "" if i is out of range.
-func (s Text) word(i int) string {
-	if i < 0 || i >= len(s.tokens) {
-		return ""
-	}
-	return pgname.Fold(s.text[s.tokens[i].Start:s.tokens[i].End])
-}
-
 func splitStatements(text string, escapes bool) (all []Text) {
-	for one := range sqltoken.Statements(ScanText(text, escapes).tokens) {
-		all = append(all, Text{text, one})
+	for one := range ScanText(text, escapes).Statements() {
+		all = append(all, Text{one})
 	}
 	return all
 }
@@ -104,19 +92,19 @@ func splitStatements(text string, escapes bool) (all []Text) {
 // FiresEventTriggers reports whether the statement fires event triggers (PostgreSQL manual, "Event Trigger Firing Matrix"). It must agree with
 // mtm.nested_ddl, which counts such statements to tell which one of a function's body is running.
 func (s Text) FiresEventTriggers() bool {
-	switch s.word(0) {
+	switch s.Folded(0) {
 	case "create", "alter", "drop":
 		return !s.namesUncounted(1)
 	case "comment", "security":
 		return !s.namesUncounted(s.find("on") + 1)
 	case "grant", "revoke":
 		on := s.find("on")
-		return on > 0 && (!s.namesUncounted(on+1) || slices.Contains([]string{"to", "from", ",", "."}, s.word(on+2)))
+		return on > 0 && (!s.namesUncounted(on+1) || slices.Contains([]string{"to", "from", ",", "."}, s.Folded(on+2)))
 	case "refresh", "import":
 		return true
 	case "select", "with":
 		into := s.find("into")
-		return into > 0 && s.word(into-1) != "insert" && s.word(into-1) != "merge"
+		return into > 0 && s.Folded(into-1) != "insert" && s.Folded(into-1) != "merge"
 	}
 	return false
 }
@@ -124,13 +112,13 @@ func (s Text) FiresEventTriggers() bool {
 // namesUncounted reports whether token i begins an object type, such as ROLE, whose DDL fires no event triggers or is not replicated. Such DDL is not
 // counted when mtm works out which statement of a function is running.
 func (s Text) namesUncounted(i int) bool {
-	switch s.word(i) {
+	switch s.Folded(i) {
 	case "role", "group", "database", "tablespace", "parameter", "system", "subscription":
 		return true
 	case "user":
-		return s.word(i+1) != "mapping"
+		return s.Folded(i+1) != "mapping"
 	case "event":
-		return s.word(i+1) == "trigger"
+		return s.Folded(i+1) == "trigger"
 	}
 	return false
 }
@@ -138,8 +126,8 @@ func (s Text) namesUncounted(i int) bool {
 // find returns the index of the first token outside parentheses that is the keyword word, or -1.
 func (s Text) find(word string) int {
 	depth := 0
-	for i := range s.tokens {
-		if depth += s.tokens[i].Nesting(); depth == 0 && s.word(i) == word && s.word(i-1) != "." && s.word(i-1) != "as" {
+	for i := range s.Tokens {
+		if depth += s.Tokens[i].Nesting(); depth == 0 && s.Folded(i) == word && s.Folded(i-1) != "." && s.Folded(i-1) != "as" {
 			return i
 		}
 	}

@@ -86,9 +86,9 @@ func (d *Message) Locks() string {
 
 // aboutRoles reports whether the statement changes roles, their memberships or what they own. PostgreSQL takes no lock on the roles that it names.
 func (s Text) aboutRoles() bool {
-	switch s.word(0) {
+	switch s.Folded(0) {
 	case "create", "alter", "drop", "reassign":
-		return slices.Contains([]string{"role", "user", "group", "owned"}, s.word(1))
+		return slices.Contains([]string{"role", "user", "group", "owned"}, s.Folded(1))
 	case "grant", "revoke":
 		return s.find("on") < 0 // A GRANT or REVOKE without ON changes role membership.
 	}
@@ -104,7 +104,7 @@ func (d *Message) AddSettings(s Text, r *Report) {
 	if s.clauses()&sqltoken.FullIdentity != 0 {
 		named["mtm.replayed_clauses"] = sqltoken.FullIdentity.String()
 	}
-	if from := s.find("from"); r != nil && from > 0 && s.word(from+1) == "current" {
+	if from := s.find("from"); r != nil && from > 0 && s.Folded(from+1) == "current" {
 		for _, entry := range r.Configured {
 			name, value, _ := strings.Cut(entry, "=")
 			if _, sent := d.Settings[name]; !sent {

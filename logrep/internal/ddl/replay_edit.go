@@ -31,12 +31,12 @@ func (s Text) Edited(edits []Edit) string {
 	var b strings.Builder
 	at := 0
 	for _, e := range edits {
-		if start := s.tokens[e.First].Start; start >= at {
-			b.WriteString(s.text[at:start] + e.Text)
-			at = s.tokens[e.Last].End
+		if start := s.Tokens[e.First].Start; start >= at {
+			b.WriteString(s.Source[at:start] + e.Text)
+			at = s.Tokens[e.Last].End
 		}
 	}
-	return b.String() + s.text[at:]
+	return b.String() + s.Source[at:]
 }
 
 // Edits returns the text changes that the DDL statement s needs in order to have the same effect here as on the node that first ran it. r is that
@@ -56,28 +56,18 @@ func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 // subcommands returns the indexes of the first and last token of each comma-separated part of an ALTER statement.
 func (s Text) subcommands() (all [][2]int) {
 	depth, first := 0, 0
-	for i := range s.tokens {
-		if depth += s.tokens[i].Nesting(); depth == 0 && (s.word(i) == "," || s.word(i) == ";") {
+	for i := range s.Tokens {
+		if depth += s.Tokens[i].Nesting(); depth == 0 && (s.Folded(i) == "," || s.Folded(i) == ";") {
 			all, first = append(all, [2]int{first, i - 1}), i+1
 		}
 	}
-	return append(all, [2]int{first, len(s.tokens) - 1})
+	return append(all, [2]int{first, len(s.Tokens) - 1})
 }
 
 // findIn returns the index of the first keyword word outside parentheses within the token range sub, or -1.
 func (s Text) findIn(sub [2]int, word string) int {
-	if i := (Text{s.text, s.tokens[sub[0] : sub[1]+1]}).find(word); i >= 0 {
+	if i := (Text{s.Part(sub[0], sub[1]+1)}).find(word); i >= 0 {
 		return sub[0] + i
-	}
-	return -1
-}
-
-// closing returns the index of the parenthesis that closes the one at token i, or -1.
-func (s Text) closing(i int) int {
-	for depth := 0; i < len(s.tokens); i++ {
-		if depth += s.tokens[i].Nesting(); depth == 0 {
-			return i
-		}
 	}
 	return -1
 }
@@ -87,13 +77,13 @@ func (s Text) closing(i int) int {
 func (s Text) withoutComputing() (edits []Edit) {
 	for _, sub := range s.subcommands() {
 		using, newType := s.findIn(sub, "using"), s.findIn(sub, "type")
-		if newType >= 0 && using > newType && using < sub[1] && s.findIn(sub, "add") < 0 && s.word(using-1) != "identity" {
+		if newType >= 0 && using > newType && using < sub[1] && s.findIn(sub, "add") < 0 && s.Folded(using-1) != "identity" {
 			edits = append(edits, Edit{using + 1, sub[1], " NULL"})
 		}
 	}
-	for i := 0; i < len(s.tokens); i++ {
-		if s.nameAt(i) == "pg_temp" && s.word(i+1) == "." && s.word(i+3) == "(" {
-			last := s.closing(i + 3)
+	for i := 0; i < len(s.Tokens); i++ {
+		if s.nameAt(i) == "pg_temp" && s.Folded(i+1) == "." && s.Folded(i+3) == "(" {
+			last := s.Closing(i + 3)
 			if last < 0 {
 				break
 			}
@@ -107,12 +97,12 @@ func (s Text) withoutComputing() (edits []Edit) {
 func (s Text) withoutValidating() (edits []Edit) {
 	for _, sub := range s.subcommands() {
 		check := s.findIn(sub, "check")
-		added := s.word(check-1) == "add" || s.word(check-2) == "constraint" && s.word(check-3) == "add"
+		added := s.Folded(check-1) == "add" || s.Folded(check-2) == "constraint" && s.Folded(check-3) == "add"
 		if check < 0 || !added || s.findIn(sub, "valid") > check {
 			continue
 		}
-		last := s.tokens[sub[1]]
-		edits = append(edits, Edit{sub[1], sub[1], s.text[last.Start:last.End] + " NOT VALID"})
+		last := s.Tokens[sub[1]]
+		edits = append(edits, Edit{sub[1], sub[1], s.Source[last.Start:last.End] + " NOT VALID"})
 	}
 	return edits
 }
@@ -135,13 +125,13 @@ func (s Text) timeLiteralEdits(now string, r *Report) (edits []Edit) {
 	values := map[string]string{"now": now, "today": day.Format(time.DateOnly),
 		"tomorrow": day.AddDate(0, 0, 1).Format(time.DateOnly), "yesterday": day.AddDate(0, 0, -1).Format(time.DateOnly)}
 	kept := sync.OnceValue(r.texts)
-	for i := range s.tokens {
+	for i := range s.Tokens {
 		value := s.constant(i)
-		if s.word(i-1) == "as" || strings.Contains(value, `\`) || !momentWord.MatchString(value) {
+		if s.Folded(i-1) == "as" || strings.Contains(value, `\`) || !momentWord.MatchString(value) {
 			continue
 		}
-		typed := momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
-		if typed || r == nil && s.word(i-1) == "until" || r != nil && !kept().has(value) {
+		typed := momentType.MatchString(s.Folded(i-1)) || s.Folded(i+1) == "::" && momentType.MatchString(s.Folded(i+2))
+		if typed || r == nil && s.Folded(i-1) == "until" || r != nil && !kept().has(value) {
 			frozen := momentWord.ReplaceAllStringFunc(value, func(w string) string { return values[pgname.Fold(w)] })
 			edits = append(edits, Edit{i, i, mtm.QuoteLiteral(frozen)})
 		}
@@ -172,7 +162,7 @@ func (r *Report) texts() keptTexts {
 	var shapes []byte
 	for _, p := range r.Parts {
 		printed := ScanText(p.Printed, false)
-		for i := range printed.tokens {
+		for i := range printed.Tokens {
 			constants[wordsOf(printed.constant(i))] = true
 		}
 		shapes = append(append(shapes, p.Shape...), 0)
@@ -190,11 +180,11 @@ func (k keptTexts) has(value string) bool {
 
 // constant returns the value of token i if it is a string constant, and otherwise "".
 func (s Text) constant(i int) string {
-	tok := s.tokens[i]
-	if tok.Code != pg_query.Token_SCONST && tok.Code != pg_query.Token_USCONST || s.word(i+1) == "uescape" {
+	tok := s.Tokens[i]
+	if tok.Code != pg_query.Token_SCONST && tok.Code != pg_query.Token_USCONST || s.Folded(i+1) == "uescape" {
 		return ""
 	}
-	literal := s.text[tok.Start:tok.End]
+	literal := s.Word(i)
 	// A string with a backslash may have been scanned with escapes, and could be several tokens without them.
 	if strings.HasPrefix(literal, "'") && strings.Contains(literal, `\`) {
 		return ""

@@ -43,7 +43,7 @@ func Read(text string, whole bool) (st Statement, ok bool) {
 	if !ok {
 		st.source, ok = lex(plan.CallHead(text))
 	}
-	for st.source.at(st.first) == ';' {
+	for st.source.At(st.first) == ';' {
 		st.first++
 	}
 	return st, ok && st.source.leads(st.first)

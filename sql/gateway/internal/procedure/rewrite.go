@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -41,7 +40,7 @@ func (w *rewriter) statement() (patches []statement.Patch, top *family, ok bool)
 		for _, f := range w.families() {
 			f.nameCopies()
 		}
-		if w.within = nil; w.st.source.at(w.st.first) == t.Token_DO {
+		if w.within = nil; w.st.source.At(w.st.first) == t.Token_DO {
 			patches = w.redirectDo(w.st.source, w.st.first, 0)
 		} else if p, f := w.redirectCall(w.st.source, w.st.first); f != nil {
 			patches, top = []statement.Patch{p}, f
@@ -69,7 +68,7 @@ func (w *rewriter) redirectCall(s source, i int) (statement.Patch, *family) {
 		if at = len(w.found); at == maxCallees {
 			return statement.Patch{}, nil
 		}
-		w.found = append(w.found, newFamily(c, w.find(c.written), w.st.Always && s.text == w.st.source.text))
+		w.found = append(w.found, newFamily(c, w.find(c.written), w.st.Always && s.Source == w.st.source.Source))
 	}
 	f := w.found[at]
 	if w.within != nil && !slices.Contains(w.within.calls, f) {
@@ -94,11 +93,11 @@ func (w *rewriter) redirectDo(s source, i, depth int) []statement.Patch {
 	patches := w.hooks(inner, depth+1)
 	hooked := apply(inner, patches)
 	literal := plan.Literal(hooked)
-	if s.word(at)[0] != '$' {
+	if s.Word(at)[0] != '$' {
 		return []statement.Patch{s.instead(at, at, " "+literal)}
 	}
 	// Each change stays a patch of its own, so that an error's position can be traced back.
-	tag, old, token := literal[:(len(literal)-len(hooked))/2], (len(s.word(at))-len(code))/2, s.tokens[at]
+	tag, old, token := literal[:(len(literal)-len(hooked))/2], (len(s.Word(at))-len(code))/2, s.Tokens[at]
 	for n := range patches {
 		patches[n].At += token.Start + old
 	}
@@ -124,11 +123,11 @@ func (w *rewriter) copy(o original, s source) string {
 		}
 	}
 	_, _ = fmt.Fprintf(&opening, "found ALIAS FOR found; BEGIN IF mtm.check_call('%d') THEN END IF; ", o.OID) // PERFORM would change FOUND and ROW_COUNT
-	first, last, closing := 0, len(s.tokens)-1, "; END"
-	for s.word(first) == "#" && first+3 < last { // an option of the compiler
+	first, last, closing := 0, len(s.Tokens)-1, "; END"
+	for s.Word(first) == "#" && first+3 < last { // an option of the compiler
 		first += 3
 	}
-	if s.at(last) == ';' {
+	if s.At(last) == ';' {
 		closing = " END"
 	}
 	return apply(s, slices.Concat([]statement.Patch{s.before(first, opening.String())}, w.hooks(s, 0), []statement.Patch{s.behind(last, closing)}))
@@ -136,7 +135,7 @@ func (w *rewriter) copy(o original, s source) string {
 
 func apply(s source, patches []statement.Patch) string {
 	slices.SortStableFunc(patches, func(a, b statement.Patch) int { return cmp.Compare(a.At, b.At) })
-	return statement.Apply(s.text, patches)
+	return statement.Apply(s.Source, patches)
 }
 
 // commit is a COMMIT with its hooks. No semicolon parts a hook from its COMMIT, so text that takes one for a part of an expression takes both.
@@ -146,21 +145,21 @@ const commit = " IF mtm.arm_commit(mtm.call_slot()) IS NOT NULL THEN %[1]s; END 
 // hooks returns the changes to all statements that end a transaction, may lead to one, or use an advisory lock.
 func (w *rewriter) hooks(s source, depth int) (patches []statement.Patch) {
 	starts := s.starts()
-	for i := range s.tokens {
+	for i := range s.Tokens {
 		switch {
-		case !s.begins(i):
+		case !s.BeginsCommand(i):
 		case s.ends(i):
-			if w.commits = true; s.at(i) == t.Token_COMMIT {
+			if w.commits = true; s.At(i) == t.Token_COMMIT {
 				verb, end := "COMMIT", s.semicolon(i)
-				if s.follow(i+1, t.Token_AND, t.Token_CHAIN) {
+				if s.Is(i+1, t.Token_AND, t.Token_CHAIN) {
 					verb = "COMMIT AND CHAIN"
 				}
-				patches = append(patches, s.instead(i, end, fmt.Sprintf(commit, verb)+strings.Repeat("\n", strings.Count(s.span(i, end), "\n"))))
+				patches = append(patches, s.instead(i, end, fmt.Sprintf(commit, verb)+strings.Repeat("\n", strings.Count(s.Span(i, end), "\n"))))
 			}
 		case s.leads(i) && starts[i]:
 			patches = append(patches, w.redirect(s, i, depth)...)
 		case s.leads(i): // a name, which in quotes cannot be a statement after all
-			patches = append(patches, s.instead(i, i, ` "`+pgname.Fold(s.word(i))+`" `))
+			patches = append(patches, s.instead(i, i, ` "`+s.Folded(i)+`" `))
 		}
 	}
 	return append(patches, s.clusterLocks(w.st.Redirects)...)
@@ -172,8 +171,8 @@ const guarded = " EXCEPTION WHEN SQLSTATE 'MTM00' THEN RAISE; END;"
 // redirect puts the CALL or DO at token i into a subtransaction, unless it can lead to code with hooks. A CALL leads to a copy only while its
 // name means what it did when the copy was made.
 func (w *rewriter) redirect(s source, i, depth int) []statement.Patch {
-	end := min(s.semicolon(i), len(s.tokens)-1)
-	if s.at(i) == t.Token_DO {
+	end := min(s.semicolon(i), len(s.Tokens)-1)
+	if s.At(i) == t.Token_DO {
 		if patches := w.redirectDo(s, i, depth); patches != nil {
 			return patches
 		}

@@ -7,107 +7,69 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 	"mtm/sql/statement"
 )
 
 // source is a client's statement, or code in PL/pgSQL, with its tokens.
-type source struct {
-	text   string
-	tokens []sqltoken.Token
-}
+type source struct{ sqltoken.Text }
 
 // foldsToCommit matches a word that is COMMIT or CHAIN in a Turkish locale with a single-byte encoding.
 var foldsToCommit = regexp.MustCompile(`(?i)^(comm[^\x00-\x7f]t|cha[^\x00-\x7f]n)$`)
 
 // lex fails if PostgreSQL might find other tokens: a backslash before a quote is read by standard_conforming_strings.
 func lex(text string) (s source, ok bool) {
-	if len(text) > statement.MaxText || sqltoken.Slow(text) {
-		return s, false
-	}
-	s.text = text
-	s.tokens, ok = sqltoken.Scan(text)
-	for i := range s.tokens {
-		if word := s.word(i); strings.HasPrefix(word, "'") && strings.Contains(strings.ReplaceAll(word, `\\`, ""), `\'`) || foldsToCommit.MatchString(word) {
+	s.Text, ok = sqltoken.LexBounded(text)
+	for i := range s.Tokens {
+		if word := s.Word(i); strings.HasPrefix(word, "'") && strings.Contains(strings.ReplaceAll(word, `\\`, ""), `\'`) || foldsToCommit.MatchString(word) {
 			return s, false
 		}
 	}
-	return s, ok && len(s.tokens) > 0
-}
-
-func (s source) at(i int) t.Token {
-	if i < 0 || i >= len(s.tokens) {
-		return t.Token_NUL
-	}
-	return s.tokens[i].Code
-}
-
-func (s source) word(i int) string {
-	if i < 0 || i >= len(s.tokens) {
-		return ""
-	}
-	return s.text[s.tokens[i].Start:s.tokens[i].End]
-}
-
-func (s source) among(i int, codes ...t.Token) bool { return slices.Contains(codes, s.at(i)) }
-
-func (s source) follow(i int, codes ...t.Token) bool {
-	for n, code := range codes {
-		if s.at(i+n) != code {
-			return false
-		}
-	}
-	return true
+	return s, ok && len(s.Tokens) > 0
 }
 
 // semicolon returns the first one from token i on, or the number of tokens.
 func (s source) semicolon(i int) int {
-	for i < len(s.tokens) && s.at(i) != ';' {
+	for i < len(s.Tokens) && s.At(i) != ';' {
 		i++
 	}
 	return i
 }
 
-// begins reports whether a statement may begin at token i. PL/pgSQL's grammar has no other place for one that is not a block or a loop.
-func (s source) begins(i int) bool {
-	return s.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || pgname.SameFolded(s.word(i-1), "loop")
-}
-
 // ends reports whether a COMMIT or ROLLBACK begins at token i, and not a use of a variable or column with that name.
 func (s source) ends(i int) bool {
-	return s.among(i, t.Token_COMMIT, t.Token_ROLLBACK) && (s.at(i+1) == ';' || s.follow(i+1, t.Token_AND, t.Token_CHAIN, ';') ||
-		s.follow(i+1, t.Token_AND, t.Token_NO, t.Token_CHAIN, ';'))
+	return s.Among(i, t.Token_COMMIT, t.Token_ROLLBACK) && (s.At(i+1) == ';' || s.Is(i+1, t.Token_AND, t.Token_CHAIN, ';') ||
+		s.Is(i+1, t.Token_AND, t.Token_NO, t.Token_CHAIN, ';'))
 }
 
 // leads reports whether a CALL or DO may begin at token i. It is false only where the word is certainly a variable, or a column in a CASE.
 func (s source) leads(i int) bool {
-	switch s.at(i) {
+	switch s.At(i) {
 	case t.Token_CALL:
-		if s.among(i+1, t.Token_IN_P, t.Token_AND, t.Token_OR, t.Token_WHEN, t.Token_ELSE) { // these are reserved
+		if s.Among(i+1, t.Token_IN_P, t.Token_AND, t.Token_OR, t.Token_WHEN, t.Token_ELSE) { // these are reserved
 			return false
 		}
-		return s.among(i+1, t.Token_IDENT, t.Token_UIDENT) || s.isName(i+1) && (s.at(i+2) == '.' || s.at(i+2) == '(' && s.at(i+1) != t.Token_BETWEEN)
+		return s.Among(i+1, t.Token_IDENT, t.Token_UIDENT) || s.isName(i+1) && (s.At(i+2) == '.' || s.At(i+2) == '(' && s.At(i+1) != t.Token_BETWEEN)
 	case t.Token_DO:
-		return s.at(i+1) != t.Token_NOTHING // not in a MERGE
+		return s.At(i+1) != t.Token_NOTHING // not in a MERGE
 	}
 	return false
 }
 
 // isBlock reports whether the code ends as a block does, so that what is added behind it completes no statement.
 func (s source) isBlock() bool {
-	last := len(s.tokens) - 1
-	if s.at(last) == ';' {
+	last := len(s.Tokens) - 1
+	if s.At(last) == ';' {
 		last--
 	}
-	return s.at(last) == t.Token_END_P || s.at(last-1) == t.Token_END_P && s.isName(last)
+	return s.At(last) == t.Token_END_P || s.At(last-1) == t.Token_END_P && s.isName(last)
 }
 
 // controls reports whether the code has a statement that ends a transaction, may lead to one, or works otherwise in a subtransaction.
 func (s source) controls() bool {
-	for i := range s.tokens {
-		if s.begins(i) && (s.ends(i) || s.leads(i)) || s.at(i) == t.Token_FREEZE ||
-			slices.Contains([]string{"transaction", "transaction_read_only", "pg_export_snapshot"}, pgname.Fold(s.word(i))) {
+	for i := range s.Tokens {
+		if s.BeginsCommand(i) && (s.ends(i) || s.leads(i)) || s.At(i) == t.Token_FREEZE ||
+			slices.Contains([]string{"transaction", "transaction_read_only", "pg_export_snapshot"}, s.Folded(i)) {
 			return true
 		}
 	}
@@ -115,12 +77,12 @@ func (s source) controls() bool {
 }
 
 func (s source) isName(i int) bool {
-	word := s.word(i)
-	if word == "" || s.among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST) {
+	word := s.Word(i)
+	if word == "" || s.Among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST) {
 		return false
 	}
 	first := word[0] | ' '
-	return s.among(i, t.Token_IDENT, t.Token_UIDENT) || first >= 'a' && first <= 'z'
+	return s.Among(i, t.Token_IDENT, t.Token_UIDENT) || first >= 'a' && first <= 'z'
 }
 
 // callee is what a CALL says about its procedure.
@@ -132,10 +94,10 @@ type callee struct {
 
 // callee reads the CALL at token i, and returns the last token of the name.
 func (s source) callee(i int) (c callee, last int, ok bool) {
-	for last = i + 1; s.at(i) == t.Token_CALL && s.isName(last) && s.at(last) != t.Token_UIDENT; last += 2 {
-		if c.written += s.word(last); s.at(last+1) != '.' {
+	for last = i + 1; s.At(i) == t.Token_CALL && s.isName(last) && s.At(last) != t.Token_UIDENT; last += 2 {
+		if c.written += s.Word(last); s.At(last+1) != '.' {
 			c.arguments = s.arguments(last + 1)
-			return c, last, s.at(last+1) == '('
+			return c, last, s.At(last+1) == '('
 		}
 		c.written, c.qualified = c.written+".", true
 	}
@@ -144,20 +106,20 @@ func (s source) callee(i int) (c callee, last int, ok bool) {
 
 // arguments counts those in the parentheses that open at token i, as callee.arguments does.
 func (s source) arguments(i int) int {
-	if s.at(i+1) == ')' {
+	if s.At(i+1) == ')' {
 		return 0
 	}
-	for n, depth := 1, 0; i < len(s.tokens) && s.at(i) != ';'; i++ {
+	for n, depth := 1, 0; i < len(s.Tokens) && s.At(i) != ';'; i++ {
 		switch {
-		case s.among(i, '(', '['):
+		case s.Among(i, '(', '['):
 			depth++
-		case s.among(i, ')', ']'):
+		case s.Among(i, ')', ']'):
 			if depth--; depth == 0 {
 				return n
 			}
-		case depth == 1 && s.at(i) == ',':
+		case depth == 1 && s.At(i) == ',':
 			n++
-		case depth == 1 && s.among(i, t.Token_VARIADIC, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS):
+		case depth == 1 && s.Among(i, t.Token_VARIADIC, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS):
 			return -1
 		}
 	}
@@ -167,41 +129,39 @@ func (s source) arguments(i int) int {
 // block reads the DO at token i, and returns its code and the token of that. It fails for other languages, and for strings with escapes.
 func (s source) block(i int) (code string, at int, ok bool) {
 	rest := i + 2
-	if at = i + 1; s.at(at) == t.Token_LANGUAGE {
+	if at = i + 1; s.At(at) == t.Token_LANGUAGE {
 		at, rest = i+3, i+1
 	}
 	end := i + 2
-	if s.at(rest) == t.Token_LANGUAGE {
-		if end = i + 4; pgname.Fold(s.word(rest+1)) != "plpgsql" && !slices.Contains([]string{"'plpgsql'", `"plpgsql"`}, s.word(rest+1)) {
+	if s.At(rest) == t.Token_LANGUAGE {
+		if end = i + 4; s.Folded(rest+1) != "plpgsql" && !slices.Contains([]string{"'plpgsql'", `"plpgsql"`}, s.Word(rest+1)) {
 			return "", 0, false
 		}
 	}
-	if s.at(at) != t.Token_SCONST || !s.among(end, ';', t.Token_NUL) || s.word(at)[0] != '$' && (s.word(at)[0] != '\'' || strings.Contains(s.word(at), `\`)) {
+	if s.At(at) != t.Token_SCONST || !s.Among(end, ';', t.Token_NUL) || s.Word(at)[0] != '$' && (s.Word(at)[0] != '\'' || strings.Contains(s.Word(at), `\`)) {
 		return "", 0, false
 	}
-	code, ok = sqltoken.Unquote(s.word(at))
+	code, ok = sqltoken.Unquote(s.Word(at))
 	return code, at, ok
 }
 
-func (s source) span(first, last int) string { return s.text[s.tokens[first].Start:s.tokens[last].End] }
-
 func (s source) before(i int, text string) statement.Patch {
-	return statement.Patch{At: s.tokens[i].Start, Text: text}
+	return statement.Patch{At: s.Tokens[i].Start, Text: text}
 }
 
 func (s source) behind(i int, text string) statement.Patch {
-	return statement.Patch{At: s.tokens[i].End, Text: text}
+	return statement.Patch{At: s.Tokens[i].End, Text: text}
 }
 
 func (s source) instead(first, last int, text string) statement.Patch {
-	return statement.Patch{At: s.tokens[first].Start, Len: s.tokens[last].End - s.tokens[first].Start, Text: text}
+	return statement.Patch{At: s.Tokens[first].Start, Len: s.Tokens[last].End - s.Tokens[first].Start, Text: text}
 }
 
 // oneLine returns the tokens from first to last without the comments and line breaks between them.
 func (s source) oneLine(first, last int) string {
 	words := make([]string, 0, last-first+1)
 	for i := first; i <= last; i++ {
-		words = append(words, s.word(i))
+		words = append(words, s.Word(i))
 	}
 	return strings.Join(words, " ")
 }

@@ -77,48 +77,35 @@ func (n *needs) readCreate(r reader) {
 	case object != "":
 		n.names = r.named(kinds[object])
 	}
-	if object == "table" && ifNew && len(r.tokens) > 0 {
-		if plain, _ := statement.Split(r.text[:head.tokens[0].Start] + r.text[r.tokens[0].Start:]); len(plain) == 1 {
+	if object == "table" && ifNew && len(r.Tokens) > 0 {
+		if plain, _ := statement.Split(r.Source[:head.Tokens[0].Start] + r.Source[r.Tokens[0].Start:]); len(plain) == 1 {
 			n.tables, n.ifNew = plain[0].Locks, true
 		}
 	}
 }
 
 // reader has the tokens of text that are not read yet.
-type reader struct {
-	text   string
-	tokens []sqltoken.Token
-}
+type reader struct{ sqltoken.Text }
 
-func read(text string) reader {
-	r := reader{text: text}
-	if len(text) <= maxRead && !sqltoken.Slow(text) {
-		r.tokens, _ = sqltoken.Scan(text)
+func read(text string) (r reader) {
+	if len(text) <= maxRead {
+		r.Text, _ = sqltoken.LexBounded(text)
 	}
 	return r
 }
 
-func (r *reader) word(i int) string {
-	if i >= len(r.tokens) {
-		return ""
-	}
-	return r.text[r.tokens[i].Start:r.tokens[i].End]
-}
-
 // skip reads words, if they come next.
 func (r *reader) skip(words ...string) bool {
-	for i, word := range words {
-		if !pgname.SameFolded(r.word(i), word) {
-			return false
-		}
+	if !r.Says(0, words...) {
+		return false
 	}
-	r.tokens = r.tokens[len(words):]
+	r.Text = r.From(len(words))
 	return true
 }
 
 // seek reads up to and including the next occurrence of words.
 func (r *reader) seek(words ...string) bool {
-	for ; len(r.tokens) > 0; r.tokens = r.tokens[1:] {
+	for ; len(r.Tokens) > 0; r.Tokens = r.Tokens[1:] {
 		if r.skip(words...) {
 			return true
 		}
@@ -131,7 +118,7 @@ func (r *reader) object() string {
 	if r.skip("user", "mapping") {
 		return ""
 	}
-	for _, words := range [][]string{{r.word(0), r.word(1)}, {r.word(0)}} {
+	for _, words := range [][]string{{r.Word(0), r.Word(1)}, {r.Word(0)}} {
 		if object := pgname.Fold(strings.Join(words, " ")); kinds[object] != "" && r.skip(words...) {
 			return object
 		}
@@ -141,18 +128,18 @@ func (r *reader) object() string {
 
 // name reads a name, which may have a schema.
 func (r *reader) name() string {
-	name, n := r.word(0), 1
-	for ; r.word(n) == "."; n += 2 {
-		name += "." + r.word(n+1)
+	name, n := r.Word(0), 1
+	for ; r.Word(n) == "."; n += 2 {
+		name += "." + r.Word(n+1)
 	}
-	r.tokens = r.tokens[min(n, len(r.tokens)):]
+	r.Text = r.From(n)
 	return name
 }
 
 func (r reader) named(kind string) []newName {
 	n := newName{kind: kind, name: r.name()}
-	for i, depth := 0, 0; kind == "routine" && i < len(r.tokens) && (i == 0 || depth > 0); i++ {
-		n.signature, depth = n.signature+" "+pgname.Fold(r.word(i)), depth+r.tokens[i].Nesting()
+	for i, depth := 0, 0; kind == "routine" && i < len(r.Tokens) && (i == 0 || depth > 0); i++ {
+		n.signature, depth = n.signature+" "+r.Folded(i), depth+r.Tokens[i].Nesting()
 	}
 	return []newName{n}
 }
@@ -193,8 +180,8 @@ func (r reader) selectedInto() []newName {
 
 // rolesInCode reads the rest of a DO. No event trigger fires for a role, so all that the code may create are locked before it runs.
 func (r reader) rolesInCode() (names []newName) {
-	for i := range r.tokens {
-		code, ok := sqltoken.Unquote(r.word(i))
+	for i := range r.Tokens {
+		code, ok := sqltoken.Unquote(r.Word(i))
 		if !ok {
 			continue
 		}
