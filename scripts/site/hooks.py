@@ -34,6 +34,8 @@ def on_files(files, config):
         file = File(in_site(page.relative_to(ROOT).as_posix()), config["docs_dir"], config["site_dir"], False)
         file.abs_src_path = str(page)
         files.append(file)
+    for sheet in config["extra_css"]:
+        files.append(File(sheet, str(Path(__file__).parent), config["site_dir"], False))
 
 
 def on_page_markdown(markdown, page, config, files):

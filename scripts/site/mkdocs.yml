@@ -5,6 +5,7 @@ site_dir: ../../dist/manual
 use_directory_urls: false
 strict: true
 hooks: [hooks.py]
+extra_css: [tables.css]
 theme:
   name: material
   font: false
