@@ -17,8 +17,8 @@ import (
 )
 
 // sqlPages are the pages whose sql blocks are run. Each page has a database of its own, in which its blocks run from top to bottom.
-var sqlPages = strings.Fields(`applications change-feeds databases ddl functions locks one-writer roles sequences sessions sql sql-functions
-	tables transactions`)
+var sqlPages = strings.Fields(`applications change-feeds databases ddl functions locks one-writer rare-cases roles sequences sessions sql
+	sql-functions tables transactions`)
 
 // Three comments in a block have a meaning:
 //
