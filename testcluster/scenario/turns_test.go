@@ -291,7 +291,9 @@ func nodesShareUntilRowsMeet(t *testing.T, c *testcluster.Cluster) {
 	stop.Store(true)
 	require.NoError(t, clients.Wait())
 	t.Logf("%d transactions failed when the rows began to meet", failedFirst)
-	require.Less(t, failedFirst, int64(15))
+	// Sharing ends at the sixth meeting of one row, and each fails a transaction of two nodes. Each of the six clients may then have one
+	// admitted, and begin another before its node has seen that meeting.
+	require.LessOrEqual(t, failedFirst, int64(6*2+6*2))
 	require.Equal(t, failedFirst, failed.Load())
 	require.Equal(t, sharedFirst, turnMetric(t, c, shared))
 	require.Equal(t, hotCommits.Load(), one[int64](t, clerk(t, c, 2), "SELECT n FROM counters WHERE id = 100"))
