@@ -37,6 +37,8 @@ run: {relative-path-mode: wd, allow-serial-runners: true}
 issues: {max-issues-per-linter: 0, max-same-issues: 0}
 linters:
   default: standard
+  settings:
+    govet: {disable: [cgocall]} # it opens the sources of whichever clone has filled the build cache, which may be gone
   exclusions:
     paths-except: ['^($(paste -sd '|' <<<"${files//./\\.}"))\$']
 END
