@@ -58,7 +58,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	})
 	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log, OnDemand: id != mtm.HomeDatabase})
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})
-	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Connect: connect, Log: log})
+	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Database: id, Core: core, Dial: dial, Connect: connect, Log: log})
 	s.repair = repair.New(repair.Config{
 		NodeID: cfg.NodeID, DataDir: cfg.DataDir, Core: core, Dial: dial, Logrep: inDatabase, Connect: connect, Incidents: d.incidents, Quarantine: d.quarantine,
 		Counted: d.metrics.Incident.Inc, Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,

@@ -31,11 +31,12 @@ type Core interface {
 
 // Config is what a Service needs.
 type Config struct {
-	NodeID  mtm.NodeID
-	Core    Core
-	Dial    admin.Dialer
-	Connect localpg.ConnectFunc
-	Log     *slog.Logger
+	NodeID   mtm.NodeID
+	Database mtm.DatabaseID
+	Core     Core
+	Dial     admin.Dialer
+	Connect  localpg.ConnectFunc
+	Log      *slog.Logger
 }
 
 // Service implements gateway.Indexes, and answers other nodes. It is safe for concurrent use.

@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
+	"mtm/internal/node/demand"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 )
@@ -25,8 +26,9 @@ var taskSweep = retry.Task{
 const (
 	// sweepInterval is the least time between two sweeps of a node that serves. Each opens a session.
 	sweepInterval = 2 * time.Second
-	// sweepDelay is the longest that a sweep waits for a pause in DDL, so that an installer does not cause one login after another.
-	sweepDelay = 30 * time.Second
+	// sweepDelay is the longest that a sweep waits for a pause in DDL, so that an installer does not cause one login after another. Outside the
+	// main database, Run ends demand.Brief after the call that preceded the DDL, and must have swept by then.
+	sweepDelay, othersSweepDelay = 30 * time.Second, demand.Brief - sweepInterval
 	// sweepLockTimeoutMs bounds the wait for a transaction that uses the table, so that other tables get their turn.
 	sweepLockTimeoutMs = 5000
 	// recoveryLockTimeoutMs is that bound while the node recovers: recovery queues behind the drop.
@@ -40,6 +42,10 @@ var errInUse = errors.New("a build or a drop is under way on the table")
 func (svc *Service) Run(ctx context.Context) error {
 	changed := svc.cfg.Core.WatchCatalog()
 	var last, firstDDL, lastDDL time.Time // the two of DDL are zero if a sweep has followed it
+	delay := sweepDelay
+	if svc.cfg.Database != mtm.HomeDatabase {
+		delay = othersSweepDelay
+	}
 	svc.setDirty(true)
 	for period := pollInterval; retry.Pause(ctx, period) == nil; {
 		recovering, st := svc.recovering(), svc.cfg.Core.Status()
@@ -53,7 +59,7 @@ func (svc *Service) Run(ctx context.Context) error {
 		if !recovering && (st == nil || st.Status != mtm.StatusOnline || time.Since(last) < sweepInterval) {
 			continue
 		}
-		due := !lastDDL.IsZero() && (recovering || time.Since(lastDDL) >= sweepInterval || time.Since(firstDDL) >= sweepDelay)
+		due := !lastDDL.IsZero() && (recovering || time.Since(lastDDL) >= sweepInterval || time.Since(firstDDL) >= delay)
 		if dirty := svc.setDirty(false); !due && !dirty {
 			continue
 		}
