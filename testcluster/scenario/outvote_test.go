@@ -181,18 +181,13 @@ func TestALoginTriggerLocksNobodyOut(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, AllDatabases: true})
 	home := c.Node(1).Connect()
 	event := one[string](t, home, "SELECT CASE WHEN current_setting('server_version_num')::int < 170000 THEN 'sql_drop' ELSE 'login' END")
-	execSQL(t, home, "CREATE DATABASE shop")
+	execSQL(t, home, "CREATE DATABASE model")
+	execVisiting(t, c.In("model").Node(1), "CREATE FUNCTION greet() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
+	execSQL(t, home, "CREATE DATABASE shop TEMPLATE model") // the trigger is then its first commit, for which mtmd has to log in
 	shop := c.In("shop")
 	db := shop.Node(1).Connect()
-	execSQL(t, db, "CREATE FUNCTION greet() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
 	for _, n := range c.Nodes() {
-		pg := n.ConnectPg()
-		await(t, c, "the end of mtmd's sessions in the database", func() error {
-			if left := one[int](t, pg, "SELECT count(*) FROM pg_stat_activity WHERE datname = 'shop' AND application_name = 'mtm_finish'"); left > 0 {
-				return fmt.Errorf("%d are left", left)
-			}
-			return nil
-		})
+		require.Zero(t, one[int](t, n.ConnectPg(), "SELECT count(*) FROM pg_stat_activity WHERE datname = 'shop' AND application_name = 'mtm_finish'"))
 	}
 	execSQL(t, db, "CREATE EVENT TRIGGER greet ON "+event+" EXECUTE FUNCTION greet()")
 	require.Equal(t, 1, one[int](t, shop.Node(3).Connect(), "SELECT count(*) FROM pg_event_trigger WHERE evtname = 'greet'"))

@@ -78,7 +78,12 @@ func setvalOnOneNode(t *testing.T, c *testcluster.Cluster) {
 		require.True(t, one[bool](t, db, "SELECT nextval('down') < -500 AND nextval('cached') > 500"))
 		require.Equal(t, "22003", sqlState(errOf(db.Exec(t.Context(), "SELECT setval('down', 5)"))))
 	}
-	require.Less(t, one[int](t, c.Node(1).Connect(), "SELECT min(id) FROM counted WHERE node = 3"), 20)
+	require.Equal(t, 2048+3, one[int](t, c.Node(1).Connect(), "SELECT min(id) FROM counted WHERE node = 3"), "its series begins behind the head")
+
+	execAll(t, c.Node(1).Connect(), "SET mtm.sequence_heads = off", "CREATE SEQUENCE headless", "SELECT setval('headless', 9000)") // as of an older release
+	db := c.Node(3).Connect()
+	execSQL(t, db, "SELECT setval('headless', 1, false)")
+	require.Equal(t, 3, one[int](t, db, "SELECT nextval('headless')"))
 }
 
 func errOf[T any](_ T, err error) error { return err }

@@ -110,14 +110,14 @@ func ownWords(t *testing.T, c *testcluster.Cluster) {
 	}
 	root := c.Node(1).Connect()
 	execSQL(t, root, "CREATE SEQUENCE bosses; CREATE TABLE theirs (a int)")
-	execSQL(t, db, "CREATE SEQUENCE own.s; SELECT setval('own.s', 1000)")
+	execSQL(t, db, "CREATE SEQUENCE own.s; SELECT setval('own.s', 100000)")
 	for _, sql := range []string{"SELECT mtm.setval_done('bosses', 1000, true, 1)", "INSERT INTO mtm.setvals VALUES ('bosses', 1000, true)", "SELECT setval('bosses', 1000)",
 		"SELECT mtm.make_table_local('theirs')", "INSERT INTO mtm.local_tables VALUES ('theirs'::regclass)"} {
 		require.Equal(t, "42501", stateOf(t, db, sql), sql)
 	}
 	for _, n := range c.Nodes() {
-		require.Greater(t, ofNode[int](t, n, "SELECT last_value::int FROM own.s"), 900, "node %d", n.ID)
-		require.Less(t, ofNode[int](t, n, "SELECT last_value::int FROM bosses"), 20, "node %d", n.ID)
+		require.Greater(t, ofNode[int](t, n, "SELECT last_value::int FROM own.s"), 90000, "node %d", n.ID)
+		require.True(t, ofNode[bool](t, n, "SELECT NOT is_called AND last_value = set_start FROM bosses, mtm.sequences WHERE seqid = 'bosses'::regclass"), "node %d", n.ID)
 	}
 	execSQL(t, root, "GRANT pg_read_all_data, pg_write_all_data TO mallory; DROP SEQUENCE bosses; DROP TABLE theirs")
 	for _, sql := range []string{
