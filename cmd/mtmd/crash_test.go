@@ -46,7 +46,11 @@ func TestCrashIsNotTakenForWrongConfiguration(t *testing.T) {
 	for name := range crashes {
 		out, status := child(name, "--version")
 		require.Contains(t, out, name)
-		require.Equal(t, syscall.SIGABRT, status.Signal(), "%s: exit code %d", name, status.ExitStatus())
+		signals := []syscall.Signal{syscall.SIGABRT}
+		if name == "SIGQUIT" { // The runtime then stops each thread wherever it is to print its stack, and that can fault.
+			signals = append(signals, syscall.SIGSEGV)
+		}
+		require.Contains(t, signals, status.Signal(), "%s: exit code %d\n%s", name, status.ExitStatus(), out)
 	}
 	_, status := child("none", "--no-such-flag")
 	require.Equal(t, 2, status.ExitStatus())
