@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -83,17 +82,15 @@ func (f *Finisher) Stamp(done func()) { f.put(finishJob{stamped: done}) }
 // Connected returns when a worker has a session, with postgres.ErrNoDatabase when one finds that the database does not exist, or with the error
 // of ctx.
 func (f *Finisher) Connected(ctx context.Context) error {
-	before, absent := f.absences.Load(), error(nil)
+	before, connected := f.absences.Load(), false
 	err := await.Until(ctx, func() bool {
-		if f.sessions.Load() > 0 {
-			return true
-		}
-		if f.absences.Load() != before {
-			absent = postgres.ErrNoDatabase
-		}
-		return absent != nil
+		connected = f.sessions.Load() > 0
+		return connected || f.absences.Load() != before
 	})
-	return cmp.Or(err, absent)
+	if err == nil && !connected {
+		return postgres.ErrNoDatabase
+	}
+	return err
 }
 
 func (f *Finisher) put(jobs ...finishJob) {
