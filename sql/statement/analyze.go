@@ -38,7 +38,7 @@ func (w words) analysis() *Analysis {
 		return nil
 	}
 	for _, table := range (words{w.From(i)}).list() {
-		a.Tables = append(a.Tables, w.Source[table.Tokens[0].Start:table.Tokens[len(table.Tokens)-1].End])
+		a.Tables = append(a.Tables, table.Span(0, len(table.Tokens)-1))
 	}
 	return &a
 }

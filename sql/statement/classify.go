@@ -234,7 +234,7 @@ func mentions(w words, s *Statement) {
 		if tok.End-tok.Start > 64 {
 			continue
 		}
-		switch word := w.Source[tok.Start:tok.End]; {
+		switch word := w.Word(i); {
 		case containsFold(word, "transaction_read_only"):
 			s.Flags |= ShowsReadOnly
 		case containsFold(word, "pg_prepared_statements"):

@@ -113,6 +113,7 @@ func (c *DatabaseCommand) read(w words, i int) string {
 	word := w.Word(i)
 	switch {
 	case len(word) > 2 && word[0] == '"':
+		return pgname.Read(word)
 	case len(word) > 2 && word[0] == '\'' && !strings.ContainsAny(word, "\\\n\r"):
 		name, _ := sqltoken.Plain(word)
 		return name
@@ -120,5 +121,5 @@ func (c *DatabaseCommand) read(w words, i int) string {
 		c.Unreadable = true
 		return ""
 	}
-	return pgname.Read(word)
+	return pgname.Fold(word)
 }

@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
-
-	"mtm/internal/base/pgname"
 )
 
 // Index is a CREATE INDEX, or a DROP INDEX of one index. Names are as written.
@@ -106,7 +104,7 @@ var inertKeywords = strings.Fields(`and any array as asc case cast collate desc 
 // isInert reports whether token i is no reserved word, or one of inertKeywords.
 func isInert(w words, i int) bool {
 	token := w.Tokens[i]
-	word := pgname.Fold(w.Source[token.Start:token.End])
+	word := w.Folded(i)
 	return token.Alias || word[0] < 'a' || word[0] > 'z' || slices.Contains(inertKeywords, word)
 }
 

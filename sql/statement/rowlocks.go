@@ -71,7 +71,7 @@ func rowLocks(w words, s *Statement) {
 	}
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
-		s.Body.Locked = lockedNames(pgname.Fold(w.Source[w.Tokens[0].Start:w.Tokens[len(w.Tokens)-1].End]))
+		s.Body.Locked = lockedNames(pgname.Fold(w.Span(0, len(w.Tokens)-1)))
 	}
 }
 

@@ -15,10 +15,8 @@ import (
 	"mtm/sql/schema"
 )
 
-// The bounds of a database's name in bytes, which is PostgreSQL's, and of the number of those that are excluded.
-const (
-	maxExcluded = 1000
-)
+// maxExcluded bounds the number of databases that are excluded.
+const maxExcluded = 1000
 
 // Excluded reports whether the operator has declared that database local.
 func (c *Cluster) Excluded(database string) bool {
