@@ -119,8 +119,8 @@ reference: deps ## update the lists of the manual that are generated from the co
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')
 
-proto: ## generate proto/mtmpb
-	$(GO) generate ./proto/...
+proto: ## generate proto/mtmpb and internal/callpb
+	$(GO) generate ./proto/... ./internal/callpb
 
 clean: ## remove what was built
 	rm -rf bin dist .cache

@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 )
@@ -172,12 +172,12 @@ func (r *Revival) Wait(ctx context.Context, d time.Duration) error {
 }
 
 // Catalog caches table definitions, and tracks the rows that transactions in flight change. Give all parts of a node the same one.
-type Catalog struct{ shared *catalog.Catalog }
+type Catalog struct{ shared *nodestate.Catalog }
 
 // NewCatalog returns an empty Catalog.
-func NewCatalog() *Catalog { return &Catalog{catalog.NewCatalog()} }
+func NewCatalog() *Catalog { return &Catalog{nodestate.NewCatalog()} }
 
-func (c *Catalog) inner() *catalog.Catalog {
+func (c *Catalog) inner() *nodestate.Catalog {
 	if c == nil {
 		return nil
 	}
@@ -225,7 +225,7 @@ func (c *Catalog) Since(mark mtm.CatalogMark) (changes []mtm.CatalogChange, next
 // Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
 // logical decoding is behind. c may be nil.
 func (c *Catalog) Pacer(hurried func() bool) func(bytes int) {
-	pacer := catalog.Pacer{Hurried: hurried}
+	pacer := nodestate.Pacer{Hurried: hurried}
 	return func(bytes int) {
 		if c != nil {
 			pacer.Step(&c.shared.Backlog, bytes)

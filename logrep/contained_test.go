@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/testsize"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/pgtest"
 )
 
@@ -28,7 +28,7 @@ func TestDDLHasTheRightsOfItsRole(t *testing.T) {
 	for _, what := range []string{"RESET SESSION AUTHORIZATION", "SET SESSION AUTHORIZATION postgres", "RESET ROLE", "SET ROLE postgres", "SELECT set_config($q$session_authorization$q$, $q$postgres$q$, false)",
 		"SET search_path = own, pg_catalog", "PREPARE s1 AS SELECT own.evil(1, $q$RESET SESSION AUTHORIZATION$q$)", "SET mtm.usual_path = $q$own, pg_catalog$q$"} {
 		n++
-		d := ddl.Message{SessionUser: "weak", Role: "weak", SearchPath: "own, pg_catalog",
+		d := ddltext.Message{SessionUser: "weak", Role: "weak", SearchPath: "own, pg_catalog",
 			Text: fmt.Sprintf("ALTER TABLE own.t ADD CHECK (own.evil(v, %s) = v), ADD c%d int", mtm.QuoteLiteral(what), n)}
 		steps := pgtest.DDL(d)
 		steps[1] = "SELECT 1" // it would go through here, where the session is a superuser's
@@ -44,7 +44,7 @@ func TestDDLHasTheRightsOfItsRole(t *testing.T) {
 	}
 	require.Len(t, got, 6, "the others are allowed, and change nothing of the worker's: %v", got)
 	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_proc WHERE proname LIKE 'run mtm%'"))
-	temporary := pgtest.DDL(ddl.Message{SessionUser: "weak", Role: "weak", Text: "ALTER TABLE own.t ADD CHECK (own.evil(v, 'CREATE TEMP TABLE pg_class (a int)') = v)"})
+	temporary := pgtest.DDL(ddltext.Message{SessionUser: "weak", Role: "weak", Text: "ALTER TABLE own.t ADD CHECK (own.evil(v, 'CREATE TEMP TABLE pg_class (a int)') = v)"})
 	temporary[1] = "SELECT 1"
 	c := p.Prepare(temporary...)
 	require.Equal(t, "0A000", p.Apply(c).Code)
@@ -121,7 +121,7 @@ func TestRowsOfOwnersWithoutRights(t *testing.T) {
 		}
 		p.Commit(fmt.Sprintf("INSERT INTO %s (id, v) SELECT g, 'a' FROM generate_series(1, 60) g", table), fmt.Sprintf("UPDATE %s SET id = 100 + id, v = 'b' WHERE id < 4", table),
 			fmt.Sprintf("UPDATE %s SET v = 'c' WHERE id = 5", table), fmt.Sprintf("DELETE FROM %s WHERE id = 101 OR id > 10 AND id < 50", table))
-		d := ddl.Message{SessionUser: "postgres", Role: "postgres", Text: "ALTER TABLE " + table + " ALTER id TYPE bigint, ADD w int"}
+		d := ddltext.Message{SessionUser: "postgres", Role: "postgres", Text: "ALTER TABLE " + table + " ALTER id TYPE bigint, ADD w int"}
 		steps := pgtest.DDL(d)
 		steps[1] = d.Text
 		p.Commit(append(append([]string{fmt.Sprintf("UPDATE %s SET v = 'd' WHERE id = 6", table)}, steps...), fmt.Sprintf("UPDATE %s SET v = 'e', w = 1 WHERE id = 6", table))...)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/pgtest"
 )
 
@@ -31,7 +31,7 @@ func TestDDLThenRowsInOneTransaction(t *testing.T) {
 func TestDDLRunsInTheSurroundingsOfItsClient(t *testing.T) {
 	p := newPair(t, "DO $$ BEGIN CREATE ROLE ddl_owner; EXCEPTION WHEN duplicate_object THEN NULL; END $$", "CREATE SCHEMA s AUTHORIZATION ddl_owner")
 	p.A.Exec("SET search_path = s, public; SET check_function_bodies = off; SET DateStyle = 'German'")
-	d := ddl.Message{Role: "ddl_owner", SessionUser: "postgres", SearchPath: "s, public",
+	d := ddltext.Message{Role: "ddl_owner", SessionUser: "postgres", SearchPath: "s, public",
 		Settings: map[string]string{"check_function_bodies": "off", "DateStyle": "German, DMY", "session_replication_role": "origin", "my.own": "1", "not_in_this_version": "1"}}
 	d.Text = "CREATE TABLE t (id int PRIMARY KEY, d date DEFAULT '02.03.2024')"
 	f := d
@@ -51,7 +51,7 @@ func TestTableAsExecute(t *testing.T) {
 	p.A.Exec("PREPARE q (int) AS SELECT random() AS r, $1 AS i")
 	for i, sql := range []string{"CREATE TABLE e AS EXECUTE q(5)", "EXPLAIN (ANALYZE, COSTS OFF) CREATE TABLE f AS EXECUTE q(6)",
 		"EXPLAIN ANALYZE VERBOSE CREATE TABLE g AS SELECT random() AS r"} {
-		d := ddl.Message{Text: sql}
+		d := ddltext.Message{Text: sql}
 		if i < 2 {
 			d.Prepared, d.Prepare = "q", "PREPARE q (int) AS SELECT random() AS r, $1 AS i;"
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/pgtest"
 )
 
@@ -22,7 +22,7 @@ func TestLastingStatementsOutliveDDL(t *testing.T) {
 	w, version := newSoleWorker(p), 0
 	migrate := func(command string) {
 		version++
-		steps := pgtest.DDL(ddl.Message{SessionUser: "weak", Role: "weak",
+		steps := pgtest.DDL(ddltext.Message{SessionUser: "weak", Role: "weak",
 			Text: fmt.Sprintf("ALTER TABLE own.altered ADD CHECK (own.on_facts(%s))", mtm.QuoteLiteral(command))})
 		w.commit(append(steps, fmt.Sprintf("INSERT INTO own.versions VALUES (%d)", version))...)
 	}

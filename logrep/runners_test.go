@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -84,11 +84,11 @@ func TestRunnersAreKeptAndContainTheirCode(t *testing.T) {
 	p.Same("own.t", "own.plain")
 
 	// DDL uses the runner too. A role that is not committed yet has none.
-	p.Commit(pgtest.DDL(ddl.Message{SessionUser: "weak", Text: "CREATE INDEX ON own.t (own.code('SELECT' || left(v, 0)))"})...)
+	p.Commit(pgtest.DDL(ddltext.Message{SessionUser: "weak", Text: "CREATE INDEX ON own.t (own.code('SELECT' || left(v, 0)))"})...)
 	require.Equal(t, []string{"|weak kept t"}, ran())
 	role := postgres.QuoteIdent(p.A.Rows("SELECT current_database()")[0])
 	p.Commit(pgtest.Join(pgtest.Text("CREATE ROLE "+role), pgtest.Text("CREATE SCHEMA fresh AUTHORIZATION "+role),
-		pgtest.DDL(ddl.Message{SessionUser: strings.Trim(role, `"`), Text: "CREATE TABLE fresh.t ()"}))...)
+		pgtest.DDL(ddltext.Message{SessionUser: strings.Trim(role, `"`), Text: "CREATE TABLE fresh.t ()"}))...)
 	require.Len(t, p.B.Rows("SELECT 1 FROM pg_class WHERE relowner = "+mtm.QuoteLiteral(role)+"::regrole"), 1)
 	require.Len(t, p.B.Rows(runners), 1)
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/pgtest"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestReplayBeginsWithTheOriginsPath(t *testing.T) {
 	p := newPair(t, "CREATE SCHEMA added; CREATE TYPE shape AS ENUM ('dot'); CREATE TABLE t (r regclass PRIMARY KEY)")
 	path := `"$user", public`
-	p.Commit(pgtest.DDL(ddl.Message{StartPath: &path, SearchPath: "added", Text: `DO $$ BEGIN
+	p.Commit(pgtest.DDL(ddltext.Message{StartPath: &path, SearchPath: "added", Text: `DO $$ BEGIN
 		EXECUTE 'SET search_path = ' || (SELECT reset_val FROM pg_settings WHERE name = 'search_path') || ', added';
 		CREATE TABLE added.layer (s shape);
 		EXECUTE format('COMMENT ON TABLE layer IS %L', current_setting('search_path'));

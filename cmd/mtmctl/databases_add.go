@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 func newAddDatabase() *cobra.Command {
@@ -49,7 +49,7 @@ With --all, add does that for each database that is not excluded, and CREATE DAT
 }
 
 func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error {
-	plan, err := procedure.PlanAll(cmd.Context(), nodes)
+	plan, err := runbook.PlanAll(cmd.Context(), nodes)
 	if err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
 	}
@@ -75,8 +75,8 @@ func warnOfAddition(cmd *cobra.Command, warning string) {
 	}
 }
 
-func replicateAll(cmd *cobra.Command, nodes []admin.Node, plan []procedure.LocalDatabase) error {
-	return procedure.ReplicateAll(cmd.Context(), nodes[0], plan, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
+func replicateAll(cmd *cobra.Command, nodes []admin.Node, plan []runbook.LocalDatabase) error {
+	return runbook.ReplicateAll(cmd.Context(), nodes[0], plan, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
 }
 
 func addDatabase(cmd *cobra.Command, nodes []admin.Node, a admin.Addition) error {

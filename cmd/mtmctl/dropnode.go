@@ -12,7 +12,7 @@ import (
 
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 func newDropNode() *cobra.Command {
@@ -86,11 +86,11 @@ Exit codes:
 type dropDryRun struct {
 	Node   int  `json:"node"`
 	DryRun bool `json:"dry_run"`
-	procedure.DropPlan
+	runbook.DropPlan
 }
 
 func showDropPlan(cmd *cobra.Command, nodes []admin.Node, id int) error {
-	plan, err := procedure.PrecheckDrop(cmd.Context(), nodes, id)
+	plan, err := runbook.PrecheckDrop(cmd.Context(), nodes, id)
 	if errors.Is(err, lifecycle.ErrDropsItself) {
 		return usageError{err}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 type forceQuorum struct {
@@ -95,8 +95,8 @@ func (f *forceQuorum) run(cmd *cobra.Command) error {
 }
 
 // connect checks the flags, and prepares to call the nodes. The caller calls close.
-func (f *forceQuorum) connect(cmd *cobra.Command) (procedure.ForcedQuorum, error) {
-	q := procedure.ForcedQuorum{Nodes: map[mtm.NodeID]admin.Quorum{}, Progress: func(line string) { reportProgress(cmd, line) }}
+func (f *forceQuorum) connect(cmd *cobra.Command) (runbook.ForcedQuorum, error) {
+	q := runbook.ForcedQuorum{Nodes: map[mtm.NodeID]admin.Quorum{}, Progress: func(line string) { reportProgress(cmd, line) }}
 	for _, id := range f.keep {
 		if !mtm.NodeID(id).Valid() {
 			return q, usageError{fmt.Errorf("--keep %d: a node's ID is 1 to %d", id, mtm.MaxNodes)}

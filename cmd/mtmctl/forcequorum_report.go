@@ -9,7 +9,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 // quorumReport is what force-quorum prints.
@@ -50,7 +50,7 @@ var verdictReasons = map[coordinator.Reason]string{
 	coordinator.ReasonNotAccepted: "no kept node had accepted a commit; the lost nodes may have committed it",
 }
 
-func newQuorumReport(p procedure.QuorumPlan) quorumReport {
+func newQuorumReport(p runbook.QuorumPlan) quorumReport {
 	r := quorumReport{
 		LastGenNum: p.Last.Num, LastGenMembers: p.Last.Members.IDs(), GenNum: max(p.Gen.Num, p.Last.Num), Source: p.Source,
 		AlreadyForced: p.Done, MayBeLost: []string{}, InDoubt: []doubtfulTxn{},

@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 func TestForceQuorumRefusesBadFlags(t *testing.T) {
@@ -40,7 +40,7 @@ func TestForceQuorumNamesARolledBackTransactionThatMayHaveBeenRead(t *testing.T)
 	plan, err := coordinator.PlanForce(kept)
 	require.NoError(t, err)
 	var text strings.Builder
-	newQuorumReport(procedure.QuorumPlan{ForcePlan: plan, Kept: kept}).writePlan(&text)
+	newQuorumReport(runbook.QuorumPlan{ForcePlan: plan, Kept: kept}).writePlan(&text)
 	require.Regexp(t, `mtm-3-4-7 +roll back .* mtm-2-4-9, which is committed, may have read it; its clients know it as mtm-3-4-6`, text.String())
 	require.Contains(t, text.String(), "At least 2 commits")
 }

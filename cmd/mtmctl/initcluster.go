@@ -8,7 +8,7 @@ import (
 
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 	"mtm/sql/schema"
 )
 
@@ -49,8 +49,8 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = lifecycle.InitRouted(cmd.Context(), r.Cluster, nodes, route)
 				if r.Done = err == nil; r.Done && allDatabases {
-					var plan []procedure.LocalDatabase
-					if plan, err = procedure.PlanAll(cmd.Context(), nodes); err == nil {
+					var plan []runbook.LocalDatabase
+					if plan, err = runbook.PlanAll(cmd.Context(), nodes); err == nil {
 						err = replicateAll(cmd, nodes, plan)
 					}
 					if err != nil {

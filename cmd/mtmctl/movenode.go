@@ -9,12 +9,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 // moveResult is what move-node prints.
 type moveResult struct {
-	procedure.Move
+	runbook.Move
 	DryRun bool `json:"dry_run"`
 }
 
@@ -41,7 +41,7 @@ A host name whose IP address changes needs no command.`,
 			if err != nil {
 				return err
 			}
-			plan, err := procedure.PlanMove(cmd.Context(), moved, func(a procedure.Address) (admin.Caller, error) { return t.dial(a.Peer, a.ID) })
+			plan, err := runbook.PlanMove(cmd.Context(), moved, func(a runbook.Address) (admin.Caller, error) { return t.dial(a.Peer, a.ID) })
 			if err == nil && !c.dryRun {
 				err = plan.Apply(cmd.Context())
 			}

@@ -14,7 +14,7 @@ import (
 
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 const reinitHelp = `reinit replaces the database and the journal of node NODE by a fresh copy of another node, while the others
@@ -48,14 +48,14 @@ type reinitResult struct {
 	Node   int  `json:"node"`
 	Done   bool `json:"done"`
 	DryRun bool `json:"dry_run"`
-	procedure.ReinitPlan
+	runbook.ReinitPlan
 }
 
 // reinit is the flags of the command.
 type reinit struct {
 	target  target
 	change  change
-	options procedure.ReinitOptions
+	options runbook.ReinitOptions
 	timeout time.Duration
 }
 
@@ -108,7 +108,7 @@ func (c *reinit) run(cmd *cobra.Command, id int) error {
 	defer cancel()
 
 	r := reinitResult{Node: id, DryRun: c.change.dryRun}
-	r.ReinitPlan, err = procedure.PlanReinit(ctx, node, slices.Delete(nodes, at, at+1), c.options)
+	r.ReinitPlan, err = runbook.PlanReinit(ctx, node, slices.Delete(nodes, at, at+1), c.options)
 	if err == nil && r.DryRun {
 		err = r.Rehearse(ctx, node, c.options)
 	} else if err == nil {
@@ -135,7 +135,7 @@ func (c *reinit) carryOut(ctx context.Context, cmd *cobra.Command, node admin.No
 			return err
 		}
 	}
-	return procedure.Reinit(ctx, node, r.ReinitPlan, c.options)
+	return runbook.Reinit(ctx, node, r.ReinitPlan, c.options)
 }
 
 func (r reinitResult) met() bool {

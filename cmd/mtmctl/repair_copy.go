@@ -15,7 +15,7 @@ import (
 	"mtm/internal/cluster/lifecycle"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/cluster/verify"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 // stuckWait is how long repair waits for a node to come online, or to say that it cannot.
@@ -155,12 +155,12 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 			others = append(others, r.nodes[other])
 		}
 	}
-	o := procedure.ReinitOptions{
+	o := runbook.ReinitOptions{
 		AddOptions: lifecycle.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
 		Report:     func(line string) { r.options.Progress("%s", line) }, DiscardLocalData: r.discardData,
 		DiscardDirectWrites: r.faults[id].Bypassed, // which a repair undoes in any case
 	}
-	plan, err := procedure.PlanReinit(ctx, r.nodes[id], others, o)
+	plan, err := runbook.PlanReinit(ctx, r.nodes[id], others, o)
 	if errors.Is(err, admin.ErrPrecheck) {
 		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(plan.Nodes))
 	} else if err != nil {
@@ -174,7 +174,7 @@ func (r *repairer) reinit(ctx context.Context, id int) error {
 	if err := r.ask(repairPlan{}, undone, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
 		return err
 	}
-	if err := procedure.Reinit(ctx, r.nodes[id], plan, o); err != nil {
+	if err := runbook.Reinit(ctx, r.nodes[id], plan, o); err != nil {
 		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d%s", err, id, r.result.donor, discardFlag(o.DiscardLocalData || o.DiscardDirectWrites))
 	}
 	_ = r.conn(id, mtm.HomeDatabase).RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort

@@ -11,9 +11,9 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
+	"mtm/internal/base/logkey"
 	"mtm/internal/members/reinit"
 	"mtm/internal/node/config"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/program"
 )
 

@@ -19,6 +19,7 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/dmq"
 	"mtm/internal/base/contain"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/health/pgmonitor"
@@ -33,7 +34,6 @@ import (
 	"mtm/internal/members/membership"
 	"mtm/internal/members/quorum"
 	"mtm/internal/members/reinit"
-	"mtm/internal/members/removal"
 	"mtm/internal/members/routing"
 	"mtm/internal/node/config"
 	"mtm/internal/node/disks"
@@ -42,12 +42,10 @@ import (
 	"mtm/internal/node/fault"
 	"mtm/internal/node/large"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/serverconf"
 	"mtm/internal/node/settings"
 	"mtm/internal/node/store"
-	"mtm/internal/node/threads"
 	"mtm/logrep"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
@@ -269,7 +267,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		},
 		[]func(context.Context) error{d.guard.Job("the scrub", d.scrub.Run), d.guard.Job("the delivery of mtmctl config", d.pgConfig.Run)},
 		[]func(context.Context) error{d.guard.Job("the check of storage errors", d.storage.Run), d.guard.Job("the quarantine", d.quarantine.Run)},
-		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return governThreads(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
@@ -318,7 +316,7 @@ func (d *daemon) register(s *grpc.Server) {
 	databases.Route(s, d.home.services, d.others.services)
 	d.reporter.Register(guarded)
 	d.reinit.Register(s, d.store, d.engine.Status, d.members)
-	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
+	membership.RegisterRemoval(s, membership.RemovalConfig{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(guarded)
 	d.soleLock.Register(s)
 	d.drain.Register(s)

@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"mtm"
-	"mtm/internal/admin"
+	"mtm/internal/adminserver"
+	"mtm/internal/callpb"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
-	"mtm/internal/jobs/analyze"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/jobs/indexbuild"
 	"mtm/internal/jobs/notifyrelay"
@@ -30,8 +30,8 @@ type served struct {
 	reserve    *reserve.Service
 	indexes    *indexbuild.Service
 	repair     *repair.Service
-	statistics *analyze.Service
-	admin      *admin.Service
+	statistics *adminserver.Statistics
+	admin      *adminserver.Service
 	publisher  *reporting.Publisher
 	services   databases.Services
 
@@ -63,8 +63,8 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		NodeID: cfg.NodeID, DataDir: cfg.DataDir, Core: core, Dial: dial, Logrep: inDatabase, Connect: connect, Incidents: d.incidents, Quarantine: d.quarantine,
 		Counted: d.metrics.Incident.Inc, Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
 	})
-	s.statistics = &analyze.Service{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
-	s.admin = admin.New(admin.Config{
+	s.statistics = &adminserver.Statistics{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
+	s.admin = adminserver.New(adminserver.Config{
 		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
 		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
 		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log, Guard: d.guard,
@@ -83,6 +83,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.indexes.Register(s.services)
 	s.repair.Register(guarded)
 	s.statistics.Register(guarded)
+	callpb.RegisterCallsServer(guarded, calls{s.repair.Definitions()})
 	return s
 }
 
@@ -90,3 +91,6 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 func (s *served) parts() []func(context.Context) error {
 	return []func(context.Context) error{s.publisher.Run, s.relay.Run, s.blocks.Run, s.admin.Run}
 }
+
+// calls is the gRPC service Calls. Each part that answers some of its methods is a field.
+type calls struct{ repair.Definitions }

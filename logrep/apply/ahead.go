@@ -9,8 +9,8 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/nodestate"
 )
 
 // An early start applies the rows of a large transaction while that transaction is still running on another node, which streams them into a file here
@@ -96,7 +96,7 @@ type earlyStart struct {
 	applier *Applier
 	// tables is the cache of table definitions when the first rows were to be applied. DDL replaces the node's cache, so a different pointer shows
 	// that the rows may have been applied to outdated definitions.
-	tables *catalog.State
+	tables *nodestate.State
 	// early is the placeholder job under which the worker applies rows until the transaction reaches COMMIT on its node, and the real job takes over.
 	// Cancelling early rolls those rows back.
 	early executor.Job

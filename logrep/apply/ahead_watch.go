@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -67,7 +67,7 @@ func (w *aheadWatcher) round(ctx context.Context) bool {
 	if closed || ctx.Err() != nil { // PostgreSQL may have closed the idle connection. The next round opens a new one.
 		return true
 	}
-	w.cfg.Log.Log(ctx, postgres.Severity(err), "could not read the lock waits of running transactions", logkey.Error, err)
+	w.cfg.Log.Log(ctx, postgres.Severity(err), "could not read the lock waits of running transactions", logkey.Err, err)
 	for _, e := range running {
 		e.giveUp(AheadFailed)
 	}

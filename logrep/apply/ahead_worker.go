@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 )
@@ -36,7 +36,7 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 
 	s, err := a.applyEarly(ctx, w, s, e)
 	if err != nil {
-		a.cfg.Log.Debug("stopped applying a running transaction", "origin", e.Origin, logkey.Error, err)
+		a.cfg.Log.Debug("stopped applying a running transaction", "origin", e.Origin, logkey.Err, err)
 	}
 	a.mu.Lock()
 	e.giveUpLocked(outcomeOf(err))

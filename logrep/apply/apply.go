@@ -12,8 +12,8 @@ import (
 	"mtm"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -97,7 +97,7 @@ type applyWorker struct {
 
 // NewApplier makes an Applier; nothing happens before Run.
 func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
-	if w, watches := sink.(catalog.Watcher); watches && cfg.Catalog != nil {
+	if w, watches := sink.(nodestate.Watcher); watches && cfg.Catalog != nil {
 		cfg.Catalog.Rivals.Watch(w)
 	}
 	return &Applier{

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -88,7 +88,7 @@ func (a *Applier) report(ctx context.Context, job *applyJob, err error) *mtm.Err
 	if errors.Is(err, postgres.ErrNoDatabase) {
 		return mtm.Conflict(fmt.Sprintf("node %d: the database was dropped", a.cfg.Node))
 	}
-	a.cfg.Log.Debug("apply failed", logkey.GID, job.GID.String(), logkey.Error, err)
+	a.cfg.Log.Debug("apply failed", logkey.GID, job.GID.String(), logkey.Err, err)
 	if early := executor.NamedEarly(a.cfg.Node, job.Payload, err); early != nil {
 		return early
 	}

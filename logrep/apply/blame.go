@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -59,7 +59,7 @@ func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfch
 			return a.cfg.In(database).Connect(ctx, pgpool.SelfCheck, nil)
 		})
 		c.database, c.suspicion, c.ended = database, s, time.Now()
-		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Error, c.fault)
+		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Err, c.fault)
 	}
 	return c.fault != nil && !errors.Is(c.fault, postgres.ErrNoDatabase)
 }

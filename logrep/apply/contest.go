@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 )
 
 // Contest describes a lock conflict between a remote transaction that is being applied and the local client session that blocks it.

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 

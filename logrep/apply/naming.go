@@ -6,21 +6,21 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/nodestate"
 )
 
 const namingPoll = 20 * time.Millisecond
 
 // conclude tells the commit protocol whether a remote transaction (job) was prepared. If it has DDL, conclude first waits for local transactions
-// whose regclass or enum values name an object that it renames or drops, since other nodes must apply those rows first (see catalog.Naming). The
+// whose regclass or enum values name an object that it renames or drops, since other nodes must apply those rows first (see nodestate.Naming). The
 // protocol is told of that wait as of any lock conflict between two committing transactions.
 func (a *Applier) conclude(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob, err error) {
 	if err != nil && s != nil {
 		err = s.Excuse(ctx, err)
 	}
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
-		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
+		err = a.cfg.Catalog.Naming.Await(job.GID, func(t nodestate.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
 				// The prepared DDL was aborted while it waited for local transactions whose rows name its objects. It needs no cleanup here, because
 				// each abort is followed by a ROLLBACK PREPARED.

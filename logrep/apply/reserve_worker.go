@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -70,7 +70,7 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
 	}
 	if err != nil && ctx.Err() == nil {
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not hold table locks for "+r.owner.String(), logkey.Error, err)
+		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not hold table locks for "+r.owner.String(), logkey.Err, err)
 	}
 	if err != nil && s != nil {
 		s.Close()

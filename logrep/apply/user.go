@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -39,7 +39,7 @@ func (c *Capture) watchBacklog(ctx context.Context) {
 		case <-c.cfg.Catalog.Backlog.Wanted():
 		}
 		if err := c.measureBacklog(ctx); err != nil && ctx.Err() == nil {
-			c.cfg.Log.Debug("could not measure how far logical decoding is behind", logkey.Error, err)
+			c.cfg.Log.Debug("could not measure how far logical decoding is behind", logkey.Err, err)
 			_ = await.Sleep(ctx, backlogIdle)
 		}
 	}

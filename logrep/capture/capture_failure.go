@@ -12,10 +12,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/fulldisk"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/ddl"
-	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -81,7 +81,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 		return err
 	}
 	if at.end == 0 && c.misreads.again(at.xid, err) {
-		c.cfg.Log.Info("PostgreSQL failed to stream a transaction; decoding it again", "xid", at.xid, logkey.Error, err)
+		c.cfg.Log.Info("PostgreSQL failed to stream a transaction; decoding it again", "xid", at.xid, logkey.Err, err)
 		c.resume.streamed, c.resume.cause = at.xid, nil
 		return errRestart
 	}
@@ -91,7 +91,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 		return err
 	}
 	cause := c.undecodable(err)
-	c.cfg.Log.Warn("PostgreSQL cannot decode a transaction; capture skips it", "xid", at.xid, logkey.GID, at.gid, logkey.Error, err)
+	c.cfg.Log.Warn("PostgreSQL cannot decode a transaction; capture skips it", "xid", at.xid, logkey.GID, at.gid, logkey.Err, err)
 	if at.end == 0 {
 		c.resume.streamed, c.resume.cause = at.xid, cause
 	} else {
@@ -127,8 +127,8 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 	switch {
 	case pg.Code == codeLockTimeout:
 		return mtm.Conflict(fmt.Sprintf("Logical decoding waited %v for a lock on a row type or a catalog that it needs for this transaction.", c.limits.lock))
-	case ddl.SeesTwoVersions(pg):
-		return mtm.Conflict(ddl.DecodedEarlyDetail + ": " + pg.Message)
+	case ddltext.SeesTwoVersions(pg):
+		return mtm.Conflict(ddltext.DecodedEarlyDetail + ": " + pg.Message)
 	case strings.HasPrefix(pg.Code, "22"):
 		e.Code, e.Hint = pg.Code, "Except in SQL_ASCII, text is replicated as UTF-8. Correct the value, or store it as bytea."
 	case tooLarge(pg):

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 )
 
 // blocker holds a lock that the walsender waits for: a prepared transaction, or a session.

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -98,7 +98,7 @@ func (m *captureMonitor) ask(ctx context.Context, question func(context.Context,
 		postgres.CloseConn(conn)
 	}
 	if err != nil {
-		m.cfg.Log.Debug("could not check the replication stream", logkey.Error, err)
+		m.cfg.Log.Debug("could not check the replication stream", logkey.Err, err)
 	}
 }
 

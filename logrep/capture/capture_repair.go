@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -163,7 +163,7 @@ func (c *Capture) eachDatabase(ctx context.Context, conn *pgconn.PgConn, lost []
 		}
 		other, err := f.connectToRenew(ctx)
 		if err != nil {
-			c.cfg.Log.Warn("could not connect to a database to check its publication", logkey.Error, err)
+			c.cfg.Log.Warn("could not connect to a database to check its publication", logkey.Err, err)
 			continue
 		}
 		errs = append(errs, do(f, ctx, other))

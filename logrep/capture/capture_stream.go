@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/audit"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/internal/wal"
@@ -59,7 +59,7 @@ func (s *captureStream) drop() {
 		err = errors.Join(err, t.abort())
 	}
 	if err != nil {
-		s.cfg.Log.Warn("could not remove a spill file", logkey.Error, err)
+		s.cfg.Log.Warn("could not remove a spill file", logkey.Err, err)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgname"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/largeobj"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/readback"
@@ -128,7 +128,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-		m.Content = ddl.RunningStatement(m.Content)
+		m.Content = ddltext.RunningStatement(m.Content)
 		t.ddlMessage = slices.Clone(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil

@@ -2,11 +2,11 @@ package capture
 
 import (
 	"mtm"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/wal"
 )
 
-var errDecodedEarly = mtm.Conflict(ddl.DecodedEarlyDetail + ".")
+var errDecodedEarly = mtm.Conflict(ddltext.DecodedEarlyDetail + ".")
 
 // checkDefinitions refuses t if PostgreSQL may have decoded its rows with names of tables, columns or enum values that t assigns only later, as can
 // happen after DDL was rolled back to a savepoint. If t swaps two names, the other nodes would silently write to the wrong object. logged is what the

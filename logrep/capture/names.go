@@ -9,7 +9,7 @@ import (
 
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgname"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/pgoutput"
 )
 
@@ -103,13 +103,13 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 	return err
 }
 
-// addDDL records the identifiers and constants of a DDL statement, a ddl.Message in JSON, to detect a concurrent rename or drop of what they name.
+// addDDL records the identifiers and constants of a DDL statement, a ddltext.Message in JSON, to detect a concurrent rename or drop of what they name.
 func (w *writtenNames) addDDL(message []byte) {
-	var d ddl.Message
+	var d ddltext.Message
 	if anybytes.Unmarshal(message, &d) != nil {
 		return // no node can run a malformed statement message
 	}
-	text := ddl.ScanText(d.Text, d.Escapes())
+	text := ddltext.ScanText(d.Text, d.Escapes())
 	for _, name := range text.Names() {
 		w.named.add([]byte(name))
 		w.schemas.add([]byte(name))

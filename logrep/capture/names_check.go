@@ -12,7 +12,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -80,7 +80,7 @@ func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint3
 	s.logMu.Unlock() // the stream of another database may need this stream's WAL reader meanwhile
 	defer s.logMu.Lock()
 	deadline := time.Now().Add(writersWait)
-	return s.cfg.Catalog.Naming.Await(gid, func(t catalog.Named) bool {
+	return s.cfg.Catalog.Naming.Await(gid, func(t nodestate.Named) bool {
 		own, ok := t.(*namedTxn)
 		if !ok || own.capture != s.Capture {
 			return t.Outdated(ctx)
@@ -97,7 +97,7 @@ func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint3
 	})
 }
 
-// Outdated implements catalog.Named.
+// Outdated implements nodestate.Named.
 func (t *namedTxn) Outdated(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, recheckWait)
 	defer cancel()

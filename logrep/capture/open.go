@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -52,7 +52,7 @@ func (s *captureStream) flush(ctx context.Context) error {
 			end, err = s.flushOn(ctx, &conn)
 		}
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Error, err)
+			s.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Err, err)
 		}
 		for _, r := range requests {
 			r(ctx, &auditing{stream: s, conn: conn, auditor: &auditor, end: end}, err)

@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
 )
@@ -75,7 +75,7 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 			if postgres.SQLState(err) == codeNoFreeSlot {
 				return nil, err
 			}
-			taskReplace.FailedAs(log, slog.LevelInfo, logkey.Error, err)
+			taskReplace.FailedAs(log, slog.LevelInfo, logkey.Err, err)
 		}
 		if err := await.Sleep(ctx, renewPause); err != nil {
 			return nil, err
@@ -152,7 +152,7 @@ func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) e
 	await.Signal(c.renewed)
 	c.cfg.Revival.Tell()                               // streams that have failed need not wait for their next attempt
 	if err := slots.Drop(ctx, conn, old); err != nil { // TendSlot does it
-		c.cfg.Log.Warn("could not drop the old replication slot; will retry", logkey.Error, err)
+		c.cfg.Log.Warn("could not drop the old replication slot; will retry", logkey.Err, err)
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (c *Capture) choose(ctx context.Context, conn *pgconn.PgConn) (string, erro
 	c.mu.Unlock()
 	for _, t := range stale {
 		if err := t.abort(); err != nil {
-			c.cfg.Log.Warn("could not remove a spill file", logkey.Error, err)
+			c.cfg.Log.Warn("could not remove a spill file", logkey.Err, err)
 		}
 	}
 	return slot, nil

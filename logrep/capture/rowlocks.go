@@ -10,7 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/pgoutput"
 )
@@ -151,6 +151,6 @@ func (s *captureStream) deliverUnread(t unreadTxn, err error) {
 		s.deliver(t.gid, t.lsn, p)
 		return
 	}
-	s.cfg.Log.Warn("aborting a transaction whose row locks could not be read", logkey.GID, t.gid.String(), logkey.Error, errors.Join(err, t.abort()))
+	s.cfg.Log.Warn("aborting a transaction whose row locks could not be read", logkey.GID, t.gid.String(), logkey.Err, errors.Join(err, t.abort()))
 	s.sink.Refused(t.gid, t.lsn, rowLockRefusal(err))
 }

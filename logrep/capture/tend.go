@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
 )
@@ -44,7 +44,7 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 		}
 		now, moves, err := c.tend(ctx, last)
 		if err != nil && ctx.Err() == nil {
-			taskTend.FailedAs(c.cfg.Log, slog.LevelInfo, logkey.Error, err)
+			taskTend.FailedAs(c.cfg.Log, slog.LevelInfo, logkey.Err, err)
 		} else {
 			taskTend.Succeeded(c.cfg.Log)
 		}

@@ -7,7 +7,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/readback"
 	"mtm/logrep/internal/textform"
@@ -25,13 +25,13 @@ type fragileColumn struct {
 
 // fragileColumns is what a relation keeps of them, until the next DDL.
 type fragileColumns struct {
-	state *catalog.State
+	state *nodestate.State
 	list  []fragileColumn
 }
 
 // fragileTypes is what a stream knows of types, until the next DDL.
 type fragileTypes struct {
-	state *catalog.State
+	state *nodestate.State
 	known readback.Types
 }
 

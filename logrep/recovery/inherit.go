@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
 )
@@ -67,7 +67,7 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 
 // inherit does the startup cleanup in the replicated database id, which is not the cluster's main one. It commits or rolls back the clients' own
 // two-phase transactions that were decided or never recorded, and adds the transactions that mtm has left prepared there to the startup state e.
-func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.DatabaseID, catalog *catalog.Catalog) error {
+func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.DatabaseID, catalog *nodestate.Catalog) error {
 	if err := resolveUserTransactions(ctx, conn, catalog); err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.Databa
 // resolveUserTransactions cleans up the clients' own two-phase transactions that the daemon's previous process left prepared. It finishes those whose
 // outcome the table mtm.prepared records, and rolls back those that were never recorded there. No session may be preparing meanwhile, except leftover
 // client sessions of that process, whose results can no longer reach a client.
-func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
+func resolveUserTransactions(ctx context.Context, conn *pgconn.PgConn, catalog *nodestate.Catalog) error {
 	there, err := postgres.HasUserTable(ctx, conn)
 	if err != nil || !there {
 		return err

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -302,7 +302,7 @@ func (r *Recoverer) again(ctx context.Context, home, s *executor.RecoverSession,
 		return nil
 	}
 	if failures == 0 {
-		r.cfg.Log.Info("batched recovery failed; temporarily applying changes one by one", logkey.GID, group[0].GID.String(), "transactions", len(group), logkey.Error, err)
+		r.cfg.Log.Info("batched recovery failed; temporarily applying changes one by one", logkey.GID, group[0].GID.String(), "transactions", len(group), logkey.Err, err)
 		s.Singly()
 		return nil
 	}
@@ -314,7 +314,7 @@ func (r *Recoverer) again(ctx context.Context, home, s *executor.RecoverSession,
 	if named := s.InUserCode(err); named != nil {
 		task, err = taskUserCode, named
 	}
-	task.FailedAs(r.cfg.Log, level, logkey.Error, err, logkey.GID, group[0].GID.String(), "transactions", len(group), "detail", detail)
+	task.FailedAs(r.cfg.Log, level, logkey.Err, err, logkey.GID, group[0].GID.String(), "transactions", len(group), "detail", detail)
 	if len(group) > 1 {
 		return nil
 	}

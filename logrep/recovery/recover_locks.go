@@ -8,11 +8,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 )

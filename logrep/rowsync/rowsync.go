@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -23,7 +23,7 @@ type Node struct {
 
 // New returns a Node for the PostgreSQL in cfg. It opens no connection yet.
 func New(cfg postgres.Config) *Node {
-	cfg.Catalog = catalog.NewCatalog() // A repair needs its own Catalog, because it clears the cache for each transaction.
+	cfg.Catalog = nodestate.NewCatalog() // A repair needs its own Catalog, because it clears the cache for each transaction.
 	return &Node{cfg: cfg.WithDefaults()}
 }
 

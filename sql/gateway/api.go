@@ -6,12 +6,10 @@ import (
 	"mtm"
 	"mtm/sql/gateway/hba"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/advisory"
-	"mtm/sql/gateway/internal/feature/analyze"
-	"mtm/sql/gateway/internal/feature/bootstrap"
 	"mtm/sql/gateway/internal/feature/drawn"
 	"mtm/sql/gateway/internal/feature/index"
-	"mtm/sql/gateway/internal/feature/listen"
 	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
@@ -45,16 +43,16 @@ type (
 	// Certifier checks SERIALIZABLE transactions against those of other nodes.
 	Certifier serial.Certifier
 	// Channels subscribes this node to the other nodes' notifications on the channels that its clients LISTEN to.
-	Channels listen.Channels
+	Channels feature.Channels
 	// HiddenIndex describes an index that the nodes are building or dropping concurrently. Meanwhile it has an internal name and is marked invalid,
 	// so that no query uses it.
 	HiddenIndex index.HiddenIndex
 	// Reindex is a REINDEX CONCURRENTLY, which each node runs by itself.
 	Reindex index.Reindex
 	// Analyze holds the ANALYZE statements of one transaction, for the other nodes to repeat.
-	Analyze analyze.Analyze
+	Analyze feature.Analyze
 	// Founder creates a cluster for mtm.init_cluster().
-	Founder bootstrap.Founder
+	Founder feature.Founder
 )
 
 // These are the orders for a session that keeps a transaction open during its commit, because PostgreSQL cannot prepare the transaction.

@@ -9,21 +9,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/advisory"
-	"mtm/sql/gateway/internal/feature/analyze"
-	"mtm/sql/gateway/internal/feature/bootstrap"
 	"mtm/sql/gateway/internal/feature/ddl"
 	"mtm/sql/gateway/internal/feature/drawn"
-	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
-	"mtm/sql/gateway/internal/feature/listen"
-	"mtm/sql/gateway/internal/feature/onenode"
 	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
-	"mtm/sql/gateway/internal/feature/twophase"
-	"mtm/sql/gateway/internal/feature/untrack"
-	"mtm/sql/gateway/internal/feature/virtual"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
@@ -45,8 +38,8 @@ type features struct {
 	tables   tablelock.Feature
 	rows     rowlock.Feature
 	drawn    drawn.Feature
-	listen   listen.Feature
-	virtual  virtual.Feature
+	listen   feature.Listen
+	virtual  feature.Virtual
 	call     *procedure.Call // the session's last one, or nil
 
 	// clusterLocks caches whether advisory locks, row locks and SERIALIZABLE hold across nodes. Finding that out (Config.ClusterLocks) may wait for
@@ -96,7 +89,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
 	f.serial.Reports, _ = conf.Certifier.(serial.Reports)
 	f.serial.Own = db.signals
-	f.listen = listen.Feature{Channels: conf.Channels}
+	f.listen = feature.Listen{Channels: conf.Channels}
 
 	var list []plan.Feature
 	add := func(feature plan.Feature, enabled bool) {
@@ -110,8 +103,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	add(&f.drawn, conf.Writer != nil)
 	add(&f.serial, true)
 	add(ddl.Feature{}, true)
-	add(hide.Feature{}, true)
-	add(twophase.Feature{Announce: conf.Commits.Announce, Retries: conf.RetryAutocommit, Retried: func() { f.Count(session.Retried) }}, true)
+	add(feature.Hide{}, true)
+	add(feature.TwoPhase{Announce: conf.Commits.Announce, Retries: conf.RetryAutocommit, Retried: func() { f.Count(session.Retried) }}, true)
 	add(index.Feature{
 		PID: pid,
 		Build: func(ctx context.Context, x index.HiddenIndex) (func(), *mtm.Error) {
@@ -124,12 +117,12 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		reindexing.Everywhere = func(ctx context.Context, o index.Reindex) []*mtm.Error { return conf.Everywhere(ctx, Reindex(o)) }
 	}
 	add(reindexing, true)
-	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
-	add(onenode.Feature{Node: srv.conf.Node}, l.Forwarded)
-	add(untrack.Feature{}, l.Defaults.TracksGIDs)
+	add(&feature.Statistics{Elsewhere: func(ctx context.Context, a feature.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
+	add(feature.OneNode{Node: srv.conf.Node}, l.Forwarded)
+	add(feature.Untrack{}, l.Defaults.TracksGIDs)
 	add(&f.virtual, l.Defaults.Virtual)
 	add(&f.listen, conf.Channels != nil)
-	add(bootstrap.Feature{Founder: db.founder}, db.founder != nil)
+	add(feature.Bootstrap{Founder: db.founder}, db.founder != nil)
 	add(f.databaseFeature(), srv.databases != nil)
 	add(f, true)
 
@@ -260,7 +253,7 @@ func (f *features) largeObjects() plan.Sending {
 }
 
 func (f *features) Split(text string) ([]*statement.Statement, bool) {
-	if standIn := (bootstrap.Feature{Founder: f.d.db.founder}).Split(text); standIn != nil {
+	if standIn := (feature.Bootstrap{Founder: f.d.db.founder}).Split(text); standIn != nil {
 		return standIn, true
 	}
 	return f.d.srv.cache.Split(text)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mtm/sql/gateway/internal/feature/listen"
+	"mtm/sql/gateway/internal/feature"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -158,7 +158,7 @@ func TestChannelsOfASessionAreBounded(t *testing.T) {
 	h := start(t, func(c *Config) { c.Channels = f })
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	all := ""
-	for i := range listen.MaxChannels {
+	for i := range feature.MaxChannels {
 		all += fmt.Sprintf("listen c%d;", i)
 	}
 	_, err := conn.Exec(bg, all)

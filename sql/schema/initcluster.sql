@@ -1,4 +1,4 @@
--- Until a cluster exists there is no schema mtm, and the gateway carries out this call (sql/gateway/internal/feature/bootstrap).
+-- Until a cluster exists there is no schema mtm, and the gateway carries out this call (sql/gateway/internal/feature/bootstrap.go).
 --- Creates a cluster, and returns when its nodes are online. The first argument names this node, and the second the others. Only a
 --- superuser may call it, through the gateway of a node that belongs to no cluster yet.
 ---

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 
 	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 // An image is a whole aged cluster, stopped, which is kept with the results of initdb. To start a copy of it and move that to new
@@ -102,7 +102,7 @@ func (c *Cluster) resumeImage(ctx context.Context) error {
 		return err
 	}
 	return c.withAdmin(func(nodes []admin.Node) error {
-		move, err := procedure.PlanMove(ctx, nodes, func(a procedure.Address) (admin.Caller, error) {
+		move, err := runbook.PlanMove(ctx, nodes, func(a runbook.Address) (admin.Caller, error) {
 			return nil, fmt.Errorf("the template has a node %d", a.ID)
 		})
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"mtm/cert"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 func (c *Cluster) certDir() string { return filepath.Join(c.dir, "certs") }
@@ -82,8 +82,8 @@ func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if !c.st.AllDatabases {
 		return nil
 	}
-	plan := []procedure.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
-	return procedure.ReplicateAll(ctx, nodes[0], plan, func(string) {})
+	plan := []runbook.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
+	return runbook.ReplicateAll(ctx, nodes[0], plan, func(string) {})
 }
 
 // waitAdmin waits until every mtmd listens where it serves mtmctl, which is a moment after it answers /status.

@@ -1,11 +1,11 @@
 // Package admin keeps the released names of mtm/internal/cluster/admin, mtm/internal/cluster/lifecycle and
-// mtm/internal/operator/procedure, where they are documented. It adds nothing.
+// mtm/internal/operator/runbook, where they are documented. It adds nothing.
 package admin
 
 import (
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 // The released types.
@@ -20,9 +20,9 @@ type (
 	CopyRequest    = admin.CopyRequest
 	CopyState      = admin.CopyState
 	DiscardRequest = admin.DiscardRequest
-	DropPlan       = procedure.DropPlan
+	DropPlan       = runbook.DropPlan
 	Dropped        = lifecycle.Dropped
-	ForcedQuorum   = procedure.ForcedQuorum
+	ForcedQuorum   = runbook.ForcedQuorum
 	Incidents      = admin.Incidents
 	InspectRequest = admin.InspectRequest
 	Installation   = admin.Installation
@@ -31,9 +31,9 @@ type (
 	NodeChecks     = admin.NodeChecks
 	Operator       = admin.Operator
 	Quorum         = admin.Quorum
-	QuorumPlan     = procedure.QuorumPlan
-	ReinitOptions  = procedure.ReinitOptions
-	ReinitPlan     = procedure.ReinitPlan
+	QuorumPlan     = runbook.QuorumPlan
+	ReinitOptions  = runbook.ReinitOptions
+	ReinitPlan     = runbook.ReinitPlan
 	Reiniter       = admin.Reiniter
 	RepairRequest  = admin.RepairRequest
 	RepairedRows   = admin.RepairedRows
@@ -80,17 +80,17 @@ var (
 	InitRouted        = lifecycle.InitRouted
 	LocaleOf          = admin.LocaleOf
 	ParseNode         = admin.ParseNode
-	PlanReinit        = procedure.PlanReinit
+	PlanReinit        = runbook.PlanReinit
 	Precheck          = lifecycle.Precheck
 	PrecheckAdd       = lifecycle.PrecheckAdd
 	PrecheckAddWith   = lifecycle.PrecheckAddWith
-	PrecheckDrop      = procedure.PrecheckDrop
+	PrecheckDrop      = runbook.PrecheckDrop
 	ProgressLine      = admin.ProgressLine
 	Refusal           = admin.Refusal
 	RegisterOperator  = admin.RegisterOperator
 	RegisterQuorum    = admin.RegisterQuorum
 	RegisterReinit    = admin.RegisterReinit
 	RegisterUninstall = admin.RegisterUninstall
-	Reinit            = procedure.Reinit
+	Reinit            = runbook.Reinit
 	Size              = admin.Size
 )

@@ -12,13 +12,13 @@ type Level string
 
 // The levels, gravest first.
 const (
-	Refused   Level = "refused"          // fails in a cluster, also with one writer
-	OneWriter Level = "needs one writer" // goes wrong with many writers
-	Setting   Level = "needs a setting"  // works with many writers once mtm.turns is strict
-	Care      Level = "needs care"       // differs from one server in a way that few applications notice, so it decides no verdict
+	Refused      Level = "refused"          // fails in a cluster, also with one writer
+	OneWriter    Level = "needs one writer" // goes wrong with many writers
+	turnsSetting Level = "needs a setting"  // works with many writers once mtm.turns is strict
+	Care         Level = "needs care"       // differs from one server in a way that few applications notice, so it decides no verdict
 )
 
-var levels = []Level{Refused, OneWriter, Setting, Care}
+var levels = []Level{Refused, OneWriter, turnsSetting, Care}
 
 // Kind names a cause. The values are part of the interface.
 type Kind string
@@ -44,14 +44,14 @@ const (
 	DenseIDs               Kind = "dense-ids"
 	TableLock              Kind = "table-lock"
 
-	ProcessID            Kind = "process-id"
-	StoredOID            Kind = "stored-oid"
-	ClaimInFunction      Kind = "claim-in-function"
-	TableLockInFunction  Kind = "table-lock-in-function"
-	AdvisoryLockRunsOnce Kind = "advisory-lock-runs-once"
-	VeryLongTransaction  Kind = "very-long-transaction"
-	LongTransaction      Kind = "long-transaction"
-	BusyWriters          Kind = "busy-writers"
+	processID            Kind = "process-id"
+	storedOID            Kind = "stored-oid"
+	claimInFunction      Kind = "claim-in-function"
+	tableLockInFunction  Kind = "table-lock-in-function"
+	advisoryLockRunsOnce Kind = "advisory-lock-runs-once"
+	veryLongTransaction  Kind = "very-long-transaction"
+	longTransaction      Kind = "long-transaction"
+	busyWriters          Kind = "busy-writers"
 
 	RolesInFunction          Kind = "roles-in-function"
 	NestedDDL                Kind = "nested-ddl"
@@ -69,7 +69,7 @@ const (
 	notifies Kind = "notifies"
 	// unpreparable is the same for SerializableUnpreparable.
 	unpreparable Kind = "unpreparable"
-	// A statement that fetchesProcessID and a processIDColumn are reported as ProcessID if there are both.
+	// A statement that fetchesProcessID and a processIDColumn are reported as processID if there are both.
 	fetchesProcessID Kind = "fetches-process-id"
 	processIDColumn  Kind = "process-id-column"
 	// changesRows marks the texts whose duration and rate matter.
@@ -128,26 +128,26 @@ var advice = []Finding{
 	{Kind: TransactionID, Level: OneWriter,
 		Cause:  "Each node counts transaction ids by itself. Ids and snapshots of different nodes cannot be compared, so a reader that follows them skips rows.",
 		Remedy: chooseOne + " for the whole cluster: ids then do not go back when the leader changes. Routing one role does not ensure that."},
-	{Kind: ProcessID, Level: OneWriter,
+	{Kind: processID, Level: OneWriter,
 		Cause:  "These store a process id, or compare one with a table's. On another node it is nobody's or somebody else's, so a live session seems to be gone.",
 		Remedy: chooseOne + ", and keep no process id across a change of leader."},
-	{Kind: StoredOID, Level: OneWriter,
+	{Kind: storedOID, Level: OneWriter,
 		Cause:  "These store the OID of a table, type or the like, which differs between nodes. regclass and its relatives keep their name, but not their number.",
 		Remedy: "Store the name. Or choose one writer, and look the numbers up again when the leader changes."},
 	{Kind: RowVersion, Level: OneWriter,
 		Cause:  "A row's xmin and xmax differ between nodes, so a token that was read on one node does not match on another.",
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
 	ofObstacle(obstacle.UnloggedTable, OneWriter),
-	{Kind: AdvisoryLockRunsOnce, Level: OneWriter,
+	{Kind: advisoryLockRunsOnce, Level: OneWriter,
 		Cause:  "These take an advisory lock and run dynamic SQL, so they cannot be repeated. One gets 40001 if another node has just taken the lock.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
-	{Kind: ClaimInFunction, Level: OneWriter,
+	{Kind: claimInFunction, Level: OneWriter,
 		Cause:  "These lock rows with SKIP LOCKED or NOWAIT and change none, so they do not wait for their node's turn. Sessions on two nodes get the same row, and one gets 40001.",
 		Remedy: chooseOne + ". Or update the row in the same function, or have the client send the locking clause."},
-	{Kind: TableLockInFunction, Level: OneWriter,
+	{Kind: tableLockInFunction, Level: OneWriter,
 		Cause:  "TRUNCATE and LOCK TABLE in a function, trigger or DO reach other nodes only at commit. The table's writers there get 40001 instead of queuing.",
 		Remedy: chooseOne + ". Or have the client run LOCK TABLE first, or retry on 40001."},
-	{Kind: VeryLongTransaction, Level: OneWriter,
+	{Kind: veryLongTransaction, Level: OneWriter,
 		Cause:  "Transactions that change rows take over 9 s. No node waits that long for another, so a transaction block that writes the same row gets 40001.",
 		Remedy: chooseOne + ". Or shorten them, lock the rows with FOR UPDATE first, or retry on 40001."},
 	{Kind: AdvisoryLockLookup, Level: OneWriter,
@@ -163,10 +163,10 @@ var advice = []Finding{
 		Cause:  "Between nodes SERIALIZABLE is checked by table, so transactions get 40001 although they use different rows.",
 		Remedy: chooseOne + ". Or route the role that uses it: ALTER ROLE ... SET mtm.route = leader."},
 
-	{Kind: LongTransaction, Level: Setting,
+	{Kind: longTransaction, Level: turnsSetting,
 		Cause:  "Transactions that change rows take over 0.9 s. By default no node waits that long for another, so a transaction block that writes the same row gets 40001.",
 		Remedy: setStrict},
-	{Kind: BusyWriters, Level: Setting,
+	{Kind: busyWriters, Level: turnsSetting,
 		Cause:  "Busy nodes whose rows rarely meet write at once by default. The first few transaction blocks whose rows then meet get 40001.",
 		Remedy: setStrict},
 

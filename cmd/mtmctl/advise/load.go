@@ -45,7 +45,7 @@ func (s *survey) readActivity(ctx context.Context, tx pgx.Tx) (err error) {
 	rows, _ := tx.Query(ctx, loadSQL, hotRows) // CollectOneRow returns the error
 	s.activity, err = pgx.CollectOneRow(rows, pgx.RowToStructByPos[activity])
 	if others := s.activity.OtherDatabases; len(others) > 0 {
-		s.gap(OtherDatabases, count(len(others), "other database")+", such as "+others[0], "repeat in each that the application uses")
+		s.gap(otherDatabases, count(len(others), "other database")+", such as "+others[0], "repeat in each that the application uses")
 	}
 	return err
 }
@@ -83,7 +83,7 @@ func covers(roles []string, role string) bool {
 	return slices.Contains(roles, "") || slices.Contains(roles, role)
 }
 
-// judgeLoad finds LongTransaction, VeryLongTransaction and BusyWriters.
+// judgeLoad finds longTransaction, veryLongTransaction and busyWriters.
 func (s *survey) judgeLoad(graph callGraph) {
 	statements := s.sourcesThat(func(src *source) bool { return src.recorded != nil && len(src.statements) > 0 })
 	byRole, changing := map[string]*habits{}, map[*source]bool{}
@@ -125,7 +125,7 @@ func (s *survey) judgeLoad(graph callGraph) {
 		}
 		n := min(byRole[role].blocks, byRole[role].changes)
 		if rate := n / s.recordedFor; n >= busyBlocks && rate >= busyRate && 2*s.activity.HotUpdates < n && !covers(s.activity.StrictRoles, role) {
-			s.add(BusyWriters, fmt.Sprintf("role %s, with %.0f transactions in a second", role, rate))
+			s.add(busyWriters, fmt.Sprintf("role %s, with %.0f transactions in a second", role, rate))
 		}
 	}
 }
@@ -134,8 +134,8 @@ func (s *survey) judgeLoad(graph callGraph) {
 func (s *survey) addLong(role string, ms float64, object string) {
 	object += (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 	if ms > strictLimit {
-		s.add(VeryLongTransaction, object)
+		s.add(veryLongTransaction, object)
 	} else if ms > holdLimit && !covers(s.activity.StrictRoles, role) {
-		s.add(LongTransaction, object)
+		s.add(longTransaction, object)
 	}
 }

@@ -72,13 +72,13 @@ func (s *survey) readOIDColumns(ctx context.Context, conn *pgx.Conn) error {
 		switch object := "column " + c.table + "." + c.name; {
 		case large:
 		case len(values) > 0 || catalogName.MatchString(c.name):
-			s.add(StoredOID, object)
+			s.add(storedOID, object)
 		default:
 			unknown = append(unknown, object)
 		}
 	}
 	if unknown != nil {
-		s.gap(OIDsUnknown, "what is kept in "+count(len(unknown), "column")+" of type oid, such as "+unknown[0],
+		s.gap(oidsUnknown, "what is kept in "+count(len(unknown), "column")+" of type oid, such as "+unknown[0],
 			"taken for large objects; repeat with SELECT on the table, when it has values")
 	}
 	return nil

@@ -94,7 +94,7 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 	if hidden > 0 {
 		s.gap(StatementsHidden, count(hidden, "statement")+" of other roles", "connect as a member of pg_read_all_stats")
 	} else if !slices.ContainsFunc(s.sources, s.ranOnTables) {
-		s.gap(StatementsNone, allStatements+", since none that is recorded uses its tables", "run the application, and repeat")
+		s.gap(statementsNone, allStatements+", since none that is recorded uses its tables", "run the application, and repeat")
 	}
 	if s.onNode() {
 		s.gap(OtherNodes, "statements that ran on other nodes", "repeat on each node")

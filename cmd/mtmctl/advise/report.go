@@ -14,8 +14,8 @@ const (
 
 // Report is the advice on one database.
 type Report struct {
-	Conclusion Conclusion `json:"conclusion"`
-	Setting    string     `json:"setting,omitempty"` // with NeedsSetting, the statement to run
+	Conclusion conclusion `json:"conclusion"`
+	Setting    string     `json:"setting,omitempty"` // with needsSetting, the statement to run
 	Verdict    Verdict    `json:"verdict"`
 	Summary    string     `json:"summary"`    // the conclusion in words, with every gap
 	Findings   []Finding  `json:"findings"`   // one for each kind that was found, gravest first
@@ -64,9 +64,9 @@ const (
 	ServerIsolationHidden  GapKind = "server-isolation-hidden"  // the session has another default than the server
 	TextUnread             GapKind = "text-unread"              // the lexer is not for a text, or refused it
 	WorkersHidden          GapKind = "workers-hidden"           // the role may not see the server's processes or libraries
-	StatementsNone         GapKind = "statements-none"          // none of those recorded uses a table of the application
-	OtherDatabases         GapKind = "other-databases"          // a report is on one database
-	OIDsUnknown            GapKind = "oids-unknown"             // a column of type oid is empty, or the role may not read it
+	statementsNone         GapKind = "statements-none"          // none of those recorded uses a table of the application
+	otherDatabases         GapKind = "other-databases"          // a report is on one database
+	oidsUnknown            GapKind = "oids-unknown"             // a column of type oid is empty, or the role may not read it
 	SequencesHidden        GapKind = "sequences-hidden"         // the role may not read a sequence, or it is locked
 )
 

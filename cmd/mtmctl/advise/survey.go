@@ -62,7 +62,7 @@ func (s *survey) report() *Report {
 	s.matchSources()
 	if columns := s.objects[processIDColumn]; columns != nil && s.objects[fetchesProcessID] != nil {
 		for _, object := range slices.Concat(columns.names, s.objects[fetchesProcessID].names) {
-			s.add(ProcessID, object)
+			s.add(processID, object)
 		}
 	}
 	if s.objects[Serializable] != nil {

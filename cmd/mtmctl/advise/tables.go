@@ -118,21 +118,21 @@ func (t tables) acrossStatements(all []statement, kinds []Kind) (more []Kind) {
 	}
 	has := func(match func(statement) bool) bool { return slices.ContainsFunc(all, match) }
 	keeps := anywhere(all, either(t.writes, assignsToRow))
-	add(ProcessID, has(func(s statement) bool {
+	add(processID, has(func(s statement) bool {
 		return givesProcessID(s.words) && (keeps || s.place&inDefault != 0 || s.some(t.uses))
 	}))
-	add(StoredOID, has(func(s statement) bool { return s.some(either(t.writes, assignsToRow)) && givesOID(s.words) }))
+	add(storedOID, has(func(s statement) bool { return s.some(either(t.writes, assignsToRow)) && givesOID(s.words) }))
 	add(fetchesProcessID, has(func(s statement) bool {
 		return s.place == sent && s.some(call("pg_backend_pid")) && !s.mentions("from")
 	}))
 
 	changes := anywhere(all, t.changesRows)
 	add(changesRows, changes)
-	add(ClaimInFunction, slices.Contains(kinds, RowLockInFunction) && !changes && anywhere(all, either(phrase("skip", "locked"), phrase("nowait"))))
-	add(TableLockInFunction, has(func(s statement) bool {
+	add(claimInFunction, slices.Contains(kinds, RowLockInFunction) && !changes && anywhere(all, either(phrase("skip", "locked"), phrase("nowait"))))
+	add(tableLockInFunction, has(func(s statement) bool {
 		return s.place&nested != 0 && s.some(func(w words, i int) bool { return w.is(i, "lock", "truncate") && t.locks(w, i) })
 	}))
-	add(AdvisoryLockRunsOnce, slices.Contains(kinds, AdvisoryLockInFunction) && anywhere(all, runsText))
+	add(advisoryLockRunsOnce, slices.Contains(kinds, AdvisoryLockInFunction) && anywhere(all, runsText))
 	return more
 }
 

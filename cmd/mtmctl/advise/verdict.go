@@ -5,38 +5,38 @@ import (
 	"strings"
 )
 
-// Conclusion is the verdict of a report's first line: the least that the application needs to run in a cluster.
-type Conclusion string
+// conclusion is the verdict of a report's first line: the least that the application needs to run in a cluster.
+type conclusion string
 
 // The conclusions, mildest first. The values are part of the interface.
 const (
-	RunsUnchanged  Conclusion = "runs_unchanged"
-	NeedsSetting   Conclusion = "needs_setting"
-	NeedsOneWriter Conclusion = "needs_one_writer"
-	CannotRun      Conclusion = "cannot_run"
+	runsUnchanged  conclusion = "runs_unchanged"
+	needsSetting   conclusion = "needs_setting"
+	needsOneWriter conclusion = "needs_one_writer"
+	cannotRun      conclusion = "cannot_run"
 )
 
 // conclude sets the verdicts and the summary from the findings. database is its quoted name.
 func (r *Report) conclude(database string) {
 	const chooseOneWriter = "Run mtmctl init-cluster --route leader, or later mtmctl route leader."
-	refused, oneWriter, setting := r.reasons(Refused), r.reasons(OneWriter), r.reasons(Setting)
+	refused, oneWriter, setting := r.reasons(Refused), r.reasons(OneWriter), r.reasons(turnsSetting)
 	r.Verdict = ManyWriters
 	if oneWriter != "" {
 		r.Verdict = ChooseOneWriter
 	}
 	switch {
 	case refused != "":
-		r.Conclusion, r.Summary = CannotRun, "Cannot run until you change what is refused: "+refused+"."
+		r.Conclusion, r.Summary = cannotRun, "Cannot run until you change what is refused: "+refused+"."
 		if oneWriter != "" {
 			r.Summary += " It then needs one writer."
 		}
 	case oneWriter != "":
-		r.Conclusion, r.Summary = NeedsOneWriter, "Needs one writer, because of "+oneWriter+". "+chooseOneWriter
+		r.Conclusion, r.Summary = needsOneWriter, "Needs one writer, because of "+oneWriter+". "+chooseOneWriter
 	case setting != "":
-		r.Conclusion, r.Setting = NeedsSetting, "ALTER DATABASE "+database+" SET mtm.turns = strict"
+		r.Conclusion, r.Setting = needsSetting, "ALTER DATABASE "+database+" SET mtm.turns = strict"
 		r.Summary = "Needs this setting: mtm.turns = strict, or writers get 40001 because of " + setting + ". As a superuser, run: " + r.Setting + ";"
 	default:
-		r.Conclusion, r.Summary = RunsUnchanged, "Runs unchanged with many writers."
+		r.Conclusion, r.Summary = runsUnchanged, "Runs unchanged with many writers."
 		if len(r.Gaps) > 0 {
 			r.Summary = "Runs unchanged with many writers, as far as could be read."
 		}

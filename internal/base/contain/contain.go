@@ -20,21 +20,25 @@ import (
 // safe has the packages that a panic may leave at any point. They release their locks by defer or hold them over assignments only, and
 // no commit depends on what they keep in memory. An entry that ends with a slash stands for all below it.
 var safe = []string{
-	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/sql/schema", "mtm/logrep/rowsync",
-	"mtm/internal/admin", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/jobs/analyze", "mtm/internal/locking/lockwatch",
+	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/internal/callpb", "mtm/sql/schema", "mtm/logrep/rowsync",
+	"mtm/internal/adminserver", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/locking/lockwatch",
 	"mtm/internal/node/disks", "mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
 	// A session's state is dropped after a panic (sql/gateway/panics.go). The features that hold cluster-wide locks or subscriptions are not here.
 	"mtm/sql/statement", gateway, gateway + "/hba", inGateway + "backend", inGateway + "graph", inGateway + "login", inGateway + "patience",
 	inGateway + "plan", inGateway + "procedure", inGateway + "relay", inGateway + "reply", inGateway + "session", inGateway + "wire",
-	feature + "analyze", feature + "ddl", feature + "hide", feature + "onenode", feature + "untrack", feature + "virtual",
+	inGateway + "feature/ddl",
+}
+
+// safeTypes has the beginnings of the names of safe methods, in packages that are not safe as a whole.
+var safeTypes = []string{
+	inGateway + "catalog.(*Snapshot).", // a copy of the catalogs, which no reader changes
+	feature + "(*Statistics).", feature + "(*Virtual).", feature + "Hide.", feature + "OneNode.", feature + "Untrack.",
 }
 
 const (
 	gateway   = "mtm/sql/gateway"
 	inGateway = gateway + "/internal/"
-	feature   = inGateway + "feature/"
-	// snapshot begins the names of the methods of a copy of the catalogs, which no reader changes. The rest of its package is not safe.
-	snapshot = inGateway + "catalog.(*Snapshot)."
+	feature   = inGateway + "feature."
 )
 
 // Critical runs f, whose panic no Guard outside of it contains.
@@ -143,7 +147,8 @@ func stackIsSafe() bool {
 		listed := func(entry string) bool {
 			return path == entry || strings.HasSuffix(entry, "/") && strings.HasPrefix(path, entry)
 		}
-		unlisted := strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) && !strings.HasPrefix(frame.Function, snapshot)
+		method := func(prefix string) bool { return strings.HasPrefix(frame.Function, prefix) }
+		unlisted := strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) && !slices.ContainsFunc(safeTypes, method)
 		if unlisted || frame.Function == "mtm/internal/base/contain.Critical" {
 			break
 		}

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/callpb"
 	"mtm/internal/cluster/definitions"
-	"mtm/proto/mtmpb"
 )
 
 const definitionCalls = "the repair of definitions"
@@ -13,7 +13,7 @@ const definitionCalls = "the repair of definitions"
 // ReadDefinitions has a node describe objects.
 func ReadDefinitions(ctx context.Context, c *Conn, objects []string) (d definitions.Description, _ error) {
 	request, _ := anybytes.MarshalForPeer(definitions.Description{Objects: objects}) // strings always encode
-	answer, err := mtmpb.NewDefinitionsClient(c.conn).ReadDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
+	answer, err := callpb.NewCallsClient(c.conn).ReadDefinitions(ctx, &callpb.ObjectDefinitions{Json: request})
 	if err != nil {
 		return d, c.explainTyped(definitionCalls, err)
 	}
@@ -24,7 +24,7 @@ func ReadDefinitions(ctx context.Context, c *Conn, objects []string) (d definiti
 // MendDefinitions has a node make objects what want says.
 func MendDefinitions(ctx context.Context, c *Conn, want definitions.Description) error {
 	request, _ := anybytes.MarshalForPeer(want) // strings and numbers always encode
-	mended, err := mtmpb.NewDefinitionsClient(c.conn).MendDefinitions(ctx, &mtmpb.ObjectDefinitions{Json: request})
+	mended, err := callpb.NewCallsClient(c.conn).MendDefinitions(ctx, &callpb.ObjectDefinitions{Json: request})
 	if mended.GetBusy() {
 		return ErrBusy
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/logrep"
 )
 

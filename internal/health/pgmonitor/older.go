@@ -12,7 +12,7 @@ import (
 	"mtm"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/internal/node/store"
 	"mtm/sql/schema"
 )

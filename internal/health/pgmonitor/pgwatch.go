@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 )
 
 const (

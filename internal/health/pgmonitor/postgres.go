@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/sql/schema"
 )

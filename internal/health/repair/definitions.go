@@ -12,23 +12,24 @@ import (
 
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/callpb"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/definitions"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/proto/mtmpb"
 )
 
-// definitionService implements the gRPC service Definitions.
-type definitionService struct {
-	mtmpb.UnimplementedDefinitionsServer
-	svc *Service
-}
+// Definitions has the methods of callpb.CallsServer that repair definitions. Only operators may call them.
+type Definitions struct{ svc *Service }
+
+// Definitions returns them.
+func (svc *Service) Definitions() Definitions { return Definitions{svc} }
 
 var errNoOperator = status.Error(codes.PermissionDenied, "only the admin certificate may call that")
 
-func (d definitionService) ReadDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.ObjectDefinitions, error) {
+// ReadDefinitions describes the objects that req lists.
+func (d Definitions) ReadDefinitions(ctx context.Context, req *callpb.ObjectDefinitions) (*callpb.ObjectDefinitions, error) {
 	var which definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
@@ -45,10 +46,11 @@ func (d definitionService) ReadDefinitions(ctx context.Context, req *mtmpb.Objec
 		return nil, admin.Refusal(err)
 	}
 	text, err := anybytes.MarshalForPeer(have)
-	return &mtmpb.ObjectDefinitions{Json: text}, err
+	return &callpb.ObjectDefinitions{Json: text}, err
 }
 
-func (d definitionService) MendDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.MendedDefinitions, error) {
+// MendDefinitions makes objects on this node what another node has described.
+func (d Definitions) MendDefinitions(ctx context.Context, req *callpb.ObjectDefinitions) (*callpb.MendedDefinitions, error) {
 	var want definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
@@ -56,12 +58,12 @@ func (d definitionService) MendDefinitions(ctx context.Context, req *mtmpb.Objec
 		return nil, admin.Refusal(err)
 	}
 	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, definitions.ErrBusy) {
-		return &mtmpb.MendedDefinitions{Busy: true}, nil
+		return &callpb.MendedDefinitions{Busy: true}, nil
 	} else if err != nil {
 		return nil, admin.Refusal(err)
 	}
 	d.svc.cfg.Log.Info("repaired definitions", events.Key, overview.EventRepair, "count", len(want.Objects))
-	return &mtmpb.MendedDefinitions{}, nil
+	return &callpb.MendedDefinitions{}, nil
 }
 
 func (svc *Service) mendDefinitions(ctx context.Context, want definitions.Description) error {

@@ -18,12 +18,12 @@ import (
 	"mtm"
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/durable"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/cluster/verify"
 	"mtm/internal/node/events"
-	"mtm/internal/node/logkey"
 	"mtm/proto/mtmpb"
 )
 

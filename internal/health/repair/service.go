@@ -58,11 +58,10 @@ const turnWait = 10 * time.Second
 // New makes a Service. It starts no goroutine.
 func New(cfg Config) *Service { return &Service{cfg: cfg, turn: make(chan struct{}, 1)} }
 
-// Register adds the services Repair, Damage and Definitions to s.
+// Register adds the services Repair and Damage to s.
 func (svc *Service) Register(s grpc.ServiceRegistrar) {
 	mtmpb.RegisterRepairServer(s, svc)
 	mtmpb.RegisterDamageServer(s, damageService{svc: svc})
-	mtmpb.RegisterDefinitionsServer(s, definitionService{svc: svc})
 }
 
 // takeTurn keeps two repairs from inserting the same row twice, and a source from being mended while it is read.

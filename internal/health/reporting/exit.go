@@ -9,9 +9,9 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/public"
 	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 )
 

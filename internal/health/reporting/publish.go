@@ -13,12 +13,12 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/logrep"
 	"mtm/sql/schema"

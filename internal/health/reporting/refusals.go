@@ -6,8 +6,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/cluster/overview"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
 )
 

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm/cert"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/remote"
-	"mtm/internal/node/logkey"
 	"mtm/proto/mtmpb"
 )
 

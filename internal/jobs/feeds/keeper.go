@@ -15,9 +15,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
 	"mtm/sql/schema"
 	"mtm/sql/statement"

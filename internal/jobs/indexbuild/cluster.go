@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/cluster/admin"
-	"mtm/internal/node/logkey"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"

@@ -11,11 +11,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/demand"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 )
 
 var taskSweep = retry.Task{

@@ -14,11 +14,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 )
 
 var taskAllocate = retry.Task{Failure: "could not allocate a sequence range", Hint: retry.SeePostgres, Level: slog.LevelDebug}

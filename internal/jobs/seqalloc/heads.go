@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 )
 
 // Before this node first draws from a sequence whose head another node may own, it asks that node (package schema, heads.sql). No value's

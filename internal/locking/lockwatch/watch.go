@@ -12,12 +12,12 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

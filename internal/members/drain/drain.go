@@ -10,12 +10,12 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
-	"mtm/internal/node/logkey"
 	"mtm/proto/mtmpb"
 )
 

@@ -2,7 +2,7 @@ package drain
 
 import (
 	"mtm"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 )
 
 // A node that is not online lets clients log in, and fails their statements. From a drain until it is online again it refuses the login

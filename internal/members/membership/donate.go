@@ -13,9 +13,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/logkey"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/node/fault"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

@@ -11,9 +11,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/admin"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 )
 

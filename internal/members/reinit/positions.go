@@ -14,9 +14,9 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/logrep/initcopy"
 )
 

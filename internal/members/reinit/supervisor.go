@@ -14,6 +14,7 @@ import (
 	"mtm"
 	"mtm/coordinator/journal"
 	"mtm/internal/base/durable"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/health/pgmonitor"
@@ -22,7 +23,6 @@ import (
 	"mtm/internal/node/config"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/logrep/initcopy"
 )
 

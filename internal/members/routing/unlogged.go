@@ -9,10 +9,10 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
 )
 

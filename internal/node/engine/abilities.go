@@ -11,7 +11,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/proto"
 )
 

@@ -7,11 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/logrep"
 )
 

@@ -10,7 +10,7 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep"
 	"mtm/proto"
 	"mtm/sql/gateway"

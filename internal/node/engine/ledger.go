@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/fault"
-	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
 )
 

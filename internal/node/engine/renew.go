@@ -11,8 +11,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
-	"mtm/internal/node/logkey"
 )
 
 var taskSlot = retry.Task{

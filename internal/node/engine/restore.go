@@ -7,7 +7,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 )
 
 // nextStepByPhase describes what a commit waits for, keyed by the last phase that the commit has completed.

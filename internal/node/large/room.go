@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"mtm/dmq"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/public"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
-	"mtm/internal/node/logkey"
 )
 
 const (

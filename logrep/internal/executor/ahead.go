@@ -3,7 +3,7 @@ package executor
 import (
 	"errors"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -43,7 +43,7 @@ func (t *applyTxn) open() (frameReader, error) {
 	if t.job.Source == nil {
 		return payload.Open(t.job.Payload, t.cfg.Spills)
 	}
-	t.state = catalog.NewState()
+	t.state = nodestate.NewState()
 	return &aheadFrames{txn: t, source: t.job.Source, locked: map[string]bool{}}, nil
 }
 

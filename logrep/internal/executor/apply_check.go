@@ -13,7 +13,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
@@ -85,7 +85,7 @@ FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS
 const planningSQL = `SELECT pg_catalog.set_config('plan_cache_mode', $1, true), pg_catalog.set_config('join_collapse_limit', $2, true),
   pg_catalog.set_config('enable_hashjoin', $3, true), pg_catalog.set_config('enable_mergejoin', $3, true)`
 
-// callsSQL is catalog.TableFacts.Calls of table r. PostgreSQL records no dependency on its own functions.
+// callsSQL is nodestate.TableFacts.Calls of table r. PostgreSQL records no dependency on its own functions.
 const callsSQL = `EXISTS (SELECT FROM (SELECT 'pg_catalog.pg_class'::pg_catalog.regclass, r.oid
       UNION ALL SELECT 'pg_catalog.pg_class', x.indexrelid FROM pg_catalog.pg_index x WHERE x.indrelid = r.oid
       UNION ALL SELECT 'pg_catalog.pg_attrdef', d.oid FROM pg_catalog.pg_attrdef d
@@ -98,7 +98,7 @@ const noParent = "mtm: parents: "
 
 // initForeignKey makes the SQL of fk, whose rows are in child. Who has no parent may have gone, too, in the same transaction: a row that is
 // still there must have one. An empty child cannot be read with the rights that lock the parent: then every row counts as still there.
-func initForeignKey(fk *catalog.ForeignKey, child string) {
+func initForeignKey(fk *nodestate.ForeignKey, child string) {
 	one, many, unnest, gone, goneMany := "", "", "", "", ""
 	var hidden []string // as unnest, but the planner sees no length, and so keeps one plan
 	for i, c := range fk.Columns {
@@ -143,7 +143,7 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 // reference is a value of a foreign key whose parent is to be found.
 type reference struct {
 	rel    *applyRel
-	fk     *catalog.ForeignKey
+	fk     *nodestate.ForeignKey
 	values [][]byte
 }
 
@@ -161,7 +161,7 @@ const (
 
 // relFK is a foreign key as a payload's relation has it: the columns by their place.
 type relFK struct {
-	fk    *catalog.ForeignKey
+	fk    *nodestate.ForeignKey
 	index []int
 }
 
@@ -170,7 +170,7 @@ func (t *applyTxn) learnState() {
 	if t.state == nil {
 		t.state = t.cfg.Catalog.Current()
 		if t.job.Payload.Has(mtm.PayloadDDL) {
-			t.state = catalog.NewState() // what is not committed is not for others
+			t.state = nodestate.NewState() // what is not committed is not for others
 		}
 	}
 }
@@ -259,7 +259,7 @@ func (rel *applyRel) strip(row pgoutput.Tuple) pgoutput.Tuple {
 	return kept
 }
 
-func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
+func (t *applyTxn) loadFacts(name string) (*nodestate.TableFacts, error) {
 	if f := t.state.Get(name); f != nil {
 		return f, nil
 	}
@@ -275,7 +275,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	if len(rows) == 0 { // nobody knows who will control a table of that name
 		return nil, &stmtError{err: &pgconn.PgError{Severity: "ERROR", Code: "42P01", Message: "relation " + name + " does not exist"}}
 	}
-	f := &catalog.TableFacts{}
+	f := &nodestate.TableFacts{}
 	if err := anybytes.Unmarshal([]byte(rows[0]), f); err != nil {
 		return nil, fmt.Errorf("foreign keys of %s: %w", name, err)
 	}
@@ -292,7 +292,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 }
 
 // columnsOf finds the columns of fk in rel. nil: one is not in the payload (it is generated).
-func (rel *applyRel) columnsOf(fk *catalog.ForeignKey) []int {
+func (rel *applyRel) columnsOf(fk *nodestate.ForeignKey) []int {
 	var index []int
 	for _, c := range fk.Columns {
 		for i, have := range rel.Columns {
@@ -414,7 +414,7 @@ func (t *applyTxn) sendChecks(refs []reference) error {
 	if t.job.Payload.Has(mtm.PayloadEarly) {
 		one, each = fk.One, fk.Each
 	}
-	if len(refs) > 1 && !slices.ContainsFunc(fk.Columns, func(c catalog.FKColumn) bool { return c.Array == "" }) {
+	if len(refs) > 1 && !slices.ContainsFunc(fk.Columns, func(c nodestate.FKColumn) bool { return c.Array == "" }) {
 		return t.sendAs(a, t.statement(each), postgres.Texts(arrayLiterals(refs)), note)
 	}
 	for i := 0; i < len(refs) && err == nil; i++ {
@@ -446,7 +446,7 @@ func (t *applyTxn) missingParents(refs []reference) (missing []reference, err er
 }
 
 // lockParents locks the parents of the values in arrays, and lists the positions of those that have none, from 1.
-func (t *applyTxn) lockParents(child *applyRel, of *catalog.ForeignKey, arrays []string) (string, error) {
+func (t *applyTxn) lockParents(child *applyRel, of *nodestate.ForeignKey, arrays []string) (string, error) {
 	fk, a, err := t.parentCheck(child, of)
 	if err != nil {
 		return "", err

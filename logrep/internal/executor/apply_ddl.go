@@ -8,13 +8,13 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 )
 
 // runDDL executes the statement in d with the role and settings that it had on its origin.
-func (t *applyTxn) runDDL(d ddl.Message) error {
+func (t *applyTxn) runDDL(d ddltext.Message) error {
 	if err := t.checkStartPath(d); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 // Relation messages, because PostgreSQL repeats those only for tables that changed.
 func (t *applyTxn) relationsAgain() error {
 	old := t.known
-	t.rels, t.state = map[uint32]*applyRel{}, catalog.NewState()
+	t.rels, t.state = map[uint32]*applyRel{}, nodestate.NewState()
 	if err := t.forgetOutdated(); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (t *applyTxn) relationsAgain() error {
 
 // contained returns the statements that run texts with the rights of role, through that role's SECURITY DEFINER function runner. They then drop the
 // function, unless DROP OWNED has done so, and restore the session's settings.
-func contained(d *ddl.Message, texts []string, runner, role string) []string {
+func contained(d *ddltext.Message, texts []string, runner, role string) []string {
 	run := []string{"GRANT EXECUTE ON FUNCTION " + runner + "(pg_catalog.text) TO " + postgres.QuoteIdent(d.SessionUser), d.Enter() + d.EnterNamed()}
 	for i, text := range texts {
 		if i > 0 {

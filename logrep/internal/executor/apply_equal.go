@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
 )
@@ -17,7 +17,7 @@ import (
 const operandSQL = `pg_catalog.format_type(y.oid, -1) FROM pg_catalog.pg_type y
   WHERE y.typtype <> 'p' AND o.oprnamespace <> 'pg_catalog'::pg_catalog.regnamespace AND y.oid = `
 
-// equalSQL selects a catalog.IndexEquality for each column of table r that is in a B-tree or hash index, preferring the replica identity's index. It
+// equalSQL selects a nodestate.IndexEquality for each column of table r that is in a B-tree or hash index, preferring the replica identity's index. It
 // includes a unique index's collation, which may distinguish values that the column's own collation treats as equal.
 const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
@@ -38,11 +38,11 @@ const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     WHERE x.indrelid = r.oid AND x.indisvalid
     ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indisunique DESC, x.indexrelid) e)`
 
-// reshapedSQL selects catalog.TableFacts.Reshaped. The text of a tsquery does not show how a & b & c is nested, and "=" compares that.
+// reshapedSQL selects nodestate.TableFacts.Reshaped. The text of a tsquery does not show how a & b & c is nested, and "=" compares that.
 var reshapedSQL = textform.PathsSQL(`typ IN ('tsquery'::regtype, 'xml'::regtype)`)
 
 // compareBy sets the equality operators for rel's columns, and discards rel's cached statements if they have changed.
-func (rel *applyRel) compareBy(facts *catalog.TableFacts) {
+func (rel *applyRel) compareBy(facts *nodestate.TableFacts) {
 	if !maps.Equal(rel.equal, facts.Equal) {
 		rel.equal, rel.stmts = facts.Equal, map[string]*applyStmt{}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"mtm"
 	"mtm/internal/base/public"
-	"mtm/logrep/internal/catalog"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -31,11 +31,11 @@ type (
 	}
 	parentError struct {
 		rel *applyRel
-		fk  *catalog.ForeignKey
+		fk  *nodestate.ForeignKey
 	}
 	stmtError struct {
-		rel *applyRel           // nil: not about one table
-		fk  *catalog.ForeignKey // it was the check of this one
+		rel *applyRel             // nil: not about one table
+		fk  *nodestate.ForeignKey // it was the check of this one
 		err *pgconn.PgError
 		set setKind
 
@@ -109,7 +109,7 @@ func missingRow(err error) (*applyRel, bool) {
 }
 
 // missingParent reports whether err says that a row's foreign key refers to nothing.
-func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
+func missingParent(err error) (*applyRel, *nodestate.ForeignKey, bool) {
 	var parent *parentError
 	if errors.As(err, &parent) {
 		return parent.rel, parent.fk, true
@@ -211,5 +211,5 @@ func NamedEarly(node mtm.NodeID, p mtm.Payload, err error) *mtm.Error {
 	if !is || !p.Has(mtm.PayloadDDL) || st.replayed || st.err.Where != "" || st.err.Code != "42P01" && st.err.Code != "42703" {
 		return nil
 	}
-	return mtm.Conflict(fmt.Sprintf("node %d: %s. Either %s, or the nodes differ (mtmctl verify)", node, st.err.Message, ddl.DecodedEarlyDetail))
+	return mtm.Conflict(fmt.Sprintf("node %d: %s. Either %s, or the nodes differ (mtmctl verify)", node, st.err.Message, ddltext.DecodedEarlyDetail))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/base/public"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
@@ -21,7 +21,7 @@ func TestAProvokedErrorShowsItsCause(t *testing.T) {
 	for cause, err := range map[string]*stmtError{
 		`table "s"."orders" lacks a row`:         {rel: orders, err: cast(wrongCount)},
 		`several rows of table "s"."orders"`:     {rel: orders, err: &pgconn.PgError{Code: "21000", File: "nodeSubplan.c"}},
-		`foreign key "fk" of table "s"."orders"`: {rel: orders, fk: &catalog.ForeignKey{Name: "fk"}, err: cast(noParent)},
+		`foreign key "fk" of table "s"."orders"`: {rel: orders, fk: &nodestate.ForeignKey{Name: "fk"}, err: cast(noParent)},
 		"a logical slot was created":             {err: cast(feedFoundMessage)},
 	} {
 		told := ApplyError(2, err)

@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/catalog"
-	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -42,7 +42,7 @@ type Session struct {
 	status byte         // of the transaction, after simpleAnswer: I, T or E
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
-	code atomic.Pointer[catalog.UserCode] // see mayRun; only recovery reads and clears it
+	code atomic.Pointer[nodestate.UserCode] // see mayRun; only recovery reads and clears it
 
 	hasOrigin  bool
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
@@ -63,9 +63,9 @@ type Session struct {
 // sentStmt is what must be known of a statement when its answer comes.
 type sentStmt struct {
 	rel  *applyRel
-	one  bool                // it must hit one row
-	rows int64               // it must hit so many; 0: any number
-	fk   *catalog.ForeignKey // it is this one's check
+	one  bool                  // it must hit one row
+	rows int64                 // it must hit so many; 0: any number
+	fk   *nodestate.ForeignKey // it is this one's check
 	set  setKind
 	call []sentStmt // it is a call of a runner, for these statements
 
@@ -105,7 +105,7 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 			return nil, err
 		}
 		c.Log.Warn("no replication origin left: raise max_replication_slots (max_active_replication_origins from 18)",
-			logkey.Error, err)
+			logkey.Err, err)
 	}
 	return s, nil
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -23,19 +23,19 @@ type applyRel struct {
 	stmts             map[string]*applyStmt
 	quirk             quirk
 
-	state *catalog.State // that facts are of
-	facts *catalog.TableFacts
+	state *nodestate.State // that facts are of
+	facts *nodestate.TableFacts
 	fks   []relFK
 	as    actor
 
 	derives bool // its statements run under a writer's settings
 	derived derivation
-	aliases map[string][]catalog.TypePath // see dangling.go
+	aliases map[string][]nodestate.TypePath // see dangling.go
 
 	finder rowFinder
 
-	equal    map[string]catalog.IndexEquality // by column
-	identity []string                         // columns that are GENERATED ALWAYS AS IDENTITY
+	equal    map[string]nodestate.IndexEquality // by column
+	identity []string                           // columns that are GENERATED ALWAYS AS IDENTITY
 }
 
 // applyStmt is a statement that may have been prepared on the connection.

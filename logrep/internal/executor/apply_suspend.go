@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -25,7 +25,7 @@ import (
 // CHECK constraints stay enabled until one fails, unless they may write. Any function that is not in C may write by calling another
 // one, whatever its declared volatility.
 
-// checksSQL classifies the CHECK constraints of table r by whether they can be run again on a replicated row, as a catalog.CheckKind:
+// checksSQL classifies the CHECK constraints of table r by whether they can be run again on a replicated row, as a nodestate.CheckKind:
 // none, immutable, possibly giving another result here, or possibly writing. It searches the parsed expressions, because pg_depend
 // omits built-in functions. An expression with a parse node outside immutableNodes is not immutable, and may write if it depends on a
 // user's object, such as a data type.
@@ -117,7 +117,7 @@ func (s *suspensions) nextTransaction() {
 
 // suspend turns off those triggers, rules and constraints of rel that must not run again on this node, until resume is called.
 func (t *applyTxn) suspend(rel *applyRel) error {
-	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
+	checks := rel.facts.Checks == nodestate.ChecksVolatile || rel.quirk&quirkUnchecked != 0
 	code := checks || rel.facts.Replays || rel.takesValues()
 	waived := t.waived.domains[rel.name] || t.waived.bounds[rel.name] || t.waived.nulls[rel.name]
 	if !code && !waived && !rel.facts.Virtual || slices.Contains(t.quiet, rel.name) {
@@ -237,7 +237,7 @@ func (s *Session) lapsed(st *stmtError) bool {
 // waive makes the next attempt to apply a transaction skip the constraints that may have caused the error st, since the rows' own node has already
 // accepted them. It reports whether it found any new ones to skip. A CHECK can fail with any error that its functions raise. With from =
 // ChecksUnstable, a table's CHECK constraints are skipped only if their result may differ between nodes; with ChecksImmutable, always.
-func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
+func (s *Session) waive(st *stmtError, from nodestate.CheckKind) bool {
 	rel, code := st.rel, st.err.Code
 	if rel == nil || rel.facts == nil || st.fk != nil || transient(code) || st.err.ConstraintName != "" && code != CodeCheckViolation {
 		return false

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -32,9 +32,9 @@ type applyTxn struct {
 	skip   int // depth of DDL whose own row changes are not applied
 	replay ddlReplay
 
-	state    *catalog.State // what is known of tables
-	deferred bool           // SET CONSTRAINTS was sent
-	gather   *Gather        // what is held back
+	state    *nodestate.State // what is known of tables
+	deferred bool             // SET CONSTRAINTS was sent
+	gather   *Gather          // what is held back
 	end      groupEnd
 	fk       *fkChecks // nil: foreign keys are not checked
 
@@ -89,7 +89,7 @@ func (s *Session) Apply(job *Job) error {
 
 // frames applies all of the payload and prepares it.
 func (t *applyTxn) frames(in frameReader) error {
-	var pacer catalog.Pacer
+	var pacer nodestate.Pacer
 	for {
 		f, err := in.Next()
 		if err == io.EOF {

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/textform"
 	"mtm/logrep/pgoutput"
 )
@@ -28,7 +28,7 @@ var temporaryName = regexp.MustCompile(`^pg_(toast_)?temp_[0-9]+(\.|$)`)
 // anyDangling is a regular expression for the text of a regclass or similar value whose object is dropped (a bare OID) or temporary.
 const anyDangling = `(?:[0-9]{5,}|pg_temp_[0-9]+(?:\.\w+)?)`
 
-// AliasesSQL selects where the columns of table r contain regclass or another OID alias type, as catalog.TableFacts.Aliases.
+// AliasesSQL selects where the columns of table r contain regclass or another OID alias type, as nodestate.TableFacts.Aliases.
 var AliasesSQL = "(" + textform.TablePartsSQL + "SELECT " + aliasPathsSQL + ")"
 
 var aliasPathsSQL = textform.PathsSQL(`0 <= ALL (path) AND
@@ -42,7 +42,7 @@ type danglingOID struct {
 
 // dangling finds the regclass or similar values, at path within a column's text, that mean nothing on this node: OIDs of dropped objects, and names
 // of temporary ones. A name that consists of digits is quoted, and so is not mistaken for an OID.
-func dangling(text []byte, path catalog.TypePath) (found []danglingOID) {
+func dangling(text []byte, path nodestate.TypePath) (found []danglingOID) {
 	for _, p := range textform.Locate(text, path) {
 		oid, err := strconv.ParseUint(string(p.Text), 10, 32)
 		if temporaryName.Match(p.Text) {
@@ -57,7 +57,7 @@ func dangling(text []byte, path catalog.TypePath) (found []danglingOID) {
 
 // replaceDangling rewrites the regclass or similar values, at paths within a column's text, whose objects are dropped or temporary, because those
 // differ between nodes. Each becomes number(oid), and the text between them goes through rest. The result is nil if there is none.
-func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) string, rest func(string) string) []byte {
+func replaceDangling(text []byte, paths []nodestate.TypePath, number func(uint64) string, rest func(string) string) []byte {
 	var found []danglingOID
 	for _, path := range paths {
 		found = append(found, dangling(text, path)...)
@@ -138,7 +138,7 @@ func (rel *applyRel) stored(i int, text []byte) []byte {
 
 // moveDangling sets the top bit of each dropped object's OID in a replicated column value with regclass or similar parts, because another node's OID
 // could name an unrelated object here. It returns nil if text has no such OID.
-func moveDangling(text []byte, paths []catalog.TypePath) []byte {
+func moveDangling(text []byte, paths []nodestate.TypePath) []byte {
 	move := func(oid uint64) string { return strconv.FormatUint(oid|danglingOffset, 10) }
 	return replaceDangling(text, paths, move, func(s string) string { return s })
 }

@@ -11,7 +11,7 @@ import (
 	"mtm"
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgname"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -61,7 +61,7 @@ type writer struct {
 // rows. It is valid as long as the table's cached definition is.
 type derivation struct {
 	// state is the node's cache of table definitions when this struct was filled. DDL replaces that cache, so another pointer means stale data.
-	state *catalog.State
+	state *nodestate.State
 	// writer is the remote client whose rows were last applied to this table. The role and settings with which the worker writes the table were
 	// chosen for that client, and must be chosen again for another one.
 	writer *writer
@@ -78,12 +78,12 @@ type derivation struct {
 type pathRule struct {
 	// Path is the client's search_path, without the schemas in which another role could plant a function that would then run with the rights of the
 	// role that writes the table, usually its owner. It may be empty.
-	Path   string         `json:"path"`
-	Rights catalog.Rights `json:"rights"`
+	Path   string           `json:"path"`
+	Rights nodestate.Rights `json:"rights"`
 }
 
 // derivesSQL selects whether table r has an index, generated column or partition key that may depend on session settings
-// (catalog.TableFacts.Derives). mtm gives each such table a hidden trigger that calls mtm.tell_settings, so the query looks for that. A materialized
+// (nodestate.TableFacts.Derives). mtm gives each such table a hidden trigger that calls mtm.tell_settings, so the query looks for that. A materialized
 // view cannot have triggers, so any expression or partial index on it counts. The query also works before schema mtm is upgraded.
 const derivesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid = pg_catalog.to_regproc('mtm.tell_settings')
     AND (EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = r.oid AND tgfoid = p.oid)

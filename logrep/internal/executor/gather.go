@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
@@ -92,7 +92,7 @@ func newGather(mode gatherMode) *Gather {
 // replicated transaction, whereas a node that is catching up batches across several.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
-	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
+	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= nodestate.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
 		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 

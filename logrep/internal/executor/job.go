@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 )
 
 // Job is one remote transaction whose payload is to be applied and prepared on this node.
@@ -26,8 +26,8 @@ type Job struct {
 	// committing client may not have to wait for this node's COMMIT PREPARED. Only the worker's goroutine uses the field.
 	Unread bool
 
-	code atomic.Pointer[catalog.UserCode] // see mayRun
-	ddl  atomic.Bool                      // see Defines
+	code atomic.Pointer[nodestate.UserCode] // see mayRun
+	ddl  atomic.Bool                        // see Defines
 }
 
 func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
@@ -57,7 +57,7 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 	// Dropped objects' OIDs in regclass values normally get their top bit set. Leave those within composite values alone: tables are compared between
 	// nodes by the exact text of such values, so the repaired rows would still differ.
 	rel.aliases = maps.Clone(rel.aliases)
-	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
+	maps.DeleteFunc(rel.aliases, func(_ string, paths []nodestate.TypePath) bool {
 		return paths[0].HasField()
 	})
 	err = t.overriding(rel, generated, func() error {
@@ -97,5 +97,5 @@ func (s *Session) MendAgain(cause error) (bool, error) {
 		return false, err
 	}
 	st, ok := errors.AsType[*stmtError](cause)
-	return ok && (s.tampered(st) || s.lapsed(st) || st.rel != nil && s.learnFrom(st) || s.waive(st, catalog.ChecksImmutable)), nil
+	return ok && (s.tampered(st) || s.lapsed(st) || st.rel != nil && s.learnFrom(st) || s.waive(st, nodestate.ChecksImmutable)), nil
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 )
 
 // PostgreSQL plans a prepared statement again for each of its first five executions. Every worker has several statements for every table, so with a
@@ -43,7 +43,7 @@ func (t *applyTxn) planAsUsual() {
 // hasOnePlan reports whether generic plans suit every query that a change of one row of rel runs. They may be bad for a search by the whole old row,
 // for queries in user code, and for a foreign key to a partitioned table, where a generic plan locks every partition.
 func (rel *applyRel) hasOnePlan() bool {
-	partitioned := func(fk *catalog.ForeignKey) bool { return !strings.HasPrefix(fk.Parent, "ONLY ") }
-	return rel.Identity != 'f' && !rel.facts.Fires && !rel.facts.Calls && rel.facts.Checks <= catalog.ChecksImmutable &&
+	partitioned := func(fk *nodestate.ForeignKey) bool { return !strings.HasPrefix(fk.Parent, "ONLY ") }
+	return rel.Identity != 'f' && !rel.facts.Fires && !rel.facts.Calls && rel.facts.Checks <= nodestate.ChecksImmutable &&
 		!slices.ContainsFunc(rel.facts.ForeignKeys, partitioned)
 }

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 )
@@ -182,7 +182,7 @@ func (s *RecoverSession) Learned(err error) bool {
 		s.stale = false
 		return s.forget() == nil
 	}
-	return s.waive(st, catalog.ChecksImmutable)
+	return s.waive(st, nodestate.ChecksImmutable)
 }
 
 const sayRecovered = "SELECT mtm.say('" + payload.PrefixRecovered + "', '')"

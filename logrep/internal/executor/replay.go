@@ -8,7 +8,7 @@ import (
 	"mtm"
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -26,8 +26,8 @@ type ddlReplay struct {
 	// ending is the result that the outermost DDL statement being replayed had on its own node. It is kept until the definitions here have been
 	// compared with it, since a difference fails the transaction.
 	ending *ddlEnding
-	last   ddl.Message // last is the most recently replayed DDL statement that was not nested in another.
-	bounds [][]byte    // bounds has the partition bounds that the DDL statement being replayed produced on its origin, as encoded boundsMessages.
+	last   ddltext.Message // last is the most recently replayed DDL statement that was not nested in another.
+	bounds [][]byte        // bounds has the partition bounds that the DDL statement being replayed produced on its origin, as encoded boundsMessages.
 	// attach is set while an ATTACH PARTITION is delayed until the partition bounds that it computed on its origin have arrived. An expression such
 	// as FROM (CURRENT_DATE) could give other bounds here.
 	attach bool
@@ -67,7 +67,7 @@ func (t *applyTxn) beginDDL(content []byte) error {
 		t.skip++
 		return nil
 	}
-	var d ddl.Message
+	var d ddltext.Message
 	if err := anybytes.Unmarshal(content, &d); err != nil {
 		return fmt.Errorf("%w: mtm.ddl: %v", payload.ErrPayload, err)
 	}
@@ -95,8 +95,8 @@ func (t *applyTxn) beginDDL(content []byte) error {
 
 // replayText runs the DDL statement d here with the same effect as on its own node. That node's report, which may be nil, can supply other statements
 // if d reads something that only it has, such as a temporary table, or call for edits, such as replacing 'now' with its time.
-func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
-	text, bare := ddl.WithoutRows(d.Text, d.Escapes())
+func (t *applyTxn) replayText(d ddltext.Message, report *ddltext.Report) error {
+	text, bare := ddltext.WithoutRows(d.Text, d.Escapes())
 	if !bare && !report.RowsFollow() {
 		t.skip++
 	}
@@ -109,7 +109,7 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	if t.replay.attach = text == ""; t.replay.attach {
 		return nil
 	}
-	s := ddl.ScanText(text, d.Escapes())
+	s := ddltext.ScanText(text, d.Escapes())
 	if name, named := s.OwnedDatabase(); named && d.Database != "" {
 		if name != d.Database {
 			return nil // The ALTER DATABASE is about a database other than the replicated one in which it ran, so skip it.
@@ -118,7 +118,7 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 		if err != nil {
 			return err
 		}
-		d.Text = s.Edited([]ddl.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
+		d.Text = s.Edited([]ddltext.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
 		return t.runDDL(d)
 	}
 	if len(d.LocalDatabases) > 0 && len(s.NamedDatabases()) > 0 {
@@ -140,7 +140,7 @@ const configureSQL = `UPDATE pg_catalog.pg_proc SET proconfig = nullif(ARRAY(SEL
 		WHERE part = 'routine') AND mtm.is_own(xmin)`
 
 // runConfigured runs a statement that creates a routine, whose SET clauses were edited, and then restores those.
-func (t *applyTxn) runConfigured(d ddl.Message, report *ddl.Report) error {
+func (t *applyTxn) runConfigured(d ddltext.Message, report *ddltext.Report) error {
 	err := t.runDDL(d)
 	if err == nil {
 		_, err = t.rows(configureSQL, report.Raw)
@@ -150,7 +150,7 @@ func (t *applyTxn) runConfigured(d ddl.Message, report *ddl.Report) error {
 
 // runOnDatabases runs a statement that names databases, such as GRANT ON DATABASE. It leaves out each database that is not replicated
 // and does not exist on this node.
-func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
+func (t *applyTxn) runOnDatabases(d ddltext.Message, s ddltext.Text) error {
 	var kept []string
 	for _, name := range s.NamedDatabases() {
 		missing, err := t.rows(`SELECT n FROM CAST($1::pg_catalog.text AS pg_catalog.name) n
@@ -176,7 +176,7 @@ func (t *applyTxn) runPrinted(statements []string) error {
 		return nil
 	}
 	last := t.replay.last
-	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser, Tuning: last.Tuning})
+	return t.runDDL(ddltext.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser, Tuning: last.Tuning})
 }
 
 // endDDL handles the "mtm.ddlend" message that ends a replicated DDL statement. For the outermost statement, it gives new partitions the

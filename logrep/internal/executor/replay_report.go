@@ -10,8 +10,8 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/ddl"
-	"mtm/logrep/internal/logkey"
+	"mtm/internal/base/logkey"
+	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -21,9 +21,9 @@ import (
 // the statement is replayed.
 type ddlEnding struct {
 	// report describes the object definitions that the DDL statement produced on its origin, and how to replay it. It is nil if none was sent.
-	report *ddl.Report
-	filled []ddl.TableName // filled lists the tables whose rows the DDL computed. Results could differ here, so the sent rows replace the local ones.
-	local  bool            // local is set if the DDL statement affected only temporary objects, or no object, and so is not replayed.
+	report *ddltext.Report
+	filled []ddltext.TableName // filled lists the tables whose rows the DDL computed. Results could differ here, so the sent rows replace the local ones.
+	local  bool                // local is set if the DDL statement affected only temporary objects, or no object, and so is not replayed.
 	ended  bool
 }
 
@@ -32,7 +32,7 @@ type ddlEnding struct {
 // origin has sent the rows of all those tables.
 func (e *ddlEnding) empties() bool {
 	return e.report != nil && len(e.report.Emptied) > 0 &&
-		!slices.ContainsFunc(e.report.Emptied, func(name ddl.TableName) bool { return !slices.Contains(e.filled, name) })
+		!slices.ContainsFunc(e.report.Emptied, func(name ddltext.TableName) bool { return !slices.Contains(e.filled, name) })
 }
 
 // nextEnding returns the result that the next DDL statement had on its origin. Results follow their statements, so the first call reads all of the
@@ -91,15 +91,15 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 		e.ended, e.local = true, scope == payload.ScopeTemporary || scope == payload.ScopeNothing
 	case payload.PrefixRows:
 		var rows struct {
-			Head  ddl.TableName `json:"head"`
-			First bool          `json:"first"`
+			Head  ddltext.TableName `json:"head"`
+			First bool              `json:"first"`
 		}
 		if err := anybytes.Unmarshal(m.Content, &rows); err != nil || !rows.First {
 			return err
 		}
 		e.filled = append(e.filled, rows.Head)
 	case payload.PrefixReport:
-		report := &ddl.Report{Raw: string(m.Content)}
+		report := &ddltext.Report{Raw: string(m.Content)}
 		if err := anybytes.Unmarshal(m.Content, report); err != nil || report.V != 1 {
 			// The origin's report of what the DDL statement produced is ignored if its format is newer than this release. The statement is then
 			// replayed from its text alone, and the result is not compared with the origin's.
@@ -115,7 +115,7 @@ func (e *ddlEnding) take(m *pgoutput.Logical) error {
 // EVENT TRIGGER, which turning them back on would undo.
 func (t *applyTxn) beginReplay() error {
 	d, e := t.replay.last, t.replay.ending
-	if e.report == nil && (d.Now == "" || !ddl.ScanText(d.Text, d.Escapes()).FiresEventTriggers()) {
+	if e.report == nil && (d.Now == "" || !ddltext.ScanText(d.Text, d.Escapes()).FiresEventTriggers()) {
 		return nil
 	}
 	if e.empties() {
@@ -138,7 +138,7 @@ func (t *applyTxn) beginReplay() error {
 	return nil
 }
 
-func (t *applyTxn) takeForValid(report *ddl.Report) error {
+func (t *applyTxn) takeForValid(report *ddltext.Report) error {
 	if report == nil || len(report.Validated) == 0 {
 		return nil
 	}
@@ -159,7 +159,7 @@ func (t *applyTxn) checkWrites() error {
 	}
 	var differences []string
 	for _, row := range written {
-		var name ddl.TableName
+		var name ddltext.TableName
 		if err := anybytes.Unmarshal([]byte(row), &name); err != nil {
 			return err
 		}
@@ -198,7 +198,7 @@ func (t *applyTxn) checkEffect() error {
 
 // refuseIfDifferent returns an error if replayed DDL had a different effect here than on its origin. During recovery it only logs the differences:
 // the transaction is committed elsewhere, and refusing it would only keep this node out of the cluster.
-func (t *applyTxn) refuseIfDifferent(report *ddl.Report, differences []string) error {
+func (t *applyTxn) refuseIfDifferent(report *ddltext.Report, differences []string) error {
 	if len(differences) == 0 {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 )
 
 const CodeDeadlock = "40P01" // CodeDeadlock is PostgreSQL's SQLSTATE deadlock_detected.
@@ -60,7 +60,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 			return s.forget() == nil, false
 		}
 	}
-	again = s.waive(st, catalog.ChecksUnstable)
+	again = s.waive(st, nodestate.ChecksUnstable)
 	return again, again
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -18,7 +18,7 @@ import (
 
 // actor is the role, and the settings, with which the statements on a table run.
 type actor struct {
-	catalog.Rights
+	nodestate.Rights
 	// path is set if an index, trigger or similar function of the table has failed to resolve a name, because rows are applied with an empty
 	// search_path. Statements on the table then use the default search_path of the role as which they run.
 	path bool
@@ -38,7 +38,7 @@ type actor struct {
 // the SQL function mtm.run_all, which switches to those. The worker's own search_path stays empty.
 func (a actor) contained() bool { return a.Role != 0 || a.path || a.enter != "" }
 
-// These are the privileges needed to insert, lock and change rows, in the ACL letters that catalog.Rights.Granted uses.
+// These are the privileges needed to insert, lock and change rows, in the ACL letters that nodestate.Rights.Granted uses.
 const (
 	toInsert = "a"
 	toLock   = "rw"
@@ -58,7 +58,7 @@ func (t *applyTxn) guarded(rel *applyRel) bool { return rel.as.contained() }
 // actorFor returns the role and search_path with which statements on table must run. rights names the role that could attach code to the table,
 // usually its owner. path means that the table's functions use unqualified names. Even a superuser's table then runs as an ordinary role, if that
 // role could plant code in a schema of the search_path.
-func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (actor, error) {
+func (t *applyTxn) actorFor(table string, rights nodestate.Rights, path bool) (actor, error) {
 	if path && rights.Role == 0 {
 		key := table + " with path"
 		facts := t.state.Get(key)
@@ -67,7 +67,7 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 			if err != nil {
 				return actor{}, err
 			}
-			facts = &catalog.TableFacts{}
+			facts = &nodestate.TableFacts{}
 			if err := anybytes.Unmarshal([]byte(strings.Join(rows, "")), &facts.Rights); err != nil {
 				return actor{}, fmt.Errorf("rights on %s: %w", table, err)
 			}
@@ -170,7 +170,7 @@ func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error 
 
 // parentActor returns the role and settings with which to lock the parent rows of child's foreign key fk. As in PostgreSQL, that is the role that
 // controls the parent. If that is a superuser, and the comparison casts from a user-defined type of the child, the child's role is used instead.
-func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, error) {
+func (t *applyTxn) parentActor(child *applyRel, fk *nodestate.ForeignKey) (actor, error) {
 	a, err := t.actorFor(fk.Table, fk.Rights, child.as.path)
 	if a.Role == 0 && fk.Casts && child.as.Role != 0 {
 		a = child.as
@@ -185,13 +185,13 @@ func (t *applyTxn) parentActor(child *applyRel, fk *catalog.ForeignKey) (actor, 
 
 // reachesParent reports whether one statement can both change the child table and lock the rows that its foreign key fk refers to. For that, mtm must
 // access both tables as the same role, usually their owner, and the role must have the privileges to write the child and to lock the parent.
-func reachesParent(child actor, fk *catalog.ForeignKey) bool {
+func reachesParent(child actor, fk *nodestate.ForeignKey) bool {
 	return child.Role == fk.Rights.Role && child.may(toChange) && actor{Rights: fk.Rights}.may(toLock)
 }
 
 // parentCheck returns the role that locks the rows to which fk refers, usually their table's owner, and fk with statements for that role. If the role
 // lacks privileges, they read a view that a superuser owns and has granted to it.
-func (t *applyTxn) parentCheck(child *applyRel, fk *catalog.ForeignKey) (*catalog.ForeignKey, actor, error) {
+func (t *applyTxn) parentCheck(child *applyRel, fk *nodestate.ForeignKey) (*nodestate.ForeignKey, actor, error) {
 	a, err := t.parentActor(child, fk)
 	if err != nil || a.Role == fk.Rights.Role && a.may(toLock) {
 		return fk, a, err

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -337,7 +337,7 @@ func (s *Session) makeRunner(role uint32) bool {
 	}
 	made, err := makeRunner(s.cfg, role)
 	if err != nil {
-		s.cfg.Log.Warn("could not create a procedure to apply changes as their role; they are applied more slowly for a minute", logkey.Error, err)
+		s.cfg.Log.Warn("could not create a procedure to apply changes as their role; they are applied more slowly for a minute", logkey.Err, err)
 		s.runners.pause = time.Now().Add(makeRunnerPause)
 	}
 	return made

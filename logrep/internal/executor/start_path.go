@@ -3,7 +3,7 @@ package executor
 import (
 	"fmt"
 
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 )
 
 // An extension's script may read the search_path with which its session began (pg_settings.reset_val), or return to it. That value can only be chosen
@@ -24,7 +24,7 @@ func (e *StartPathError) Error() string {
 // checkStartPath has the transaction retried in a new session (StartPathError) if the DDL d may run an extension's script, and this session connected
 // with another search_path than the client's did, which the script could read. Only a transaction's first such statement is checked: a configuration
 // reload may give later ones another path, and no session could match both.
-func (t *applyTxn) checkStartPath(d ddl.Message) error {
+func (t *applyTxn) checkStartPath(d ddltext.Message) error {
 	if d.StartPath == nil || t.pathChecked {
 		return nil
 	}

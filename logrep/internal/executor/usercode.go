@@ -8,16 +8,16 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 )
 
 // This file tracks whether a transaction may run a user's code. Its failure or slowness is then no fault of this node (unable.go).
 
 // anyCode stands for code that no table's facts list.
-var anyCode = &catalog.UserCode{}
+var anyCode = &nodestate.UserCode{}
 
-// userCode is catalog.TableFacts.Code. The input of a type such as regclass counts: it looks up names and OIDs, which differ between healthy nodes.
-func userCode(table string, f *catalog.TableFacts) *catalog.UserCode {
+// userCode is nodestate.TableFacts.Code. The input of a type such as regclass counts: it looks up names and OIDs, which differ between healthy nodes.
+func userCode(table string, f *nodestate.TableFacts) *nodestate.UserCode {
 	names, casts := slices.Clone(f.Rights.Code), false
 	for _, fk := range f.ForeignKeys {
 		names, casts = append(names, fk.Rights.Code...), casts || fk.Casts
@@ -26,11 +26,11 @@ func userCode(table string, f *catalog.TableFacts) *catalog.UserCode {
 		return nil
 	}
 	slices.Sort(names)
-	return &catalog.UserCode{Table: table, Names: slices.Compact(names)}
+	return &nodestate.UserCode{Table: table, Names: slices.Compact(names)}
 }
 
 // mayRun notes that the transaction's next statements may run code, which may be nil.
-func (t *applyTxn) mayRun(code *catalog.UserCode) {
+func (t *applyTxn) mayRun(code *nodestate.UserCode) {
 	if code != nil {
 		t.job.code.Store(code)
 		t.code.Store(code)
@@ -52,7 +52,7 @@ func (j *Job) InUserCode(err error) error { return inUserCode(j.code.Load(), err
 // InUserCode is Job.InUserCode for the group that recovery applies, which may also be held up. It is safe for concurrent use.
 func (s *RecoverSession) InUserCode(err error) error { return inUserCode(s.code.Load(), err) }
 
-func inUserCode(code *catalog.UserCode, err error) error {
+func inUserCode(code *nodestate.UserCode, err error) error {
 	if _, missing := missingRow(err); missing {
 		return nil
 	}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/retry"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -118,7 +118,7 @@ func (d *Watchdog) Run(ctx context.Context) error {
 		for _, b := range silent {
 			err := d.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return d.examine(ctx, s.Conn, b) })
 			if err != nil && ctx.Err() == nil {
-				d.cfg.Log.Log(ctx, postgres.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Error, err)
+				d.cfg.Log.Log(ctx, postgres.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Err, err)
 				break
 			}
 		}
@@ -207,7 +207,7 @@ func (d *Watchdog) giveUp(ctx context.Context, conn *pgconn.PgConn, b *WatchedBa
 		return err
 	}
 	frozen.Wrote, frozen.Query = string(rows[0][0]) == "t", string(rows[0][1])
-	d.cfg.Log.Error("replacing an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.Error, frozen)
+	d.cfg.Log.Error("replacing an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.Err, frozen)
 	b.frozen.Store(frozen)
 	b.release()
 	_ = b.conn.Conn().SetDeadline(time.Unix(1, 0)) // SetDeadline fails only if the connection is closed already.

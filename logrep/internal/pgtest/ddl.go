@@ -2,11 +2,11 @@ package pgtest
 
 import (
 	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/ddltext"
 )
 
 // DDL returns the statements that the gateway sends for one DDL statement: the statement itself, between the messages mtm.ddl and mtm.ddlend.
-func DDL(d ddl.Message) []string {
+func DDL(d ddltext.Message) []string {
 	d.V = 1
 	if d.SearchPath == "" {
 		d.SearchPath = `"$user", public`
@@ -20,7 +20,7 @@ func DDL(d ddl.Message) []string {
 }
 
 // Text calls DDL for the statement sql, with default settings.
-func Text(sql string) []string { return DDL(ddl.Message{Text: sql}) }
+func Text(sql string) []string { return DDL(ddltext.Message{Text: sql}) }
 
 // Join concatenates lists of statements.
 func Join(lists ...[]string) (all []string) {

@@ -16,7 +16,7 @@ import (
 	"mtm"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/testpg"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -69,7 +69,7 @@ func NewNode(t testing.TB, pg *testpg.Server, id mtm.NodeID) *Node {
 	n := &Node{t: t, PG: pg, id: id}
 	n.Cfg = postgres.Config{
 		HotWorkers: 16, // fixed, so that tests do not depend on the machine
-		DSN:        pg.DSN(db), Node: id, StatusInterval: 50 * time.Millisecond, Slot: "mtm_" + db, RecoverOrigin: "mtm_r_" + db, Spills: NewDirSpills(t), Catalog: catalog.NewCatalog(),
+		DSN:        pg.DSN(db), Node: id, StatusInterval: 50 * time.Millisecond, Slot: "mtm_" + db, RecoverOrigin: "mtm_r_" + db, Spills: NewDirSpills(t), Catalog: nodestate.NewCatalog(),
 		Genuine: func(token string) bool { return token == TestToken },
 		Log:     slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}

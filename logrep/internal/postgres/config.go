@@ -13,7 +13,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
 )
 
@@ -36,7 +36,7 @@ type Config struct {
 	Grace           time.Duration
 	DeadlockTimeout time.Duration
 	FinishConns     int
-	Catalog         *catalog.Catalog
+	Catalog         *nodestate.Catalog
 	RecoverOrigin   string
 	Revival         *await.Revival
 	Genuine         func(token string) bool
@@ -76,7 +76,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.DeadlockTimeout, time.Second)
 	setDefault(&c.FinishConns, 4)
 	if c.Catalog == nil {
-		c.Catalog = catalog.NewCatalog()
+		c.Catalog = nodestate.NewCatalog()
 	}
 	setDefault(&c.RecoverOrigin, "mtm_recovered")
 	if c.Stamps == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/nodestate"
 )
 
 // HasUserTable reports whether the table mtm.prepared, which lists users' own prepared transactions, exists in conn's database.
@@ -17,7 +17,7 @@ func HasUserTable(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
 }
 
 // CarryOut commits or rolls back each user's prepared transaction for which mtm.prepared records a decision, and then deletes its row there.
-func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog) error {
+func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *nodestate.Catalog) error {
 	rows, err := Query(ctx, conn, "SELECT gid, commits FROM mtm.prepared WHERE commits IS NOT NULL")
 	for _, row := range rows {
 		if err == nil {

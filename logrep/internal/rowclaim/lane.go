@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -115,7 +115,7 @@ func (l *lane) answerAll(ctx context.Context, questions []question) {
 		a, role := l.read(ctx, all)
 		a.took = time.Since(began)
 		if a.err != nil {
-			l.session.cfg.Log.Debug("could not read the keys of locked rows; other nodes do not wait for them", logkey.Error, a.err)
+			l.session.cfg.Log.Debug("could not read the keys of locked rows; other nodes do not wait for them", logkey.Err, a.err)
 		}
 		for _, q := range questions {
 			if alike(q) {
@@ -170,6 +170,6 @@ func (l *lane) keepRunner(ctx context.Context, role string) {
 	l.runners[role] = true
 	_, err := l.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams(keepRunnerSQL, [][]byte{[]byte(role)}, nil, nil, nil) })
 	if err != nil {
-		l.session.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Error, err)
+		l.session.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Err, err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -132,7 +132,7 @@ func (o *Occupier) follow(ctx context.Context) {
 	wanted, fresh := o.wanted()
 	if !maps.Equal(wanted, o.locked) {
 		if _, err := o.session.run(ctx, func(b *pgconn.Batch) { o.relock(b, wanted) }); err != nil {
-			o.session.cfg.Log.Debug("could not lock rows that are held on other nodes", logkey.Error, err)
+			o.session.cfg.Log.Debug("could not lock rows that are held on other nodes", logkey.Err, err)
 			wanted = nil
 		}
 		o.locked = wanted

@@ -12,8 +12,8 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -222,7 +222,7 @@ func (f *Finder) end(ctx context.Context) error {
 		}
 		f.runners[id] = true
 		if _, err := postgres.Query(ctx, f.conn, keepRunnerSQL, strconv.FormatUint(uint64(id), 10)); err != nil {
-			f.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Error, err)
+			f.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Err, err)
 		}
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/logkey"
+	"mtm/internal/base/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
@@ -120,7 +120,7 @@ func (f *Finder) Read(ctx context.Context, catchUp CatchUp, l *Locks, emit func(
 			}
 			found, err := f.read(ctx, t, batch)
 			if err != nil {
-				f.cfg.Log.Debug("could not read the keys of locked rows; other nodes lock the table", "table", t.Schema+"."+t.Name, logkey.Error, err)
+				f.cfg.Log.Debug("could not read the keys of locked rows; other nodes lock the table", "table", t.Schema+"."+t.Name, logkey.Err, err)
 			}
 			return found
 		})

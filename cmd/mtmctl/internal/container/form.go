@@ -14,7 +14,7 @@ import (
 	"mtm/internal/base/retry"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/procedure"
+	"mtm/internal/operator/runbook"
 )
 
 const (
@@ -184,9 +184,9 @@ func (n *node) create(ctx context.Context, self admin.Node, others []admin.Node)
 }
 
 func (n *node) replicateAll(ctx context.Context, self admin.Node) error {
-	plan, err := procedure.PlanAll(ctx, []admin.Node{self})
+	plan, err := runbook.PlanAll(ctx, []admin.Node{self})
 	if err == nil {
-		err = procedure.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
+		err = runbook.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
 	}
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 			return fmt.Errorf("waiting for node %d: %w", fresh.ID, err)
 		}
 	}
-	plan, err := procedure.PlanReinit(ctx, fresh, members, procedure.ReinitOptions{})
+	plan, err := runbook.PlanReinit(ctx, fresh, members, runbook.ReinitOptions{})
 	switch {
 	case err != nil:
 		return fmt.Errorf("node %d cannot be added: %w\n%s", fresh.ID, err, lifecycle.Failed(plan.Nodes))
@@ -230,7 +230,7 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 }
 
 // add carries out a plan. It waits only joinWait for a node that has its copy: that joins by itself, unless it is lost, and others wait for theirs.
-func (n *node) add(ctx context.Context, fresh admin.Node, plan procedure.ReinitPlan) error {
+func (n *node) add(ctx context.Context, fresh admin.Node, plan runbook.ReinitPlan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	limit, phase := time.AfterFunc(joinWait, cancel), ""
@@ -239,7 +239,7 @@ func (n *node) add(ctx context.Context, fresh admin.Node, plan procedure.ReinitP
 		n.log.Info("adding a node", "node", fresh.ID)
 		limit.Reset(copyWait)
 	}
-	options := procedure.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
+	options := runbook.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
 	options.Progress = func(p admin.AddProgress) {
 		if p.Phase == phase {
 			return
@@ -251,5 +251,5 @@ func (n *node) add(ctx context.Context, fresh admin.Node, plan procedure.ReinitP
 			limit.Reset(copyWait)
 		}
 	}
-	return procedure.Reinit(ctx, fresh, plan, options)
+	return runbook.Reinit(ctx, fresh, plan, options)
 }

@@ -9,17 +9,13 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/advisory"
-	"mtm/sql/gateway/internal/feature/analyze"
-	"mtm/sql/gateway/internal/feature/bootstrap"
 	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/ddl"
-	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
-	"mtm/sql/gateway/internal/feature/listen"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
-	"mtm/sql/gateway/internal/feature/twophase"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -46,8 +42,8 @@ func TestTranscripts(t *testing.T) {
 				pl := &plan.Planner{
 					State: plan.State{Status: plan.Idle, Node: plan.Node{Catalog: catalog.NewCache(nil, nil, nil, nil).Known()}},
 					Features: []plan.Feature{
-						&advisory.Feature{}, &tablelock.Feature{}, &serial.Feature{}, ddl.Feature{}, hide.Feature{}, twophase.Feature{},
-						index.Feature{}, index.Reindexing{}, &analyze.Feature{}, &listen.Feature{}, bootstrap.Feature{},
+						&advisory.Feature{}, &tablelock.Feature{}, &serial.Feature{}, ddl.Feature{}, feature.Hide{}, feature.TwoPhase{},
+						index.Feature{}, index.Reindexing{}, &feature.Statistics{}, &feature.Listen{}, feature.Bootstrap{},
 						database.Feature{Concerns: func() bool { return true }},
 					},
 				}

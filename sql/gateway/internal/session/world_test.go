@@ -8,8 +8,8 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/ddl"
-	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
@@ -39,7 +39,7 @@ func newWorld() *world {
 	w.pg = newPostgres(func(format string, args ...string) {
 		w.note("pg", strings.Replace(format, "%s", strings.Join(args, ""), 1))
 	})
-	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, hide.Feature{}, locker{w: w}}, Retries: 2})
+	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, feature.Hide{}, locker{w: w}}, Retries: 2})
 	return w
 }
 

@@ -1,2 +1,0 @@
-// Package logkey names the log attributes that the packages of logrep share.
-package logkey

@@ -1,0 +1,121 @@
+package nodestate
+
+import (
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/pgoutput"
+)
+
+var accountsRel = pgoutput.Relation{ID: 7, Schema: "public", Name: "accounts", Identity: 'd',
+	Columns: []pgoutput.Column{{Key: true, Name: "id", Type: 23, Mod: -1}, {Name: "v", Type: 23, Mod: -1}}}
+
+// changing is a payload that updates the rows with these keys.
+func changing(t *testing.T, keys ...int) mtm.Payload {
+	t.Helper()
+	w := payload.NewWriter(nil, 1<<20)
+	frame := func(m pgoutput.Message) {
+		b := pgoutput.Append(nil, m, false, 0)
+		require.NoError(t, w.Frame(0, b[0], b[1:]))
+	}
+	text := func(s string) pgoutput.Value { return pgoutput.Value{Kind: pgoutput.Text, Data: []byte(s)} }
+	frame(accountsRel)
+	for _, key := range keys {
+		frame(&pgoutput.Update{Relation: 7, New: pgoutput.Tuple{text(strconv.Itoa(key)), text("1")}})
+	}
+	p, err := w.Finish(nil, 0)
+	require.NoError(t, err)
+	return p
+}
+
+func TestRivalsChangeTheSameRow(t *testing.T) {
+	var r Rivals
+	id := func(origin mtm.NodeID, seq uint64) mtm.GID { return mtm.GID{Origin: origin, Gen: 1, Seq: seq} }
+	require.Empty(t, r.Enter(id(1, 1), changing(t, 1, 2)))
+	require.Empty(t, r.Enter(id(2, 1), changing(t, 3, 12)))
+	require.Empty(t, r.Enter(id(1, 2), changing(t, 2)), "of one node: it has seen the other's end")
+	require.False(t, r.Contested(id(2, 1)))
+	require.ElementsMatch(t, []mtm.GID{id(1, 1), id(1, 2), id(2, 1)}, r.Enter(id(3, 1), changing(t, 1, 2, 3)))
+	require.Empty(t, r.Enter(id(3, 1), changing(t, 1)), "known already")
+	require.True(t, r.Contested(id(2, 1)))
+	r.Leave(id(3, 1))
+	r.Leave(id(3, 1))
+	require.False(t, r.Contested(id(2, 1)))
+	require.Empty(t, r.Enter(id(3, 2), changing(t, 4)))
+	require.Empty(t, r.Enter(id(3, 3), mtm.Payload{Data: []byte("garbage")}))
+	many := make([]int, rivalRows+1)
+	for i := range many {
+		many[i] = i
+	}
+	require.Empty(t, r.Enter(id(3, 4), changing(t, many...)), "left to the lock monitor")
+	for _, gid := range []mtm.GID{id(1, 1), id(1, 2), id(2, 1), id(3, 2)} {
+		r.Leave(gid)
+	}
+	require.Empty(t, r.rows)
+	require.Empty(t, r.txns)
+}
+
+type watcher struct{ rows []uint64 }
+
+func (w *watcher) Writes(_ mtm.GID, _ mtm.Payload, rows []uint64) { w.rows = rows }
+
+func TestAWatcherLearnsSomeRowsOfALargerTransaction(t *testing.T) {
+	var r Rivals
+	var w watcher
+	r.Watch(&w)
+	keys := make([]int, 2*rivalRows)
+	for i := range keys {
+		keys[i] = i
+	}
+	r.Enter(mtm.GID{Origin: 1, Seq: 1}, changing(t, keys...))
+	many := w.rows
+	require.Len(t, many, rivalRows+1)
+	require.Empty(t, r.Enter(mtm.GID{Origin: 2, Seq: 1}, changing(t, 3)))
+	require.Equal(t, many[3:4], w.rows)
+}
+
+func TestYieldWaitsForTheRowsOfTheWinner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const quiet, limit = 10 * time.Millisecond, 100 * time.Millisecond
+		c := NewCatalog()
+		id := func(origin mtm.NodeID, seq uint64) mtm.GID { return mtm.GID{Origin: origin, Gen: 1, Seq: seq} }
+		yield := func(gid mtm.GID, quiet time.Duration) (took time.Duration, calm bool) {
+			began := time.Now()
+			calm = c.Yield(t.Context(), 1, gid, quiet, limit)
+			return time.Since(began), calm
+		}
+		took, calm := yield(id(2, 1), quiet)
+		require.True(t, calm && took == 0, "nobody knows what it changed")
+		c.Rivals.Enter(id(1, 1), changing(t, 5, 6))
+		c.Rivals.Enter(id(2, 1), changing(t, 6))
+		took, calm = yield(id(1, 1), 0)
+		require.True(t, !calm && took == limit, "in flight to the end")
+		// Over, but another one follows it on the same row.
+		time.AfterFunc(20*time.Millisecond, func() { c.Finished(id(2, 1)) })
+		time.AfterFunc(25*time.Millisecond, func() { c.Rivals.Enter(id(3, 1), changing(t, 6)) })
+		time.AfterFunc(30*time.Millisecond, func() { c.Finished(id(3, 1)) })
+		took, calm = yield(id(1, 1), quiet)
+		require.True(t, calm)
+		require.Equal(t, 40*time.Millisecond, took)
+		// What is over is remembered for a while; own transactions are no reason to wait.
+		c.Finished(id(1, 1))
+		c.Rivals.Enter(id(1, 2), changing(t, 6))
+		took, calm = yield(id(1, 1), 0)
+		require.True(t, calm && took == 0)
+		c.Rivals.Enter(id(3, 2), changing(t, 5))
+		time.AfterFunc(7*time.Millisecond-1, func() { c.Finished(id(3, 2)) })
+		took, calm = yield(id(1, 1), 0)
+		require.True(t, calm)
+		require.Equal(t, 7*time.Millisecond, took)
+		took, calm = yield(id(1, 1), quiet)
+		require.True(t, calm && took == quiet, "somebody of another node was there a moment ago")
+		took, calm = yield(id(1, 1), quiet)
+		require.True(t, calm && took == 0, "nobody was there for as long: who lost for another reason loses no time")
+	})
+}
