@@ -5,12 +5,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
-
-	"mtm"
-	"mtm/internal/base/pgname"
 )
 
 // Description is what a snapshot holds, but for the schema and the rows. Names are quoted, and have their schema.
@@ -70,6 +66,12 @@ type Grant struct {
 	Option    bool
 }
 
+// ParameterGrant is a privilege from GRANT … ON PARAMETER.
+type ParameterGrant struct {
+	Parameter string // the name of the configuration parameter, without SQL quoting
+	Grant
+}
+
 // Piece is a part of a table that is copied at once, or the whole of it.
 type Piece struct {
 	Table   string
@@ -119,7 +121,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readStorage, readValues, readSequences, readAmendments,
+		readGlobals, readExtensions, readTables, readColumns, readStorage, readValues, readSequences, readAmendments,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {
@@ -127,101 +129,6 @@ func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 		}
 	}
 	return d, nil
-}
-
-// userRoles are all but predefined ones and ours.
-const userRoles = `rolname !~ '^pg_' AND rolname <> 'mtm_admin'`
-
-func readRoles(ctx context.Context, conn *pgx.Conn, d *Description) error {
-	d.RoleComments = map[string]string{}
-	err := each(ctx, conn, `SELECT rolname::text, format('CREATE ROLE %I WITH %s %s %s %s %s %s %s CONNECTION LIMIT %s', rolname,
-			CASE WHEN rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
-			CASE WHEN rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
-			CASE WHEN rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END, CASE WHEN rolreplication THEN 'REPLICATION' ELSE 'NOREPLICATION' END,
-			CASE WHEN rolbypassrls THEN 'BYPASSRLS' ELSE 'NOBYPASSRLS' END, rolconnlimit)
-			|| coalesce(' PASSWORD ' || quote_literal(rolpassword), '') || coalesce(' VALID UNTIL ' || quote_literal(rolvaliduntil), ''),
-			coalesce(shobj_description(oid, 'pg_authid'), '')
-		FROM pg_authid WHERE `+userRoles+` ORDER BY oid`,
-		func(rows pgx.Rows) error {
-			var r Role
-			var comment string
-			err := rows.Scan(&r.Name, &r.SQL, &comment)
-			if d.Roles = append(d.Roles, r); comment != "" {
-				d.RoleComments[r.Name] = comment
-			}
-			return err
-		})
-	if err != nil {
-		return err
-	}
-	// Several may have granted the same, each with other options (16): the member has all of them.
-	return each(ctx, conn, `SELECT r.rolname::text, u.rolname::text, bool_or(m.admin_option), bool_or((to_jsonb(m) ->> 'inherit_option')::boolean),
-			bool_or((to_jsonb(m) ->> 'set_option')::boolean)
-		FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.roleid JOIN pg_authid u ON u.oid = m.member
-		WHERE u.rolname !~ '^pg_' OR r.rolname !~ '^pg_' GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2`,
-		func(rows pgx.Rows) error {
-			var m Member
-			err := rows.Scan(&m.Role, &m.Member, &m.Admin, &m.Inherit, &m.Set)
-			d.Members = append(d.Members, m)
-			return err
-		})
-}
-
-// lists are settings whose values are lists of names.
-var lists = map[string]bool{"search_path": true, "local_preload_libraries": true, "session_preload_libraries": true, "temp_tablespaces": true}
-
-// settingValue is a stored value as SET takes it. With SET … FROM CURRENT, any role can store any text in a list.
-func settingValue(name, value string) string {
-	if !lists[name] {
-		return mtm.QuoteLiteral(value)
-	}
-	items := pgname.Names(value)
-	if strings.HasSuffix(name, "libraries") {
-		items = pgname.Files(value)
-	}
-	for i, item := range items {
-		items[i] = mtm.QuoteLiteral(item)
-	}
-	return cmp.Or(strings.Join(items, ", "), "''")
-}
-
-// readSettings leaves out the guard against direct writes, which is ours.
-func readSettings(ctx context.Context, conn *pgx.Conn, d *Description) error {
-	return each(ctx, conn, `SELECT coalesce(r.rolname::text, ''), s.setdatabase <> 0, split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)
-		FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole, unnest(s.setconfig) c
-		WHERE (s.setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database()) OR s.setdatabase = 0)
-			AND NOT (s.setrole = 0 AND s.setdatabase <> 0 AND c LIKE 'default_transaction_read_only=%') ORDER BY 1, 2, 3`,
-		func(rows pgx.Rows) error {
-			var s Setting
-			var name, value string
-			if err := rows.Scan(&s.Role, &s.Database, &name, &value); err != nil {
-				return err
-			}
-			s.SQL = "SET " + ident(strings.Split(name, ".")...) + " TO " + settingValue(name, value)
-			if s.Role == "" && !s.Database {
-				d.ForAllRoles = append(d.ForAllRoles, s.SQL)
-			} else {
-				d.Settings = append(d.Settings, s)
-			}
-			return nil
-		})
-}
-
-func readDatabase(ctx context.Context, conn *pgx.Conn, d *Description) error {
-	err := conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, pg_get_userbyid(datdba)::text, datacl IS NOT NULL,
-		coalesce(shobj_description(oid, 'pg_database'), ''), datconnlimit FROM pg_database WHERE datname = current_database()`).
-		Scan(&d.Version, &d.Owner, &d.Granted, &d.Comment, &d.ConnectionLimit)
-	if err != nil {
-		return err
-	}
-	return each(ctx, conn, `SELECT privilege_type, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(grantee)) END, is_grantable
-		FROM pg_database, aclexplode(datacl) WHERE datname = current_database()`,
-		func(rows pgx.Rows) error {
-			var g Grant
-			err := rows.Scan(&g.Privilege, &g.To, &g.Option)
-			d.Grants = append(d.Grants, g)
-			return err
-		})
 }
 
 // relations is the condition that c is a relation of the user, in a schema of his.
@@ -314,5 +221,3 @@ func names(ctx context.Context, conn *pgx.Conn, sql string) (all []string, err e
 }
 
 func ident(parts ...string) string { return pgx.Identifier(parts).Sanitize() }
-
-// literal quotes a string constant, with standard_conforming_strings on.

@@ -2,13 +2,13 @@ package initcopy
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/base/globals"
 )
 
 // Roles makes the roles that are not there; AlignRoles brings those that are in line. It calls note with their names before it does; Undo wants to know them.
@@ -31,18 +31,37 @@ func (t *Target) freshRoles(ctx context.Context, conn *pgx.Conn, d Description) 
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, r := range d.Roles {
-		if !slices.Contains(have, r.Name) {
-			fresh = append(fresh, r.Name)
-			sql = append(sql, r.SQL)
-		}
-	}
-	if !slices.Contains(have, "mtm_admin") { // rights may have been granted to it
-		fresh = append(fresh, "mtm_admin")
-		sql = append(sql, "CREATE ROLE mtm_admin NOLOGIN")
+	d.Roles = append(slices.Clone(d.Roles), Role{Name: adminRole, SQL: "CREATE ROLE " + adminRole + " NOLOGIN"}) // rights may have been granted to it
+	lacking := d.roleNames()
+	for _, name := range have {
+		delete(lacking, name)
 	}
 	// Indexes may run functions as a role that has their rights by its membership.
-	return fresh, append(sql, t.belongingsSQL(d, func(role string) bool { return slices.Contains(fresh, role) })...), nil
+	sql, err = globals.Statements(ctx, conn, nil, only(d.facts(), func(f globals.Fact) bool { return lacking[roleOf(f)] }))
+	return slices.Sorted(maps.Keys(lacking)), sql, err
+}
+
+func (d Description) roleNames() map[string]bool {
+	all := map[string]bool{}
+	for _, r := range d.Roles {
+		all[r.Name] = true
+	}
+	return all
+}
+
+// roleOf returns the role to which f belongs in all databases, or "".
+func roleOf(f globals.Fact) string {
+	switch {
+	case f.Class != globals.OfRole && f.Class != "":
+		return ""
+	case f.Kind == globals.Comment:
+		return f.Object
+	}
+	return f.Role
+}
+
+func only(facts []globals.Fact, keep func(globals.Fact) bool) []globals.Fact {
+	return slices.DeleteFunc(slices.Clone(facts), func(f globals.Fact) bool { return !keep(f) })
 }
 
 // AlignRoles makes all roles what they are at the source, but the one that mtmd itself has only gets further memberships and settings.
@@ -52,89 +71,66 @@ func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []str
 	return t.alignRoles(ctx, d, "COMMIT")
 }
 
-// alignRoles ends its transaction with the statement end.
+// alignRoles ends its transaction with the statement end. It keeps what a donor of an older release does not report.
 func (t *Target) alignRoles(ctx context.Context, d Description, end string) (strangers []string, err error) {
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		var self, first string
-		if err := conn.QueryRow(ctx, "SELECT current_user::text, pg_get_userbyid(10)::text").Scan(&self, &first); err != nil {
+		var self string
+		var unknown []string // parameters that this version of PostgreSQL does not have
+		var parameters []string
+		for _, g := range d.ParameterGrants {
+			parameters = append(parameters, g.Parameter)
+		}
+		if err := conn.QueryRow(ctx, `SELECT current_user::text, ARRAY(SELECT p FROM unnest(`+textArray(parameters)+`) p
+			WHERE strpos(p, '.') = 0 AND current_setting(p, true) IS NULL)`).Scan(&self, &unknown); err != nil {
 			return err
 		}
-		if strangers, err = names(ctx, conn, "SELECT rolname::text FROM pg_roles WHERE "+userRoles+" ORDER BY 1"); err != nil {
+		if strangers, err = names(ctx, conn, "SELECT rolname::text FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1"); err != nil {
 			return err
 		}
-		commented, err := names(ctx, conn, "SELECT rolname::text FROM pg_roles WHERE shobj_description(oid, 'pg_authid') IS NOT NULL")
-		if err != nil {
+		listed := d.roleNames()
+		strangers = slices.DeleteFunc(strangers, func(name string) bool { return listed[name] || name == adminRole })
+		want := only(d.facts(), func(f globals.Fact) bool {
+			return f.Class != globals.OfDatabase && (f.Kind != globals.Role || f.Role != self) && (f.Class != globals.OfParameter || !slices.Contains(unknown, f.Object))
+		})
+		replaced := func(f globals.Fact) bool {
+			if f.Kind == globals.Comment {
+				return listed[roleOf(f)] && d.RoleComments != nil
+			}
+			return listed[roleOf(f)] && f.Role != self || f.Class == globals.OfParameter && d.ParameterGrants != nil
+		}
+		if err := run(ctx, conn, "BEGIN"); err != nil {
 			return err
 		}
-		var sql []string
-		for _, r := range d.Roles {
-			strangers = slices.DeleteFunc(strangers, func(name string) bool { return name == r.Name })
-			if d.RoleComments != nil && slices.Contains(commented, r.Name) {
-				sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS NULL")
-			}
-			if r.Name == self {
-				continue
-			}
-			if r.Name == first { // it must stay one
-				r.SQL = strings.Replace(r.SQL, " WITH NOSUPERUSER ", " WITH SUPERUSER ", 1)
-			}
-			revoke, err := names(ctx, conn, t.revokeSQL(r.Name))
-			if err != nil {
+		for range 2 {
+			if err := align(ctx, conn, replaced, want); err != nil {
 				return err
 			}
-			sql = append(append(sql, revoke...),
-				"UPDATE pg_catalog.pg_authid SET rolpassword = NULL, rolvaliduntil = NULL WHERE rolname = "+mtm.QuoteLiteral(r.Name), // r.SQL has them if they are set
-				"ALTER"+strings.TrimPrefix(r.SQL, "CREATE"), "ALTER ROLE "+ident(r.Name)+" RESET ALL")
 		}
-		sql = append(sql, t.belongingsSQL(d, func(string) bool { return true })...)
-		for _, set := range d.ForAllRoles {
-			sql = append(sql, "ALTER ROLE ALL "+set)
-		}
-		grants, err := parameterGrantsSQL(ctx, conn, d)
-		if err != nil {
-			return err
-		}
-		return run(ctx, conn, strings.Join(slices.Concat([]string{"BEGIN"}, sql, grants, []string{end}), "; "))
+		return run(ctx, conn, end)
 	})
 	return strangers, err
 }
 
-// revokeSQL gives the statements that end a role's memberships.
-func (t *Target) revokeSQL(member string) string {
-	by := "''"
-	if t.version >= 160000 { // each grantor's is one of its own
-		by = "' GRANTED BY ' || grantor::regrole"
+// alignDatabase gives the current database the properties of the source's. Its privileges come last, because a new owner takes over those of the old one.
+func alignDatabase(ctx context.Context, conn *pgx.Conn, d Description) error {
+	isGrant := func(f globals.Fact) bool { return f.Class == globals.OfDatabase && f.Kind == globals.Grant }
+	isComment := func(f globals.Fact) bool { return f.Class == globals.OfDatabase && f.Kind == globals.Comment }
+	err := align(ctx, conn, isComment, only(d.facts(), func(f globals.Fact) bool { return f.Class == globals.OfDatabase && !isGrant(f) }))
+	if err != nil || !d.Granted {
+		return err
 	}
-	return "SELECT concat('REVOKE ', roleid::regrole, ' FROM ', member::regrole, " + by + ", ' CASCADE') FROM pg_auth_members WHERE pg_get_userbyid(member) = " + mtm.QuoteLiteral(member)
+	return align(ctx, conn, isGrant, only(d.facts(), isGrant))
 }
 
-// belongingsSQL gives the statements for the memberships, settings and comments of the roles that are wanted.
-func (t *Target) belongingsSQL(d Description, wanted func(role string) bool) (sql []string) {
-	for _, r := range d.Roles {
-		if comment, has := d.RoleComments[r.Name]; has && wanted(r.Name) {
-			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(comment))
-		}
+// align puts want in the place of the server's facts that replaced selects.
+func align(ctx context.Context, conn *pgx.Conn, replaced func(globals.Fact) bool, want []globals.Fact) error {
+	have, err := globals.Read(ctx, conn)
+	if err != nil {
+		return err
 	}
-	for _, m := range d.Members {
-		if wanted(m.Member) {
-			sql = append(sql, t.memberSQL(m))
-		}
+	sql, err := globals.Statements(ctx, conn, only(have, replaced), want)
+	if err != nil {
+		return err
 	}
-	for _, s := range d.Settings {
-		if !s.Database && wanted(s.Role) {
-			sql = append(sql, "ALTER ROLE "+ident(s.Role)+" "+s.SQL)
-		}
-	}
-	return sql
-}
-
-func (t *Target) memberSQL(m Member) string {
-	sql := "GRANT " + ident(m.Role) + " TO " + ident(m.Member)
-	if t.version >= 160000 && m.Inherit != nil && m.Set != nil {
-		return fmt.Sprintf("%s WITH ADMIN %t, INHERIT %t, SET %t", sql, m.Admin, *m.Inherit, *m.Set)
-	}
-	if m.Admin {
-		sql += " WITH ADMIN OPTION"
-	}
-	return sql
+	return run(ctx, conn, strings.Join(sql, "; "))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/globals"
 	"mtm/internal/base/hidden"
 	"mtm/internal/base/rowdigest"
 	"mtm/logrep"
@@ -335,22 +336,10 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 		for _, shell := range d.Shells {
 			sql = append(sql, shell.sql()...)
 		}
-		for _, s := range d.Settings {
-			if s.Database {
-				sql = append(sql, t.settingSQL(s))
-			}
-		}
-		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner), "COMMENT ON DATABASE "+ident(t.filling)+" IS "+mtm.QuoteLiteral(d.Comment))
-		if d.ConnectionLimit != nil {
-			sql = append(sql, fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d", ident(t.filling), *d.ConnectionLimit))
-		}
-		if d.Granted {
-			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(t.filling)+" FROM PUBLIC, "+ident(d.Owner))
-			for _, g := range d.Grants {
-				sql = append(sql, g.sql("DATABASE "+ident(t.filling)))
-			}
-		}
 		if err := run(ctx, conn, sql...); err != nil {
+			return err
+		}
+		if err := alignDatabase(ctx, conn, d); err != nil {
 			return err
 		}
 		return analyze(ctx, conn, d)
@@ -444,16 +433,9 @@ func (t *Target) Undo(ctx context.Context, roles []string) error {
 		if err := errors.Join(drop(ctx, conn, filling), hidden.DropAll(ctx, conn)); err != nil {
 			return err
 		}
-		for _, r := range slices.Backward(roles) {
-			revoke, err := names(ctx, conn, revokeParametersSQL+" AND pg_get_userbyid(grantee) = "+mtm.QuoteLiteral(r))
-			if err != nil {
-				return err
-			}
-			if err := run(ctx, conn, append(revoke, "DROP ROLE IF EXISTS "+ident(r))...); err != nil {
-				return err
-			}
-		}
-		return nil
+		return align(ctx, conn, func(f globals.Fact) bool {
+			return (f.Kind == globals.Role || f.Class == globals.OfParameter) && slices.Contains(roles, f.Role)
+		}, nil)
 	})
 }
 

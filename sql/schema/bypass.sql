@@ -5,12 +5,6 @@
 -- Our event triggers keep their state in settings (state.sql), which any role can change. So each mark also has a digest of that state, and the audit
 -- refuses a transaction in which it changed while no code of ours ran.
 
--- How many rows of a catalog this session has written lately. PostgreSQL counts the running transaction, what it has rolled back, and up to
--- some seconds of earlier ones: so only 0 tells anything.
-CREATE OR REPLACE FUNCTION mtm.rows_written(catalog regclass) RETURNS bigint LANGUAGE sql VOLATILE
-RETURN CASE WHEN current_setting('track_counts') = 'off' THEN 1
-    ELSE pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) END;
-
 -- mtm.common_catalogs() are those that must be the same on all nodes, as a constant. The others hold statistics, or the state of one server's own
 -- logical replication.
 DO $$

@@ -3,10 +3,20 @@ package schema
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/base/globals"
 )
+
+// replicatedGlobals is a FROM item with the facts of the server and of its replicated databases.
+const replicatedGlobals = "mtm.globals(ARRAY(SELECT datoid FROM mtm.databases) || " + globals.ThisDatabase + ")"
+
+// withGlobals puts the queries of package globals into a script.
+var withGlobals = strings.NewReplacer(":facts", globals.FactsSQL("$1"), ":statements", globals.StatementsSQL, ":options", globals.RoleOptions,
+	":this", globals.ThisDatabase, ":replicated", replicatedGlobals, ":merged", globals.Merged(replicatedGlobals))
 
 // SharedDigests gives a digest of each thing that should be the same on all nodes, by a name for people. It is nil until schema mtm is upgraded.
 func SharedDigests(ctx context.Context, conn *pgx.Conn) (digests map[string]string, err error) {

@@ -59,16 +59,11 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.reset_database(owner name) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     db CONSTANT text := quote_ident(current_database());
-    command text;
 BEGIN
     PERFORM mtm.swap_guard(false), mtm.note_roles();
-    FOREACH command IN ARRAY ARRAY(
-        SELECT CASE kind WHEN 's' THEN format('%s RESET %I', name, item) ELSE format('REVOKE %s ON DATABASE %s FROM %I CASCADE', item, db, name::json ->> 0) END
-        FROM mtm.roles_now() JOIN pg_database d ON d.oid = b WHERE datname = current_database() AND kind IN ('s', 'g') AND a <> 1 AND item !~* '^mtm[.]| ')
-    LOOP
-        EXECUTE command;
-    END LOOP;
+    PERFORM mtm.change_globals(jsonb_agg(f), NULL) FROM mtm.globals(:this) f
+    WHERE class = 'DATABASE' AND kind IN ('setting', 'grant', 'comment') AND NOT of_owner AND grantor = '' AND name !~* '^mtm[.]';
     EXECUTE format('ALTER DATABASE %1$s OWNER TO %2$I; ALTER DATABASE %1$s CONNECTION LIMIT -1; ALTER DATABASE %1$s RESET default_transaction_read_only;
-        GRANT CONNECT, TEMPORARY ON DATABASE %1$s TO PUBLIC; COMMENT ON DATABASE %1$s IS NULL', db, owner);
+        GRANT CONNECT, TEMPORARY ON DATABASE %1$s TO PUBLIC', db, owner);
     PERFORM mtm.tell_roles(true), mtm.swap_guard(true);
 END $$;

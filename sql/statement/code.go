@@ -48,6 +48,7 @@ func (c *Code) readSource(language, source string, depth int) {
 // guess adds to Obscure code what its words suggest, also those in strings and comments. It can only add effects.
 func (c *Code) guess(source string) {
 	parts := wordsOf(source)
+	c.readRoles(len(parts), func(i int) string { return parts[i] })
 	for i, word := range parts {
 		c.Calls, c.Effects = append(c.Calls, CodeName(word)), c.Effects|builtinEffects[word]
 		switch {
@@ -95,6 +96,30 @@ func (c *Code) read(w words, depth int) {
 	}
 	if c.readCarried(w, depth); depth > 0 {
 		c.readCollisions(w)
+		c.readRoles(len(w.Tokens), w.Folded)
+	}
+}
+
+// readRoles notes whether n words of code, in lower case, may change what package globals describes. A GRANT on any other object fires event triggers.
+func (c *Code) readRoles(n int, word func(int) string) {
+	var open string // the command whose object is still to come
+	var before, last string
+	for i := range n {
+		now, changes := word(i), false
+		switch {
+		case last == "on" && open != "":
+			changes, open = now == "role" || now == "database" || now == "tablespace" || now == "parameter", ""
+		case now == "grant" && last != "with", now == "revoke", now == "comment", now == "label":
+			open = now
+		case now == "to", now == "from", now == ";":
+			changes, open = now != ";" && (open == "grant" || open == "revoke"), ""
+		}
+		defines := func(verb string) bool { return verb == "create" || verb == "alter" || verb == "drop" }
+		if changes || last == "reassign" || defines(before) && last == "user" && now != "mapping" ||
+			defines(last) && (now == "role" || now == "group" || now == "owned" || now == "database") {
+			c.Commands |= ChangesRoles
+		}
+		before, last = last, now
 	}
 }
 
@@ -244,18 +269,13 @@ func (c *Code) readCommand(w words, depth int) {
 		if depth > 0 {
 			c.Effects |= Lingers
 		}
-	case t.Token_GRANT, t.Token_REVOKE, t.Token_REASSIGN:
-		c.Commands |= ChangesRoles
 	case t.Token_DO:
 		c.readBody(w, depth)
 	case t.Token_CREATE, t.Token_ALTER, t.Token_DROP, t.Token_COMMENT:
 		if depth > 0 {
 			c.Commands |= Unlisted
 		}
-		what := w.Skip(w.Skip(1, t.Token_ON), t.Token_OR, t.Token_REPLACE)
-		if w.Among(what, t.Token_ROLE, t.Token_USER, t.Token_GROUP_P, t.Token_OWNED, t.Token_DATABASE) {
-			c.Commands |= ChangesRoles
-		} else if w.At(0) == t.Token_CREATE && w.Among(what, t.Token_FUNCTION, t.Token_PROCEDURE) {
+		if w.At(0) == t.Token_CREATE && w.Among(w.Skip(1, t.Token_OR, t.Token_REPLACE), t.Token_FUNCTION, t.Token_PROCEDURE) {
 			c.readBody(w, depth)
 		}
 	default:

@@ -60,7 +60,7 @@ func (w words) reopens() bool {
 	return column == "datallowconn" && (value == "true" || value == "t") && w.Among(set+4, t.Token_NUL, t.Token_WHERE, ',')
 }
 
-// altersProperties reports whether w is an ALTER DATABASE that changes what mtm.roles_now describes, and can run in a block.
+// altersProperties reports whether w is an ALTER DATABASE that changes what package globals describes, and can run in a block.
 func (w words) altersProperties() bool {
 	switch {
 	case !w.Is(0, t.Token_ALTER, t.Token_DATABASE), w.At(3) == t.Token_REFRESH, w.At(3) == t.Token_RENAME:

@@ -88,10 +88,10 @@ func nested(c cell) bool           { return c.place != topLevel }
 func withMainAlone(c cell) bool    { return c.scope == mainAlone }
 func withAllDatabases(c cell) bool { return c.scope == allDatabases }
 
-// inRoutine selects the places in which mtm does not compare roles and databases before and after the statement.
-var inRoutine = in(inFunction, executed, readOnly, afterCommit)
+// unforeseen selects the places in which mtm does not compare roles and databases before and after the statement.
+var unforeseen = in(executed, readOnly, afterCommit)
 
-// uncompared also has the DO whose words do not show that it changes a role or a database.
+// uncompared also has the code whose words do not show that it changes a role or a database.
 var uncompared = in(inDo, inFunction, executed, readOnly, afterCommit)
 
 // wrap returns the definition of the routine that the cell's place needs, if any, and the requests that run the statement there.

@@ -180,7 +180,7 @@ func eventlessCommands(k catalogClient) {
 		`DROP ROLE idle`:                                             "roles",
 		`CREATE EVENT TRIGGER e ON sql_drop EXECUTE FUNCTION noop()`: "event trigger",
 		`DROP EVENT TRIGGER theirs`:                                  "event trigger",
-		`GRANT SET ON PARAMETER work_mem TO somebody`:                "pg_parameter_acl",
+		`GRANT SET ON PARAMETER work_mem TO somebody`:                "roles",
 		`REASSIGN OWNED BY somebody TO idle`:                         "a table",
 		`REASSIGN OWNED BY earlier TO CURRENT_USER`:                  "a schema",
 		`REASSIGN OWNED BY coder TO idle`:                            "cannot be replicated",

@@ -60,9 +60,9 @@ func resetScripts(t *testing.T, c *testcluster.Cluster) {
 func bypasses(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execAll(t, db, "CREATE TYPE state AS ENUM ('old')", "CREATE TABLE planned (id int)",
-		"CREATE FUNCTION hire() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE ROLE hired; END'")
+		"CREATE FUNCTION hire(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END'")
 	for _, sql := range []string{
-		"UPDATE pg_enum SET enumlabel = 'new'", "DO $$ BEGIN UPDATE pg_enum SET enumlabel = 'new'; END $$", "SELECT hire()",
+		"UPDATE pg_enum SET enumlabel = 'new'", "DO $$ BEGIN UPDATE pg_enum SET enumlabel = 'new'; END $$", "SELECT hire('CREATE ROLE hired')",
 		"BEGIN; CREATE TABLE more (id int); UPDATE pg_enum SET enumlabel = 'new'; COMMIT", "UPDATE pg_class SET relrowsecurity = true WHERE relname = 'planned'",
 	} {
 		require.Equal(t, "0A000", stateOf(t, db, sql), sql)

@@ -91,6 +91,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"the end of numbers, told in another encoding", blockEndInLatin1},
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
+		{"roles that functions make and change", rolesInFunctions},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},
 		{"rights on all tables", rightsOfMany},
 		{"peers derive what the origin derived", derivedAlike},

@@ -112,10 +112,10 @@ var cases = []useCase{
 	}, []string{"serializable: default_transaction_isolation of database postgres", "serializable: default_transaction_isolation of role app"}, one},
 
 	{"refused in an extension", []string{
-		"CREATE EXTENSION ltree", "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN CREATE ROLE r; END'", "CREATE UNLOGGED TABLE u ()",
+		"CREATE EXTENSION ltree", "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN DROP EVENT TRIGGER e; END'", "CREATE UNLOGGED TABLE u ()",
 		"ALTER EXTENSION ltree ADD PROCEDURE p", "ALTER EXTENSION ltree ADD TABLE u", "CREATE PROCEDURE mine() LANGUAGE plpgsql AS 'BEGIN CALL p(); END'",
-	}, []string{"roles-in-function: procedure public.p() of extension ltree", "unlogged-table: table public.u"}, refused},
-	{"roles", []string{function("CREATE ROLE r"), "DO 'BEGIN CREATE ROLE r; DROP ROLE r; END'"}, []string{"roles-in-function: function public.f()"}, refused},
+	}, []string{"nested-ddl: procedure public.p() of extension ltree", "unlogged-table: table public.u"}, refused},
+	{"roles", []string{function("CREATE ROLE r"), "DO 'BEGIN CREATE ROLE r; DROP ROLE r; END'"}, nil, many},
 	{"nested DDL", []string{
 		"CREATE FUNCTION e() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN CREATE TABLE x (); END'", "CREATE EVENT TRIGGER e ON table_rewrite EXECUTE FUNCTION e()",
 		function("CREATE TABLE x ()") + " SET session_replication_role = replica",
@@ -203,5 +203,5 @@ var cases = []useCase{
 		"CREATE FUNCTION g() RETURNS text LANGUAGE sql AS $$ SELECT 'txid_current()' $$",
 	}, nil, many},
 	{"xmax of an upsert", []string{"INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE t.n <> 1 RETURNING xmax = 0"}, nil, many},
-	{"members of an extension", []string{"CREATE EXTENSION ltree", function("PERFORM txid_current(); CREATE ROLE r"), "ALTER EXTENSION ltree ADD FUNCTION f"}, nil, many},
+	{"members of an extension", []string{"CREATE EXTENSION ltree", function("PERFORM txid_current(); DROP EVENT TRIGGER e"), "ALTER EXTENSION ltree ADD FUNCTION f"}, nil, many},
 }

@@ -53,7 +53,6 @@ const (
 	longTransaction      Kind = "long-transaction"
 	busyWriters          Kind = "busy-writers"
 
-	RolesInFunction          Kind = "roles-in-function"
 	NestedDDL                Kind = "nested-ddl"
 	CatalogWrite             Kind = "catalog-write"
 	LoginWrite               Kind = "login-write"
@@ -61,6 +60,8 @@ const (
 	SerializableUnpreparable Kind = "serializable-unpreparable"
 	LocalStatement           Kind = "local-statement"
 
+	// RolesInFunction is never reported: a function may change roles.
+	RolesInFunction Kind = "roles-in-function"
 	// Upsert and ConditionalUpdate are never reported: such statements wait for their node's turn, like any other write.
 	Upsert            Kind = "upsert"
 	ConditionalUpdate Kind = "conditional-update"
@@ -103,9 +104,6 @@ var advice = []Finding{
 	{Kind: SerializableUnpreparable, Level: Refused,
 		Cause:  "SERIALIZABLE is in use. Such a transaction fails with 0A000 if it writes, and uses temporary objects, foreign tables, LISTEN, WITH HOLD or an exported snapshot.",
 		Remedy: "If a SERIALIZABLE transaction uses one of these, use REPEATABLE READ for it."},
-	{Kind: RolesInFunction, Level: Refused,
-		Cause:  "A stored function or procedure that changes roles or a database, or runs REASSIGN OWNED, fails with 0A000 at commit.",
-		Remedy: "Have the client send the statement, by itself or in DO."},
 	{Kind: NestedDDL, Level: Refused,
 		Cause: "DDL fails with 0A000 in an overloaded SQL function, in a trigger on ddl_command_start or table_rewrite, in code under session_replication_role = replica, " +
 			"and with event_triggers = off. So does code that changes event triggers, or creates a table by EXPLAIN ANALYZE.",

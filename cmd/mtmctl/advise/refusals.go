@@ -12,20 +12,6 @@ func (w words) starts(i int, keywords ...string) bool {
 	return (w.begins(i, keywords...) || w.is(i, keywords...) && w.is(i-1, "_")) && i+1 < len(w) && !w.is(i+1, ":=", "=")
 }
 
-// changesRoles matches a change of roles or databases, for which PostgreSQL has no event trigger.
-func changesRoles(w words, i int) bool {
-	switch {
-	case w.starts(i, "create", "alter", "drop"):
-		return w.is(i+1, "role", "user", "group", "database") && !w.is(i+2, "mapping")
-	case w.starts(i, "grant", "revoke", "comment"):
-		if on := slices.Index(w.ahead(i), word{"on", bare}); on >= 0 {
-			return w.is(i+on+1, "database", "parameter") || w.phrase(i, "comment", "on", "role")
-		}
-		return w.ahead(i).mentions("to", "from")
-	}
-	return w.phrase(i, "reassign", "owned")
-}
-
 func definesPermanent(w words, i int) bool {
 	return w.starts(i, "create", "alter", "drop", "grant", "revoke", "comment") && !createsTemporary(w, i+1)
 }

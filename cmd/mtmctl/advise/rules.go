@@ -21,7 +21,6 @@ func (r rule) matches(s statement) bool {
 
 var rules = []rule{
 	{CommitInProcedure, stored, endsTransaction, nil},
-	{RolesInFunction, routine, changesRoles, nil},
 	{NestedDDL, nested, unseenDDL, nil},
 	{NestedDDL, noDDL, definesPermanent, nil},
 	{NestedDDL, running, sets("event_triggers", "off"), nil},

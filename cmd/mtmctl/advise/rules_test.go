@@ -52,10 +52,10 @@ func TestStatementsOnANode(t *testing.T) {
 
 func TestRefusalsInRoutines(t *testing.T) {
 	for text, want := range map[string][]Kind{
-		`IF a = 'x' THEN EXECUTE format('CREATE ROLE %I', a); END IF`: {RolesInFunction},
-		`GRANT staff TO app`:                                         {RolesInFunction},
-		`REVOKE ALL ON DATABASE d FROM app`:                          {RolesInFunction},
-		`REASSIGN OWNED BY a TO b`:                                   {RolesInFunction},
+		`IF a = 'x' THEN EXECUTE format('CREATE ROLE %I', a); END IF`: nil,
+		`GRANT staff TO app`:                                         nil,
+		`REVOKE ALL ON DATABASE d FROM app`:                          nil,
+		`REASSIGN OWNED BY a TO b`:                                   nil,
 		`ALTER EVENT TRIGGER e DISABLE`:                              {NestedDDL},
 		`EXPLAIN ANALYZE CREATE TABLE a AS SELECT`:                   {NestedDDL},
 		`SET session_replication_role = replica; DROP VIEW v`:        {NestedDDL},

@@ -2,7 +2,7 @@
 //
 // An object is described by facts, each with the statements that bring it about and take it back. Changes turns two sets of facts into
 // statements, and Mend runs them. A fact has a statement only if that is safe: none cascades, and none destroys rows that are not replicated.
-// What has no fact, or no statement, is left to a fresh copy. Roles have their facts in schema mtm (drift.sql).
+// What has no fact, or no statement, is left to a fresh copy. The facts of the database itself, and of parameters, are those of package globals.
 package definitions
 
 import (

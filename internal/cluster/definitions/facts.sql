@@ -92,8 +92,6 @@ WITH ns AS (
 ), granted (object, part_of, within, owner, acl, columns, target) AS (
     SELECT object, part_of, within, owner, acl, '', granted_on || ' ' || name FROM wanted
     UNION ALL SELECT 'column ' || name, relobject, relobject, relowner, attacl, format(' (%I)', attname), relname FROM col
-), this AS ( -- Its name may be another on each node, so DO puts it between the two parts of a statement.
-    SELECT * FROM pg_database WHERE datname = current_database()
 ), fact (object, part_of, within, facet, rank, value, make, unmake, role, parsed_for) AS (
     SELECT object, part_of, within, 'definition', rank, value,
         -- A member of an extension is made by that alone.
@@ -158,22 +156,14 @@ WITH ns AS (
         UNION ALL SELECT 'not null', 45, '', format('ALTER %s SET NOT NULL', c), format('ALTER %s DROP NOT NULL', c), false WHERE attnotnull
     ) x (facet, rank, value, make, unmake, parses), concat('ALTER TABLE ', CASE facet WHEN 'default' THEN 'ONLY ' END, relname, ' ') alter
     UNION ALL
-    SELECT object, NULL, NULL, facet, 85, value, 'DO ' || quote_literal('BEGIN EXECUTE ' || quote_literal(make[1]) || glue || quote_literal(make[2]) || '; END'),
-        'DO ' || quote_literal('BEGIN EXECUTE ' || quote_literal(unmake[1]) || glue || quote_literal(unmake[2]) || '; END'), NULL, NULL
-    FROM this d, concat(' || quote_ident(current_database()) || ') glue, LATERAL (
-        SELECT 'database owner', 'owner', datdba::regrole::text, ARRAY['ALTER DATABASE ', ' OWNER TO ' || datdba::regrole], NULL::text[]
-        UNION ALL SELECT 'database connection limit', 'limit', datconnlimit::text, ARRAY['ALTER DATABASE ', ' CONNECTION LIMIT ' || datconnlimit], NULL
-        UNION ALL SELECT 'database comment', 'comment', concat(said), ARRAY['COMMENT ON DATABASE ', ' IS ' || quote_nullable(said)], NULL
-        FROM shobj_description(d.oid, 'pg_database') said
-        UNION ALL SELECT DISTINCT 'database privileges', concat_ws(' ', privilege_type, whom, passing), '',
-            ARRAY[format('GRANT %s ON DATABASE ', privilege_type), concat(' TO ', whom, ' WITH ' || passing)],
-            ARRAY[format('REVOKE %s%s ON DATABASE ', passing || ' FOR ', privilege_type), ' FROM ' || whom]
-        FROM aclexplode(nullif(coalesce(datacl, acldefault('d', datdba)), '{}')), concat(CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) whom,
-            LATERAL (SELECT NULL UNION ALL SELECT 'GRANT OPTION' WHERE is_grantable) p (passing) WHERE grantee <> datdba
-        UNION ALL SELECT 'database setting ' || item, 'setting', value, ARRAY['ALTER DATABASE ', format(' SET %I TO %s', item, value)],
-            ARRAY['ALTER DATABASE ', format(' RESET %I', item)]
-        FROM pg_db_role_setting, unnest(setconfig) c, split_part(c, '=', 1) item, mtm.setting_value(item, substr(c, strpos(c, '=') + 1)) value
-        WHERE (setdatabase, setrole) = (d.oid, 0)) x (object, facet, value, make, unmake)
+    SELECT CASE WHEN class = 'PARAMETER' THEN format('privilege %s on parameter %s to %s', name, object, whom) WHEN kind = 'grant' THEN 'database privileges'
+            WHEN kind = 'setting' THEN 'database setting ' || name WHEN kind = 'option' THEN 'database ' || lower(name) ELSE 'database ' || kind END,
+        NULL, NULL, CASE kind WHEN 'grant' THEN concat_ws(' ', name, whom, CASE WHEN bool_or(passes) OVER (PARTITION BY class, object, name, role) THEN 'GRANT OPTION' END) ELSE kind END,
+        85, CASE kind WHEN 'owner' THEN role ELSE value END, format('SELECT mtm.change_globals(NULL, %L)', fact),
+        CASE WHEN kind NOT IN ('owner', 'option') THEN format('SELECT mtm.change_globals(%L, NULL)', fact) END, NULL, NULL
+    FROM mtm.globals(ARRAY(SELECT oid FROM pg_database WHERE datname = current_database())) g, concat(CASE role WHEN '' THEN 'PUBLIC' ELSE quote_ident(role) END) whom,
+        jsonb_build_array(to_jsonb(g) || CASE class WHEN 'DATABASE' THEN '{"object": ""}' ELSE '{}' END::jsonb) fact
+    WHERE class = 'PARAMETER' OR class = 'DATABASE' AND (kind IN ('owner', 'option', 'comment') OR kind = 'grant' AND NOT of_owner OR (kind, role) = ('setting', ''))
     UNION ALL -- Outside of a schema, default privileges replace the built-in ones.
     SELECT 'default acl ' || identity, NULL, NULL, concat_ws(' ', privilege_type, whom, passing), 85, '',
         CASE WHEN added THEN give ELSE take END, CASE WHEN added THEN take ELSE give END, NULL, NULL
@@ -186,12 +176,6 @@ WITH ns AS (
         concat(privilege_type, ' ON ', CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'ROUTINES' WHEN 'T' THEN 'TYPES'
             WHEN 'n' THEN 'SCHEMAS' ELSE 'LARGE OBJECTS' END) what,
         concat(alter, ' GRANT ', what, ' TO ', whom, ' WITH ' || passing) give, concat(alter, ' REVOKE ', passing || ' FOR ', what, ' FROM ', whom) take
-    UNION ALL
-    SELECT DISTINCT format('privilege %s on parameter %s to %s', privilege_type, parname, whom), NULL, NULL, concat_ws(' ', privilege_type, passing), 85, '',
-        format('GRANT %s ON PARAMETER %I TO %s%s', privilege_type, parname, whom, ' WITH ' || passing),
-        format('REVOKE %s%s ON PARAMETER %I FROM %s', passing || ' FOR ', privilege_type, parname, whom), NULL::oid, NULL::oid[]
-    FROM pg_parameter_acl, aclexplode(paracl), concat(CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) whom,
-        LATERAL (SELECT NULL UNION ALL SELECT 'GRANT OPTION' WHERE is_grantable) p (passing)
 )
 -- Parsing runs code too (reading.sql of schema mtm). An ordinary owner runs such a statement itself. A superuser runs it only if no ordinary
 -- role can have put code into it: for a function, that would be the constraint of a domain.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/base/globals"
 )
 
 //go:embed catalog.sql
@@ -24,7 +26,7 @@ const maxShown = 64 << 10
 // boundedCatalogSQL has the server replace a definition of over 4 MB by its beginning and its hash. A comment alone may have a gigabyte.
 var boundedCatalogSQL = `SELECT kind, name, CASE WHEN octet_length(body) <= 4 << 20 THEN body
 	ELSE left(body, 200) || '... (SHA-256 ' || encode(sha256(textsend(body)), 'hex') || ')' END
-	FROM (` + catalogSQL + ` OFFSET 0) AS d (kind, name, body)`
+	FROM (` + strings.Replace(catalogSQL, ":globals", globals.Merged("("+globals.PublicFactsSQL+")"), 1) + ` OFFSET 0) AS d (kind, name, body)`
 
 // definitions compares the definitions of all objects.
 func (v *verifier) definitions(ctx context.Context) error {

@@ -5,11 +5,8 @@ WITH ns AS (
 ), rel AS (
     SELECT c.*, format('%I.%I', n.nspname, c.relname) AS name
     FROM pg_class c JOIN ns n ON n.oid = c.relnamespace WHERE c.relpersistence <> 't'
-), stored AS ( -- SET ... FROM CURRENT stores a list of names as it was spelled
-    SELECT setdatabase, setrole, name, CASE WHEN name NOT IN ('search_path', 'temp_tablespaces') THEN value ELSE coalesce((
-        SELECT string_agg(quote_ident(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"') ELSE lower(m[1] COLLATE "C") END), ', ' ORDER BY n)
-        FROM regexp_matches(value, E'\\s*("(?:[^"]|"")*"|[^,\\s]*)\\s*(?:,|$)', 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '""') END AS value
-    FROM pg_db_role_setting, unnest(setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) value
+), globals AS (
+    SELECT *, CASE role WHEN '' THEN 'PUBLIC' ELSE quote_ident(role) END AS whom FROM (:globals) g
 )
 SELECT 'schema', format('%I', n.nspname), concat_ws(' ', pg_get_userbyid(nspowner),
     (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(nspacl, acldefault('n', nspowner))) a))
@@ -113,37 +110,24 @@ SELECT i.type, i.identity, '' FROM (
 ) AS o, pg_identify_object(class, oid, 0) i WHERE oid >= 16384 AND i.identity IS NOT NULL
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
 UNION ALL
-SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('owner', pg_get_userbyid(datdba)::text), ('comment', shobj_description(d.oid, 'pg_database')),
-    ('connection limit', nullif(datconnlimit, -1)::text),
-    ('privileges', (SELECT string_agg(one, ', ' ORDER BY one) FROM ( -- of others than the owner; a copy does not keep who has granted them
-        SELECT DISTINCT concat(privilege_type, CASE WHEN is_grantable THEN '*' END, ' to ', CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) COLLATE "C"
-        FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee <> datdba) granted (one)))) x (name, value)
-WHERE datname = current_database() AND x.value IS NOT NULL
-UNION ALL
-SELECT 'privilege', format('%s on parameter %s to %s', privilege_type, parname, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END),
-    CASE WHEN bool_or(is_grantable) THEN 'granted with grant option' ELSE 'granted' END
-FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10 GROUP BY parname, privilege_type, grantee
-UNION ALL
-SELECT 'comment', format('on role %I', rolname), description FROM pg_roles r JOIN pg_shdescription ON (classoid, objoid) = ('pg_authid'::regclass, r.oid)
-UNION ALL
--- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
-SELECT 'database setting', name || CASE WHEN setrole <> 0 THEN format(' of role %I', pg_get_userbyid(setrole)) ELSE '' END, value
-FROM stored JOIN pg_database d ON d.oid = setdatabase
-WHERE datname = current_database() AND NOT (setrole = 0 AND (name, value) = ('default_transaction_read_only', 'on') AND to_regclass('mtm.node') IS NOT NULL)
-UNION ALL
-SELECT 'database setting', 'default_transaction_read_only', 'not set: direct connections can write'
-FROM pg_database d WHERE datname = current_database() AND to_regclass('mtm.node') IS NOT NULL AND NOT EXISTS (
-    SELECT FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0 AND c LIKE 'default\_transaction\_read\_only=%')
-UNION ALL
-SELECT 'role', format('%I', rolname), concat_ws(' ', rolsuper, rolinherit, rolcreaterole, rolcreatedb, rolcanlogin, rolreplication,
-    rolbypassrls, rolconnlimit, rolvaliduntil)
-FROM pg_roles WHERE rolname NOT LIKE 'pg\_%'
-UNION ALL
-SELECT 'role membership', format('%s in %s', member::regrole, roleid::regrole), concat_ws(' ', CASE WHEN bool_or(admin_option) THEN 'admin' END,
-    CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'inherit_option')::boolean) THEN 'no inherit' END, CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'set_option')::boolean) THEN 'no set' END)
-FROM pg_auth_members m WHERE pg_get_userbyid(member) NOT LIKE 'pg\_%' OR pg_get_userbyid(roleid) NOT LIKE 'pg\_%' GROUP BY member, roleid
-UNION ALL
-SELECT 'role setting', format('%s of %s', name, CASE setrole WHEN 0 THEN 'all roles' ELSE setrole::regrole::text END), value FROM stored WHERE setdatabase = 0
+SELECT 'database', 'owner', role FROM globals WHERE kind = 'owner'
+UNION ALL SELECT 'database', 'comment', value FROM globals WHERE (kind, class) = ('comment', 'DATABASE')
+UNION ALL SELECT 'database', 'connection limit', value FROM globals WHERE name = 'CONNECTION LIMIT' AND kind = 'option' AND value <> '-1'
+UNION ALL SELECT 'database', 'privileges', string_agg(one, ', ' ORDER BY one COLLATE "C") FROM globals, concat(name, CASE WHEN passes THEN '*' END, ' to ', whom) one
+WHERE (kind, class) = ('grant', 'DATABASE') AND NOT of_owner HAVING count(*) > 0
+UNION ALL SELECT 'privilege', format('%s on parameter %s to %s', name, object, whom), CASE WHEN passes THEN 'granted with grant option' ELSE 'granted' END
+FROM globals WHERE class = 'PARAMETER'
+UNION ALL SELECT 'comment', format('on role %I', object), value FROM globals WHERE (kind, class) = ('comment', 'ROLE')
+UNION ALL -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
+SELECT 'database setting', name || CASE WHEN role <> '' THEN ' of role ' || whom ELSE '' END, value FROM globals WHERE (kind, class) = ('setting', 'DATABASE')
+    AND NOT ((role, name, value) = ('', 'default_transaction_read_only', quote_literal('on')) AND to_regclass('mtm.node') IS NOT NULL)
+UNION ALL SELECT 'database setting', 'default_transaction_read_only', 'not set: direct connections can write' WHERE to_regclass('mtm.node') IS NOT NULL
+    AND NOT EXISTS (SELECT FROM globals WHERE (kind, class, role, name) = ('setting', 'DATABASE', '', 'default_transaction_read_only'))
+UNION ALL SELECT 'role', whom, value FROM globals WHERE kind = 'role'
+UNION ALL SELECT 'role membership', format('%s in %I', whom, object),
+    concat_ws(' ', CASE WHEN passes THEN 'admin' END, CASE WHEN $1 AND NOT inherits THEN 'no inherit' END, CASE WHEN $1 AND NOT sets THEN 'no set' END)
+FROM globals WHERE kind = 'member'
+UNION ALL SELECT 'role setting', format('%s of %s', name, CASE role WHEN '' THEN 'all roles' ELSE whom END), value FROM globals WHERE (kind, class) = ('setting', '')
 UNION ALL
 SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('encoding', pg_encoding_to_char(encoding)::text),
     ('locale', concat_ws(' ', datlocprovider, regexp_replace(lower(concat(datcollate, ' ', datctype)), '-|\m(c|posix)\M(?!\.)', '', 'g'),

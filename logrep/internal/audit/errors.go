@@ -54,7 +54,7 @@ func refusal(writes []*write, f facts) *mtm.Error {
 		return refuse("a change of an event trigger in a function or DO cannot be replicated", "Run the statement by itself.")
 	}
 	if c := find(func(w *write) bool {
-		return f.direct[w.catalog] || f.writing[w.catalog] && !w.catalog.ofRoles() && !w.catalog.describesAnyObject() || w.catalog == "pg_parameter_acl"
+		return f.direct[w.catalog] || f.writing[w.catalog] && !w.catalog.ofRoles() && !w.catalog.describesAnyObject()
 	}); c != "" {
 		return direct(c)
 	}
@@ -66,8 +66,8 @@ func refusal(writes []*write, f facts) *mtm.Error {
 	case find(func(w *write) bool { return w.catalog == pgTablespace }) != "":
 		return refuse("this change of a tablespace's owner or privileges cannot be replicated", "Run the statement by itself, outside any function or DO.")
 	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
-		return refuse("a change of roles, or of a replicated database's properties, in a function cannot be replicated",
-			"Run the statement by itself, or directly in a DO block, before any COMMIT.")
+		return refuse("this change of roles, or of a replicated database's properties, cannot be replicated",
+			"Call the function from a DO block, before any COMMIT, and not from DDL, a cursor or a deferred trigger.")
 	case find(func(w *write) bool { return w.catalog == pgIndex && w.updates() }) != "":
 		return refuse("the index that CLUSTER has marked cannot be replicated", "Run CLUSTER ... USING by itself, in a transaction that is not read-only.")
 	case f.writing[writes[0].catalog] && writes[0].catalog != pgShdepend:

@@ -32,7 +32,7 @@ func (c catalog) in(list ...catalog) bool { return slices.Contains(list, c) }
 
 // ofRoles reports whether c is one of the catalogs that mtm.tell_roles compares in order to replicate changes of roles.
 func (c catalog) ofRoles() bool {
-	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, pgTablespace, "pg_shdescription", "pg_shseclabel")
+	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, pgTablespace, "pg_shdescription", "pg_shseclabel", "pg_parameter_acl")
 }
 
 func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
@@ -40,7 +40,7 @@ func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjec
 // eventless reports whether c is written by statements that fire no event triggers, such as CREATE ROLE. No temporary object has a row in such a
 // catalog, so DDL on temporary objects never excuses an unreplicated write to it.
 func (c catalog) eventless() bool {
-	return c.ofRoles() || c.ofLargeObjects() || c.in(pgEventTrigger, "pg_parameter_acl")
+	return c.ofRoles() || c.ofLargeObjects() || c == pgEventTrigger
 }
 
 // describesAnyObject reports whether the rows of c can describe objects of any kind, as dependencies and comments do.

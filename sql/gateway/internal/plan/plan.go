@@ -139,11 +139,6 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		p.Refuse(errHeldLarge)
 		return
 	}
-	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) {
-		// This DO block may run CREATE ROLE or ALTER ROLE through a function, and no event trigger reports those. Treat it as DDL on roles, so that
-		// the other nodes are sent the roles' resulting definitions.
-		p.Statement.Statement = &statement.Statement{Kind: statement.DDL, Flags: st.Flags | statement.Roles, Start: st.Start, End: st.End, Body: st.Body}
-	}
 	p.control()
 	if where.Open() && pl.wouldShowGuard(st, where) {
 		p.Before = append(p.Before, showOff)

@@ -107,7 +107,13 @@ func (Feature) Statement(p *plan.Plan) {
 	trySubscription(p)
 	clusterPartitions(p)
 	refuseLoginWrites(p)
-	if p.Kind != statement.DDL || !p.Where.Open() {
+	if !p.Where.Open() {
+		return
+	}
+	if p.Kind != statement.DDL {
+		if callsForRoles(p) {
+			p.Before, p.After = append(p.Before, noteRoles), append(p.After, tellRoles, keepGuard)
+		}
 		return
 	}
 	setsGuard := p.Has(statement.SetsGuard)
@@ -125,6 +131,16 @@ func (Feature) Statement(p *plan.Plan) {
 	} else if p.Body.Commands&statement.Anonymous != 0 {
 		p.After = append(p.After, keepGuard)
 	}
+}
+
+// callsForRoles reports whether p may run a function, procedure or trigger that changes roles. Noting them takes time in proportion to their number, so
+// code that cannot be read counts only in a DO, or if its words suggest it. If such code changes a role all the same, the commit's audit refuses it.
+func callsForRoles(p *plan.Plan) bool {
+	if p.Kind != statement.Read && p.Kind != statement.Write && p.Kind != statement.CopyFrom {
+		return false
+	}
+	facts := p.Facts()
+	return facts.Commands&statement.ChangesRoles != 0 || p.Body.Commands&statement.Anonymous != 0 && facts.Runs(statement.ChangesRoles)
 }
 
 // announcement returns the query that records the DDL statement p for the other nodes to replay. Those nodes lack the session's temporary objects, so
