@@ -97,7 +97,7 @@ CREATE TABLE mtm.recovered (
     at bigint NOT NULL
 );
 
--- Roles as they were before the statement that runs; roles.sql. Empty but in a transaction.
+-- Roles as they were before the DO that runs; roles.sql. Empty but in a transaction.
 CREATE UNLOGGED TABLE mtm.noted_roles (
     xid xid8 NOT NULL,
     kind text, a oid, b oid, item text, name text, value text
