@@ -31,7 +31,7 @@ var unavoidable = map[string]string{
 	"proto/mtmpb.Pace.NoLogin": onWire, "proto/mtmpb.QuotedRows": onWire,
 
 	"cmd/mtmctl/advise.Report.Conclusion": inJSON, "cmd/mtmctl/advise.Report.Setting": inJSON,
-	"logrep.Catalog.Changing": needsState, "sql/notify.Config.AnyBytes": needsState,
+	"logrep.Catalog.Changing": needsState, "sql/notify.Config.AnyBytes": needsState, "sql/statement.Code.Notes": needsState,
 	"testcluster/faults.Injector.SustainOn": needsState, "testcluster/faults.Names": needsState,
 }
 

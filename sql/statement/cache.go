@@ -2,8 +2,11 @@ package statement
 
 import (
 	"container/list"
+	"slices"
 	"strings"
 	"sync"
+
+	"mtm/sql/internal/command"
 )
 
 // maxCached is the longest text that is remembered, in bytes.
@@ -34,7 +37,7 @@ const nameCost = 32
 func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
-		cost += entryCost
+		cost += entryCost + nameCost*s.Body.Notes.Names()
 		for _, names := range s.Body.Lists() {
 			cost += nameCost * len(*names)
 		}
@@ -101,7 +104,7 @@ func foldable(s *Statement) bool {
 			return false
 		}
 	}
-	return true
+	return !slices.ContainsFunc(s.Body.Notes.Values, func(v command.Value) bool { return strings.ContainsAny(v.Name, "0123456789") })
 }
 
 func (c *Cache) add(e *entry) {

@@ -25,7 +25,7 @@ type deedKind uint8
 const (
 	draws   deedKind = iota // from the named sequence or, without a name, from any
 	opens                   // the named cursor
-	inserts                 // a row; the name is as behind command.After
+	inserts                 // a row, as the last of flow.inserted
 )
 
 // flow follows the branches of one routine.
@@ -39,9 +39,9 @@ type flow struct {
 	changed map[string]bool
 	// skip is the last token of the current OPEN, or the cursor of the current FETCH, MOVE or CLOSE.
 	skip int
-	// inserted has the names of the deeds that are inserts, in order. inserting is that of the current statement, if any.
-	inserted  []string
-	inserting string
+	// inserted has the deeds that are inserts, in order. inserting is that of the current statement, if any.
+	inserted  []command.Insert
+	inserting *command.Insert
 }
 
 // These bound the tokens before the cursor of a FETCH or MOVE, the INSERTs that are noted with one value, and the columns of each.
@@ -53,7 +53,8 @@ func (c *Code) readCarried(w words, depth int) {
 		return
 	}
 	f := flow{words: w, branches: [][]deed{nil}, done: map[deed]int{}, changed: map[string]bool{}, skip: -1}
-	var cursors, values []string // that the code has certainly made itself
+	var cursors []string // these two lists also have what the code has certainly made itself
+	var values []command.Value
 	for i := range w.Tokens {
 		f.follow(i)
 		f.followInsert(i)
@@ -70,13 +71,14 @@ func (c *Code) readCarried(w words, depth int) {
 		case name == "lastval", name == "currval":
 			sequence, constant := w.sequenceAt(i + 2)
 			if values = append(values, w.valueRead(i)); name == "currval" && !constant || f.done[deed{name: sequence}] == 0 {
-				last := f.inserted[max(len(f.inserted)-maxInserts, 0):]
-				c.Fields = append(c.Fields, strings.Join(slices.Concat(values[len(values)-1:], last), command.After))
+				value := values[len(values)-1]
+				value.After = slices.Clone(f.inserted[max(len(f.inserted)-maxInserts, 0):])
+				c.Notes.Values = append(c.Notes.Values, value)
 			}
 		}
 	}
 	if f.lost = f.lost || len(f.branches) > 1; f.lost {
-		c.Fields = append(c.Fields, values...)
+		c.Notes.Values = append(c.Notes.Values, values...)
 	}
 	if slices.ContainsFunc(cursors, func(name string) bool { return f.lost || f.changed[name] }) {
 		c.Effects |= Lingers
@@ -118,19 +120,19 @@ func (f *flow) follow(i int) {
 // followInsert notes an INSERT of values once its statement has ended. It has then evaluated the defaults of the columns that it does not name.
 func (f *flow) followInsert(i int) {
 	switch {
-	case f.At(i) == ';' && f.inserting != "":
-		f.note(deed{inserts, f.inserting})
-		f.inserted, f.inserting = append(f.inserted, f.inserting), ""
+	case f.At(i) == ';' && f.inserting != nil:
+		f.note(deed{kind: inserts})
+		f.inserted, f.inserting = append(f.inserted, *f.inserting), nil
 	case f.Among(i, t.Token_LIMIT, t.Token_OFFSET, t.Token_FETCH, t.Token_EXCEPT, t.Token_INTERSECT): // there may be no row
-		f.inserting = ""
+		f.inserting = nil
 	case f.Is(i, t.Token_INSERT, t.Token_INTO) && (i == 0 || f.BeginsCommand(i)):
 		at := f.lastPart(i + 2)
 		switch columns, next := f.columnList(at + 1); {
 		case strings.Contains(f.nameAt(at), computedName):
 		case f.Is(next, t.Token_DEFAULT, t.Token_VALUES):
-			f.inserting = CodeName(f.nameAt(at))
+			f.inserting = &command.Insert{Table: CodeName(f.nameAt(at))}
 		case f.At(next) == t.Token_VALUES && next > at+1:
-			f.inserting = CodeName(f.nameAt(at)) + " " + strings.Join(columns, " ")
+			f.inserting = &command.Insert{Table: CodeName(f.nameAt(at)), Columns: columns}
 		}
 	}
 }
@@ -207,20 +209,20 @@ func (w words) sequenceAt(i int) (name string, constant bool) {
 	return name, true
 }
 
-// valueRead returns the pseudo-name for the call of currval() or lastval() at token i.
-func (w words) valueRead(i int) string {
+// valueRead describes the call of currval() or lastval() at token i.
+func (w words) valueRead(i int) command.Value {
 	if w.nameAt(i) == "lastval" {
-		return command.Lastval
+		return command.Value{Of: command.OfLastDraw}
 	}
-	prefix := command.Currval
+	source := command.OfSequence
 	name, constant := w.sequenceAt(i + 2)
 	if call := w.lastPart(i + 2); w.nameAt(call) == "pg_get_serial_sequence" &&
 		w.Is(call+1, '(', t.Token_SCONST, ',', t.Token_SCONST, ')', ')') {
-		prefix = command.SerialOf
+		source = command.OfTable
 		name, constant = w.constant(call + 2)
 	}
 	if !constant || len(name) > pgname.MaxBytes || strings.Trim(CodeName(name), "0123456789") == "" || strings.Contains(name, computedName) {
-		return command.Currval + AnyName
+		return command.Value{Name: AnyName}
 	}
-	return prefix + CodeName(name)
+	return command.Value{Of: source, Name: CodeName(name)}
 }

@@ -2,7 +2,6 @@ package statement
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -86,9 +85,14 @@ func TestValuesThatCodeTakesOver(t *testing.T) {
 		"begin if a then x := nextval('s'); else x := lastval(); end if; end":       "(currval)(last)",
 		"begin while a loop x := nextval('s'); end loop; x := lastval(); end":       "(currval)(last)",
 	} {
-		values := slices.DeleteFunc(ReadCode(source).Fields, func(name string) bool {
-			return !strings.HasPrefix(name, command.Currval) && !strings.HasPrefix(name, command.SerialOf)
-		})
+		var values []string
+		for _, v := range ReadCode(source).Notes.Values {
+			text := map[command.Source]string{command.OfSequence: "(currval)", command.OfTable: "(serial)", command.OfLastDraw: "(currval)(last)"}[v.Of] + v.Name
+			for _, insert := range v.After {
+				text += ";" + strings.Join(append([]string{insert.Table}, insert.Columns...), " ")
+			}
+			values = append(values, text)
+		}
 		require.Equal(t, want, strings.Join(values, " "), source)
 	}
 }

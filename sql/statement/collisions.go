@@ -24,7 +24,7 @@ func (c *Code) readCollisions(w words) {
 				c.noteInsert(w, table, []string{AnyName})
 			}
 		case w.waitsForRows(i):
-			c.Fields = append(c.Fields, command.Waits)
+			c.Notes.Flags |= command.WaitsForRows
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (c *Code) readInsert(w words, table int) {
 }
 
 func (c *Code) noteInsert(w words, table int, columns []string) {
-	c.Fields = append(c.Fields, command.Inserts+strings.Join(slices.Concat([]string{c.codeName(w, table)}, columns), " "))
+	c.Notes.Inserts = append(c.Notes.Inserts, command.Insert{Table: c.codeName(w, table), Columns: columns})
 }
 
 // columnList reads the names in the parenthesis at token i, and returns the token behind it. If there is no list of at most maxColumns plain

@@ -69,6 +69,8 @@ type Code struct {
 	Changed []string // those of Written in which it may update or delete rows, so that foreign keys act
 	Queried []string // the names that may be those of relations whose rows it reads
 	Scanned []string // the same for one INSERT, UPDATE, DELETE or MERGE, which never has parallel workers
+
+	Notes command.Notes // the gateway's own; it may change in any release
 }
 
 // Lists are all its lists of names, always in the same order.
@@ -119,6 +121,7 @@ func notInName(r rune) bool {
 }
 
 func (c *Code) tidy() {
+	c.Notes.Tidy()
 	for _, names := range c.Lists() {
 		slices.Sort(*names)
 		*names = slices.Clone(slices.Compact(*names))

@@ -109,14 +109,14 @@ func (c *Code) readSet(w words) {
 	c.readMarked(w)
 }
 
-// readMarked notes whether w names a setting that has a pseudo-name.
+// readMarked notes whether w names a setting that has a flag of its own.
 func (c *Code) readMarked(w words) {
 	for i := range w.Tokens {
 		switch name, _ := w.value(i); pgname.Fold(name) {
 		case "seed":
-			c.Fields = append(c.Fields, command.Seed)
+			c.Notes.Flags |= command.Seeds
 		case "lock_timeout":
-			c.Fields = append(c.Fields, command.LockTimeout)
+			c.Notes.Flags |= command.SetsLockTimeout
 		}
 	}
 }

@@ -222,7 +222,7 @@ func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
 			code.Commands |= statement.Unlisted
 		}
 		if f.SetsTimeout {
-			code.Fields = append(code.Fields, command.LockTimeout)
+			code.Notes.Flags |= command.SetsLockTimeout
 		}
 		r.objects[f.OID] = f.Object(code)
 	}

@@ -2,7 +2,6 @@ package graph
 
 import (
 	"slices"
-	"strings"
 
 	"mtm/sql/internal/command"
 	"mtm/sql/statement"
@@ -52,15 +51,13 @@ func (g *Graph) OwnRisk(code *statement.Code, keysOf func(table string) FreshKey
 	for _, table := range code.Changed {
 		risk |= g.riskOfTarget(table)
 	}
-	for _, field := range code.Fields {
-		if insert, is := strings.CutPrefix(field, command.Inserts); is {
-			names := strings.Split(insert, " ")
-			if risk |= g.riskOfTarget(names[0]); risk&Collides == 0 && !keysOf(names[0]).admit(names[1:]) {
-				risk |= Collides
-			}
-		} else if field == command.Waits {
+	for _, insert := range code.Notes.Inserts {
+		if risk |= g.riskOfTarget(insert.Table); risk&Collides == 0 && !keysOf(insert.Table).admit(insert.Columns) {
 			risk |= Collides
 		}
+	}
+	if code.Notes.Flags&command.WaitsForRows != 0 {
+		risk |= Collides
 	}
 	return risk
 }

@@ -90,7 +90,7 @@ func builtin(name string, volatile bool) statement.Code {
 	case name == "nextval":
 		code.Commands = statement.Unlisted
 	case name == "currval", name == "lastval":
-		code.Fields = []string{command.Currval + statement.AnyName}
+		code.Notes.Values = []command.Value{{Name: statement.AnyName}}
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite", slices.Contains(TypedInputs, name):

@@ -3,6 +3,7 @@ package graph
 import (
 	"slices"
 
+	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -17,8 +18,8 @@ type Reach struct {
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
-	// Values has the sequence values that the code may take over from an earlier statement, as the function Values gives them.
-	Values []string
+	// Values has the sequence values that the code may take over from an earlier statement.
+	Values []command.Value
 	// Bare, if not nil, stands for Sequences where the code writes a table by this name and gives no schema.
 	Bare *Draws
 	// Traits is the union of the properties of all relations that may be accessed. From it a commit learns whether a temporary table prevents PREPARE
@@ -96,7 +97,7 @@ func (g *Graph) Walk(n Node) *Reach {
 	for kind, oids := range w.found.Relations {
 		w.found.Relations[kind] = sorted(oids)
 	}
-	w.found.Sequences, w.found.Settings, w.found.Values = sorted(w.found.Sequences), sorted(w.found.Settings), sorted(w.found.Values)
+	w.found.Sequences, w.found.Settings, w.found.Values = sorted(w.found.Sequences), sorted(w.found.Settings), command.TidyValues(w.found.Values)
 	return w.found
 }
 
@@ -226,9 +227,7 @@ func (w *walker) function(oid uint32, by way) {
 	w.found.Traits |= o.Traits & Commits
 	w.found.Risk |= o.Risk | w.OwnRisk(o.Code, w.freshKeys)
 	facts := Own(o.Code).And(Facts{Refused: o.Refused, Session: o.Session})
-	if facts.Session&ReadsValue != 0 {
-		w.found.Values = append(w.found.Values, Values(o.Code)...)
-	}
+	w.found.Values = append(w.found.Values, o.Code.Notes.Values...)
 	if by == anywhere {
 		facts.Direct, facts.Fired = facts.Direct&^statement.Writes, facts.Direct
 	}

@@ -41,57 +41,43 @@ func builtinUses(name string) (uses Session) {
 // Own returns the effects of code itself, without those of what it names.
 func Own(code *statement.Code) Facts {
 	facts := Facts{Direct: code.Effects, Commands: code.Commands}
-	for _, name := range code.Fields {
-		switch {
-		case name == command.Seed:
-			facts.Session |= Seeds
-		case name == command.LockTimeout:
-			facts.Session |= EndsWaits
-		case readsValue(name):
-			facts.Session |= ReadsValue
-		}
+	if code.Notes.Flags&command.Seeds != 0 {
+		facts.Session |= Seeds
 	}
-	if code.Commands&statement.SetsUnnamed != 0 || code.Effects&statement.Undoes != 0 && Mentions(code, "query_canceled", "operator_intervention") {
+	if len(code.Notes.Values) > 0 {
+		facts.Session |= ReadsValue
+	}
+	if code.Notes.Flags&command.SetsLockTimeout != 0 || code.Commands&statement.SetsUnnamed != 0 ||
+		code.Effects&statement.Undoes != 0 && Mentions(code, "query_canceled", "operator_intervention") {
 		facts.Session |= EndsWaits
 	}
 	return facts
 }
 
-func readsValue(field string) bool {
-	return strings.HasPrefix(field, command.Currval) || strings.HasPrefix(field, command.SerialOf)
-}
-
-// Values returns the pseudo-names (command.Currval) of the sequence values that code itself may take over from an earlier statement.
-func Values(code *statement.Code) []string {
-	return slices.DeleteFunc(slices.Clone(code.Fields), func(name string) bool { return !readsValue(name) })
-}
-
-// MayCarry reports whether value, a result of Values, may be one that an earlier run has drawn from one of the sequences.
-func (g *Graph) MayCarry(value string, sequences []uint32) bool {
-	inserts := strings.Split(value, command.After)
-	value, inserts = inserts[0], inserts[1:]
+// MayCarry reports whether value may be one that an earlier run has drawn from one of the sequences.
+func (g *Graph) MayCarry(value command.Value, sequences []uint32) bool {
 	var meant []uint32 // or none if they are not known
-	if table, is := strings.CutPrefix(value, command.SerialOf); is {
-		for _, n := range g.From(Node{Kind: Use, Name: table}) {
+	if value.Of == command.OfTable {
+		for _, n := range g.From(Node{Kind: Use, Name: value.Name}) {
 			meant = append(meant, g.defaultsOf(n.OID)...)
 		}
-	} else if name := strings.TrimPrefix(value, command.Currval); name != statement.AnyName && value != command.Lastval {
-		meant = g.Walk(Node{Kind: Use, Name: name}).Sequences
+	} else if value.Of == command.OfSequence && value.Name != statement.AnyName {
+		meant = g.Walk(Node{Kind: Use, Name: value.Name}).Sequences
 	}
-	for _, insert := range inserts {
-		drawn := g.drawnBy(strings.Split(insert, " "))
-		if len(drawn) > 0 && (value == command.Lastval || len(meant) > 0 && !slices.ContainsFunc(meant, func(oid uint32) bool { return !slices.Contains(drawn, oid) })) {
+	for _, insert := range value.After {
+		drawn := g.drawnBy(insert)
+		if len(drawn) > 0 && (value.Of == command.OfLastDraw || len(meant) > 0 && !slices.ContainsFunc(meant, func(oid uint32) bool { return !slices.Contains(drawn, oid) })) {
 			return false
 		}
 	}
 	return slices.ContainsFunc(sequences, func(oid uint32) bool { return len(meant) == 0 || slices.Contains(meant, oid) })
 }
 
-// drawnBy returns the sequences from which an INSERT certainly draws, for each table that it may mean. names has its table and columns.
-func (g *Graph) drawnBy(names []string) (sequences []uint32) {
-	for _, table := range g.From(Node{Kind: Use, Name: names[0]}) {
+// drawnBy returns the sequences from which an INSERT certainly draws, for each table that it may mean.
+func (g *Graph) drawnBy(insert command.Insert) (sequences []uint32) {
+	for _, table := range g.From(Node{Kind: Use, Name: insert.Table}) {
 		o := g.Object(table.OID)
-		if o == nil || len(o.Serials) == 0 || slices.ContainsFunc(o.Serials, func(column string) bool { return slices.Contains(names[1:], column) }) {
+		if o == nil || len(o.Serials) == 0 || slices.ContainsFunc(o.Serials, func(column string) bool { return slices.Contains(insert.Columns, column) }) {
 			return nil
 		}
 		sequences = append(sequences, g.defaultsOf(table.OID)...)

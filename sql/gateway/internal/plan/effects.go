@@ -44,6 +44,9 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Changed, code.Changed)
 	add(&kept.Queried, code.Queried)
 	add(&kept.Scanned, code.Scanned)
+	if !kept.Notes.Add(code.Notes, maxCalls) {
+		kept.Effects |= statement.Obscure
+	}
 }
 
 // keptCode lists the functions, tables and side effects in SQL that only one session knows, such as its prepared statements or uncommitted functions.

@@ -121,7 +121,7 @@ func (s *State) MayLiftGuard(st Statement) bool {
 
 // analyzed reports whether PostgreSQL may analyze a query when it parses st. The transaction then has a snapshot.
 func (st Statement) analyzed() bool {
-	return st.Kind == statement.Read || st.Kind == statement.Write || st.Kind == statement.DDL || st.Kind == statement.Unknown
+	return !st.Controls() && st.Kind != statement.Session && st.Kind != statement.Local && st.Kind != statement.CopyFrom
 }
 
 // splitsWord reports whether a byte that may be a character's second would read as a semicolon, as only in JOHAB, or would cut a word that has a dollar sign. The

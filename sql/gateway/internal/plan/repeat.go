@@ -5,6 +5,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -67,9 +68,9 @@ func (s *State) leavesNoTrace(facts graph.Facts, plans []Plan) bool {
 
 // draws is what statements do with sequences.
 type draws struct {
-	from   []uint32 // the sequences from which they may draw
-	values []string // the values that they may take over from earlier statements (graph.Values)
-	listed bool     // both lists are complete
+	from   []uint32        // the sequences from which they may draw
+	values []command.Value // the values that they may take over from earlier statements
+	listed bool            // both lists are complete
 }
 
 func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
@@ -86,11 +87,11 @@ func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
 	together := len(plans) > 1 && plans[0].Source != "" && !slices.ContainsFunc(plans[1:], func(p Plan) bool { return p.Source != plans[0].Source || p.Start == plans[0].Start })
 	if together {
 		whole := statement.ReadRoutine("sql", plans[0].Source)
-		d.values, together = graph.Values(&whole), whole.Effects&statement.Obscure == 0
+		d.values, together = whole.Notes.Values, whole.Effects&statement.Obscure == 0
 	}
 	add := func(code *statement.Code, read bool) {
 		if !read {
-			d.values = append(d.values, graph.Values(code)...)
+			d.values = append(d.values, code.Notes.Values...)
 		}
 		graph.Roots(code, func(n graph.Node, _ bool) { note(n, useOf(n, code)) })
 	}
@@ -119,7 +120,7 @@ func (s *State) keepsValues(facts graph.Facts, plans []Plan) bool {
 		return true
 	}
 	d := s.drawsOf(facts, plans)
-	return d.listed && !slices.ContainsFunc(d.values, func(value string) bool { return s.Node.Catalog.MayCarry(value, d.from) })
+	return d.listed && !slices.ContainsFunc(d.values, func(value command.Value) bool { return s.Node.Catalog.MayCarry(value, d.from) })
 }
 
 // MayDraw reports whether the statement may change the session's sequence values.

@@ -24,6 +24,9 @@ type request struct {
 	// plans say how the gateway will handle each statement in stmts, such as forwarding or refusing it. They are made before any statement has run.
 	plans []plan.Plan
 
+	// parsed has the statements of the Parse messages that PostgreSQL has not acknowledged, by name.
+	parsed map[string]*backend.Prepared
+
 	// vetoes has the errors for statements that were refused after planning, for example because the node is not up to date, by index in stmts.
 	vetoes map[int]*mtm.Error
 	// script tracks the progress of a request whose statements are sent one at a time (plan.Stepwise). It is nil for other requests.
@@ -58,9 +61,8 @@ const (
 
 // message describes one protocol message of the client, within a request.
 type message struct {
-	executed bool // for a Parse or Bind: the next Execute runs the same statement
-	typ      byte
-	at, n    int // the offset and length of the message in request.bytes
+	typ   byte
+	at, n int // the offset and length of the message in request.bytes
 	// long is true if the message is streamed: only its start is buffered, and the rest has yet to be read from the client.
 	long     bool
 	from, to int // the range of request.stmts that the message runs
@@ -73,6 +75,8 @@ type message struct {
 	source string
 	// prepared is the statement that a Parse defines, or that a Bind or Execute runs.
 	prepared *backend.Prepared
+	// analyzes is the statement that PostgreSQL may analyze for a Parse, Bind or Describe. next is the one that the next Execute runs, if any.
+	analyzes, next *backend.Prepared
 	// was is the statement to which the portal of a Bind was bound before, and stays bound if the Bind fails as a duplicate.
 	was *backend.Prepared
 	// hooked, if not nil, is what a Bind or Query runs when it is next sent.
@@ -87,6 +91,7 @@ func (r *request) sent() {
 	clear(r.messages)
 	clear(r.stmts)
 	clear(r.plans)
+	clear(r.parsed)
 	r.bytes, r.size, r.messages, r.stmts, r.plans, r.vetoes = r.bytes[:0], 0, r.messages[:0], r.stmts[:0], r.plans[:0], nil
 }
 
@@ -186,24 +191,6 @@ func (r *request) closesFrom() int {
 		n--
 	}
 	return n
-}
-
-// analyzesOthers reports whether a request that executes one statement also has PostgreSQL analyze another, which may run the checks of domains.
-func (r *request) analyzesOthers() bool {
-	run := r.messages[slices.IndexFunc(r.messages, func(m message) bool { return m.to > m.from })].prepared
-	bind := slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'B' })
-	defined := !slices.ContainsFunc(r.messages, func(m message) bool { return m.typ == 'P' })
-	for _, m := range r.messages {
-		switch {
-		case m.prepared != nil && m.prepared != run:
-			return true
-		case m.typ == 'P':
-			defined = true
-		case m.typ == 'D' && m.traits&backend.OfStatement != 0 && (!defined || bind < 0 || m.name != r.messages[bind].source):
-			return true
-		}
-	}
-	return false
 }
 
 // repeatable reports whether the messages can be sent again.

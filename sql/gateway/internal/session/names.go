@@ -9,7 +9,6 @@ import (
 	"mtm/internal/base/pgname"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
-	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -97,92 +96,38 @@ func (s *Session) Parsed(name string) *statement.Query {
 	return nil
 }
 
-// parsesApart reports whether the buffered messages only prepare statements, one of them another than bind's, which must be the first to run in its
-// transaction. The gateway then ends theirs first, since what it runs to check them would count as the first.
-func (s receiver) parsesApart(bind []byte) bool {
-	r := &s.request
-	if len(r.messages) == 0 || r.script != nil || s.plan.Status != plan.Idle {
-		return false
-	}
-	_, rest, _ := wire.Cut(bind[5:])
-	name, _, _ := wire.Cut(rest)
-	source := keyOf(name)
-	bound, others, analyzed := s.names.statements[source], false, false
-	for _, m := range r.messages {
-		switch {
-		case m.typ == 'B', m.typ == 'E':
-			return false
-		case m.typ == 'C':
-			continue
-		case m.name != source:
-			others = true
-		case m.typ == 'P':
-			bound, others = m.prepared, analyzed
-		}
-		analyzed = true
-	}
-	return others && bound != nil && (bound.Kind == statement.Local || bound.MindsBlock() && !bound.Has(statement.BlockOnly))
+// named returns the statement that a Parse has defined under name, as r's next message will find it, or nil.
+func (n names) named(r *request, name string) *backend.Prepared {
+	return cmp.Or(r.parsed[name], n.statements[name])
 }
 
-// runsApart reports whether the buffered messages end with the first Execute of a pipeline, and its statement depends on being outside a transaction
-// block: PostgreSQL accepts VACUUM there, and refuses LOCK. The gateway then runs the statement by itself, as if a Sync followed.
-func (n names) runsApart(r *request) bool {
-	last := len(r.messages) - 1
-	if last < 0 || r.script != nil || r.messages[last].typ != 'E' || slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'E' }) < last {
-		return false
-	}
-	bound, source := false, ""
-	for _, m := range slices.Backward(r.messages[:last]) {
-		if !bound && m.typ == 'B' && m.name == r.messages[last].name {
-			bound, source = true, m.source
-		} else if bound && m.typ == 'P' && m.name == source {
-			return r.mindsBlock(m.prepared)
-		}
-	}
-	return bound && n.statements[source] != nil && r.mindsBlock(n.statements[source])
-}
-
-// mindsBlock reports whether p, the first statement that r executes, must run by itself. One such as ANALYZE may commit, which makes the rest of the
-// pipeline writable if a domain's check has turned the read-only default off. Such a check runs for p's parameters, or for what follows the first Bind.
-func (r *request) mindsBlock(p *backend.Prepared) bool {
-	if p.Kind != statement.Local || p.MindsBlock() {
-		return p.MindsBlock()
-	}
-	first := slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'B' })
-	analyzes := func(m message) bool {
-		return m.typ == 'B' || m.typ == 'P' || m.typ == 'D' && m.traits&backend.OfStatement != 0
-	}
-	return len(p.Types) > 0 || slices.ContainsFunc(r.messages[first+1:], analyzes)
-}
-
-// resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.
+// resolve finds out which statement r's last message is about, from the messages before it and from what was prepared earlier.
 func (n names) resolve(r *request, owed []backend.Expect, state *plan.State) {
-	var parsed map[string]*backend.Prepared
-	note := func(name string, p *backend.Prepared) {
-		if parsed == nil {
-			parsed = make(map[string]*backend.Prepared, 1)
-		}
-		parsed[name] = p
+	last := len(r.messages) - 1
+	if r.parsed == nil {
+		r.parsed = map[string]*backend.Prepared{}
 	}
-	for _, e := range owed {
-		if e.Op == 'P' && e.Owner == backend.Client {
-			note(e.Name, e.Prepared)
+	for i := 0; last == 0 && i < len(owed); i++ {
+		if e := owed[i]; e.Op == 'P' && e.Owner == backend.Client {
+			r.parsed[e.Name] = e.Prepared
 		}
 	}
-	for i := range r.messages {
-		switch m := &r.messages[i]; m.typ {
-		case 'P':
-			note(m.name, m.prepared)
-		case 'B':
-			m.prepared, m.was = boundAs(m.source, cmp.Or(parsed[m.source], n.statements[m.source]), state), n.portals[m.name]
-			n.portals[m.name] = m.prepared
-		case 'E':
-			m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1
-			r.stmts = append(r.stmts, m.prepared.Statement)
-			shadow(m.prepared.Statement, parsed[m.prepared.Prepares], n.statements[m.prepared.Prepares])
-			for j := i - 1; j >= 0 && r.messages[j].typ != 'E'; j-- {
-				r.messages[j].executed = r.messages[j].prepared == m.prepared
-			}
+	switch m := &r.messages[last]; m.typ {
+	case 'P':
+		r.parsed[m.name], m.analyzes = m.prepared, m.prepared
+	case 'B':
+		m.prepared, m.was = boundAs(m.source, n.named(r, m.source), state), n.portals[m.name]
+		n.portals[m.name], m.analyzes = m.prepared, m.prepared
+	case 'D':
+		if m.traits&backend.OfStatement != 0 && !slices.ContainsFunc(r.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name }) {
+			m.analyzes = boundAs(m.name, n.named(r, m.name), state)
+		}
+	case 'E':
+		m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1
+		r.stmts = append(r.stmts, m.prepared.Statement)
+		shadow(m.prepared.Statement, r.parsed[m.prepared.Prepares], n.statements[m.prepared.Prepares])
+		for j := last - 1; j >= 0 && r.messages[j].typ != 'E'; j-- {
+			r.messages[j].next = m.prepared
 		}
 	}
 }

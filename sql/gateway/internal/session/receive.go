@@ -128,7 +128,7 @@ func (s receiver) message(typ byte, size int) bool {
 	case r.skipped && typ != 'S':
 		s.in.stream(size, dropped)
 		return true
-	case typ != 'S' && s.plan.Status == plan.Idle && s.names.runsApart(r):
+	case typ != 'S' && s.endsBefore(nil):
 		r.apart = true
 		s.check(atSync)
 	case typ == 'S' || typ == 'H':
@@ -179,7 +179,7 @@ func (s receiver) gather(typ byte, size int) bool {
 		s.awaitInput()
 		return false
 	}
-	if typ == 'B' && s.parsesApart(s.in.bytes()[:head]) {
+	if typ == 'B' && s.endsBefore(s.in.bytes()[:head]) {
 		s.request.apart = true
 		s.check(atSync)
 		return false
@@ -189,7 +189,7 @@ func (s receiver) gather(typ byte, size int) bool {
 		closer(s).fail(wire.ProtocolError("invalid message format"))
 		return false
 	}
-	if head < size {
+	if s.names.resolve(&s.request, s.pg.Owed(), &s.plan.State); head < size {
 		s.request.messages[len(s.request.messages)-1].long = true
 		s.in.stream(size-head, undecided)
 		s.check(atLimit)

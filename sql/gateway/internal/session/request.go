@@ -16,9 +16,7 @@ func (s receiver) check(e end) {
 	if r.end = e; e == atSync {
 		s.env.Count(Statements)
 	}
-	if r.form == plan.Batch {
-		s.names.resolve(r, s.pg.Owed(), &s.plan.State)
-	} else {
+	if r.form != plan.Batch {
 		for _, st := range r.stmts {
 			shadow(st, s.names.statements[st.Prepares])
 		}
@@ -146,10 +144,8 @@ func (s receiver) route() {
 		way = plan.Stepwise // PostgreSQL can then check that each piece is one statement (sendQuery)
 	}
 	switch {
-	case way == plan.Wrapped, way == plan.Unguarded && (r.analyzesOthers() || len(r.stmts[0].Types) > 0): // a domain's check may write
+	case way == plan.Wrapped, s.exposesWrites(way):
 		startWrapped(s.Session)
-	case way == plan.Forward && s.plan.Status == plan.Idle && len(r.stmts) == 1 && r.stmts[0].SetsMode() && r.analyzesOthers():
-		startWrapped(s.Session) // likewise, after SET TRANSACTION READ WRITE
 	case way == plan.Forward && s.plan.Status == plan.InBlock && s.anyCollides(r.plans):
 		s.takeTurn(atOnce, s.forward)
 	case way != plan.Stepwise:

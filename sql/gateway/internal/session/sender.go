@@ -1,9 +1,6 @@
 package session
 
 import (
-	"cmp"
-	"slices"
-
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -46,7 +43,7 @@ func (s sender) send(m *message) {
 	s.noteBind(m)
 	if len(stmts) > 0 {
 		e.Traits |= s.runs(stmts)
-	} else if m.prepared != nil && !m.executed && s.plan.Status != plan.Failed {
+	} else if m.prepared != nil && m.prepared != m.next && s.plan.Status != plan.Failed {
 		s.plan.Readies(m.prepared.Statement)
 	}
 	if h := s.hooksOf(m); h != nil {
@@ -81,7 +78,7 @@ func (s sender) send(m *message) {
 	}
 	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
 		s.in.flow = passed
-	} else if unrun := s.unrun(m); unrun != nil && r.guarded() && s.plan.MayLiftGuard(unrun.Statement) {
+	} else if m.strays(m.next) && r.guarded() && s.plan.MayLiftGuard(m.analyzes.Statement) {
 		s.add(backend.Exposed, plan.CheckNoWrite)
 	}
 }
@@ -98,20 +95,6 @@ func (s sender) sendStandIn(m *message, e backend.Expect) bool {
 		s.pg.AddStandIn(string(text), types, e)
 	}
 	return control
-}
-
-// unrun returns the statement that m has PostgreSQL analyze or bind, unless an Execute follows whose way allows for the code that this may run.
-func (s sender) unrun(m *message) *backend.Prepared {
-	switch {
-	case m.typ == 'D' && m.traits&backend.OfStatement != 0:
-		if slices.ContainsFunc(s.request.messages, func(p message) bool { return p.typ == 'P' && p.name == m.name && p.at < m.at }) {
-			return nil
-		}
-		return cmp.Or(s.names.statements[m.name], unknown) // SQL's PREPARE may have made it
-	case m.typ != 'E' && !m.executed, m.typ == 'B' && m.prepared != nil && m.prepared.Kind != statement.Read && len(m.prepared.Types) > 0:
-		return m.prepared
-	}
-	return nil
 }
 
 // runs adds the possible side effects of stmts, which are about to be sent, to those that the transaction's commit must check for. It returns flags
