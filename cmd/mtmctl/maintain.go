@@ -55,11 +55,8 @@ It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other lib
 }
 
 func staysOnOneNode(sql string) bool {
-	tokens, ok := sqltoken.Scan(sql)
-	if !ok || len(tokens) == 0 || slices.ContainsFunc(tokens[:len(tokens)-1], func(token sqltoken.Token) bool { return token.Code == ';' }) {
-		return false
-	}
-	return slices.Contains([]t.Token{t.Token_VACUUM, t.Token_REINDEX, t.Token_CHECKPOINT}, tokens[0].Code)
+	text, _ := sqltoken.Lex(sql)
+	return text.Among(0, t.Token_VACUUM, t.Token_REINDEX, t.Token_CHECKPOINT) && !text.Part(0, len(text.Tokens)-1).Has(';')
 }
 
 func (f *maintainFlags) run(cmd *cobra.Command, sql string) error {

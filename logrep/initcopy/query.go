@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/base/sqltoken"
 )
 
 // tableQuery stands for the query "SELECT columns FROM ONLY table", followed by the text in rest.
@@ -43,12 +42,5 @@ func (q tableQuery) lent() string {
 
 // countColumns counts the items of a select list.
 func countColumns(list string) int {
-	tokens, _ := sqltoken.Scan(list) // PostgreSQL also rejects any list that the lexer rejects
-	n, depth := min(len(tokens), 1), 0
-	for _, t := range tokens {
-		if depth += t.Nesting(); depth == 0 && t.Code == ',' {
-			n++
-		}
-	}
-	return n
+	return len(lex(list).Items()) // PostgreSQL also rejects any list that the lexer rejects
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgname"
 	"mtm/internal/base/public"
 	"mtm/internal/base/seqcolumn"
 )
@@ -141,7 +142,7 @@ var functionsSQL = []string{
 	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, headsSQL,
 	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

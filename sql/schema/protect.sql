@@ -50,7 +50,7 @@ CREATE OR REPLACE FUNCTION mtm.ddl_search_path(path text, role name) RETURNS tex
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH entry AS (
         SELECT m[1] AS item, n, m[1] ~* '^mtm$' OR m[1] = '"mtm"' OR role = 'mtm' AND m[1] IN ('"$user"', '$user') AS ours
-        FROM regexp_matches(path, E'"(?:[^"]|"")*"|[^,\\s]+', 'g') WITH ORDINALITY x (m, n))
+        FROM regexp_matches(path, :item, 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> '')
     SELECT CASE WHEN bool_or(ours) THEN coalesce(string_agg(item, ', ' ORDER BY ours OR item = 'pg_temp' AND n > 1, n) FILTER (WHERE NOT ours OR role <> 'mtm'), '')
         ELSE path END
     FROM entry

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"mtm/internal/base/sqltoken"
 	"mtm/sql/internal/command"
 )
 
@@ -129,55 +130,26 @@ func (c *Cache) add(e *entry) {
 // Folded texts begin with a NUL, which no text from a client holds, so that they are not mistaken for others.
 func fold(buf []byte, text string) []byte {
 	buf = append(buf, 0)
-	var in folding
-	digits := false
-	for i := 0; i < len(text); i++ {
+	end, name, digits := 0, false, false // end is that of the string, quoted name or comment that the byte is in
+	for i := range len(text) {
 		b := text[i]
 		isDigit := b >= '0' && b <= '9'
 		switch {
 		case b == '$' && (i+1 == len(text) || text[i+1] < '0' || text[i+1] > '9') || b == '\\' || digits && strings.IndexByte("xXoObB", b) >= 0:
 			return append(buf[:0], text...)
+		case i < end:
+		case b == '\'', b == '"', b == '-', b == '/':
+			end, name = i+max(sqltoken.Quoted(text[i:]), sqltoken.Comment(text[i:])), b == '"'
 		case !isDigit:
-			n := in.pass(text[i:])
-			buf, digits, i = append(buf, text[i:i+n]...), false, i+n-1
-		case in.name || in.until == '"':
-			buf = append(buf, b)
-		case !digits:
-			buf, digits = append(buf, '0'), true
+			name = named(text[i:]) || name && b == '$'
 		}
+		if !isDigit || name || !digits {
+			buf = append(buf, b)
+		}
+		if digits = isDigit && !name; digits {
+			buf[len(buf)-1] = '0'
+		}
+		name = name && i+1 != end
 	}
 	return buf
-}
-
-// folding is where fold is in a text.
-type folding struct {
-	name     bool // in a name without quotes
-	until    byte // the end of the string, quoted name or line comment that it is in; 0: in none
-	comments int  // how deep in block comments
-}
-
-// pass takes the first byte of rest, which is no digit, or the two that begin or end a comment. It returns how many.
-func (f *folding) pass(rest string) int {
-	b := rest[0]
-	switch {
-	case f.until != 0:
-		if b == f.until || f.until == '\n' && b == '\r' {
-			f.until = 0
-		}
-	case strings.HasPrefix(rest, "/*"):
-		f.comments, f.name = f.comments+1, false
-		return 2
-	case f.comments > 0:
-		if strings.HasPrefix(rest, "*/") {
-			f.comments--
-			return 2
-		}
-	case strings.HasPrefix(rest, "--"):
-		f.until, f.name = '\n', false
-	case b == '\'' || b == '"':
-		f.until, f.name = b, false
-	default:
-		f.name = named(rest) || f.name && b == '$'
-	}
-	return 1
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mtm/internal/base/pgname"
+	"mtm/internal/base/sqltoken"
 )
 
 // Control is for a text that Split does not take. It reports whether that begins with a word of transaction control (or does not tell how it
@@ -13,7 +14,7 @@ func Control(text string) (bare string, control bool) {
 	rest := text
 	for {
 		rest = strings.TrimLeft(rest, " \t\n\r\f\v;")
-		n := comment(rest)
+		n := sqltoken.Comment(rest)
 		if n == 0 {
 			break
 		}
@@ -31,7 +32,7 @@ func Control(text string) (bare string, control bool) {
 	}
 	var b strings.Builder
 	for rest := text; rest != ""; {
-		n := comment(rest)
+		n := sqltoken.Comment(rest)
 		if n > 0 {
 			b.WriteByte(' ')
 		} else {
@@ -56,34 +57,6 @@ func isCut(rest string) bool {
 		}
 	}
 	return rest == "-" || rest == "/"
-}
-
-// comment is the length, in bytes, of the comment with which text begins; 0: there is none.
-func comment(text string) int {
-	switch {
-	case strings.HasPrefix(text, "--"):
-		if n := strings.IndexAny(text, "\r\n"); n >= 0 {
-			return n
-		}
-		return len(text)
-	case strings.HasPrefix(text, "/*"):
-		depth := 0
-		for i := 0; i+1 < len(text); i++ {
-			switch text[i : i+2] {
-			case "/*":
-				depth++
-				i++
-			case "*/":
-				depth--
-				i++
-			}
-			if depth == 0 {
-				return i + 1
-			}
-		}
-		return len(text)
-	}
-	return 0
 }
 
 var rolesFirst = regexp.MustCompile(`(?is)^(?:[\s;]|--[^\n]*\n|/\*.*?\*/)*(?:(?:create|alter|drop)\s+(?:role|user|group|owned)|reassign|(grant|revoke))\b`)

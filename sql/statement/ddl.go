@@ -12,7 +12,7 @@ import (
 // classifyDDL is for statements on the catalog: which are for all nodes, which for this one, which for none.
 func classifyDDL(w words, s *Statement) {
 	s.Kind, s.Verb = DDL, w.Folded(0)
-	s.Clauses = sqltoken.ReadClauses(w.Source, w.Tokens).String()
+	s.Clauses = sqltoken.ReadClauses(w.Text).String()
 	i := 1
 	if w.At(0) == t.Token_GRANT || w.At(0) == t.Token_REVOKE {
 		i = 0 // a privilege or a role follows, not a kind of object

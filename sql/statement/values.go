@@ -19,10 +19,7 @@ func (w words) value(i int) (value string, ok bool) {
 	word := w.Word(i)
 	switch w.At(i) {
 	case t.Token_SCONST, t.Token_USCONST, t.Token_UIDENT:
-		if value, ok = sqltoken.Plain(word); ok {
-			return value, true
-		}
-		if w.At(i+1) == t.Token_UESCAPE {
+		if w.At(i) != t.Token_SCONST && w.At(i+1) == t.Token_UESCAPE {
 			return "", false
 		}
 		return sqltoken.Unquote(word)
@@ -46,16 +43,14 @@ const maxArguments = 2000
 
 // arguments are those in the parenthesis that token open is; nil if it does not end within maxArguments tokens.
 func (w words) arguments(open int) (args []words) {
-	depth, from := 0, open+1
-	for i := open; i < min(len(w.Tokens), open+maxArguments); i++ {
-		if depth += w.Tokens[i].Nesting(); depth == 0 || depth == 1 && w.At(i) == ',' {
-			args, from = append(args, words{w.Part(from, i)}), i+1
-		}
-		if depth == 0 {
-			return args
-		}
+	end := w.Part(0, open+maxArguments).Closing(open)
+	if end < 0 {
+		return nil
 	}
-	return nil
+	for _, item := range w.Part(open+1, end).Items() {
+		args = append(args, words{item})
+	}
+	return args
 }
 
 // These stand in the text of an EXECUTE for what is quoted at run time, and so cannot change the kind of the statement.

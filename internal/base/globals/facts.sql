@@ -19,7 +19,7 @@ WITH roles AS (:roles), databases AS (
         CASE WHEN name <> ALL ('{local_preload_libraries,search_path,session_preload_libraries,temp_tablespaces}'::text[]) THEN quote_literal(raw)
         ELSE coalesce((SELECT string_agg(quote_literal(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"')
                 WHEN name ~ 'libraries' THEN m[1] ELSE lower(m[1] COLLATE "C") END), ', ' ORDER BY n)
-            FROM regexp_matches(raw, E'\\s*("(?:[^"]|"")*"|[^,\\s]*)\\s*(?:,|$)', 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '''''') END,
+            FROM regexp_matches(raw, :item, 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '''''') END,
         NULL, false, false, false, false, NULL, NULL, s.tableoid, s.xmin
     FROM (SELECT *, tableoid, xmin FROM pg_db_role_setting WHERE setdatabase = 0 OR setdatabase = ANY (:databases) OFFSET 0) s
         LEFT JOIN databases d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) raw

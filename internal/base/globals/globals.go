@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/pgname"
 )
 
 var (
@@ -85,7 +86,7 @@ func FactsSQL(databases string) string { return facts("SELECT *, xmin FROM pg_au
 var PublicFactsSQL = facts("SELECT *, NULL::xid AS xmin FROM pg_roles", ThisDatabase)
 
 func facts(roles, databases string) string {
-	return strings.NewReplacer(":roles", roles, ":databases", databases, ":options", RoleOptions).Replace(factsSQL)
+	return strings.NewReplacer(":roles", roles, ":databases", databases, ":options", RoleOptions, ":item", pgname.ItemSQL).Replace(factsSQL)
 }
 
 // Merged returns a query of the facts in the FROM item from, as other servers can have them too: a privilege or membership that several roles

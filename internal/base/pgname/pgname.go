@@ -108,3 +108,6 @@ func Files(list string) []string {
 	}
 	return files
 }
+
+// ItemSQL is Items for SQL: a constant for regexp_matches, whose group is an item, or empty.
+const ItemSQL = `E'\\s*("(?:[^"]|"")*"|[^,\\s]*)\\s*(?:,|$)'`

@@ -47,7 +47,7 @@ func TestClausesDoNotDependOnSpelling(t *testing.T) {
 		for _, spelt := range []string{text, strings.ToLower(text), strings.ReplaceAll(text, " ", "/* using /* on all */ */"), strings.ReplaceAll(text, " ", "--, like\n")} {
 			tokens, ok := Scan(spelt)
 			require.True(t, ok, spelt)
-			require.Equal(t, want, ReadClauses(spelt, tokens).String(), spelt)
+			require.Equal(t, want, ReadClauses(Text{spelt, tokens}).String(), spelt)
 		}
 	}
 }

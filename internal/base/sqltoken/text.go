@@ -112,6 +112,33 @@ func (x Text) Find(codes ...t.Token) int {
 // Has reports whether any token has one of these codes.
 func (x Text) Has(codes ...t.Token) bool { return x.Find(codes...) >= 0 }
 
+// Contains reports whether tokens with these codes follow each other anywhere.
+func (x Text) Contains(codes ...t.Token) bool {
+	for i := range x.Tokens {
+		if x.Is(i, codes...) {
+			return true
+		}
+	}
+	return false
+}
+
+// Past has the tokens behind these codes if it begins with them, and else all.
+func (x Text) Past(codes ...t.Token) Text { return x.From(x.Skip(0, codes...)) }
+
+// Items cuts it at each comma outside parentheses and brackets. Without tokens there are none.
+func (x Text) Items() (items []Text) {
+	depth, from := 0, 0
+	for i, token := range x.Tokens {
+		if depth += token.Nesting(); depth == 0 && token.Code == ',' {
+			items, from = append(items, x.Part(from, i)), i+1
+		}
+	}
+	if len(x.Tokens) == 0 {
+		return nil
+	}
+	return append(items, x.From(from))
+}
+
 // Closing is the index of the parenthesis or bracket that closes the one at token i; -1 if none does. For any other token it is i.
 func (x Text) Closing(i int) int {
 	for depth := 0; i >= 0 && i < len(x.Tokens); i++ {

@@ -3,6 +3,8 @@ package verify
 import (
 	"iter"
 	"strings"
+
+	"mtm/internal/base/sqltoken"
 )
 
 // PostgreSQL prints some expressions differently once it has read its own text of them, as it does in a fresh copy of a node.
@@ -70,7 +72,7 @@ func tokenize(text string) (all tokens, ok bool) {
 func firstToken(text string) token {
 	switch first := text[0]; {
 	case first == '\'' || first == '"':
-		return token{text: text[:2+strings.IndexByte(text[1:], first)]} // the quote alone if it is the last one
+		return token{text: text[:sqltoken.Quoted(text)]}
 	case strings.IndexByte("([])", first) >= 0:
 		return token{text: text[:1], kind: first}
 	case strings.HasPrefix(text, ", "):

@@ -53,7 +53,7 @@ func ScanText(text string, escapes bool) Text {
 	return Text{sqltoken.Text{Source: text, Tokens: tokens}}
 }
 
-func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.Source, s.Tokens) }
+func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.Text) }
 
 // String returns the source text from the first token to the last.
 func (s Text) String() string { return s.Span(0, len(s.Tokens)-1) }

@@ -16,6 +16,7 @@ import (
 	"mtm/internal/base/anybytes"
 	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
+	"mtm/internal/base/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -172,16 +173,12 @@ func appendExecute(b []byte, name string, params [][]byte) []byte {
 // appendWhole appends the text of st to b, with params as literals in place of $1, $2 and so on. Its simple scan suffices because mtm
 // generated the text.
 func appendWhole(b []byte, st *applyStmt, params [][]byte) []byte {
-	var quote byte
 	for sql, i := st.sql, 0; i < len(sql); i++ {
 		c := sql[i]
-		switch {
-		case quote != 0:
-			if c == quote {
-				quote = 0
-			}
-		case c == '"' || c == '\'':
-			quote = c
+		switch quoted := sqltoken.Quoted(sql[i:]); {
+		case quoted > 0:
+			b, i = append(b, sql[i:i+quoted]...), i+quoted-1
+			continue
 		case c == '$':
 			n, k := 0, i+1
 			for ; k < len(sql) && sql[k] >= '0' && sql[k] <= '9'; k++ {

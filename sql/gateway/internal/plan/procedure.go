@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm/internal/base/pgname"
 	"mtm/internal/base/sqltoken"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
@@ -49,8 +48,8 @@ func CallHead(text string) string {
 		if end += next + 1; next < 0 || !IsASCII(text[:end]) || strings.Contains(text[:end], `\`) {
 			break
 		}
-		if tokens, ok := sqltoken.Scan(text[:end]); ok && len(tokens) > 0 && tokens[len(tokens)-1].End == end {
-			if pgname.SameFolded(text[tokens[0].Start:tokens[0].End], "call") {
+		if head, _ := sqltoken.Lex(text[:end]); len(head.Tokens) > 0 && head.Tokens[len(head.Tokens)-1].End == end {
+			if head.Says(0, "call") {
 				return text[:end]
 			}
 			break
