@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
@@ -83,7 +84,7 @@ func TestAChildHoldsItsParent(t *testing.T) {
 	p := newPair(t, family)
 	c := p.Prepare("INSERT INTO child (id, p) VALUES (1, 5)")
 	require.Nil(t, p.Apply(c))
-	require.Equal(t, "55P03", postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM parent WHERE id = 5 FOR UPDATE NOWAIT")))
+	require.Equal(t, "55P03", pgpool.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM parent WHERE id = 5 FOR UPDATE NOWAIT")))
 	p.B.Exec("UPDATE parent SET c = c WHERE id = 5") // it may change otherwise
 	p.Finish(c.GID, true)
 	p.B.Exec("BEGIN; DELETE FROM parent WHERE id = 6; PREPARE TRANSACTION 'mtm-2-1-77'")

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
@@ -134,7 +135,7 @@ func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
 		commit(pgtest.Join([]string{"INSERT INTO timed VALUES (0, now())", "INSERT INTO in_domain VALUES (0, now())"},
 			pgtest.Text("CREATE TABLE heir () INHERITS (timed); ALTER DOMAIN future DROP CONSTRAINT future_check"))...)
 		require.Equal(t, 8*60+4, p.Same("timed", "zoned", "by_role", "by_setting", "by_table", "in_domain", "nested", "days", "old", "nulls"))
-		require.Equal(t, executor.CodeCheckViolation, postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "INSERT INTO timed VALUES (-1, '2000-01-01')")))
+		require.Equal(t, executor.CodeCheckViolation, pgpool.SQLState(postgres.Run(t.Context(), p.B.Conn, "INSERT INTO timed VALUES (-1, '2000-01-01')")))
 	})
 }
 
@@ -153,7 +154,7 @@ func TestReferencesThatTheOriginDidNotCheck(t *testing.T) {
 	p.Commit("SET LOCAL session_replication_role = replica", "INSERT INTO down SELECT g, g FROM generate_series(10, 60) g")
 	c := p.Prepare("SET LOCAL session_replication_role = replica", "INSERT INTO down VALUES (2, 2)", "RESET session_replication_role", "INSERT INTO down VALUES (1, 1)")
 	require.Nil(t, p.Apply(c))
-	require.Equal(t, "55P03", postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM up FOR UPDATE NOWAIT")), "the parent that is there is locked")
+	require.Equal(t, "55P03", pgpool.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM up FOR UPDATE NOWAIT")), "the parent that is there is locked")
 	p.Finish(c.GID, true)
 	require.Equal(t, 53, p.Same("down"))
 }

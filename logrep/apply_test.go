@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/testsize"
 	"mtm/logrep/apply"
 	"mtm/logrep/internal/pgtest"
@@ -179,7 +180,7 @@ func TestAClientInTheWayLoses(t *testing.T) {
 		p.Commit(fmt.Sprintf("UPDATE t SET v = %d", i+1))
 		pgtest.Until(t, "it is told of", func() bool { return pgtest.Wait(t, p.Sink.Conflicts, "Conflict") == client.PID() }) // the last one maybe twice
 		if statement != "" {
-			require.Equal(t, "57014", postgres.SQLState(<-result))
+			require.Equal(t, "57014", pgpool.SQLState(<-result))
 		} else {
 			require.Error(t, postgres.Run(ctx, client, "SELECT 1"))
 		}

@@ -39,7 +39,7 @@ func TestOwnSessionsHaveNoLimits(t *testing.T) {
 	require.NoError(t, err)
 	defer postgres.CloseConn(conn)
 	_, err = postgres.Query(t.Context(), conn, "SELECT pg_sleep(100)")
-	require.Equal(t, "57014", postgres.SQLState(err))
+	require.Equal(t, "57014", pgpool.SQLState(err))
 }
 
 // TestOwnSessionsFireNoLoginTrigger: what one writes would be on this node only.

@@ -21,7 +21,7 @@ func TestSessionsKeepTheirPlacesUntilTheyEnd(t *testing.T) {
 	cfg := pgtest.NewNode(t, pgtest.ServerA, 1).Cfg
 	for range pgpool.Size {
 		_, err := cfg.Connect(t.Context(), pgpool.Question, map[string]string{"work_mem": "none"})
-		require.Equal(t, "22023", postgres.SQLState(err), "one that cannot be opened keeps no place")
+		require.Equal(t, "22023", pgpool.SQLState(err), "one that cannot be opened keeps no place")
 	}
 	var open []*pgconn.PgConn
 	defer func() {

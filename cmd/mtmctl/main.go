@@ -149,7 +149,13 @@ Exit codes:
 			return cmd.Help()
 		},
 	})
-	root.AddCommand(
+	root.AddCommand(commands()...)
+	units.ExtendCommand(root)
+	return root
+}
+
+func commands() []*cobra.Command {
+	return []*cobra.Command{
 		// Installation
 		newAdvise(),
 		newCert(),
@@ -198,9 +204,7 @@ Exit codes:
 		newDevcluster(),
 		newVersion(),
 		newMan(),
-	)
-	units.ExtendCommand(root)
-	return root
+	}
 }
 
 // noArgs refuses words that no flag takes.

@@ -99,6 +99,15 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },
 		Subscriptions: d.subscriptions,
 	})
+	d.makeMembership()
+	d.makeServices(retries)
+	d.home, d.others = d.newServed(mtm.HomeDatabase), newOthers(d)
+	return d, nil
+}
+
+// makeMembership makes the parts that know the other nodes, the settings and the databases.
+func (d *daemon) makeMembership() {
+	cfg, log, j, supervisor := d.cfg, d.log, d.journal, d.reinit
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
@@ -127,6 +136,11 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Vacate: func(id mtm.DatabaseID) { d.scrub.Vacate(id); d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) },
 		ShedServices: func(n int) int { return d.others.sessions.Shed(n) }, Log: log,
 	})
+}
+
+// makeServices makes the parts that watch the node, route its clients and report on it.
+func (d *daemon) makeServices(retries *retry.Board) {
+	cfg, log, j := d.cfg, d.log, d.journal
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.scrub = scrub.New(scrub.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Store: j, Databases: d.databases, Dial: d.members.Dial, Log: log,
@@ -165,8 +179,6 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 			Outcomes: &d.metrics.Databases, Replicated: d.monitor.Replicated,
 		},
 	})
-	d.home, d.others = d.newServed(mtm.HomeDatabase), newOthers(d)
-	return d, nil
 }
 
 // isNode reports whether the daemon belongs to a cluster, or may.

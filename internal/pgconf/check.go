@@ -174,3 +174,6 @@ func bound(ctx context.Context, hosts []string) (all []net.IP) {
 	}
 	return all
 }
+
+// OtherOrigins counts mtmd's replication origins that are not of apply workers: recovery's, and those of the sessions that end prepared transactions.
+const OtherOrigins = 1 + 4

@@ -29,7 +29,7 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 	}()
 	in := w.database
 	s, err := a.connect(ctx, w, 0) // if it fails, who needs it tries again
-	if postgres.SQLState(err) == codeTooManyConnections && a.doWithout(w) {
+	if pgpool.SQLState(err) == codeTooManyConnections && a.doWithout(w) {
 		return nil
 	}
 	if a.warmed() {
@@ -154,28 +154,10 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 			}
 			defer done()
 		}
-		stop := postgres.Interruptible(ctx, s.Conn)
-		err := s.Apply(&job.Job)
-		if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
-			w.startPath = needed.Path
-		}
-		if err != nil {
-			s, err = a.cleanUp(ctx, s, job, err)
-		}
-		if err != nil && job.User && ctx.Err() == nil {
-			var undo error
-			if s, undo = a.undoUser(ctx, w, s, job); undo != nil {
-				stop()
-				return s, undo
-			}
-		}
-		stop()
-		if err == nil {
-			if s != nil && s.Cleanse() != nil {
-				s.Close()
-				s = nil
-			}
-			return s, nil
+		var settled bool
+		var err error
+		if s, settled, err = a.applyOnce(ctx, w, s, job); settled {
+			return s, err
 		}
 		again, news := s.Curable(err)
 		if job.IsCancelled() || n >= applyAttempts || !again {
@@ -184,12 +166,36 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		switch {
 		case news: // a payload may teach something of each of its tables
 			n--
-		case postgres.SQLState(err) == executor.CodeDeadlock && deadlocks < maxDeadlocks:
+		case pgpool.SQLState(err) == executor.CodeDeadlock && deadlocks < maxDeadlocks:
 			deadlocks++
 			n--
 		}
-		repeat = postgres.SQLState(err) == "42710" || postgres.SQLState(err) == mtm.CodeQueryCanceled
+		repeat = pgpool.SQLState(err) == "42710" || pgpool.SQLState(err) == mtm.CodeQueryCanceled
 	}
+}
+
+// applyOnce applies job, and cleans up after a failure. Unless settled is true, err is the failure of the apply, which may be tried again.
+func (a *Applier) applyOnce(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (_ *executor.Session, settled bool, err error) {
+	stop := postgres.Interruptible(ctx, s.Conn)
+	err = s.Apply(&job.Job)
+	if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
+		w.startPath = needed.Path
+	}
+	if err != nil {
+		s, err = a.cleanUp(ctx, s, job, err)
+	}
+	var undo error
+	if err != nil && job.User && ctx.Err() == nil {
+		s, undo = a.undoUser(ctx, w, s, job)
+	}
+	if stop(); undo != nil {
+		return s, true, undo
+	}
+	if err == nil && s != nil && s.Cleanse() != nil {
+		s.Close()
+		s = nil
+	}
+	return s, err == nil, err
 }
 
 // finishPatience is how long a transaction waits for a session that could finish it.
@@ -213,7 +219,7 @@ func (a *Applier) finishable(ctx context.Context, job *applyJob) error {
 
 // verdict is the error to tell: a cancelled job's is that, whatever it looks like.
 func (a *Applier) verdict(job *applyJob, err error) error {
-	if job.IsCancelled() && (postgres.SQLState(err) == mtm.CodeQueryCanceled || errors.Is(err, executor.ErrCancelled)) {
+	if job.IsCancelled() && (pgpool.SQLState(err) == mtm.CodeQueryCanceled || errors.Is(err, executor.ErrCancelled)) {
 		return executor.ErrCancelled
 	}
 	return err

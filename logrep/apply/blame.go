@@ -58,7 +58,9 @@ func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfch
 		c.fault = s.Check(ctx, func(ctx context.Context) (*pgconn.PgConn, error) {
 			return a.cfg.In(database).Connect(ctx, pgpool.SelfCheck, nil)
 		})
-		c.database, c.suspicion, c.ended = database, s, time.Now()
+		if c.database, c.suspicion, c.ended = database, s, time.Now(); ctx.Err() != nil {
+			c.ended = time.Time{} // it may have spent its time waiting for another check, so it says nothing for the next
+		}
 		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Err, c.fault)
 	}
 	return c.fault != nil && !errors.Is(c.fault, postgres.ErrNoDatabase)

@@ -338,7 +338,7 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 			if err == nil || w.cfg.Stamps.Waive() == nil {
 				job.stamped()
 			}
-		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
+		case err != nil && (pgpool.SQLState(err) != "42704" || w.landing(job)):
 			w.again(ctx, job, err)
 		case job.missing || w.cfg.Catalog.IsAnnouncing(job.gid):
 			after = append(after, job)
@@ -390,7 +390,7 @@ func (w *finishWorker) done(job finishJob) {
 // again tries job later: it is busy in another session, or PostgreSQL lacks something for now. If it, or the user's transaction that it
 // announces, belongs to another database, it is handed over.
 func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
-	if postgres.SQLState(err) == mtm.CodeNotSupported && w.cfg.Elsewhere != nil {
+	if pgpool.SQLState(err) == mtm.CodeNotSupported && w.cfg.Elsewhere != nil {
 		w.cfg.Elsewhere(job.gid, job.commit)
 		return
 	}

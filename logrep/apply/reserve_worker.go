@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/logkey"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -183,7 +184,7 @@ func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error)
 		if err := h.dropFrom(ctx, o.step); err != nil {
 			return nil, err
 		}
-		switch code := postgres.SQLState(failure); {
+		switch code := pgpool.SQLState(failure); {
 		case errors.Is(failure, errYielded):
 		case code == executor.CodeDeadlock && deadlocks < reserveDeadlocks:
 			deadlocks++

@@ -6,6 +6,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/logkey"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
@@ -48,7 +49,7 @@ func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 		}
 		if len(rows) == 0 {
 			err := postgres.Run(ctx, conn, "ROLLBACK PREPARED "+mtm.QuoteLiteral(name))
-			if err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)) {
+			if err != nil && (pgpool.SQLState(err) != "42704" || w.landing(job)) {
 				return err
 			}
 		}

@@ -102,7 +102,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 
 // failsPermanently reports whether the decoding error err makes a second attempt to decode the transaction pointless.
 func failsPermanently(err error) bool {
-	code := postgres.SQLState(err)
+	code := pgpool.SQLState(err)
 	_, refusal := errors.AsType[*mtm.Error](err)
 	return refusal || code == codeLockTimeout || strings.HasPrefix(code, "22") || strings.HasPrefix(code, "54") || strings.HasPrefix(code, "XX")
 }

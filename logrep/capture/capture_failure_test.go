@@ -314,7 +314,7 @@ func TestAFrozenWalsenderIsLeftForANewSlot(t *testing.T) {
 	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 	defer func() { require.NoError(t, syscall.Kill(pid, syscall.SIGCONT)) }()
 	gid := o.begin("INSERT INTO t VALUES ('waits')")
-	require.Equal(t, "55006", postgres.SQLState(pgtest.Wait(t, o.lost, "SlotLost")))
+	require.Equal(t, "55006", pgpool.SQLState(pgtest.Wait(t, o.lost, "SlotLost")))
 	o.repaired(gid)
 }
 

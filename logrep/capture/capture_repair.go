@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/logkey"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
@@ -35,7 +36,7 @@ const failuresUnreadable = 2
 // noteFailure counts the failures of the replication stream at one WAL position; after failuresUnreadable of them, the slot is replaced. It ignores
 // transient causes, such as a lock timeout, a cancellation or a shutdown.
 func (c *Capture) noteFailure(err error) {
-	code := postgres.SQLState(err)
+	code := pgpool.SQLState(err)
 	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
 	if passes && !errors.Is(err, errSilent) && !errors.Is(err, wal.ErrFormat) {
 		return
@@ -69,7 +70,7 @@ func (c *Capture) unreadable() bool {
 // refusesConnection reports whether err means that PostgreSQL is up but rejects the connection: no walsender is free, or pg_hba.conf forbids it.
 func refusesConnection(err error) bool {
 	_, connecting := errors.AsType[*pgconn.ConnectError](err)
-	code := postgres.SQLState(err)
+	code := pgpool.SQLState(err)
 	return connecting && code != "" && code != codeLockTimeout && !strings.HasPrefix(code, "57")
 }
 
@@ -142,7 +143,7 @@ func (c *Capture) replaceLost(ctx context.Context, conn *pgconn.PgConn, lost []*
 		return err
 	}
 	err := c.replace(ctx, conn, gone) // a frozen walsender keeps its slot from being dropped, so that comes last
-	if !gone && postgres.SQLState(err) == codeNoFreeSlot {
+	if !gone && pgpool.SQLState(err) == codeNoFreeSlot {
 		err = c.replace(ctx, conn, true)
 	}
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -82,7 +83,7 @@ func TestAPublicationThatIsHarmedDuringARenewalIsAnotherLoss(t *testing.T) {
 	first, done := o.capture.losses.current(), make(chan error, 1)
 	go func() {
 		_, err := o.capture.Renew(t.Context())
-		for postgres.SQLState(err) == mtm.CodeQueryCanceled { // on a slow machine an attempt may time out
+		for pgpool.SQLState(err) == mtm.CodeQueryCanceled { // on a slow machine an attempt may time out
 			_, err = o.capture.Renew(t.Context())
 		}
 		done <- err

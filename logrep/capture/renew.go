@@ -72,7 +72,7 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 				log.Info("replaced the replication slot to skip decoding of recovered transactions")
 				return c.ownPrepared(ctx, conn)
 			}
-			if postgres.SQLState(err) == codeNoFreeSlot {
+			if pgpool.SQLState(err) == codeNoFreeSlot {
 				return nil, err
 			}
 			taskReplace.FailedAs(log, slog.LevelInfo, logkey.Err, err)

@@ -49,7 +49,7 @@ func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 func (w *writer) lock(ctx context.Context, table string) error {
 	for range lockTries {
 		err := postgres.Run(ctx, w.session.Conn, "BEGIN; LOCK TABLE ONLY "+table+" IN EXCLUSIVE MODE")
-		if code := postgres.SQLState(err); code != "55P03" && code != executor.CodeDeadlock {
+		if code := pgpool.SQLState(err); code != "55P03" && code != executor.CodeDeadlock {
 			return err
 		}
 		if err := postgres.Run(ctx, w.session.Conn, "ROLLBACK"); err != nil {
@@ -145,6 +145,6 @@ func split(batch []difference) (ctids []string, rows [][]byte) {
 
 // collides reports whether err is a violation of a unique or an exclusion constraint, which another row has caused.
 func collides(err error) bool {
-	code := postgres.SQLState(err)
+	code := pgpool.SQLState(err)
 	return code == "23505" || code == "23P01"
 }

@@ -48,8 +48,8 @@ type features struct {
 	admin        atomic.Bool // the client is an operator, and is served even while the node is not online
 	// stopped is set if the session is restoring a dump and has failed to empty the main database. The session must then end, because the restore
 	// would add its rows to the old ones.
-	stopped   atomic.Bool
-	reindexed atomic.Bool // the session has run REINDEX CONCURRENTLY, which its end may have interrupted
+	stopped    atomic.Bool
+	reindexing atomic.Bool // the session runs REINDEX CONCURRENTLY, which its end may interrupt
 	// verified is false only while a client that claims to be an operator has not yet been checked for membership in the role mtm_admin.
 	verified bool
 	// ending makes the session pause at most once (in Config.Ending) before its PostgreSQL process is ended in a shutdown or a drain. The pause keeps
@@ -112,7 +112,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		},
 		Drop: func(ctx context.Context, x index.HiddenIndex) { conf.Indexes.Drop(ctx, HiddenIndex(x)) },
 	}, conf.Indexes != nil)
-	reindexing := index.Reindexing{Failed: conf.ReindexFailed, Began: func() { f.reindexed.Store(true) }}
+	reindexing := index.Reindexing{Failed: conf.ReindexFailed, Running: f.reindexing.Store}
 	if conf.Everywhere != nil {
 		reindexing.Everywhere = func(ctx context.Context, o index.Reindex) []*mtm.Error { return conf.Everywhere(ctx, Reindex(o)) }
 	}
@@ -149,7 +149,7 @@ func (f *features) close() {
 	if f.call != nil {
 		_ = f.call.Close() // a hook that is left waiting gets no order
 	}
-	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexed.Load() {
+	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexing.Load() {
 		failed()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/pgconf"
 )
 
 // The versions of PostgreSQL that are supported, as server_version_num: from minVersion, below maxVersion.
@@ -155,9 +156,6 @@ func (c *checker) durability() {
 	c.out = append(c.out, CheckStandbys(c.f.Settings["synchronous_standby_names"]))
 }
 
-// otherOrigins are the replication origins that are not of apply workers: recovery's, and those of the sessions that end prepared transactions.
-const otherOrigins = 1 + 4
-
 // capacity checks what is bounded by a setting and shared with others: so much must be free.
 func (c *checker) capacity() {
 	prepared := max(c.p.Prepared, 100)
@@ -171,9 +169,9 @@ func (c *checker) capacity() {
 	if _, known := c.f.Settings["max_active_replication_origins"]; known { // 18
 		origins = "max_active_replication_origins"
 	}
-	used, least := c.f.OriginsUsed-len(c.f.MtmOrigins), max(c.p.Nodes, 1)+otherOrigins
+	used, least := c.f.OriginsUsed-len(c.f.MtmOrigins), max(c.p.Nodes, 1)+pgconf.OtherOrigins
 	c.free("replication_origins", origins, used, least)
-	left, all := c.setting(origins, 0)-used, c.p.Workers+otherOrigins
+	left, all := c.setting(origins, 0)-used, c.p.Workers+pgconf.OtherOrigins
 	c.warn("replication_origins_of_workers", left >= all || left < least, fmt.Sprintf("%s = %d, in use %d, used by mtmd %d at most", origins, left+used, used, all),
 		"Changes applied by a worker without a replication origin are needlessly decoded again: "+restart(origins, used+all))
 

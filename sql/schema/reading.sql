@@ -3,6 +3,13 @@
 
 DROP FUNCTION IF EXISTS mtm.lend_view(text, oid); -- release 0.5.0 parsed a query in it
 
+-- Whether a schema belongs to an ordinary role that is not a table's owner.
+CREATE OR REPLACE FUNCTION mtm.is_stranger(schema_owner oid, table_owner oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_authid WHERE NOT rolsuper AND oid <> table_owner AND oid = CASE schema_owner WHEN 'pg_database_owner'::regrole
+        THEN (SELECT datdba FROM pg_database WHERE datname = current_database()) ELSE schema_owner END);
+END $$;
+
 -- Keeps the name of a table for it until the transaction ends. The owner of its schema could else put a view with his own code there, between
 -- the choice of a role and the query.
 CREATE OR REPLACE FUNCTION mtm.pin_name(rel regclass) RETURNS void LANGUAGE plpgsql AS $$
@@ -10,9 +17,7 @@ DECLARE
     pinned text;
 BEGIN
     SELECT format('%I.%I', n.nspname, c.relname) INTO pinned FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_authid o ON o.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole
-            THEN (SELECT datdba FROM pg_database WHERE datname = current_database()) ELSE n.nspowner END
-    WHERE c.oid = rel AND c.relkind IN ('r', 'p') AND NOT o.rolsuper AND o.oid <> c.relowner FOR KEY SHARE OF n;
+    WHERE c.oid = rel AND c.relkind IN ('r', 'p') AND mtm.is_stranger(n.nspowner, c.relowner) FOR KEY SHARE OF n;
     IF FOUND THEN
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', pinned);
         IF to_regclass(pinned) IS DISTINCT FROM rel THEN
@@ -28,10 +33,9 @@ DECLARE
     pinned CONSTANT text := rel;
 BEGIN
     EXECUTE format('WITH unplanned AS (SELECT FROM ONLY %s) SELECT', pinned); -- LOCK takes no materialized view
-    PERFORM FROM pg_namespace n JOIN pg_authid o ON o.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole
-            THEN (SELECT datdba FROM pg_database WHERE datname = current_database()) ELSE n.nspowner END
+    PERFORM FROM pg_namespace n
     WHERE n.oid = ANY (ARRAY(SELECT refobjid FROM mtm.parts_of(rel) u JOIN pg_depend ON (classid, objid) = (u.class, u.id) WHERE refclassid = 'pg_namespace'::regclass))
-        AND NOT o.rolsuper AND o.oid <> (SELECT relowner FROM pg_class WHERE oid = rel) FOR KEY SHARE OF n;
+        AND mtm.is_stranger(n.nspowner, (SELECT relowner FROM pg_class WHERE oid = rel)) FOR KEY SHARE OF n;
     IF to_regclass(pinned) IS DISTINCT FROM rel THEN
         RAISE EXCEPTION 'table % was replaced', pinned USING ERRCODE = 'serialization_failure';
     END IF;

@@ -14,6 +14,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion 
 DECLARE
     probe CONSTANT text := 'EXPLAIN DELETE FROM ONLY %s WHERE false';
     computes boolean;
+    denied boolean;
     target text := rel;
     role oid;
     runner name;
@@ -23,11 +24,12 @@ BEGIN
     computes := current_setting('mtm.gateway', true) = 'on' AND (mtm.plans_expressions(rel) OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = rel));
     PERFORM mtm.pin_name(rel);
     role := mtm.controlling_role(rel);
-    IF NOT hidden AND (computes OR role <> 0 AND strpos(mtm.granted(role, rel), 'd') = 0) THEN
+    denied := role <> 0 AND strpos(mtm.granted(role, rel), 'd') = 0;
+    IF NOT hidden AND (computes OR denied) THEN
         RAISE EXCEPTION USING ERRCODE = 'invalid_column_reference';
     ELSIF role <> 0 THEN
         runner := CASE WHEN mtm.has_runner(role) THEN mtm.runner_name(role) ELSE (mtm.lend_runner(role)).runner END;
-        IF strpos(mtm.granted(role, rel), 'd') = 0 THEN -- no policy applies to a superuser's view
+        IF denied THEN -- no policy applies to a superuser's view
             target := mtm.lend_view(role, rel, 'DELETE');
         END IF;
     END IF;

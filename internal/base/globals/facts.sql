@@ -16,13 +16,16 @@ WITH roles AS (:roles), databases AS (
     FROM pg_auth_members m JOIN roles r ON r.oid = m.roleid JOIN roles e ON e.oid = m.member, to_jsonb(m) j WHERE r.rolname !~ '^pg_' OR e.rolname !~ '^pg_'
     UNION ALL -- A list is taken apart, because with SET FROM CURRENT any role can store any text in it.
     SELECT 'setting', s.setrole, CASE WHEN d.oid IS NULL THEN '' ELSE 'DATABASE' END, s.setdatabase, coalesce(d.datname, ''), name,
-        CASE WHEN name <> ALL ('{local_preload_libraries,search_path,session_preload_libraries,temp_tablespaces}'::text[]) THEN quote_literal(raw)
-        ELSE coalesce((SELECT string_agg(quote_literal(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"')
-                WHEN name ~ 'libraries' THEN m[1] ELSE lower(m[1] COLLATE "C") END), ', ' ORDER BY n)
-            FROM regexp_matches(raw, :item, 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '''''') END,
-        NULL, false, false, false, false, NULL, NULL, s.tableoid, s.xmin
+        CASE WHEN is_list THEN coalesce(list.literals, quote_literal('')) ELSE quote_literal(raw) END, NULL, false, false, false, false, NULL,
+        to_jsonb(CASE WHEN is_list THEN coalesce(list.names, '""') ELSE raw END), s.tableoid, s.xmin
     FROM (SELECT *, tableoid, xmin FROM pg_db_role_setting WHERE setdatabase = 0 OR setdatabase = ANY (:databases) OFFSET 0) s
-        LEFT JOIN databases d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) raw
+        LEFT JOIN databases d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) raw,
+        CAST(name = ANY ('{local_preload_libraries,search_path,session_preload_libraries,temp_tablespaces}') AS boolean) is_list,
+        LATERAL (SELECT string_agg(quote_literal(item), ', ' ORDER BY n), string_agg(quote_ident(item), ', ' ORDER BY n)
+            FROM regexp_matches(CASE WHEN is_list THEN raw END, :item, 'g') WITH ORDINALITY x (m, n),
+                concat(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"')
+                    WHEN name ~ 'libraries' THEN m[1] ELSE lower(m[1] COLLATE "C") COLLATE "default" END) item
+            WHERE m[1] <> '') list (literals, names)
     UNION ALL
     SELECT c.kind, 0, o.class, o.objid, o.object, c.provider, c.said, NULL, false, false, false, false, NULL, NULL, c.catalog, c.wrote
     FROM (SELECT 'comment', classoid, objoid, '', description, tableoid, xmin FROM pg_shdescription

@@ -53,7 +53,7 @@ const (
 // ConnectionLimit is the Name of an Option.
 const ConnectionLimit = "CONNECTION LIMIT"
 
-// Fact is a row of the query. Names are not quoted. The query's further columns are for one server: of_owner, stored (the row of pg_authid), key
+// Fact is a row of the query. Names are not quoted. The query's further columns are for one server: of_owner, stored (the row of pg_authid, or a setting as SHOW prints it), key
 // (which outlasts a change of names), the OIDs of the three names, and the catalog and the xmin of the row that has the fact.
 type Fact struct {
 	Kind     Kind   `json:"kind"`

@@ -119,7 +119,7 @@ UNION ALL SELECT 'privilege', format('%s on parameter %s to %s', name, object, w
 FROM globals WHERE class = 'PARAMETER'
 UNION ALL SELECT 'comment', format('on role %I', object), value FROM globals WHERE (kind, class) = ('comment', 'ROLE')
 UNION ALL -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
-SELECT 'database setting', name || CASE WHEN role <> '' THEN ' of role ' || whom ELSE '' END, value FROM globals WHERE (kind, class) = ('setting', 'DATABASE')
+SELECT 'database setting', name || CASE WHEN role <> '' THEN ' of role ' || whom ELSE '' END, stored #>> '{}' FROM globals WHERE (kind, class) = ('setting', 'DATABASE')
     AND NOT ((role, name, value) = ('', 'default_transaction_read_only', quote_literal('on')) AND to_regclass('mtm.node') IS NOT NULL)
 UNION ALL SELECT 'database setting', 'default_transaction_read_only', 'not set: direct connections can write' WHERE to_regclass('mtm.node') IS NOT NULL
     AND NOT EXISTS (SELECT FROM globals WHERE (kind, class, role, name) = ('setting', 'DATABASE', '', 'default_transaction_read_only'))
@@ -127,7 +127,7 @@ UNION ALL SELECT 'role', whom, value FROM globals WHERE kind = 'role'
 UNION ALL SELECT 'role membership', format('%s in %I', whom, object),
     concat_ws(' ', CASE WHEN passes THEN 'admin' END, CASE WHEN $1 AND NOT inherits THEN 'no inherit' END, CASE WHEN $1 AND NOT sets THEN 'no set' END)
 FROM globals WHERE kind = 'member'
-UNION ALL SELECT 'role setting', format('%s of %s', name, CASE role WHEN '' THEN 'all roles' ELSE whom END), value FROM globals WHERE (kind, class) = ('setting', '')
+UNION ALL SELECT 'role setting', format('%s of %s', name, CASE role WHEN '' THEN 'all roles' ELSE whom END), stored #>> '{}' FROM globals WHERE (kind, class) = ('setting', '')
 UNION ALL
 SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('encoding', pg_encoding_to_char(encoding)::text),
     ('locale', concat_ws(' ', datlocprovider, regexp_replace(lower(concat(datcollate, ' ', datctype)), '-|\m(c|posix)\M(?!\.)', '', 'g'),

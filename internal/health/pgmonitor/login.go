@@ -7,9 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm/internal/base/logkey"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/logrep"
@@ -100,7 +99,7 @@ func (l *loginTest) note(err error) time.Duration {
 		taskLogin.FailedAs(l.log, logrep.Severity(err), logkey.Error, err)
 	}
 	switch {
-	case err == nil || sqlState(err) == codeFull || l.away():
+	case err == nil || pgpool.SQLState(err) == codeFull || l.away():
 		l.since = time.Time{}
 		l.judge(nil)
 	case errors.Is(err, errNoAnswer): // the next test gives the verdict
@@ -127,10 +126,3 @@ const (
 	codeFull     = "53300"
 	codePassword = "28P01"
 )
-
-func sqlState(err error) string {
-	if pg, is := errors.AsType[*pgconn.PgError](err); is {
-		return pg.Code
-	}
-	return ""
-}

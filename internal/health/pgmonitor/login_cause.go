@@ -60,7 +60,7 @@ func (mon *Monitor) Logins() []overview.Warning {
 		return nil
 	}
 	// A wrong password is mtmd's alone. Clients get in for as long as the gateway keeps the session in which it looks them up.
-	if sqlState(*why) == codePassword && pgpool.IsOpen(pgpool.Gateway) {
+	if pgpool.SQLState(*why) == codePassword && pgpool.IsOpen(pgpool.Gateway) {
 		return nil
 	}
 	var lock loginLock
@@ -82,9 +82,9 @@ func explainLogin(err error, lock loginLock) (cause, hint string) {
 		return lock.explain()
 	case isLong && long.ActualBodyLen == forkFailure:
 		return "it cannot start a process", "Free memory, or raise its limit of processes (TasksMax, ulimit -u). PostgreSQL's log has the system's error."
-	case strings.HasPrefix(sqlState(err), "28"):
+	case strings.HasPrefix(pgpool.SQLState(err), "28"):
 		return cause, localpg.LoginHint
-	case sqlState(err) == mtm.CodeCannotConnect:
+	case pgpool.SQLState(err) == mtm.CodeCannotConnect:
 		return cause, "A smart shutdown waits for mtmd's sessions, which do not end. End it with pg_ctl stop -m fast, and start PostgreSQL again."
 	case errors.Is(err, syscall.ENOENT):
 		return cause, "Its socket file was removed. To get another, " + restart + "."

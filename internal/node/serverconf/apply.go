@@ -143,12 +143,9 @@ func (k *Keeper) try(ctx context.Context, conn *pgx.Conn, server pgconf.Server, 
 	}
 	now, _ := strconv.Atoi(server[origins].Value) // the server has checked both
 	then, _ := strconv.Atoi(next[origins])
-	least := min(now, max(facts.OriginsUsed, facts.OriginsUsed-len(facts.MtmOrigins)+k.cfg.Workers+otherOrigins))
+	least := min(now, max(facts.OriginsUsed, facts.OriginsUsed-len(facts.MtmOrigins)+k.cfg.Workers+pgconf.OtherOrigins))
 	if _, named := changes[origins]; named && then < least {
 		return trial, nil, fmt.Errorf("%s must be at least %d, or PostgreSQL may not start with the replication origins of mtmd's workers", origins, least)
 	}
 	return trial, warnings, nil
 }
-
-// otherOrigins are those that mtmd has beside its workers'.
-const otherOrigins = 5

@@ -117,8 +117,9 @@ func missingParent(err error) (*applyRel, *nodestate.ForeignKey, bool) {
 	return nil, nil, false
 }
 
-// tell words err for the origin's client, and for the origin's warnings.
-func tell(node mtm.NodeID, err error) *mtm.Error {
+// ApplyError words err for the origin's client, and for the origin's warnings. node is this one. Failures that another try may not meet get
+// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
+func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 	e := tellClient(node, err)
 	e.Public = public.Text(err)
 	if own, is := errors.AsType[*mtm.Error](err); is {

@@ -146,7 +146,7 @@ func (s *Session) Touch(ctx context.Context) {
 	for _, name := range s.cfg.Catalog.Current().Names(touchMost) {
 		// One string is one transaction. Who is held up by DDL would take no work. The table is opened, but no read of it is planned.
 		err := postgres.Run(ctx, s.Conn, "SET LOCAL lock_timeout = 1; WITH unplanned AS (SELECT FROM ONLY "+name+") SELECT")
-		if err != nil && postgres.SQLState(err) == "" {
+		if err != nil && pgpool.SQLState(err) == "" {
 			return // whoever needs the session finds it broken
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -225,7 +226,7 @@ func (t *applyTxn) beforeMessage() error {
 func (s *Session) lapsed(st *stmtError) bool {
 	lapsed := st.err.Code == codeLapsed
 	for name, checks := range s.waived.relied {
-		lapsed = lapsed || postgres.SQLState(s.simple(requireSuspended(name, checks))) == codeLapsed
+		lapsed = lapsed || pgpool.SQLState(s.simple(requireSuspended(name, checks))) == codeLapsed
 	}
 	clear(s.waived.relied)
 	if lapsed {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/selfcheck"
 	"mtm/logrep/internal/postgres"
 )
@@ -14,10 +15,6 @@ import (
 // This file decides what a failure to apply a remote transaction says about this node. An error is only a suspicion: a user's code can fail in
 // any way, on any one node. So the node takes the blame (mtm.Error.Unable) only after a check without such code has failed. An apply that runs
 // none is such a check itself; package selfcheck has the others.
-
-// ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
-// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
-func ApplyError(node mtm.NodeID, err error) *mtm.Error { return tell(node, err) }
 
 // Refusal is the ApplyError of job, with the blame. confirm reports whether the check for a suspicion finds a fault.
 // unproven says that the node is suspected, and not blamed.
@@ -49,7 +46,7 @@ func isSuspicious(err error) bool {
 	if own, is := errors.AsType[*mtm.Error](err); is {
 		return own.Code != mtm.CodeSerialization && own.Code != "55000"
 	}
-	code := postgres.SQLState(err)
+	code := pgpool.SQLState(err)
 	// These are conflicts, unavailable locks, and size limits. A value's size depends on how each node has compressed it.
 	return !strings.HasPrefix(code, "40") && code != "55P03" && !strings.HasPrefix(code, "54")
 }

@@ -31,7 +31,7 @@ func userCode(table string, f *nodestate.TableFacts) *nodestate.UserCode {
 
 // mayRun notes that the transaction's next statements may run code, which may be nil.
 func (t *applyTxn) mayRun(code *nodestate.UserCode) {
-	if code != nil {
+	if code != nil && (t.job.code.Load() != code || t.code.Load() != code) { // it is called for each row
 		t.job.code.Store(code)
 		t.code.Store(code)
 	}

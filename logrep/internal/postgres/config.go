@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/payload"
@@ -98,7 +99,7 @@ func setDefault[T comparable](field *T, value T) {
 // Severity returns the level at which to log err. It is DEBUG if PostgreSQL is down or starting, which its monitor reports once, and otherwise WARN.
 func Severity(err error) slog.Level {
 	var dial *pgconn.ConnectError
-	if errors.As(err, &dial) && (SQLState(err) == mtm.CodeCannotConnect || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)) {
+	if errors.As(err, &dial) && (pgpool.SQLState(err) == mtm.CodeCannotConnect || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)) {
 		return slog.LevelDebug
 	}
 	return slog.LevelWarn

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -188,15 +187,6 @@ func Receive(conn *pgconn.PgConn) (pgproto3.BackendMessage, error) {
 		}
 		return msg, nil
 	}
-}
-
-// SQLState is the SQLSTATE of an error that PostgreSQL sent, or "".
-func SQLState(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
-		return pg.Code
-	}
-	return ""
 }
 
 func QuoteIdent(parts ...string) string { return pgx.Identifier(parts).Sanitize() }

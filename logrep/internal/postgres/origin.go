@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 )
 
@@ -20,7 +21,7 @@ func OriginPrefix(app string) string {
 // session can use an origin at a time, so SetOrigin waits a while if the backend of a dead process still holds it.
 func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
 	const create = "SELECT pg_replication_origin_create($1) WHERE pg_replication_origin_oid($1) IS NULL"
-	if _, err := Query(ctx, conn, create, name); err != nil && SQLState(err) != "23505" {
+	if _, err := Query(ctx, conn, create, name); err != nil && pgpool.SQLState(err) != "23505" {
 		return fmt.Errorf("create replication origin %s: %w", name, err)
 	}
 	for n := 1; ; n++ {
@@ -39,12 +40,12 @@ func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
 
 // NoOriginLeft reports whether SetOrigin has failed because PostgreSQL has no place for another replication origin.
 func NoOriginLeft(err error) bool {
-	code := SQLState(err)
+	code := pgpool.SQLState(err)
 	return code == "53400" || code == "54000"
 }
 
 // OriginTaken reports whether SetOrigin has failed because another process keeps the origin.
-func OriginTaken(err error) bool { return SQLState(err) == "55006" }
+func OriginTaken(err error) bool { return pgpool.SQLState(err) == "55006" }
 
 // Stamps lets the daemon recognize an older copy of PostgreSQL. A stamp is a number that each end of a prepared transaction leaves in the position
 // of a replication origin whose name begins with OriginPrefix(AppFinish).

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/nodestate"
 )
 
@@ -41,7 +42,7 @@ func EndUser(ctx context.Context, conn *pgconn.PgConn, gid string, commit bool) 
 	if commit {
 		verb = "COMMIT PREPARED "
 	}
-	if err := Run(ctx, conn, verb+mtm.QuoteLiteral(gid)); err != nil && SQLState(err) != "42704" {
+	if err := Run(ctx, conn, verb+mtm.QuoteLiteral(gid)); err != nil && pgpool.SQLState(err) != "42704" {
 		return err
 	}
 	return nil

@@ -37,7 +37,7 @@ const prepared = "mtm_rows"
 func (s *session) run(ctx context.Context, fill func(*pgconn.Batch)) ([]*pgconn.Result, error) {
 	old := s.conn != nil
 	results, err := s.try(ctx, fill)
-	if err != nil && old && !pgconn.Timeout(err) && (postgres.SQLState(err) == "" || strings.HasPrefix(postgres.SQLState(err), "57P")) {
+	if err != nil && old && !pgconn.Timeout(err) && (pgpool.SQLState(err) == "" || strings.HasPrefix(pgpool.SQLState(err), "57P")) {
 		return s.try(ctx, fill)
 	}
 	return results, err

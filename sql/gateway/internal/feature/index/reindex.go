@@ -32,12 +32,13 @@ const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, p
 		AND coalesce(pg_catalog.array_position(pg_catalog.pg_settings_get_flags(n), 'NO_SHOW_ALL'), 0)::bool) names (n)`
 
 // Reindexing makes the other nodes run a REINDEX CONCURRENTLY that has succeeded on this node. Everywhere runs the statement on those nodes, and
-// returns their failures. Failed is called if the statement fails or is cancelled on this node. Began, which may be nil, is called before it runs.
+// returns their failures. Failed is called if the statement fails or is cancelled on this node. Running, which may be nil, is told when it begins, and
+// when its outcome is known.
 type Reindexing struct {
 	plan.Passive
 	Everywhere func(context.Context, Reindex) []*mtm.Error
 	Failed     func()
-	Began      func()
+	Running    func(bool)
 }
 
 // Statement implements plan.Feature. Once a REINDEX CONCURRENTLY has succeeded on this node, it has the other nodes run it too. A failure there gives
@@ -46,14 +47,17 @@ func (f Reindexing) Statement(p *plan.Plan) {
 	if !p.Has(statement.Everywhere) || p.Where != plan.Outside || p.State.ReadOnly.Current {
 		return
 	}
-	if f.Began != nil {
-		f.Began()
+	if f.Running != nil {
+		f.Running(true)
 	}
 	o := Reindex{Text: p.Replicated()}
 	p.Finally = func(ctx context.Context, c plan.Conn) *mtm.Error {
 		state := c.State()
 		if state.Undone && f.Failed != nil {
 			f.Failed()
+		}
+		if f.Running != nil {
+			f.Running(false)
 		}
 		if state.Undone || state.Status != plan.Idle || f.Everywhere == nil {
 			return nil
