@@ -13,10 +13,13 @@ import (
 // slot is a place in a page for the section of the report that has that title. "Run" is what precedes the first.
 var slot = regexp.MustCompile(`(?s)<!-- bench: (.*?) -->\n.*?<!-- end -->`)
 
+// ofRelease is a row of an earlier release, which the page of today's product leaves out.
+var ofRelease = regexp.MustCompile(`(?m)^\|.*\| ` + regexp.QuoteMeta(newestReleaseName) + ` \|.*\n`)
+
 // fillPage replaces the content of all slots, so that no figure of another run stays.
 func fillPage(page, report string) (_ string, err error) {
 	sections := map[string]string{}
-	for s := range strings.SplitSeq("Run\n"+report, "\n### ") {
+	for s := range strings.SplitSeq("Run\n"+ofRelease.ReplaceAllString(report, ""), "\n### ") {
 		title, body, _ := strings.Cut(s, "\n")
 		sections[title] = strings.TrimSpace(body)
 	}
