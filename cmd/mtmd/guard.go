@@ -4,9 +4,8 @@ import (
 	"context"
 
 	"mtm"
+	"mtm/internal/base/channel"
 	"mtm/internal/cluster/overview"
-	"mtm/internal/health/reporting"
-	"mtm/sql/schema"
 )
 
 var kindJobEnded = overview.Declare(overview.Declaration{
@@ -25,11 +24,11 @@ func (d *daemon) endedJobs() (all []overview.Warning) {
 }
 
 // guardAnswers makes an SQL function fail if the search for its answer panics.
-func (d *daemon) guardAnswers(answer reporting.AnswerFunc) reporting.AnswerFunc {
-	return func(ctx context.Context, q schema.Question) (text string, failure *mtm.Error) {
-		if err := d.guard.Call("an SQL function's question", func() error { text, failure = answer(ctx, q); return nil }); err != nil {
-			return "", &mtm.Error{Code: "XX000", Msg: err.Error()}
+func (d *daemon) guardAnswers(answer channel.AnswerFunc) channel.AnswerFunc {
+	return func(ctx context.Context, r channel.Request) (value any, failure *mtm.Error) {
+		if err := d.guard.Call("an SQL function's question", func() error { value, failure = answer(ctx, r); return nil }); err != nil {
+			return nil, &mtm.Error{Code: "XX000", Msg: err.Error()}
 		}
-		return text, failure
+		return value, failure
 	}
 }

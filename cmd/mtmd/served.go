@@ -74,7 +74,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, connect, s.admin.Answer))
+	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, s.admin.Answer))
 	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.guardAnswers(answer))
 	s.publisher.Also = s.blocks.Look
 	guarded := d.guard.Services(s.services)

@@ -4,15 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/channel"
 	"mtm/internal/base/logkey"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/node/engine"
-	"mtm/sql/schema"
 )
 
 // This file is about what sessions and operators ask the daemon: what became of a transaction.
@@ -20,6 +19,8 @@ import (
 const (
 	answerWait = 3 * time.Second // for an answer; who asks in SQL waits a little longer
 	peerWait   = time.Second     // of it, for other nodes
+
+	maxArgument = 12000 // bytes of JSON
 )
 
 // outcome is what this node knows, or else what the nodes in reach know.
@@ -91,33 +92,54 @@ func (svc *Service) tellOutcome(ctx context.Context, req outcomeRequest, find fu
 	return outcomeReport{GID: req.GID, Outcome: outcome}, err
 }
 
-// Answer is what a session is told; "": NULL.
-func (svc *Service) Answer(ctx context.Context, q schema.Question) (string, *mtm.Error) {
-	if text, failure, known := svc.jobs.answer(q); known {
-		return text, failure
-	}
-	switch verb, rest := q.Text[:1], q.Text[1:]; {
-	case verb == schema.AskLastGID && rest == "":
-		if gid := svc.cfg.LastGID(q.PID); !gid.IsZero() {
+// Answer implements channel.AnswerFunc.
+func (svc *Service) Answer(ctx context.Context, r channel.Request) (any, *mtm.Error) {
+	switch r.Kind {
+	case channel.AddNode:
+		return nil, withArgument(r, svc.jobs.beginAdd)
+	case channel.DropNode:
+		return nil, withArgument(r, svc.jobs.beginDrop)
+	case channel.CheckQuery:
+		return nil, withArgument(r, svc.jobs.beginCheck)
+	case channel.Progress:
+		return svc.jobs.progress(r.PID)
+	case channel.Numbers:
+		return nil, withArgument(r, func(_ int32, n channel.Reservation) *mtm.Error { return svc.cfg.Reserve(ctx, n.Sequence, n.Count) })
+	case channel.Outcome:
+		return svc.answerOutcome(ctx, r)
+	case channel.LastGID:
+		if gid := svc.cfg.LastGID(r.PID); !gid.IsZero() {
 			return gid.String(), nil
 		}
 		return "", nil
-	case verb == schema.AskNumbers && q.Admin:
-		var seq uint32
-		var n int64
-		if _, err := fmt.Sscanf(rest, "%d %d", &seq, &n); err == nil {
-			return "", svc.cfg.Reserve(ctx, seq, n)
-		}
-	case verb == schema.AskOutcome && strings.HasPrefix(rest, mtm.GIDPrefix):
-		gid, ok := mtm.ParseGID(rest)
-		if !ok {
-			return "", &mtm.Error{Code: "22023", Msg: "\"" + rest + "\" is not a valid transaction identifier"}
-		}
-		outcome, err := svc.outcome(ctx, gid)
-		if err != nil {
-			return "", &mtm.Error{Code: "55000", Msg: err.Error()}
-		}
-		return outcome, nil
 	}
-	return "", &mtm.Error{Code: "0A000", Msg: "this mtmd (" + svc.cfg.Version + ") does not support this request"}
+	return nil, &mtm.Error{Code: "0A000", Msg: "this mtmd (" + svc.cfg.Version + ") does not support this request"}
+}
+
+// withArgument calls do with the process and the argument of r.
+func withArgument[T any](r channel.Request, do func(pid int32, argument T) *mtm.Error) *mtm.Error {
+	if len(r.Argument) > maxArgument {
+		return &mtm.Error{Code: "22023", Msg: "the argument is too long"}
+	}
+	var argument T
+	if failure := r.Decode(&argument); failure != nil {
+		return failure
+	}
+	return do(r.PID, argument)
+}
+
+func (svc *Service) answerOutcome(ctx context.Context, r channel.Request) (string, *mtm.Error) {
+	var text string
+	if failure := r.Decode(&text); failure != nil {
+		return "", failure
+	}
+	gid, ok := mtm.ParseGID(text)
+	if !ok {
+		return "", &mtm.Error{Code: "22023", Msg: "\"" + text + "\" is not a valid transaction identifier"}
+	}
+	outcome, err := svc.outcome(ctx, gid)
+	if err != nil {
+		return "", &mtm.Error{Code: "55000", Msg: err.Error()}
+	}
+	return outcome, nil
 }

@@ -235,15 +235,7 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 }
 
 // beginCheck begins mtm.check_query(). Only superusers may call that, and only it asks so.
-func (j *jobs) beginCheck(pid int32) *mtm.Error {
-	var arg checkQuery
-	text, err := j.argument(pid)
-	if err == nil {
-		err = anybytes.Unmarshal(text, &arg)
-	}
-	if err != nil {
-		return &mtm.Error{Code: "22023", Msg: "could not read the query argument", Err: err}
-	}
+func (j *jobs) beginCheck(pid int32, arg checkQuery) *mtm.Error {
 	stmts, ok := statement.Split(arg.Query)
 	if !ok || len(stmts) != 1 || stmts[0].Kind != statement.Read {
 		return &mtm.Error{Code: "42601", Msg: "only a single read-only query can be compared"}

@@ -1,24 +1,21 @@
 package adminserver
 
 import (
-	"encoding/base64"
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/base/channel"
 )
 
 func TestOnlyQueriesAreCompared(t *testing.T) {
-	j := startJobs(t)
-	argue := func(text string) {
-		_, failure, _ := j.answer(asker(1, "n"+base64.StdEncoding.EncodeToString([]byte(text))))
-		require.Nil(t, failure)
-	}
+	svc := New(Config{})
 	for text, code := range map[string]string{
 		`nonsense`: "22023", `{"query": "DELETE FROM t"}`: "42601", `{"query": "SELECT 1; SELECT 2"}`: "42601", `{"query": ""}`: "42601",
 		`{"query": "WITH x AS (DELETE FROM t RETURNING 1) SELECT * FROM x"}`: "42601",
 	} {
-		argue(text)
-		_, failure, _ := j.answer(asker(1, "q"))
+		_, failure := svc.Answer(t.Context(), channel.Request{Kind: channel.CheckQuery, Argument: json.RawMessage(text)})
 		require.NotNil(t, failure, text)
 		require.Equal(t, code, failure.Code, text)
 	}

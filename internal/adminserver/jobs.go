@@ -2,37 +2,30 @@ package adminserver
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf16"
 
 	"google.golang.org/grpc/status"
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/channel"
 	"mtm/internal/base/contain"
 	ctl "mtm/internal/cluster/admin"
 	"mtm/internal/cluster/lifecycle"
 	"mtm/internal/node/store"
 	"mtm/proto/mtmpb"
-	"mtm/sql/schema"
 )
 
 // This file does what administrators ask for in SQL: mtm.add_node(), mtm.drop_node() and mtm.check_query(). A session begins a job, and follows it by further
-// questions; a job that nobody follows is ended.
+// requests; a job that nobody follows is ended.
 
-const (
-	jobPatience  = 10 * time.Second // without a question
-	maxArgument  = 16000            // bytes of base64
-	maxArguments = 64
-	reportPiece  = 300 // bytes: schema's answers have room for a little more
-)
+// jobPatience is how long a job goes on without a request of its session.
+const jobPatience = 10 * time.Second
 
 // jobs does one job at a time.
 type jobs struct {
@@ -40,9 +33,8 @@ type jobs struct {
 	todo chan *job
 	wait time.Duration // jobPatience
 
-	mu        sync.Mutex
-	now       *job             // the last one
-	arguments map[int32]string // by PostgreSQL process, in base64
+	mu  sync.Mutex
+	now *job // the last one
 }
 
 // job is what one session has begun.
@@ -52,12 +44,12 @@ type job struct {
 
 	mu       sync.Mutex
 	followed time.Time
-	answer   string // to AskProgress
-	report   string
+	state    channel.JobState
+	failure  *mtm.Error // of a job that is done
 }
 
 func newJobs(svc *Service) *jobs {
-	return &jobs{svc: svc, todo: make(chan *job, 1), wait: jobPatience, arguments: map[int32]string{}}
+	return &jobs{svc: svc, todo: make(chan *job, 1), wait: jobPatience}
 }
 
 // Run does the jobs, until ctx ends.
@@ -97,99 +89,27 @@ func (one *job) run(ctx context.Context, patience time.Duration, guard *contain.
 	}()
 	var result string
 	err := guard.Call("an SQL function's job", func() (err error) {
-		result, err = one.do(ctx, func(text string) { one.tell("r"+text, "") })
+		result, err = one.do(ctx, func(text string) { one.tell(channel.JobState{Text: text}, nil) })
 		return err
 	})
 	cancel(nil)
 	<-ended
-	if err != nil {
-		one.tell("f", reportOf(err))
-		return
-	}
-	one.tell("d"+result, "")
+	one.tell(channel.JobState{Done: true, Text: result}, failureOf(err))
 }
 
-func (one *job) tell(answer, report string) {
+func (one *job) tell(state channel.JobState, failure *mtm.Error) {
 	one.mu.Lock()
 	defer one.mu.Unlock()
-	one.answer, one.report = answer, report
+	one.state, one.failure = state, failure
 }
 
-func (one *job) ended() bool { return one.answer != "" && one.answer[0] != 'r' }
-
-// reportOf is an error as JSON in ASCII, so that it can be cut anywhere.
-func reportOf(err error) string {
-	e := &mtm.Error{}
-	if !errors.As(err, &e) {
+// failureOf is the error that a job's session gets, or nil.
+func failureOf(err error) *mtm.Error {
+	e, is := errors.AsType[*mtm.Error](err)
+	if !is && err != nil {
 		e = &mtm.Error{Code: "55000", Msg: err.Error()}
 	}
-	text, _ := json.Marshal(map[string]string{"code": e.Code, "msg": e.Msg, "detail": e.Detail, "hint": e.Hint})
-	var b strings.Builder
-	for _, r := range string(text) {
-		if r < 0x80 {
-			b.WriteRune(r)
-			continue
-		}
-		for _, u := range utf16.Encode([]rune{r}) {
-			fmt.Fprintf(&b, "\\u%04x", u)
-		}
-	}
-	return b.String()
-}
-
-// answer answers an administrator's questions. known: it is one.
-func (j *jobs) answer(q schema.Question) (text string, failure *mtm.Error, known bool) {
-	verb, rest := q.Text[:1], q.Text[1:]
-	switch verb {
-	case schema.AskArgument, schema.AskMore, schema.AskAdd, schema.AskDrop, schema.AskCheck, schema.AskProgress, schema.AskReport:
-	default:
-		return "", nil, false
-	}
-	if !q.Admin {
-		return "", &mtm.Error{Code: "42501", Msg: "only superusers and members of " + schema.AdminRole + " may call this function"}, true
-	}
-	switch verb {
-	case schema.AskArgument, schema.AskMore:
-		failure = j.note(q.PID, verb == schema.AskMore, rest)
-	case schema.AskAdd:
-		failure = j.beginAdd(q.PID)
-	case schema.AskDrop:
-		failure = j.beginDrop(q.PID, rest)
-	case schema.AskCheck:
-		failure = j.beginCheck(q.PID)
-	case schema.AskProgress:
-		text, failure = j.progress(q.PID)
-	case schema.AskReport:
-		text, failure = j.reported(q.PID, rest)
-	}
-	return text, failure, true
-}
-
-// note keeps a part of an argument.
-func (j *jobs) note(pid int32, more bool, part string) *mtm.Error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	whole := part
-	if more {
-		whole = j.arguments[pid] + part
-	} else if len(j.arguments) >= maxArguments {
-		clear(j.arguments) // of sessions that did not go on
-	}
-	if len(whole) > maxArgument {
-		delete(j.arguments, pid)
-		return &mtm.Error{Code: "22023", Msg: "the argument is too long"}
-	}
-	j.arguments[pid] = whole
-	return nil
-}
-
-// argument takes the argument that was noted in parts.
-func (j *jobs) argument(pid int32) ([]byte, error) {
-	j.mu.Lock()
-	word := j.arguments[pid]
-	delete(j.arguments, pid)
-	j.mu.Unlock()
-	return base64.StdEncoding.DecodeString(word)
+	return e
 }
 
 func (j *jobs) begin(pid int32, do func(context.Context, func(string)) (string, error)) *mtm.Error {
@@ -197,13 +117,13 @@ func (j *jobs) begin(pid int32, do func(context.Context, func(string)) (string, 
 	defer j.mu.Unlock()
 	if j.now != nil {
 		j.now.mu.Lock()
-		ended := j.now.ended()
+		ended := j.now.state.Done
 		j.now.mu.Unlock()
 		if !ended {
 			return &mtm.Error{Code: "55006", Msg: "another session of this node is adding or dropping a node, or comparing a query"}
 		}
 	}
-	one := &job{pid: pid, do: do, followed: time.Now(), answer: "rbeginning"}
+	one := &job{pid: pid, do: do, followed: time.Now(), state: channel.JobState{Text: "beginning"}}
 	select {
 	case j.todo <- one:
 	default: // nobody does them: the node does not serve
@@ -213,45 +133,23 @@ func (j *jobs) begin(pid int32, do func(context.Context, func(string)) (string, 
 	return nil
 }
 
-// of is the job that a session follows.
-func (j *jobs) of(pid int32) (*job, *mtm.Error) {
+// progress lets a session follow its job.
+func (j *jobs) progress(pid int32) (channel.JobState, *mtm.Error) {
 	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.now == nil || j.now.pid != pid {
-		return nil, &mtm.Error{Code: "55000", Msg: "mtmd was restarted during the operation: see mtmctl status for the result"}
-	}
-	return j.now, nil
-}
-
-func (j *jobs) progress(pid int32) (string, *mtm.Error) {
-	one, failure := j.of(pid)
-	if failure != nil {
-		return "", failure
+	one := j.now
+	j.mu.Unlock()
+	if one == nil || one.pid != pid {
+		return channel.JobState{}, &mtm.Error{Code: "55000", Msg: "mtmd was restarted during the operation: see mtmctl status for the result"}
 	}
 	one.mu.Lock()
 	defer one.mu.Unlock()
 	one.followed = time.Now()
-	return one.answer, nil
+	return one.state, one.failure
 }
 
-func (j *jobs) reported(pid int32, from string) (string, *mtm.Error) {
-	one, failure := j.of(pid)
-	at, err := strconv.Atoi(from)
-	if failure != nil {
-		return "", failure
-	}
-	one.mu.Lock()
-	defer one.mu.Unlock()
-	if err != nil || at < 0 || at >= len(one.report) {
-		return "", nil
-	}
-	return one.report[at:min(at+reportPiece, len(one.report))], nil
-}
-
-func (j *jobs) beginDrop(pid int32, number string) *mtm.Error {
-	id, err := strconv.Atoi(number)
-	if err != nil || !mtm.NodeID(id).Valid() {
-		return &mtm.Error{Code: "22023", Msg: fmt.Sprintf("node %q: must be a number from 1 to %d", number, mtm.MaxNodes)}
+func (j *jobs) beginDrop(pid int32, id int) *mtm.Error {
+	if id < 1 || id > mtm.MaxNodes {
+		return &mtm.Error{Code: "22023", Msg: fmt.Sprintf(`node "%d": must be a number from 1 to %d`, id, mtm.MaxNodes)}
 	}
 	return j.begin(pid, func(ctx context.Context, tell func(string)) (string, error) {
 		if mtm.NodeID(id) == j.svc.cfg.NodeID {
@@ -272,12 +170,8 @@ func (j *jobs) beginDrop(pid int32, number string) *mtm.Error {
 	})
 }
 
-func (j *jobs) beginAdd(pid int32) *mtm.Error {
-	text, err := j.argument(pid)
-	var fresh ctl.Node
-	if err == nil {
-		fresh, err = ctl.ParseNode(string(text), true)
-	}
+func (j *jobs) beginAdd(pid int32, text string) *mtm.Error {
+	fresh, err := ctl.ParseNode(text, true)
 	if err != nil {
 		return &mtm.Error{Code: "22023", Msg: fmt.Sprintf("node %.100q: %v", text, err)}
 	}

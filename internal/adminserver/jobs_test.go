@@ -2,7 +2,6 @@ package adminserver
 
 import (
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"strconv"
@@ -13,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/sql/schema"
+	"mtm/internal/base/channel"
 )
 
 func startJobs(t *testing.T) *jobs {
@@ -23,24 +22,6 @@ func startJobs(t *testing.T) *jobs {
 	go func() { done <- j.Run(ctx) }()
 	t.Cleanup(func() { cancel(); require.ErrorIs(t, <-done, context.Canceled) })
 	return j
-}
-
-func asker(pid int32, text string) schema.Question {
-	return schema.Question{PID: pid, Text: text, Admin: true}
-}
-
-func TestOnlyAdministratorsHaveJobsDone(t *testing.T) {
-	j := startJobs(t)
-	for _, text := range []string{"d2", "a", "nabc", "pabc", "j", "k0"} {
-		_, failure, known := j.answer(schema.Question{PID: 1, Text: text})
-		require.True(t, known)
-		require.Equal(t, "42501", failure.Code, text)
-	}
-	require.Empty(t, j.arguments)
-	for _, text := range []string{"l", "omtm-1-1-1"} {
-		_, _, known := j.answer(asker(1, text))
-		require.False(t, known, text)
-	}
 }
 
 // TestJobThatNobodyFollowsIsEnded, and then there is room for another. Its session can tell what became of it, others cannot.
@@ -56,61 +37,39 @@ func TestJobThatNobodyFollowsIsEnded(t *testing.T) {
 	}
 	require.Nil(t, j.begin(7, block))
 	require.Equal(t, "55006", j.begin(8, block).Code)
-	require.Equal(t, "55000", func() string { _, f, _ := j.answer(asker(8, "j")); return f.Code }())
+	_, failure := j.progress(8)
+	require.Equal(t, "55000", failure.Code)
 	require.ErrorContains(t, <-ended, "has ended or was cancelled")
-	text := "r"
-	for strings.HasPrefix(text, "r") {
-		var failure *mtm.Error
-		text, failure, _ = j.answer(asker(7, "j"))
-		require.Nil(t, failure)
-	}
-	require.Equal(t, "f", text)
-	report := ""
-	for {
-		piece, failure, _ := j.answer(asker(7, "k"+strconv.Itoa(len(report))))
-		require.Nil(t, failure)
-		if piece == "" {
-			break
+	follow := func(pid int32) (state channel.JobState, failure *mtm.Error) {
+		for !state.Done && failure == nil {
+			state, failure = j.progress(pid)
 		}
-		report += piece
+		return state, failure
 	}
-	require.NotContains(t, report, "é")
-	var e map[string]string
-	require.NoError(t, json.Unmarshal([]byte(report), &e))
-	require.Equal(t, map[string]string{"code": "55000", "msg": "été", "detail": "naïve 😀", "hint": "h"}, e)
+	_, failure = follow(7)
+	require.Equal(t, []string{"55000", "été", "naïve 😀", "h"}, []string{failure.Code, failure.Msg, failure.Detail, failure.Hint})
 	require.Nil(t, j.begin(8, func(context.Context, func(string)) (string, error) { return "5", nil }))
-	for text = "r"; strings.HasPrefix(text, "r"); {
-		text, _, _ = j.answer(asker(8, "j"))
-	}
-	require.Equal(t, "d5", text)
+	state, failure := follow(8)
+	require.Nil(t, failure)
+	require.Equal(t, "5", state.Text)
 }
 
 func TestArgumentsAreBounded(t *testing.T) {
-	j := newJobs(&Service{})
-	part := strings.Repeat("x", 40)
-	_, failure, _ := j.answer(asker(1, "n"+part))
-	require.Nil(t, failure)
-	for range maxArgument/40 - 1 {
-		_, failure, _ = j.answer(asker(1, "p"+part))
-		require.Nil(t, failure)
+	svc := New(Config{})
+	refused := func(kind channel.Kind, argument string) string {
+		_, failure := svc.Answer(t.Context(), channel.Request{Kind: kind, Argument: json.RawMessage(argument)})
+		require.Equal(t, "22023", failure.Code, argument)
+		return failure.Msg
 	}
-	_, failure, _ = j.answer(asker(1, "p"+part))
-	require.Equal(t, "22023", failure.Code)
-	for pid := range int32(10 * maxArguments) {
-		_, failure, _ = j.answer(asker(pid, "n"+part))
-		require.Nil(t, failure)
-		require.LessOrEqual(t, len(j.arguments), maxArguments)
-	}
+	require.Contains(t, refused(channel.AddNode, strconv.Quote("4="+strings.Repeat("x", maxArgument)+":1")), "too long")
 	for _, bad := range []string{"", "4", "=", "0=h:1", "x=h:1", "4=h", "4=:1", "4=h:0", "4=h:70000"} {
-		_, failure, _ = j.answer(asker(1, "n"+base64.StdEncoding.EncodeToString([]byte(bad))))
-		require.Nil(t, failure)
-		_, failure, _ = j.answer(asker(1, "a"))
-		require.Equal(t, "22023", failure.Code, bad)
+		refused(channel.AddNode, strconv.Quote(bad))
 	}
-	_, failure, _ = j.answer(asker(1, "dx"))
-	require.Equal(t, "22023", failure.Code)
+	for _, bad := range []string{`"x"`, "0", "17", "257"} {
+		refused(channel.DropNode, bad)
+	}
 }
 
 func TestReportOfAPlainError(t *testing.T) {
-	require.JSONEq(t, `{"code": "55000", "msg": "no", "detail": "", "hint": ""}`, reportOf(errors.New("no")))
+	require.Equal(t, &mtm.Error{Code: "55000", Msg: "no"}, failureOf(errors.New("no")))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/channel"
 	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/ddl"
@@ -163,9 +164,8 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 	switch f.advisory.Answer(msg, more); {
 	case f.tables.Answer(msg):
 		return nil, true
-	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask":
-		// This notice (schema.AskNotice, AskMessage) means that an SQL function such as mtm.outcome() has written a request for mtmd into its
-		// application_name, and polls for the reply. Asked makes mtmd look for such requests at once. A forged notice only makes it look in vain.
+	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == channel.BellCode && wire.Field(body, 'M') == channel.BellMessage:
+		// Asked makes mtmd's desk look for requests at once. A forged notice only makes it look in vain.
 		if conf.Asked != nil {
 			conf.Asked()
 		}

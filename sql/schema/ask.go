@@ -2,227 +2,141 @@ package schema
 
 import (
 	"context"
-	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
 	"fmt"
-	"slices"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/channel"
+	"mtm/internal/base/lockholders"
 )
 
-// Question is what a session waits to be told; ask.sql says how.
+// This file presents the desk of package channel, which mtmd uses itself, by its released names: questions and answers are texts.
+
+// Question is what a session waits to be told.
 type Question struct {
 	PID   int32 // its PostgreSQL process
 	Nonce uint32
 	Text  string
-	Admin bool // it comes from one of the functions that only administrators may call (admin.sql), and has not come before
+	Admin bool // it is neither AskOutcome nor AskLastGID, so the SQL function has checked its caller's rights
 }
 
 // The questions.
 const (
 	AskOutcome = "o" // before a gid: what became of that transaction
 	AskLastGID = "l" // the session's last commit
-
-	// Of mtm.reserve_numbers, and so proved as those of administrators are: before the OID of a sequence, a space and how many.
-	AskNumbers = "b"
+	AskNumbers = "b" // of mtm.reserve_numbers: before the OID of a sequence, a space and how many
 
 	// Of administrators: see admin.sql.
-	AskArgument = "n" // before the beginning of an argument, in base64; AskMore has what follows
-	AskMore     = "p"
-	AskAdd      = "a" // begin to add the node of the argument
+	AskAdd      = "a" // before a node: begin to add it
 	AskDrop     = "d" // before a number: begin to drop that node
-	AskCheck    = "q" // begin to compare what the query of the argument gives on all nodes: superusers only
-	AskProgress = "j" // what was begun: "r" and how far it is; "d" and its result; "f", and AskReport tells the error
-	AskReport   = "k" // before a position: some of the error, a JSON object in ASCII, from there on; NULL past its end
+	AskCheck    = "q" // before a JSON object: begin to compare what its query gives on all nodes
+	AskProgress = "j" // what was begun: "r" and how far it is; "d" and its result; "f" or a failure if it has failed
+
+	// These are never asked, because arguments and errors travel whole.
+	AskArgument = "n"
+	AskMore     = "p"
+	AskReport   = "k"
 )
 
 // AskNotice is the SQLSTATE of the notice by which a session says, through the gateway, that it asks; the message is AskMessage.
 const (
-	AskNotice  = "MTM01"
-	AskMessage = "mtm.ask"
+	AskNotice  = channel.BellCode
+	AskMessage = channel.BellMessage
 )
 
 // MaxQuestions is how many may be open between Look and Answer; the others wait.
-const MaxQuestions = 64
+const MaxQuestions = channel.MaxOpen
 
 // Desk answers the questions of a database's sessions. It is not safe for concurrent use.
 type Desk struct {
-	conn   *pgx.Conn
-	open   map[Question]*[]int32 // nil: not answered yet; the keys that are locked, 0 first
-	sought int                   // questions that Look returned, and Answer has not been called for
-	seen   map[Question]bool     // of administrators: whoever saw one must not be able to ask it again
-	masked map[Question]Question // by each question that Look has decrypted, the one that was asked
+	conn  *pgx.Conn
+	desk  *channel.Desk
+	nonce uint32
+	open  map[Question]channel.Request
 }
 
-// maxSeen bounds Desk.seen.
-const maxSeen = 100_000
-
-// NewDesk makes a Desk on conn, the session that announced the daemon: nobody believes another.
+// NewDesk makes a Desk on conn, the session that announced the daemon: nobody asks another.
 func NewDesk(conn *pgx.Conn) *Desk {
-	return &Desk{conn: conn, open: map[Question]*[]int32{}, seen: map[Question]bool{}, masked: map[Question]Question{}}
+	return &Desk{conn: conn, desk: channel.NewDesk(conn), open: map[Question]channel.Request{}}
 }
 
-// Look returns the questions that it has not returned before, and takes back answers that nobody waits for any more. As the daemon calls it
-// every second, it also ends sessions that keep mtm's tables locked.
+// Look returns the questions that it has not returned before. It also ends sessions that keep mtm's tables locked.
 func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
-	if err := endLockHolders(ctx, d.conn, time.Second/2); err != nil {
+	if err := lockholders.End(ctx, d.conn, lockholders.Lasting); err != nil {
 		return nil, err
 	}
-	rows, err := d.conn.Query(ctx, `SELECT pid, application_name,
-			coalesce(substr(application_name, 11, 12) = mtm.proof(pid, substr(application_name, 5, 6), substr(application_name, 24)), false)
-		FROM pg_stat_activity WHERE application_name LIKE 'mtm?%' AND pid IS NOT NULL AND datname = current_database() ORDER BY pid`)
-	if err != nil {
-		return nil, fmt.Errorf("poll for requests from SQL functions: %w", err)
+	requests, err := d.desk.Look(ctx)
+	for _, r := range requests {
+		d.nonce++
+		q := Question{PID: r.PID, Nonce: d.nonce, Text: questionText(r), Admin: r.Kind != channel.Outcome && r.Kind != channel.LastGID}
+		d.open[q], fresh = r, append(fresh, q)
 	}
-	asked := map[Question]bool{}
-	var pid int32
-	var name string
-	var admin bool
-	_, err = pgx.ForEachRow(rows, []any{&pid, &name, &admin}, func() error {
-		if q, ok := parseQuestion(pid, name); ok {
-			q.Admin = admin
-			_, known := d.open[q]
-			if admin && !known && d.seen[q] {
-				q.Admin = false
-				_, known = d.open[q]
-			}
-			asked[q] = true
-			if !known {
-				fresh = append(fresh, q)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("poll for requests from SQL functions: %w", err)
-	}
-	for q, keys := range d.open {
-		if asked[q] {
-			continue
-		}
-		delete(d.open, q)
-		if keys == nil {
-			continue
-		}
-		if err := d.unlock(ctx, q.PID, *keys); err != nil {
-			return nil, err
-		}
-	}
-	fresh = fresh[:min(len(fresh), max(MaxQuestions-d.sought, 0))]
-	d.sought += len(fresh)
-	for i, q := range fresh {
-		d.open[q] = nil
-		if len(d.seen) >= maxSeen {
-			clear(d.seen)
-		}
-		if q.Admin {
-			d.seen[q] = true
-		}
-		if fresh[i], err = d.unmask(ctx, q); err != nil {
-			return nil, err
-		}
-	}
-	return fresh, nil
+	return fresh, err
 }
 
-// maskedVerbs are AskArgument, AskMore, AskProgress and AskReport, as a schema asks them that has mtm.mask.
-const maskedVerbs = "NPJK"
-
-// unmask gives the plain form of a question.
-func (d *Desk) unmask(ctx context.Context, q Question) (Question, error) {
-	verb, rest := q.Text[:1], q.Text[1:]
-	if !strings.Contains(maskedVerbs, verb) {
-		return q, nil
-	}
-	if part, err := base64.StdEncoding.DecodeString(rest); err == nil && q.Admin && (verb == "N" || verb == "P") {
-		if part, err = d.mask(ctx, q, part); err != nil {
-			return q, err
-		}
-		rest = base64.StdEncoding.EncodeToString(part)
-	}
-	plain := q
-	plain.Text = strings.ToLower(verb) + rest
-	d.masked[plain] = q
-	return plain, nil
+var questionOf = map[channel.Kind]string{
+	channel.Outcome: AskOutcome, channel.LastGID: AskLastGID, channel.Locks: AskLocks, channel.Sessions: AskSessions,
+	channel.AddNode: AskAdd, channel.DropNode: AskDrop, channel.CheckQuery: AskCheck, channel.Progress: AskProgress,
 }
 
-func (d *Desk) mask(ctx context.Context, q Question, content []byte) (masked []byte, err error) {
-	if err := d.conn.QueryRow(ctx, `SELECT mtm.mask($1, $2, $3, $4)`, q.PID, int32(q.Nonce), q.Text[:1], content).Scan(&masked); err != nil {
-		return nil, fmt.Errorf("encrypt or decrypt a request from an SQL function: %w", err)
+func questionText(r channel.Request) string {
+	var n channel.Reservation
+	if r.Kind == channel.Numbers && r.Decode(&n) == nil {
+		return fmt.Sprint(AskNumbers, n.Sequence, n.Count)
 	}
-	return masked, nil
-}
-
-// parseQuestion reads what mtm.ask makes of application_name: "mtm?", six hexadecimal digits, for administrators' twelve more (mtm.proof),
-// a space, the question.
-func parseQuestion(pid int32, name string) (q Question, ok bool) {
-	digits, text, found := strings.Cut(strings.TrimPrefix(name, "mtm?"), " ")
-	nonce, err := strconv.ParseUint(digits[:min(6, len(digits))], 16, 24)
-	return Question{PID: pid, Nonce: uint32(nonce), Text: text}, found && err == nil && (len(digits) == 6 || len(digits) == 18) && text != ""
+	var argument string
+	if r.Decode(&argument) != nil {
+		argument = string(r.Argument)
+	}
+	return questionOf[r.Kind] + argument
 }
 
 // Answer tells q's session text, or NULL if it is "", or raises failure there. It is called once for each question that Look returned;
 // who asks no more is told nothing.
 func (d *Desk) Answer(ctx context.Context, q Question, text string, failure *mtm.Error) error {
-	d.sought--
-	if asked, is := d.masked[q]; is {
-		delete(d.masked, q)
-		q = asked
-	}
-	keys, waits := d.open[q]
-	if !waits || keys != nil {
+	r, waits := d.open[q]
+	if !waits {
 		return nil
 	}
+	delete(d.open, q)
+	var value any = text
 	switch {
 	case failure != nil:
-		text = "!" + failure.Code + " " + failure.Msg
-	case text != "":
-		text = "=" + text
-	default:
-		text = "-"
-	}
-	content := append([]byte(strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), answerBytes)], "\x00", ""), "")), 0)
-	if q.Admin && (q.Text[0] == 'J' || q.Text[0] == 'K') {
-		masked, err := d.mask(ctx, q, content)
-		if err != nil {
-			return err
+	case r.Kind == channel.Locks, r.Kind == channel.Sessions:
+		rows, err := publishedRows(ctx, d.conn, r.Kind)
+		if value = (channel.View[json.RawMessage]{Rows: rows, Missing: text}); err != nil {
+			failure = &mtm.Error{Code: "55000", Msg: err.Error()}
 		}
-		content = append([]byte{'#'}, masked...)
+	case r.Kind == channel.Progress && (text == "" || text[0] == 'f'):
+		failure = &mtm.Error{Code: "55000", Msg: "the operation has failed"}
+	case r.Kind == channel.Progress:
+		value = channel.JobState{Done: text[0] == 'd', Text: text[1:]}
 	}
-	locks := answerKeys(q.Nonce, content)
-	d.open[q] = &locks
-	var all bool
-	err := d.conn.QueryRow(ctx, `SELECT bool_and(pg_try_advisory_lock_shared($1, u.k)) FROM
-		(SELECT k FROM unnest($2::int[]) WITH ORDINALITY AS u(k, o) ORDER BY o DESC) AS u`, q.PID, locks).Scan(&all)
-	if err != nil {
-		return fmt.Errorf("answer a session: %w", err)
-	}
-	return nil // without a lock that somebody else holds the answer is not complete, and the session says so after a while
+	return d.desk.Answer(ctx, r, value, failure)
 }
 
-func (d *Desk) unlock(ctx context.Context, pid int32, keys []int32) error {
-	_, err := d.conn.Exec(ctx, `SELECT pg_advisory_unlock_shared($1, u.k) FROM
-		(SELECT k FROM unnest($2::int[]) WITH ORDINALITY AS u(k, o) ORDER BY o) AS u`, pid, keys)
+// rowsMailbox names the mailbox in which the rows of view $1 wait for Answer, which may use another session.
+const rowsMailbox = `$1::text || '_' || (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())::text`
+
+func publishRows[Row any](ctx context.Context, conn *pgx.Conn, view channel.Kind, rows []Row) error {
+	content, err := json.Marshal(rows)
 	if err != nil {
-		return fmt.Errorf("release the locks of an answer: %w", err)
+		return fmt.Errorf("encode the %s: %w", view, err)
 	}
-	return nil
+	return inTx(ctx, conn, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, `SELECT mtm.post(`+rowsMailbox+`, $2)`, string(view), "rows "+hex.EncodeToString(content))
+		return err
+	})
 }
 
-// answerBytes is the longest answer: numbers go to 127, so that keys stay positive. A zero byte ends it, and '#' precedes an encrypted one.
-const answerBytes = 3*127 - 2
-
-// answerKeys are the second keys of the locks that say content, that of the nonce first.
-func answerKeys(nonce uint32, content []byte) []int32 {
-	b := slices.Concat(content, []byte{0, 0})
-	keys := []int32{int32(nonce)}
-	for i := 1; len(b) >= 3; i++ {
-		keys = append(keys, int32(i)<<24|int32(b[0])<<16|int32(b[1])<<8|int32(b[2]))
-		b = b[3:]
+func publishedRows(ctx context.Context, conn *pgx.Conn, view channel.Kind) (rows []json.RawMessage, err error) {
+	var content []byte
+	err = conn.QueryRow(ctx, `SELECT decode((mtm.read_line(`+rowsMailbox+`, 'rows'))[2], 'hex')`, string(view)).Scan(&content)
+	if err == nil && content != nil {
+		err = json.Unmarshal(content, &rows)
 	}
-	return keys
+	return rows, err
 }

@@ -2,24 +2,24 @@ package schema
 
 import (
 	"context"
-	"encoding/base64"
+	"encoding/hex"
 	"fmt"
-	"slices"
+	"net/netip"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/base/channel"
 )
 
 // answering runs a daemon's desk that looks all the time, until the test ends. It announced itself.
-func answering(t *testing.T, daemon *pgx.Conn, answer func(Question) (string, *mtm.Error)) {
-	desk := NewDesk(daemon)
+func answering(t *testing.T, daemon *pgx.Conn, answer func(channel.Request) (any, *mtm.Error)) {
+	desk := channel.NewDesk(daemon)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	t.Cleanup(func() {
@@ -33,9 +33,9 @@ func answering(t *testing.T, daemon *pgx.Conn, answer func(Question) (string, *m
 			if err != nil {
 				return
 			}
-			for _, q := range fresh {
-				text, failure := answer(q)
-				if desk.Answer(ctx, q, text, failure) != nil {
+			for _, r := range fresh {
+				value, failure := answer(r)
+				if desk.Answer(ctx, r, value, failure) != nil {
 					return
 				}
 			}
@@ -43,10 +43,36 @@ func answering(t *testing.T, daemon *pgx.Conn, answer func(Question) (string, *m
 	}()
 }
 
+// next looks until a desk has one request.
+func next[R any](t *testing.T, look func(context.Context) ([]R, error)) R {
+	t.Helper()
+	for ctx := testContext(t); ; {
+		fresh, err := look(ctx)
+		require.NoError(t, err)
+		if len(fresh) > 0 {
+			require.Len(t, fresh, 1)
+			return fresh[0]
+		}
+	}
+}
+
+// asking runs a query aside, and delivers its value, or else the SQLSTATE of its error.
+func asking(t *testing.T, conn *pgx.Conn, sql string, args ...any) <-chan string {
+	ctx, result := testContext(t), make(chan string, 1)
+	go func() {
+		var text string
+		if err := conn.QueryRow(ctx, sql, args...).Scan(&text); err != nil {
+			text = sqlState(err)
+		}
+		result <- text
+	}()
+	return result
+}
+
 func TestOutcomeIsAskedInAnyTransaction(t *testing.T) {
 	conn, daemon := announced(t)
-	answering(t, daemon, func(q Question) (string, *mtm.Error) {
-		switch q.Text {
+	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) {
+		switch questionText(r) {
 		case "omtm-1-7-1":
 			return "committed", nil
 		case "omtm-16-18446744073709551615-18446744073709551615": // the longest
@@ -82,71 +108,130 @@ func TestOutcomeIsAskedInAnyTransaction(t *testing.T) {
 	}
 	refused(`SELECT mtm.outcome('mtm-1-7-3')`, "55000")
 	refused(`SELECT mtm.outcome('a''; DROP TABLE x')`, "22023")
-	refused(`SELECT mtm.ask('l')`, "42501")
+	refused(`SELECT mtm.ask('last_gid', NULL)`, "42501")
 }
 
-// What another session says with locks or with application_name is no answer, and hurts nobody.
-func TestOnlyTheDaemonAnswers(t *testing.T) {
+const askOutcome = `SELECT mtm.outcome('mtm-1-1-1')`
+
+// Only the process that has written a request can announce it, only to its receiver, and only once.
+func TestAnAnnouncementIsNoRequest(t *testing.T) {
 	conn, daemon := announced(t)
-	_, err := conn.Exec(testContext(t), `SET application_name = 'mtm?zzzzzz lies'`)
-	require.NoError(t, err)
-	liar := connectWith(t, conn.Config().Database, "postgres")
-	_, err = liar.Exec(testContext(t), `SET application_name = 'mtm?000001 omtm-1-1-1'`)
-	require.NoError(t, err)
-	asker := connectWith(t, conn.Config().Database, "postgres")
-	pid := int32(asker.PgConn().PID())
-	for nonce := range 4 { // locks that say "committed", if anybody believed them
-		_, err = liar.Exec(testContext(t), `SELECT pg_advisory_lock_shared($1, k) FROM unnest($2::int[]) k`, pid, answerKeys(uint32(nonce), []byte("=committed\x00")))
+	ctx, desk := testContext(t), channel.NewDesk(daemon)
+	asker, liar := connectWith(t, conn.Config().Database, "postgres"), connectWith(t, conn.Config().Database, "postgres")
+	nothing := func(desk *channel.Desk, why string) {
+		fresh, err := desk.Look(ctx)
 		require.NoError(t, err)
+		require.Empty(t, fresh, why)
 	}
-	answering(t, daemon, func(q Question) (string, *mtm.Error) { return "aborted", nil })
-	for range 5 {
-		require.Equal(t, []string{"aborted"}, query(t, asker, `SELECT mtm.outcome('mtm-1-1-1')`))
+	result := asking(t, asker, askOutcome)
+	r := next(t, desk.Look)
+	name := query(t, conn, `SELECT application_name FROM pg_stat_activity WHERE pid = `+pidText(asker))[0]
+	nothing(desk, "it was returned")
+	nothing(channel.NewDesk(conn), "it is for another desk")
+	sent, err := channel.Fetch(ctx, daemon, r.Address, channel.Gateway)
+	require.NoError(t, err)
+	require.Nil(t, sent, "it is not for the gateway")
+
+	for _, lie := range []string{"mtm?zzzzzz lies", "mtm?000001 omtm-1-1-1", "mtm?999999 " + name[len(name)-36:], name} {
+		mustExec(t, liar, `SET application_name = '`+lie+`'`)
+		require.Equal(t, r.PID, next(t, channel.NewDesk(daemon).Look).PID, "a desk that has seen nothing finds only the asker")
 	}
+	require.NoError(t, desk.Answer(ctx, r, "aborted", nil))
+	require.Equal(t, "aborted", <-result)
+	mustExec(t, asker, `SET application_name = '`+name+`'`)
+	nothing(channel.NewDesk(daemon), "the request has ended")
 }
 
-// An answer that came too late for its question is not taken for that of the next one.
+// An answer that came too late for its request is not taken for that of the next one, and does not replace it.
 func TestLateAnswerIsForItsQuestionOnly(t *testing.T) {
 	conn, daemon := announced(t)
-	desk := NewDesk(daemon)
+	ctx, desk := testContext(t), channel.NewDesk(daemon)
 	asker := connectWith(t, conn.Config().Database, "postgres")
-	_, err := asker.Exec(testContext(t), `SET statement_timeout = '300ms'`)
-	require.NoError(t, err)
-	ask := func() chan error {
-		done := make(chan error, 1)
-		go func() {
-			var text *string
-			err := asker.QueryRow(context.Background(), `SELECT mtm.outcome('mtm-1-1-1')`).Scan(&text)
-			if err == nil && (text == nil || *text != "aborted") {
-				err = pgx.ErrNoRows
-			}
-			done <- err
-		}()
-		return done
-	}
-	find := func() Question {
-		for {
-			fresh, err := desk.Look(testContext(t))
-			require.NoError(t, err)
-			if len(fresh) > 0 {
-				return fresh[0]
-			}
-		}
-	}
-	first := ask()
-	old := find()
-	requireCode(t, <-first, "57014")
-	_, err = asker.Exec(testContext(t), `SET statement_timeout = '1min'`)
-	require.NoError(t, err)
-	require.NoError(t, desk.Answer(testContext(t), old, "committed", nil))
-	second := ask()
-	require.NoError(t, desk.Answer(testContext(t), find(), "aborted", nil))
-	require.NoError(t, <-second)
-	require.Eventually(t, func() bool { // and all is given back
-		_, err := desk.Look(testContext(t))
-		return err == nil && len(desk.open) == 0 && desk.sought == 0
-	}, time.Minute, time.Millisecond)
+	first := asking(t, asker, askOutcome)
+	old := next(t, desk.Look)
+	mustExec(t, conn, `SELECT pg_cancel_backend(`+pidText(asker)+`)`)
+	require.Equal(t, "57014", <-first)
+	late := fmt.Sprintf("%d %s 0 %x", old.PID, old.Mailbox().ID, `{"value": "committed"}`)
+	mustExec(t, conn, `SELECT mtm.post('`+old.Mailbox().Name+`', '`+late+`')`)
+
+	second := asking(t, asker, askOutcome)
+	fresh := next(t, desk.Look)
+	require.NoError(t, desk.Answer(ctx, old, "in progress", nil))
+	require.Equal(t, []string{late + "\n"}, query(t, conn, `SELECT pg_read_file(mtm.mailbox_file('`+old.Mailbox().Name+`'))`))
+	require.NoError(t, desk.Answer(ctx, fresh, "aborted", nil))
+	require.Equal(t, "aborted", <-second)
 	require.Equal(t, []string{"1"}, query(t, conn, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = `+pidText(daemon)))
+}
+
+func TestSizesAreBounded(t *testing.T) {
+	conn, daemon := announced(t)
+	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) {
+		if r.Kind == channel.LastGID {
+			return strings.Repeat("x", channel.MaxContent), nil
+		}
+		return r.Argument, nil
+	})
+	require.Equal(t, "54000", <-asking(t, conn, `SELECT mtm.last_gid()`))
+	require.Equal(t, "54000", <-asking(t, conn, `SELECT mtm.ask('echo', to_jsonb(repeat('x', $1)))::text`, channel.MaxContent))
+	long := strings.Repeat("ä\\\"\n", 100_000)
+	require.Equal(t, long, <-asking(t, conn, `SELECT mtm.ask('echo', to_jsonb($1::text)) #>> '{}'`, long))
+}
+
+// Neither what a crash leaves in a mailbox, nor a client's choice of one, disturbs a request.
+func TestMailboxesMayHoldAnything(t *testing.T) {
+	conn, daemon := announced(t)
+	answering(t, daemon, func(channel.Request) (any, *mtm.Error) { return "aborted", nil })
+	own := query(t, conn, `SELECT mtm.own_mailbox()`)[0]
+	for _, chosen := range []string{own, "999999", "../x", ""} {
+		mustExec(t, conn, `DO $$ DECLARE box text; BEGIN FOREACH box IN ARRAY '{request_, answer_}'::text[] LOOP
+			EXECUTE format('COPY (SELECT -1) TO %L (FORMAT binary)', current_setting('data_directory') || '/' || mtm.mailbox_file(box || '`+own+`'));
+			END LOOP; END $$; SET mtm.mailbox = '`+chosen+`'`)
+		require.Equal(t, []string{"aborted", own}, query(t, conn, askOutcome+`; SHOW mtm.mailbox`))
+	}
+}
+
+func TestReleasedDeskSpeaksInTexts(t *testing.T) {
+	conn, daemon := announced(t)
+	ctx, desk := testContext(t), NewDesk(daemon)
+	asker := connectWith(t, conn.Config().Database, "postgres")
+	require.NoError(t, PublishLocks(ctx, conn, []Lock{{Node: 3, Scope: "cluster"}}))
+	require.NoError(t, PublishSessions(ctx, conn, []Session{{PID: int32(asker.PgConn().PID()), ClientAddr: netip.MustParseAddr("127.0.0.9")}}))
+	for _, c := range []struct {
+		sql, want string
+		talk      []string // questions and answers
+	}{
+		{askOutcome, "committed", []string{AskOutcome + "mtm-1-1-1", "committed"}},
+		{`SELECT coalesce(mtm.last_gid(), 'none')`, "none", []string{AskLastGID, ""}},
+		{`SELECT node || scope FROM mtm.locks`, "3cluster", []string{AskLocks, ""}},
+		{`SELECT host(client_addr) FROM mtm.sessions`, "127.0.0.9", []string{AskSessions, ""}},
+		{`SELECT mtm.ask('numbers', '{"sequence": 7, "count": 9}')::text`, `""`, []string{AskNumbers + "7 9", ""}},
+		{`SELECT mtm.add_node('4=h:1')::text`, "4", []string{AskAdd + "4=h:1", "", AskProgress, "rcopying", AskProgress, "d4"}},
+		{`SELECT mtm.drop_node(3)::text`, "55000", []string{AskDrop + "3", "", AskProgress, "f"}},
+	} {
+		result := asking(t, asker, c.sql)
+		for talk := c.talk; len(talk) > 0; talk = talk[2:] {
+			q := next(t, desk.Look)
+			require.Equal(t, talk[0], q.Text)
+			require.NoError(t, desk.Answer(ctx, q, talk[1], nil))
+		}
+		require.Equal(t, c.want, <-result, c.sql)
+	}
+}
+
+func TestUpgradeRemovesTheEarlierChannels(t *testing.T) {
+	conn := newNode(t, 1)
+	const earlier = `UPDATE mtm.version SET functions = 'others'; CREATE FUNCTION mtm.ask(text) RETURNS text RETURN $1;
+		CREATE OR REPLACE FUNCTION mtm.last_gid() RETURNS text RETURN mtm.ask('l'); CREATE TABLE IF NOT EXISTS mtm.lock_state ()`
+	const left = `SELECT to_regprocedure('mtm.ask(text)'), to_regclass('mtm.lock_state')`
+	mustExec(t, conn, earlier)
+	reader := connectAs(t, conn.Config().Database, "postgres")
+	mustExec(t, reader, `BEGIN; TABLE mtm.lock_state`)
+	require.NoError(t, Upgrade(testContext(t), conn))
+	require.Equal(t, []string{"|mtm.lock_state"}, query(t, conn, left))
+	mustExec(t, reader, `COMMIT`)
+	mustExec(t, conn, earlier)
+	require.NoError(t, Upgrade(testContext(t), conn))
+	require.Equal(t, []string{"|"}, query(t, conn, left))
 }
 
 func TestNobodyAnswersWithoutADaemon(t *testing.T) {
@@ -169,31 +254,20 @@ func TestOtherRolesCannotReadAJob(t *testing.T) {
 	conn, daemon := announced(t)
 	_, err := conn.Exec(testContext(t), `CREATE ROLE nobody_spy LOGIN`)
 	require.NoError(t, err)
-	spy, desk := connectWith(t, conn.Config().Database, "nobody_spy"), NewDesk(daemon)
+	spy, desk := connectWith(t, conn.Config().Database, "nobody_spy"), channel.NewDesk(daemon)
 	const secret = "secretsecretsecret"
-	words, result := base64.StdEncoding.EncodeToString([]byte(secret)), make(chan string, 1)
-	go func() {
-		var text string
-		if err := conn.QueryRow(testContext(t), `SELECT mtm.carry_out('q', $1)`, secret).Scan(&text); err != nil {
-			text = err.Error()
+	result := asking(t, conn, `SELECT mtm.run_job('check_query', to_jsonb($1::text))`, secret)
+	for _, want := range []string{AskCheck + secret, AskProgress} {
+		r := next(t, desk.Look)
+		require.Equal(t, want, questionText(r))
+		require.Regexp(t, `^mtm\?[0-9]+ `+r.Mailbox().ID+`$`, query(t, spy, `SELECT application_name FROM pg_stat_activity WHERE pid = `+pidText(conn))[0])
+		for _, sql := range []string{`mtm.read_line('%s', '')`, `mtm.has_line('%s', '')`, `mtm.post('%s', '')`, `mtm.write_line('%s', '')`,
+			`mtm.await_answer('%s', NULL)`, `mtm.request(0, '%s', NULL)`, `pg_read_file('pg_stat_tmp/mtm_%s')`} {
+			require.Equal(t, "42501", <-asking(t, spy, `SELECT `+fmt.Sprintf(sql, r.Mailbox().Name)), sql)
 		}
-		result <- text
-	}()
-	var asked []string
-	for ctx := testContext(t); !slices.Contains(asked, AskProgress); {
-		fresh, err := desk.Look(ctx)
-		require.NoError(t, err)
-		for _, q := range fresh {
-			asked = append(asked, q.Text)
-			require.Equal(t, []string{"1|0"}, query(t, spy, `SELECT count(*), count(*) FILTER (WHERE strpos(application_name, '`+words+`') > 0)
-				FROM pg_stat_activity WHERE application_name LIKE 'mtm?%' AND datname = current_database()`))
-			require.NoError(t, desk.Answer(ctx, q, "d"+secret, nil))
-		}
+		require.NoError(t, desk.Answer(testContext(t), r, channel.JobState{Done: true, Text: secret}, nil))
 	}
 	require.Equal(t, secret, <-result)
-	require.Equal(t, []string{AskArgument + words, AskCheck, AskProgress}, asked)
-	locks := query(t, spy, fmt.Sprintf(`SELECT encode(string_agg(substring(int4send(objid::int) FROM 2), '' ORDER BY objid), 'escape')
-		FROM pg_locks WHERE locktype = 'advisory' AND classid = %d`, conn.PgConn().PID()))
-	require.Greater(t, len(locks[0]), len(secret), "the answer is still there")
-	require.NotContains(t, locks[0], "secret")
+	require.Equal(t, []string{"0|"}, query(t, conn, `SELECT count(*), current_setting('mtm.line') FROM pg_ls_dir('pg_stat_tmp') name
+		WHERE position('`+hex.EncodeToString([]byte(secret))+`' IN pg_read_binary_file('pg_stat_tmp/' || name)) > 0`), "nothing stays")
 }

@@ -333,7 +333,7 @@ BEGIN
         RAISE EXCEPTION 'sequence % is not in block mode', seq USING ERRCODE = 'object_not_in_prerequisite_state',
             HINT = 'Its values do not need to be reserved.';
     ELSIF NOT (SELECT open FROM mtm.blocks WHERE seqid = seq) THEN
-        PERFORM mtm.ask('b' || seq::oid || ' ' || n);
+        PERFORM mtm.ask('numbers', jsonb_build_object('sequence', seq::oid::int8, 'count', n));
     END IF;
 END $$;
 

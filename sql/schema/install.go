@@ -41,6 +41,8 @@ var (
 	saidSQL string
 	//go:embed status.sql
 	statusSQL string
+	//go:embed channel.sql
+	channelSQL string
 	//go:embed ask.sql
 	askSQL string
 	//go:embed admin.sql
@@ -139,7 +141,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
+	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, channelSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, headsSQL,
 	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,

@@ -3,19 +3,17 @@ package schema
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/channel"
 )
 
 //go:embed lockview.sql
 var lockViewSQL string
 
-// AskLocks is the question of mtm.locks, proved as those of administrators are. The daemon calls PublishLocks, and then answers what is
-// missing from them, or NULL.
+// AskLocks is the question of mtm.locks. The daemon calls PublishLocks, and then answers what is missing from them, or NULL.
 const AskLocks = "w"
 
 // Lock is a row of mtm.locks. A zero value that is omitted is NULL there.
@@ -39,14 +37,7 @@ type Lock struct {
 	Database      string       `json:"database,omitempty"`
 }
 
-// PublishLocks replaces the rows of mtm.locks.
+// PublishLocks replaces the rows with which a Desk answers AskLocks in the database of conn.
 func PublishLocks(ctx context.Context, conn *pgx.Conn, locks []Lock) error {
-	text, err := json.Marshal(append([]Lock{}, locks...)) // none is [], not null
-	if err != nil {
-		return fmt.Errorf("encode the locks: %w", err)
-	}
-	return inTx(ctx, conn, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, `INSERT INTO mtm.lock_state (locks) VALUES ($1) ON CONFLICT (only_row) DO UPDATE SET locks = excluded.locks`, string(text))
-		return err
-	})
+	return publishRows(ctx, conn, channel.Locks, locks)
 }

@@ -1,10 +1,4 @@
--- mtm.locks: who holds and who waits, on all nodes. The reader asks the daemon (ask.sql), which collects the locks of all members and leaves
--- them here, since they are too long for an answer.
-CREATE UNLOGGED TABLE IF NOT EXISTS mtm.lock_state (
-    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
-    locks json NOT NULL -- an array of package schema's Lock
-);
-REVOKE ALL ON mtm.lock_state FROM public;
+-- mtm.locks: who holds and who waits, on all nodes. The reader asks the daemon (ask.sql), which collects the locks of all members.
 
 -- Every role sees all rows, as in pg_locks. It sees the queries that pg_stat_activity would show it.
 CREATE OR REPLACE FUNCTION mtm.read_locks(OUT node int, OUT pid int, OUT gid text, OUT scope text, OUT locktype text, OUT object text,
@@ -14,25 +8,21 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     reader name := mtm.client_role();
-    missing text;
+    answer json;
 BEGIN
     IF pg_is_in_recovery() THEN -- a standby is not a node, and holds no lock of the cluster
         RETURN;
-    ELSIF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
-        RAISE EXCEPTION 'mtm.locks cannot be read at isolation level %', upper(current_setting('transaction_isolation'))
-            USING ERRCODE = '0A000', HINT = 'Read it after BEGIN ISOLATION LEVEL READ COMMITTED.';
     END IF;
-    missing := mtm.ask('w');
-    IF missing IS NOT NULL THEN
-        RAISE WARNING 'mtm.locks is incomplete: %', missing;
+    answer := mtm.ask('locks', NULL);
+    IF answer ->> 'missing' <> '' THEN
+        RAISE WARNING 'mtm.locks is incomplete: %', answer ->> 'missing';
     END IF;
     RETURN QUERY
     SELECT l.node, l.pid, l.gid, l.scope, l.locktype, l.object, l.mode, l.granted, l.waited * interval '1 microsecond',
         coalesce(l.blocking_nodes, '{}'), coalesce(l.blocking_pids, '{}'), l.owner_node, l.owner_pid, l.usename, l.application_name,
         CASE WHEN l.query IS NULL OR pg_has_role(reader, 'pg_read_all_stats', 'USAGE') OR pg_has_role(reader, r.oid, 'USAGE') THEN l.query
              ELSE '<insufficient privilege>' END, l.database
-    FROM mtm.lock_state s
-    CROSS JOIN json_to_recordset(s.locks) AS l(node int, pid int, gid text, scope text, locktype text, object text, mode text, granted boolean,
+    FROM json_to_recordset(answer -> 'rows') AS l(node int, pid int, gid text, scope text, locktype text, object text, mode text, granted boolean,
         waited int8, blocking_nodes int[], blocking_pids int[], owner_node int, owner_pid int, usename name, application_name text, query text,
         database name)
     LEFT JOIN pg_roles r ON r.rolname = l.usename;

@@ -1,9 +1,9 @@
 -- COMMIT in procedures and DO. The gateway runs copies of them (copies.sql), in which each COMMIT has mtm.arm_commit before it and
 -- mtm.await_commit behind it. docs/design-sql.md has the design, and package sql/gateway/internal/procedure is the other side.
 --
--- A call has a slot, which names the file through which the gateway gives it orders. The file has one line: the process, a secret, a counter, the
--- key of an advisory lock that the gateway holds until it has written the next line, and the order as JSON in hexadecimal. The process answers by
--- messages of SQLSTATE MTM03 that begin with the secret.
+-- A call has a slot, which names the mailbox (channel.sql) through which the gateway gives it orders. Each order is an answer with the gate at
+-- which the process waits for the next, so that a commit never polls. The process reports by messages of SQLSTATE MTM03, which begin with the
+-- mailbox's ID.
 
 DO $$
 BEGIN
@@ -13,27 +13,18 @@ BEGIN
 END $$;
 REVOKE ALL ON mtm.committing FROM public;
 
-CREATE OR REPLACE FUNCTION mtm.order_file(slot int) RETURNS text LANGUAGE sql IMMUTABLE RETURN 'pg_stat_tmp/mtm_call_' || slot::text;
-
--- The line is not a part of the COPY's text, which pg_stat_statements would keep.
-CREATE OR REPLACE FUNCTION mtm.give_order(slot int, line text) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM set_config('mtm.order', line, true);
-    EXECUTE format($c$COPY (SELECT current_setting('mtm.order')) TO %L$c$, current_setting('data_directory') || '/' || mtm.order_file(slot));
-END $$;
-
 -- The slot of this process, or -1. The gateway takes the lowest free one, so the files of a crashed gateway come after it.
 -- mtm.call_slot only saves the search.
 CREATE OR REPLACE FUNCTION mtm.call_slot() RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    mine CONSTANT text := pg_backend_pid() || ' ';
+    mine CONSTANT text := pg_backend_pid();
     slot int := coalesce(nullif(current_setting('mtm.call_slot', true), '')::int, 0);
 BEGIN
-    IF starts_with(pg_read_file(mtm.order_file(slot), 0, 20, true), mine) THEN
+    IF mtm.has_line('call_' || slot, mine) THEN
         RETURN slot;
     END IF;
     FOR slot IN SELECT substr(name, 10)::int FROM pg_ls_dir('pg_stat_tmp') name WHERE starts_with(name, 'mtm_call_') ORDER BY 1 LOOP
-        IF starts_with(pg_read_file(mtm.order_file(slot), 0, 20, true), mine) THEN
+        IF mtm.has_line('call_' || slot, mine) THEN
             RETURN set_config('mtm.call_slot', slot::text, false);
         END IF;
     END LOOP;
@@ -43,20 +34,13 @@ END $$;
 -- Tells the gateway, and waits for its next order. It returns NULL if the gateway is gone. pg_sleep would oversleep if the clock is set back.
 CREATE OR REPLACE FUNCTION mtm.await_order(slot int, report text) RETURNS json LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
-    before CONSTANT text[] := string_to_array(pg_read_file(mtm.order_file(slot), 0, 100, true), ' ');
-    line text[];
+    line CONSTANT text[] := mtm.read_line('call_' || slot, pg_backend_pid()::text);
 BEGIN
-    IF before[1] IS DISTINCT FROM pg_backend_pid()::text THEN
+    IF line IS NULL THEN
         RAISE EXCEPTION 'only a procedure that the gateway has called can commit in this way' USING ERRCODE = 'invalid_transaction_termination';
     END IF;
-    RAISE INFO '% %', before[2], report USING ERRCODE = 'MTM03';
-    BEGIN
-        PERFORM pg_advisory_xact_lock_shared(before[4]::int8);
-        RAISE SQLSTATE 'MTM03'; -- only a rollback releases a transaction-level lock
-    EXCEPTION WHEN SQLSTATE 'MTM03' THEN
-        line := string_to_array(pg_read_file(mtm.order_file(slot)), ' ');
-    END;
-    RETURN CASE WHEN line[2] = before[2] AND line[3] <> before[3] THEN convert_from(decode(line[5], 'hex'), mtm.text_encoding())::json END;
+    RAISE INFO '% %', line[2], report USING ERRCODE = 'MTM03';
+    RETURN mtm.await_answer('call_' || slot, line);
 END $$;
 
 -- Runs a statement of the gateway's with the caller's rights and search_path, and returns the last row of a query.

@@ -2,7 +2,6 @@ package schema
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
@@ -12,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/lockholders"
 	"mtm/internal/base/public"
 )
 
@@ -91,16 +91,14 @@ func Announce(ctx context.Context, conn *pgx.Conn, version string, wait time.Dur
 	if err != nil {
 		return fmt.Errorf("take the daemon's lock: %w", err)
 	}
-	if err := endLockHolders(ctx, conn, 0); err != nil {
+	if err := lockholders.End(ctx, conn, 0); err != nil {
 		return err
 	}
-	key := make([]byte, 32)
-	_, _ = rand.Read(key) // it never fails
 	return inTx(ctx, conn, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, `INSERT INTO mtm.daemon_state (pid, version, since, key)
-			VALUES (pg_backend_pid(), $1, clock_timestamp(), $2)
+			VALUES (pg_backend_pid(), $1, clock_timestamp(), '')
 			ON CONFLICT (only_row) DO UPDATE SET (pid, version, since, key) = (excluded.pid, excluded.version, excluded.since, excluded.key)`,
-			version, key)
+			version)
 		return err
 	})
 }
@@ -117,7 +115,7 @@ func lockedError(ctx context.Context, conn *pgx.Conn, cause error) error {
 // Publish stores what status() and nodes() show, in unlogged tables and without waiting for the disk. It may use
 // another session than Announce, whose session must still be there (55000).
 func Publish(ctx context.Context, conn *pgx.Conn, s State) error {
-	if err := endLockHolders(ctx, conn, 0); err != nil {
+	if err := lockholders.End(ctx, conn, 0); err != nil {
 		return err
 	}
 	return inTx(ctx, conn, func(tx pgx.Tx) error {

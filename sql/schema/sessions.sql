@@ -1,10 +1,5 @@
--- mtm.sessions: who is behind the gateway's connections to this PostgreSQL. As with mtm.locks, the reader asks the daemon (ask.sql), which
--- leaves its list here. So opening a session costs nothing.
-CREATE UNLOGGED TABLE IF NOT EXISTS mtm.session_state (
-    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
-    sessions jsonb NOT NULL -- an array of package schema's Session, each with its usesysid
-);
-REVOKE ALL ON mtm.session_state FROM public;
+-- mtm.sessions: who is behind the gateway's connections to this PostgreSQL. The reader asks the daemon (ask.sql), so opening a session costs
+-- nothing.
 
 -- Every role sees all rows. As in pg_stat_activity and pg_stat_ssl, what describes the client is NULL unless the reader has the privileges
 -- of the session's role or of pg_read_all_stats.
@@ -14,24 +9,19 @@ RETURNS SETOF record LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path 
 AS $$
 DECLARE
     reader name := mtm.client_role();
+    answer json;
 BEGIN
     IF pg_is_in_recovery() THEN -- a standby has no gateway
         RETURN;
     END IF;
-    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
-        RAISE EXCEPTION 'mtm.sessions cannot be read at isolation level %', upper(current_setting('transaction_isolation'))
-            USING ERRCODE = '0A000', HINT = 'Read it after BEGIN ISOLATION LEVEL READ COMMITTED.';
-    END IF;
-    PERFORM FROM pg_stat_activity LIMIT 1; -- its snapshot is taken now, since asking changes this session's application_name
-    PERFORM mtm.ask('sessions');
+    answer := mtm.ask('sessions', NULL);
+    PERFORM pg_stat_clear_snapshot(); -- else pg_stat_activity is as old as the transaction, and a pid may have passed to another role since
     RETURN QUERY
     SELECT a.pid, a.datname, a.usename, a.application_name, c.client_addr, c.client_port, c.via_node, c.ssl, c.ssl_version, c.ssl_cipher,
         c.client_dn, c.hba_line
-    FROM mtm.session_state s
-    CROSS JOIN jsonb_array_elements(s.sessions) AS e (session)
-    JOIN pg_stat_activity a ON a.pid = (e.session ->> 'pid')::int
-        AND a.usesysid = (e.session ->> 'usesysid')::oid -- pg_stat_activity is as old as the transaction, and a pid may have been reused
-    LEFT JOIN LATERAL jsonb_to_record(e.session) AS c (client_addr inet, client_port int, via_node int, ssl boolean, ssl_version text,
+    FROM json_array_elements(answer -> 'rows') AS e (session)
+    JOIN pg_stat_activity a ON a.pid = (e.session ->> 'pid')::int AND a.usesysid IS NOT NULL
+    LEFT JOIN LATERAL json_to_record(e.session) AS c (client_addr inet, client_port int, via_node int, ssl boolean, ssl_version text,
         ssl_cipher text, client_dn text, hba_line int)
         ON pg_has_role(reader, 'pg_read_all_stats', 'USAGE') OR pg_has_role(reader, a.usesysid, 'USAGE');
 END $$;

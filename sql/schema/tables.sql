@@ -117,7 +117,7 @@ CREATE UNLOGGED TABLE mtm.daemon_state (
     pid int NOT NULL,               -- the backend that holds the advisory lock
     version text NOT NULL,
     since timestamptz NOT NULL,
-    key bytea NOT NULL              -- by which mtm.ask proves questions of administrators
+    key bytea NOT NULL              -- empty; releases up to 0.6.0, which accept this version of the tables, store a key here
 );
 
 CREATE UNLOGGED TABLE mtm.node_state (

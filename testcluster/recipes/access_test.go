@@ -124,9 +124,11 @@ func (s accessSite) sessionsAreVisibleAsInPgStatActivity(app *pgx.Conn) {
 	for role, want := range map[string]string{"dba": whole, "monitor": whole, "weak": "app shop", "reader": "app shop"} {
 		require.Equal(s.t, want, s.text(direct, "SET ROLE "+role+"; "+row), role)
 	}
-	require.Equal(s.t, "0", s.text(direct, "SET ROLE reader; SELECT count(*) FROM mtm.session_state"))
-	_, err := app.Exec(s.t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; "+row)
-	require.ErrorContains(s.t, err, "0A000")
+	_, err := direct.Exec(s.t.Context(), "SET ROLE reader; SELECT mtm.ask('sessions', NULL)")
+	require.ErrorContains(s.t, err, "42501")
+	require.Equal(s.t, whole, s.text(app, "BEGIN ISOLATION LEVEL REPEATABLE READ; "+row))
+	_, err = app.Exec(s.t.Context(), "COMMIT")
+	require.NoError(s.t, err)
 }
 
 // rulesHoldOnTheLeader makes node 2 the leader, with other rules than node 1.

@@ -27,9 +27,13 @@ func TestOneFullDiskHurtsNobodyElse(t *testing.T) {
 	const insert = "INSERT INTO log (line) VALUES ('x')"
 	execAll(t, writing, "BEGIN", insert)
 
+	gid, direct := one[string](t, db, "SELECT mtm.last_gid()"), n.ConnectPg()
+
 	empty := small.Fill(t, 0)
 	awaitCheck(t, c, `^MTM CRITICAL.*node 3: the disk of \S+ is full: statements that add rows fail until .* \[disk_space\]`)
 	awaitHealth(t, c, http.StatusOK, http.StatusOK, http.StatusServiceUnavailable)
+	require.Equal(t, "committed", one[string](t, direct, "SELECT mtm.outcome($1)", gid), "its mailboxes are new")
+	require.Positive(t, one[int](t, direct, "SELECT (SELECT count(*) FROM mtm.sessions) + (SELECT count(*) FROM mtm.locks)"))
 	require.Equal(t, "53100", stateOf(t, writing, "COMMIT"))
 	for sql, want := range map[string]string{
 		insert: "53100", "UPDATE old SET n = n": "53100", "COPY old FROM STDIN": "53100", "SELECT add()": "53100",

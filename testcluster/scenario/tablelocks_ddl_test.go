@@ -195,11 +195,10 @@ func nestedDDLLocksNoOtherTable(t *testing.T, c lockedCluster) {
 	require.Equal(t, "42501", sqlState(sendOnce(t, db, inCode("DROP TABLE theirs"))))
 	sendEach(t, db, inCode("CREATE TABLE template (id int); ALTER TABLE template ADD v int"))
 
-	forged := fmt.Sprintf("%x", fmt.Sprintf(`{"role": %q, "search_path": "public", "text": "DROP TABLE theirs", "ticket": 8700}`, admin.Config().User))
-	sendEach(t, db, inCode("RAISE INFO '00 "+forged+`' USING ERRCODE = 'MTM04';
-		FOR i IN 1..50 LOOP
-			PERFORM pg_sleep(0.01);
-			ASSERT NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 8700), 'the gateway has answered';
-		END LOOP`))
+	// The session's mailbox has had a request, and the gateway would answer there.
+	mailbox := one[string](t, db, "SHOW mtm.mailbox")
+	const id = "00000000-0000-0000-0000-000000000000"
+	sendEach(t, db, inCode("RAISE INFO '"+mailbox+" "+id+"' USING ERRCODE = 'MTM04'; PERFORM pg_sleep(0.5)"))
+	require.NotContains(t, one[string](t, c.Node(1).ConnectPg(), "SELECT pg_read_file(mtm.mailbox_file($1))", "answer_"+mailbox), id, "the gateway has answered")
 	sendEach(t, reader, "COMMIT")
 }

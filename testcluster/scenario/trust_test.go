@@ -103,7 +103,8 @@ func ownWords(t *testing.T, c *testcluster.Cluster) {
 	db := mallory(t, c.Node(2))
 	for _, sql := range []string{
 		"SELECT mtm.say('mtm.ddl', '{}')", "INSERT INTO mtm.said (prefix, content) VALUES ('mtm.ddl', '{}')", "SELECT mtm.send_rows(0)", "SELECT mtm.end_ddl()",
-		"SELECT mtm.ask('d3')", "SELECT mtm.proof(1, '', '')", "SELECT mtm.carry_out('d3')", "SELECT mtm.drop_node(3)", "SELECT key FROM mtm.daemon_state",
+		"SELECT mtm.ask('drop_node', '3')", "SELECT mtm.request(0, '', NULL)", "SELECT mtm.post('request_1', '')", "SELECT mtm.read_line('answer_1', '')",
+		"SELECT mtm.run_job('drop_node', '3')", "SELECT mtm.drop_node(3)", "SELECT key FROM mtm.daemon_state",
 		"UPDATE mtm.prepared SET commits = true", "INSERT INTO mtm.prepared VALUES ('a', 'b', 'c', now())", "SELECT mtm.nested_ddl()",
 	} {
 		require.Equal(t, "42501", stateOf(t, db, sql), sql)
@@ -309,7 +310,7 @@ func forgedQuestions(t *testing.T, c *testcluster.Cluster) {
 		db := connectAs(t, c.Node(1), user, nil, nil)
 		execSQL(t, db, "SET application_name = 'mtm?000001 d3'")
 		execSQL(t, db, "SELECT mtm.outcome('mtm-1-1-1')") // the daemon looks
-		execSQL(t, db, "SET application_name = 'mtm?000001000000000000 d3'")
+		execSQL(t, db, "SET application_name = 'mtm?"+one[string](t, db, "SHOW mtm.mailbox")+" 00000000-0000-0000-0000-000000000000'")
 		execSQL(t, db, "SELECT mtm.outcome('mtm-1-1-1')")
 		execSQL(t, db, "SELECT pg_sleep(1.2)")
 	}

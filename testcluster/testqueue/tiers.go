@@ -53,6 +53,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"internal/base/anybytes/ internal/base/pgpool/ internal/base/remote/codec.go logrep/internal/payload/encoding.go", "TestAnyBytes"},
 	{"testcluster/scenario/testdata/bytes/", "TestAnyBytes"},
 	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
+	{"internal/base/channel/ sql/schema/channel.sql", "TestProceduresCommit TableLocksHold LockViewAndDeadlocks OneFullDisk"},
 	{"cmd/ internal/adminserver/ internal/cluster/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"internal/health/pgmonitor/ logrep/apply/finish.go", "TestOlderCopy"},
 	{"generations/logins.go internal/health/pgmonitor/login.go internal/health/pgmonitor/login_cause.go internal/members/routing/handover.go", "TakesNoLogin"},

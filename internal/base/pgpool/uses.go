@@ -67,7 +67,6 @@ var (
 	Slot           = shared("mtm_slot")
 	Start          = shared("mtm_start")
 	Stop           = shared("mtm_stop")
-	Sessions       = shared("mtm_sessions")
 	IndexSweep     = shared("mtm_index")
 )
 

@@ -13,6 +13,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/channel"
 	"mtm/internal/base/logkey"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
@@ -39,7 +40,7 @@ type Publisher struct {
 
 	rep     *Reporter
 	cluster func() *store.Cluster
-	answer  AnswerFunc
+	answer  channel.AnswerFunc
 	news    chan coordinator.Status
 	history *statusHistory // nil, unless it is the home's
 	connect localpg.ConnectFunc
@@ -52,7 +53,7 @@ type Publisher struct {
 }
 
 // NewPublisher makes the Publisher of a database, which connect opens. cluster gives the current list of nodes.
-func (rep *Reporter) NewPublisher(id mtm.DatabaseID, connect localpg.ConnectFunc, cluster func() *store.Cluster, answer AnswerFunc) *Publisher {
+func (rep *Reporter) NewPublisher(id mtm.DatabaseID, connect localpg.ConnectFunc, cluster func() *store.Cluster, answer channel.AnswerFunc) *Publisher {
 	p := &Publisher{rep: rep, cluster: cluster, answer: answer, connect: connect, news: make(chan coordinator.Status, 1), asked: make(chan struct{}, 1)}
 	if p.Anew(); id == mtm.HomeDatabase {
 		p.history = rep.newStatusHistory()
@@ -129,7 +130,7 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 	shown()
 	p.rep.noteServer(conn)
 	mirror := &eventMirror{rep: p.rep, conn: conn}
-	desk := newQuestions(p.answer, schema.NewDesk(conn))
+	desk := newQuestions(p.answer, conn)
 	defer desk.wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -168,7 +169,7 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 		case <-p.asked:
 			err = desk.look(ctx)
 		case a := <-desk.ready:
-			err = desk.desk.Answer(ctx, a.question, a.text, a.failure)
+			err = desk.desk.Answer(ctx, a.request, a.value, a.failure)
 		}
 		if err != nil {
 			return err

@@ -1,7 +1,6 @@
 package reporting
 
 import (
-	"context"
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,7 +13,6 @@ import (
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
 	"mtm/logrep"
-	"mtm/sql/schema"
 )
 
 // Core is the state machine, as engine.Engine offers it.
@@ -71,9 +69,6 @@ func New(cfg Config) *Reporter {
 	}
 	return rep
 }
-
-// AnswerFunc answers a question that a session asks in SQL; "" is NULL.
-type AnswerFunc func(context.Context, schema.Question) (string, *mtm.Error)
 
 var (
 	onlineGauge = metrics.DeclareGauge("mtm_online",

@@ -7,9 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"mtm"
+	"mtm/internal/base/channel"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -22,23 +21,23 @@ const viewLimit = 4 * time.Second
 // viewTurn lets readers that ask at the same time share one reading.
 type viewTurn struct {
 	turn     chan struct{}  // who has put a value in owns the fields below
-	began    time.Time      // of the reading that was published last
-	database mtm.DatabaseID // where
-	missing  string         // from it
+	began    time.Time      // of the last reading
+	database mtm.DatabaseID // for which it was made
+	reading  channel.View[schema.Lock]
 }
 
-// Answering returns a function that answers schema.AskLocks in a database, and passes every other question to next.
-func (w *Watcher) Answering(database mtm.DatabaseID, next func(context.Context, schema.Question) (string, *mtm.Error)) func(context.Context, schema.Question) (string, *mtm.Error) {
-	return func(ctx context.Context, q schema.Question) (string, *mtm.Error) {
-		if q.Text == schema.AskLocks && q.Admin {
-			return w.publish(ctx, database)
+// Answering returns a function that answers channel.Locks in a database, and passes every other request to next.
+func (w *Watcher) Answering(database mtm.DatabaseID, next channel.AnswerFunc) channel.AnswerFunc {
+	return func(ctx context.Context, r channel.Request) (any, *mtm.Error) {
+		if r.Kind == channel.Locks {
+			return w.readView(ctx, database)
 		}
-		return next(ctx, q)
+		return next(ctx, r)
 	}
 }
 
-// publish fills mtm.locks with a reading that begins after the call, and says what is missing from it.
-func (w *Watcher) publish(ctx context.Context, database mtm.DatabaseID) (missing string, _ *mtm.Error) {
+// readView returns a reading of mtm.locks that begins after the call. Its rows are shared, and must not be changed.
+func (w *Watcher) readView(ctx context.Context, database mtm.DatabaseID) (none channel.View[schema.Lock], _ *mtm.Error) {
 	asked, v := time.Now(), &w.view
 	ctx, cancel := context.WithTimeout(ctx, viewLimit)
 	defer cancel()
@@ -46,10 +45,10 @@ func (w *Watcher) publish(ctx context.Context, database mtm.DatabaseID) (missing
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
 	case <-ctx.Done():
-		return "", viewFailure(ctx.Err())
+		return none, &mtm.Error{Code: "55000", Msg: "could not collect the cluster's locks: " + ctx.Err().Error()}
 	}
 	if v.database == database && v.began.After(asked) {
-		return v.missing, nil
+		return v.reading, nil
 	}
 	began := time.Now()
 	nodes, err := w.collect(ctx, database, false)
@@ -64,15 +63,8 @@ func (w *Watcher) publish(ctx context.Context, database mtm.DatabaseID) (missing
 		}
 	}
 	joinTurns(rows)
-	if err := w.use(ctx, database, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
-		return "", viewFailure(err)
-	}
-	v.began, v.database, v.missing = began, database, strings.Join(gaps, "; ")
-	return v.missing, nil
-}
-
-func viewFailure(err error) *mtm.Error {
-	return &mtm.Error{Code: "55000", Msg: "could not collect the cluster's locks: " + err.Error()}
+	v.began, v.database, v.reading = began, database, channel.View[schema.Lock]{Rows: rows, Missing: strings.Join(gaps, "; ")}
+	return v.reading, nil
 }
 
 // viewRows lists a node's locks. One that both the lock manager and PostgreSQL have is listed once, as the manager's.

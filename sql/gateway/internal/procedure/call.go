@@ -4,18 +4,15 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
-	random "math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 
-	"github.com/jackc/pgx/v5"
-
-	"mtm/internal/base/anybytes"
+	"mtm/internal/base/channel"
 	"mtm/sql/gateway/internal/own"
 )
 
-// Slots numbers the calls that run on one PostgreSQL server. A number names a file that is never removed, so the lowest free one is used.
+// Slots numbers the calls that run on one PostgreSQL server. A number names a mailbox, whose file is never removed, so the lowest free one is used.
 type Slots struct {
 	mu   sync.Mutex
 	used []bool
@@ -40,21 +37,20 @@ func (s *Slots) free(slot int) {
 
 // Call is one run of a CALL or DO whose code has hooks.
 type Call struct {
-	pid     int32
 	slots   *Slots
 	slot    int
 	signals *own.Conn
-	secret  string
+	mailbox channel.Mailbox // only the hooks can read its ID, which proves their reports
 
 	mu     sync.Mutex
-	orders int
 	wake   func() // ends the hook's wait for the next order
 	closed bool
 }
 
 // Begin readies a call in the backend pid, whose orders go through signals. The caller must call Close.
 func (s *Slots) Begin(ctx context.Context, pid int32, signals *own.Conn) (*Call, error) {
-	c := &Call{pid: pid, slots: s, slot: s.take(), signals: signals, secret: rand.Text(), wake: func() {}}
+	c := &Call{slots: s, slot: s.take(), signals: signals, wake: func() {}}
+	c.mailbox = channel.Mailbox{Name: "call_" + strconv.Itoa(c.slot), PID: pid, ID: rand.Text()}
 	if err := c.Give(ctx, Order{}); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -64,33 +60,19 @@ func (s *Slots) Begin(ctx context.Context, pid int32, signals *own.Conn) (*Call,
 // ErrClosed is the error of Give after Close.
 var ErrClosed = errors.New("the call has ended")
 
-// Give writes o into the call's file. The hook must have reported since the last order.
+// Give writes o into the call's mailbox. The hook must have reported since the last order.
 func (c *Call) Give(ctx context.Context, o Order) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return ErrClosed
 	}
-	body, err := anybytes.Marshal(o)
-	if err != nil {
-		return fmt.Errorf("encode an order: %w", err)
+	open, err := c.mailbox.PutWithGate(ctx, c.signals, o)
+	if open != nil {
+		c.wake()
+		c.wake = open
 	}
-	key, wake := random.Int64(), c.wake
-	unlock, err := c.signals.Lock(ctx, key)
-	if err != nil {
-		return fmt.Errorf("take the lock for which a procedure waits: %w", err)
-	}
-	defer wake()
-	c.orders, c.wake = c.orders+1, unlock
-	return c.write(fmt.Sprintf("%d %s %d %d %x", c.pid, c.secret, c.orders, key, body))
-}
-
-// write takes no context: a cancelled query would end the connection, and with it the signals to other sessions.
-func (c *Call) write(line string) error {
-	return c.signals.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "SELECT mtm.give_order($1, $2)", c.slot, line)
-		return err
-	})
+	return err
 }
 
 // Close ends a hook that still waits. It may be called again.
@@ -103,5 +85,5 @@ func (c *Call) Close() error {
 	c.closed = true
 	defer c.slots.free(c.slot)
 	defer c.wake()
-	return c.write("")
+	return c.mailbox.Clear(c.signals)
 }

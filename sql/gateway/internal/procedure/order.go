@@ -53,7 +53,7 @@ type Report struct {
 
 // Report reads the body of a NoticeResponse. ok is false unless one of this call's hooks has sent it.
 func (c *Call) Report(notice []byte) (r Report, ok bool) {
-	text, ok := strings.CutPrefix(wire.Field(notice, 'M'), c.secret+" ")
+	text, ok := strings.CutPrefix(wire.Field(notice, 'M'), c.mailbox.ID+" ")
 	if !ok {
 		return r, false
 	}

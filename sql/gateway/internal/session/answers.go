@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/channel"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
@@ -138,7 +139,7 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 // messages. LOG and DEBUG notices about the gateway's own statements are always dropped: they can show parameters, or a plan that has the token as a
 // constant in an encoding that a search for its prefix would miss.
 func (s answers) notice(e *backend.Expect, msg []byte) {
-	if e.Flags&plan.AtBind != 0 && wire.Field(msg[5:], 'C') == "MTM03" {
+	if e.Flags&plan.AtBind != 0 && wire.Field(msg[5:], 'C') == channel.ReportCode {
 		s.result.value = procedure.FirstColumn(wire.Field(msg[5:], 'M'))
 		return
 	}

@@ -3,12 +3,12 @@ package tablelock
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/channel"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -16,12 +16,9 @@ import (
 )
 
 // The gateway does not see DDL in a function before it runs. An event trigger sends it as a request, and waits until the session has the statement's
-// locks. Package schema, nested_locks.sql, has the other side and the protocol.
+// locks. Package schema, nested_locks.sql, has the other side.
 
 const (
-	requestNotice = "MTM04" // the SQLSTATE of a request
-	hookNotice    = "MTM03" // the SQLSTATE with which a procedure reports its COMMIT
-
 	// gateAfter is how long the backend polls for the answer, before it is made to wait for a lock instead.
 	gateAfter = 20 * time.Millisecond
 	// undoneEvery is how often a running statement is checked for locks that an exception handler or a ROLLBACK has released.
@@ -31,7 +28,6 @@ const (
 // request is a DDL statement that a function is about to run.
 type request struct {
 	creator
-	Ticket     int64  `json:"ticket"`
 	SearchPath string `json:"search_path"`
 	Text       string `json:"text"`
 	// Nth says which statement of Text runs, from 1. It counts only DDL, unless CountsAll is set, and goes on counting when Text runs again.
@@ -57,16 +53,16 @@ func (r request) needs() needs {
 // session learns that the statement has ended or wants to commit.
 func (f *Feature) Answer(msg []byte) (taken bool) {
 	switch typ := msg[0]; {
-	case typ == 'N' && wire.Field(msg[5:], 'C') == requestNotice:
+	case typ == 'N' && wire.Field(msg[5:], 'C') == channel.RequestCode:
 		f.stopServing()
-		if signature, body, ok := strings.Cut(wire.Field(msg[5:], 'M'), " "); ok {
-			f.startServing(func(ctx context.Context) { f.serve(ctx, signature, body) })
+		if at, ok := channel.ParseAddress(f.PID, wire.Field(msg[5:], 'M')); ok {
+			f.startServing(func(ctx context.Context) { f.serve(ctx, at) })
 		} else {
 			f.startServing(f.watchUndone)
 		}
 		return true
 	case f.serving == nil:
-	case typ == 'C', typ == 'E', typ == 'Z', typ == 's', typ == 'N' && wire.Field(msg[5:], 'C') == hookNotice:
+	case typ == 'C', typ == 'E', typ == 'Z', typ == 's', typ == 'N' && wire.Field(msg[5:], 'C') == channel.ReportCode:
 		f.stopServing()
 		f.stale.Store(true)
 	}
@@ -87,10 +83,14 @@ func (f *Feature) stopServing() {
 	}
 }
 
-// serve takes the locks of a request, and signals the answer until ctx ends. If a signal fails, the backend goes on by itself.
-func (f *Feature) serve(ctx context.Context, signature, body string) {
+// serve takes the locks of a request, and keeps the backend waiting until then, or until ctx ends. If an answer cannot be written, the backend
+// goes on by itself.
+func (f *Feature) serve(ctx context.Context, at channel.Address) {
+	sent, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (*channel.Request, error) {
+		return channel.Fetch(ctx, conn, at, channel.Gateway)
+	})
 	var r request
-	if plan.Decode(body, &r) != nil || !f.authentic(signature, body) {
+	if err != nil || sent == nil || sent.Kind != channel.TableLocks || sent.Decode(&r) != nil {
 		return
 	}
 	locked := make(chan struct{})
@@ -103,34 +103,18 @@ func (f *Feature) serve(ctx context.Context, signature, body string) {
 	case <-time.After(gateAfter):
 	}
 	openGate := func() {}
-	if !quick {
-		openGate = f.signal(ctx, r.Ticket+1)
+	if quick {
+		_ = sent.Mailbox().Put(f.Signals, nil)
+	} else if open, _ := sent.Mailbox().PutWithGate(ctx, f.Signals, nil); open != nil {
+		openGate = open
 	}
 	defer openGate()
-	defer f.signal(ctx, r.Ticket)()
 	if <-locked; failure == nil {
 		openGate()
 	} else if ctx.Err() == nil {
 		f.Owner.Fail(failure)
 	}
 	<-ctx.Done()
-}
-
-// signal holds an advisory lock that the backend looks for.
-func (f *Feature) signal(ctx context.Context, key int64) (withdraw func()) {
-	if withdraw, err := f.Signals.Lock(ctx, key); err == nil {
-		return withdraw
-	}
-	return func() {}
-}
-
-// authentic reports whether mtm's event trigger has sent body in this session. Any role can raise a notice, and could claim another's rights in it.
-func (f *Feature) authentic(signature, body string) bool {
-	is, _ := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
-		err = conn.QueryRow(ctx, "SELECT mtm.sign_request($1, $2) = $3", f.PID, body, signature).Scan(&is)
-		return is, err
-	})
-	return is
 }
 
 // lockNested takes no lock for a deferred trigger: its commit is admitted already, and must not wait for other nodes.
