@@ -64,7 +64,8 @@ BEGIN ATOMIC
 END;
 
 -- Removes what earlier releases ask with. A table that a transaction has read stays, because it must not keep the node from being upgraded.
-DROP FUNCTION IF EXISTS mtm.ask(text), mtm.proof, mtm.mask, mtm.carry_out(text), mtm.carry_out(text, text), mtm.sign_request, mtm.give_order, mtm.order_file;
+DROP FUNCTION IF EXISTS mtm.ask(text), mtm.proof(int, text, text), mtm.mask(int, int, text, bytea), mtm.carry_out(text), mtm.carry_out(text, text),
+    mtm.sign_request(int, text), mtm.give_order(int, text), mtm.order_file(int);
 DO $$
 DECLARE
     old text;
