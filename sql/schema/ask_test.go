@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/netip"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/channel"
+	"mtm/internal/base/testpg"
 )
 
 // answering runs a daemon's desk that looks all the time, until the test ends. It announced itself.
@@ -188,6 +190,28 @@ func TestMailboxesMayHoldAnything(t *testing.T) {
 			END LOOP; END $$; SET mtm.mailbox = '`+chosen+`'`)
 		require.Equal(t, []string{"aborted", own}, query(t, conn, askOutcome+`; SHOW mtm.mailbox`))
 	}
+}
+
+// The disk is filled anew for each session, whose mailboxes do not exist yet.
+func TestSparesServeOnAFullDisk(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 1<<20)
+	require.NoError(t, os.Chmod(string(small), 0o777))
+	conn, daemon := announced(t)
+	mustExec(t, conn, `CREATE OR REPLACE FUNCTION mtm.mailbox_file(mailbox text) RETURNS text
+		RETURN regexp_replace(current_setting('data_directory'), '/[^/]+', '../', 'g') || '`+string(small)+`/' || mailbox`)
+	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) {
+		if r.Kind == channel.LastGID {
+			return strings.Repeat("x", 2<<20), nil
+		}
+		return "aborted", nil
+	})
+	require.Equal(t, "aborted", <-asking(t, conn, askOutcome))
+	for range 3 {
+		small.Fill(t, 0)
+		require.Equal(t, "aborted", <-asking(t, connectWith(t, conn.Config().Database, "postgres"), askOutcome))
+	}
+	require.Equal(t, "53100", <-asking(t, conn, `SELECT mtm.last_gid()`), "the answer does not fit")
+	require.Equal(t, "aborted", <-asking(t, conn, askOutcome), "the desk goes on")
 }
 
 func TestReleasedDeskSpeaksInTexts(t *testing.T) {

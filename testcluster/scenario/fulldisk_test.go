@@ -32,7 +32,7 @@ func TestOneFullDiskHurtsNobodyElse(t *testing.T) {
 	empty := small.Fill(t, 0)
 	awaitCheck(t, c, `^MTM CRITICAL.*node 3: the disk of \S+ is full: statements that add rows fail until .* \[disk_space\]`)
 	awaitHealth(t, c, http.StatusOK, http.StatusOK, http.StatusServiceUnavailable)
-	require.Equal(t, "committed", one[string](t, direct, "SELECT mtm.outcome($1)", gid), "its mailboxes are new")
+	require.Equal(t, "committed", one[string](t, direct, "SELECT mtm.outcome($1)", gid))
 	require.Positive(t, one[int](t, direct, "SELECT (SELECT count(*) FROM mtm.sessions) + (SELECT count(*) FROM mtm.locks)"))
 	require.Equal(t, "53100", stateOf(t, writing, "COMMIT"))
 	for sql, want := range map[string]string{
