@@ -71,7 +71,7 @@ BEGIN
             FROM given WHERE value IS NOT NULL AND coalesce(role, item) IN (TABLE standing) AND (kind, role) IS DISTINCT FROM ('role', current_user::text))
         SELECT (SELECT jsonb_agg(w) FROM want w), (SELECT jsonb_agg(f) FROM :replicated f WHERE CASE kind
                 WHEN 'comment' THEN class = 'ROLE' AND object IN (SELECT item FROM given WHERE kind = 'comment')
-                ELSE mtm.is_of_role(kind, role, class) AND (role IN (TABLE listed) OR kind <> 'role' AND (role IN (theirs, '') OR role ~ '^pg_')) END)
+                ELSE mtm.is_of_role(kind, role, class) AND (role IN (TABLE listed) OR kind <> 'role' AND (role IN (theirs, '') OR role ~ '^pg_' AND object !~ '^pg_')) END)
         INTO wanted, own;
         PERFORM mtm.change_globals(own, wanted);
     END LOOP;

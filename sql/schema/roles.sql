@@ -95,24 +95,46 @@ BEGIN
     RETURN true;
 END $$;
 
--- It grows with each write of this session to a catalog that has facts. It is NULL if PostgreSQL does not count.
-CREATE OR REPLACE FUNCTION mtm.global_writes() RETURNS text LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT sum(mtm.rows_written(c))::text
-    FROM unnest('{pg_authid,pg_auth_members,pg_db_role_setting,pg_shdescription,pg_shseclabel,pg_database,pg_tablespace,pg_parameter_acl}'::regclass[]) c
+-- For each catalog that has facts, a number that grows with this session's writes to it. It is NULL if PostgreSQL does not count.
+CREATE OR REPLACE FUNCTION mtm.global_writes() RETURNS jsonb LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT jsonb_object_agg(c, mtm.rows_written(c::regclass))
+    FROM unnest('{pg_authid,pg_auth_members,pg_db_role_setting,pg_shdescription,pg_shseclabel,pg_database,pg_tablespace,pg_parameter_acl}'::text[]) c
     WHERE current_setting('track_counts') = 'on'
+$$;
+
+-- The words of a mark (package audit) for the writers of those catalogs that are visible now: all before the horizon, and the listed ones. A
+-- statement may delete a row that came later, which no comparison would show.
+CREATE OR REPLACE FUNCTION mtm.visible_writers() RETURNS SETOF text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
+    WITH recent AS (SELECT pg_snapshot_xmin(s)::text::int8 AS first, pg_snapshot_xmax(s)::text::int8 AS next FROM pg_current_snapshot() s)
+    SELECT 'horizon:' || first % 4294967296 FROM recent
+    UNION ALL
+    SELECT 'seen:' || string_agg(x::text, ',') FROM (
+        SELECT x, row_number() OVER () / 100 FROM recent, (SELECT xmin FROM pg_authid UNION SELECT xmin FROM pg_auth_members UNION SELECT xmin FROM pg_db_role_setting
+            UNION SELECT xmin FROM pg_shdescription UNION SELECT xmin FROM pg_shseclabel UNION SELECT xmin FROM pg_database UNION SELECT xmin FROM pg_tablespace
+            UNION SELECT xmin FROM pg_parameter_acl) w (x)
+        WHERE (x::text::int8 - first) & 4294967295 < next - first) w (x, part) GROUP BY part
 $$;
 
 -- Notes the facts, for mtm.tell_roles. One further row has mtm.global_writes.
 CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    words text;
 BEGIN
-    IF current_setting('transaction_read_only') = 'off' AND mtm.restore_gateway() THEN
-        PERFORM mtm.tell_roles(true), mtm.mark('enter'); -- anybody may call this, also while they are noted
-        INSERT INTO mtm.noted_roles (xid, kind, a, item, name, value)
-            SELECT pg_current_xact_id(), fact ->> 'kind', (fact ->> 'roleid')::oid, key, fact ->> 'role', fact::text FROM mtm.replicated_globals()
-            UNION ALL SELECT pg_current_xact_id(), 'writes', NULL, NULL, NULL, mtm.global_writes();
-        PERFORM mtm.note_owners(), mtm.mark('roles leave');
+    IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
+        RETURN;
+    ELSIF (mtm.state()).roles_noted THEN -- anybody may call this, also while they are noted
+        PERFORM mtm.tell_roles(false);
+        RETURN;
     END IF;
+    PERFORM mtm.mark('enter roles');
+    FOR words IN SELECT mtm.visible_writers() LOOP
+        PERFORM mtm.mark(words);
+    END LOOP;
+    INSERT INTO mtm.noted_roles (xid, kind, a, item, name, value)
+        SELECT pg_current_xact_id(), fact ->> 'kind', (fact ->> 'roleid')::oid, key, fact ->> 'role', fact::text FROM mtm.replicated_globals()
+        UNION ALL SELECT pg_current_xact_id(), 'writes', NULL, NULL, NULL, mtm.global_writes()::text;
+    PERFORM mtm.note_owners(), mtm.mark('leave');
 END $$;
 
 -- Has the other nodes run a statement as a superuser. here: an ALTER DATABASE means the one in which they run it, whatever its name is there.
@@ -130,13 +152,13 @@ BEGIN
 END $$;
 
 -- The facts that this transaction has changed since they were noted, as they were and are. What other transactions did, the other nodes have heard
--- from those, and it may be undone by now.
-CREATE OR REPLACE FUNCTION mtm.changed_globals() RETURNS TABLE (was jsonb, now jsonb)
+-- from those, and it may be undone by now. This one has not written the catalogs in quiet.
+CREATE OR REPLACE FUNCTION mtm.changed_globals(quiet regclass[]) RETURNS TABLE (was jsonb, now jsonb)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
     WITH noted AS (SELECT * FROM mtm.noted_roles WHERE xid = pg_current_xact_id() AND kind <> 'writes'), x AS (
         SELECT o.fact AS was, n.fact AS now, f.* FROM (SELECT item, value::jsonb FROM noted) o (key, fact) FULL JOIN mtm.replicated_globals() n USING (key),
             jsonb_to_record(coalesce(o.fact, n.fact)) f (kind text, class text, object text, name text, roleid oid, objid oid, grantorid oid, catalog oid)
-        WHERE o.fact IS DISTINCT FROM n.fact AND CASE WHEN n.fact IS NULL THEN mtm.rows_written(f.catalog) > 0 ELSE mtm.is_own(n.wrote) END
+        WHERE o.fact IS DISTINCT FROM n.fact AND CASE WHEN n.fact IS NULL THEN f.catalog <> ALL (quiet::oid[]) ELSE mtm.is_own(n.wrote) END
     ), gone AS ( -- DROP ROLE keeps this lock. Without it another session has dropped the role, and may have used the name again.
         SELECT roleid, EXISTS (SELECT FROM pg_locks l
             WHERE (l.pid, l.classid, l.objid, l.mode) = (pg_backend_pid(), 'pg_authid'::regclass, roleid, 'AccessExclusiveLock') AND l.locktype = 'object') AS own
@@ -168,6 +190,7 @@ DECLARE
     named text;
     told text := 'nothing';
     reassigned boolean;
+    quiet text[];
     written boolean;
     before jsonb;
     after jsonb;
@@ -176,13 +199,17 @@ BEGIN
         RETURN told;
     END IF;
     reassigned := mtm.has_reassigned();
-    written := reassigned OR NOT EXISTS (SELECT FROM mtm.noted_roles WHERE (xid, kind, value) = (pg_current_xact_id(), 'writes', mtm.global_writes()));
+    SELECT coalesce(array_agg(c.key) FILTER (WHERE c.value = noted.value::jsonb -> c.key), '{}'), reassigned OR bool_and(c.value = noted.value::jsonb -> c.key) IS NOT TRUE
+    INTO quiet, written FROM (SELECT value FROM mtm.noted_roles WHERE (xid, kind) = (pg_current_xact_id(), 'writes') OFFSET 0) noted, jsonb_each(mtm.global_writes()) c;
     IF NOT written AND NOT done THEN
         RETURN told;
     END IF;
-    PERFORM mtm.mark(CASE WHEN reassigned THEN 'enter reassigned' ELSE 'enter told' END), mtm.protect_without_events();
+    PERFORM mtm.mark(format('enter quiet:%s %s', array_to_string(quiet, ','), CASE WHEN reassigned THEN 'reassigned' ELSE 'told' END)), mtm.protect_without_events();
     PERFORM mtm.change_state('{"roles_noted": null}');
-    SELECT jsonb_agg(was) FILTER (WHERE was IS NOT NULL), jsonb_agg(now) FILTER (WHERE now IS NOT NULL) INTO before, after FROM mtm.changed_globals();
+    IF written THEN
+        SELECT jsonb_agg(was) FILTER (WHERE was IS NOT NULL), jsonb_agg(now) FILTER (WHERE now IS NOT NULL) INTO before, after
+        FROM mtm.changed_globals(quiet::regclass[]);
+    END IF;
     FOR one, named IN SELECT * FROM mtm.global_statements(before, after, false) LOOP
         IF one IS NULL THEN
             RAISE EXCEPTION 'a replicated database cannot be renamed or closed to connections in this way' USING ERRCODE = 'feature_not_supported',

@@ -1,6 +1,7 @@
 package statement
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -45,10 +46,16 @@ func (c *Code) readSource(language, source string, depth int) {
 	}
 }
 
+// quotedCommand matches what may begin the text of a command in a string of any language, up to the next semicolon.
+var quotedCommand = regexp.MustCompile(`(?i)['"$;]\s*(?:create|alter|drop|grant|revoke|reassign|comment|security)\s[^;]*`)
+
 // guess adds to Obscure code what its words suggest, also those in strings and comments. It can only add effects.
 func (c *Code) guess(source string) {
 	parts := wordsOf(source)
-	c.readRoles(len(parts), func(i int) string { return parts[i] })
+	for _, command := range quotedCommand.FindAllString(source, -1) {
+		words := wordsOf(command)
+		c.readRoles(len(words), func(i int) string { return words[i] })
+	}
 	for i, word := range parts {
 		c.Calls, c.Effects = append(c.Calls, CodeName(word)), c.Effects|builtinEffects[word]
 		switch {
@@ -109,7 +116,7 @@ func (c *Code) readRoles(n int, word func(int) string) {
 		switch {
 		case last == "on" && open != "":
 			changes, open = now == "role" || now == "database" || now == "tablespace" || now == "parameter", ""
-		case now == "grant" && last != "with", now == "revoke", now == "comment", now == "label":
+		case now == "grant" && last != "with", now == "revoke", open == "" && (now == "comment" || now == "label"):
 			open = now
 		case now == "to", now == "from", now == ";":
 			changes, open = now != ";" && (open == "grant" || open == "revoke"), ""

@@ -175,11 +175,12 @@ func TestWhichRelationsCodeNames(t *testing.T) {
 
 func TestWhichCodeChangesRoles(t *testing.T) {
 	for source, want := range map[string]bool{
-		"CREATE ROLE r": true, "ALTER USER u LOGIN": true, "GRANT staff TO app": true, "REVOKE ADMIN OPTION FOR a FROM b": true, "REASSIGN OWNED BY a TO b": true,
+		"CREATE ROLE r": true, "GRANT label TO app": true, "ALTER USER u LOGIN": true, "GRANT staff TO app": true, "REVOKE ADMIN OPTION FOR a FROM b": true, "REASSIGN OWNED BY a TO b": true,
 		"REVOKE GRANT OPTION FOR CREATE ON DATABASE d FROM a": true, "SECURITY LABEL FOR p ON ROLE r IS NULL": true, "GRANT SET ON PARAMETER p TO a": true,
 		"EXECUTE format('DROP ROLE %I', who)": true, "command := 'GRANT ' || staff || ' TO ' || who; EXECUTE command": true,
 
-		"CREATE USER MAPPING FOR u SERVER s": false, "GRANT SELECT ON t TO a WITH GRANT OPTION; SELECT 1 FROM t": false, "EXECUTE command": false,
+		"EXECUTE command; -- create user profile\n RAISE 'cannot drop user %', who": false,
+		"CREATE USER MAPPING FOR u SERVER s":                                        false, "GRANT SELECT ON t TO a WITH GRANT OPTION; SELECT 1 FROM t": false, "EXECUTE command": false,
 		"EXECUTE 'GRANT ALL ON ' || name || ' TO app'": false, "SELECT comment FROM a JOIN b ON role = 'CREATE ROLE'": false,
 	} {
 		require.Equal(t, want, ReadCode(source).Commands&ChangesRoles != 0, source)

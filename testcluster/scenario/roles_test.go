@@ -60,3 +60,23 @@ func rolesInFunctions(t *testing.T, c *testcluster.Cluster) {
 	requireOnAllNodes(t, c, "", tenants)
 	execSQL(t, first, "RESET ROLE; DROP OWNED BY landlord, porter; DROP ROLE landlord, porter")
 }
+
+// rolesOutOfSight: code that changes roles in a way that no comparison shows fails, instead of changing one node.
+func rolesOutOfSight(t *testing.T, c *testcluster.Cluster) {
+	const state = "SELECT concat_ws(' ', to_regrole('latecomer'), pg_has_role('pg_monitor', 'pg_signal_backend', 'MEMBER'))"
+	db, other := c.Node(1).Connect(), c.Node(1).Connect()
+	execAll(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+	execSQL(t, other, "CREATE ROLE latecomer LOGIN")
+	execSQL(t, db, "DO 'BEGIN DROP ROLE latecomer; END'")
+	require.Equal(t, "40001", stateOf(t, db, "COMMIT"))
+	require.Equal(t, "0A000", stateOf(t, db, "DO 'BEGIN SET LOCAL track_counts = off; DROP ROLE latecomer; SET LOCAL track_counts = on; END'"))
+	execSQL(t, db, "DO 'BEGIN GRANT pg_signal_backend TO pg_monitor; END'")
+	requireOnAllNodes(t, c, "latecomer t", state)
+
+	// An open transaction keeps the writers of these rows above the horizon.
+	execAll(t, other, "BEGIN", "SELECT pg_current_xact_id()")
+	execAll(t, db, "ALTER ROLE latecomer NOLOGIN", "BEGIN", "SAVEPOINT s", "COMMENT ON ROLE latecomer IS 'late'", "COMMIT")
+	execAll(t, db, "BEGIN", "ALTER ROLE latecomer LOGIN", "DO 'BEGIN DROP ROLE latecomer; REVOKE pg_signal_backend FROM pg_monitor; END'", "COMMIT")
+	execSQL(t, other, "ROLLBACK")
+	requireOnAllNodes(t, c, "f", state)
+}

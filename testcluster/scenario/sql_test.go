@@ -92,6 +92,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
 		{"roles that functions make and change", rolesInFunctions},
+		{"roles that a comparison would miss", rolesOutOfSight},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},
 		{"rights on all tables", rightsOfMany},
 		{"peers derive what the origin derived", derivedAlike},

@@ -13,7 +13,7 @@ WITH roles AS (:roles), databases AS (
     UNION ALL -- Before PostgreSQL 16, a membership has no options of its own but ADMIN, and its grantor means nothing.
     SELECT 'member', m.member, 'ROLE', m.roleid, r.rolname, '', '', CASE WHEN j ? 'oid' THEN m.grantor END, m.admin_option,
         coalesce((j ->> 'inherit_option')::boolean, e.rolinherit), coalesce((j ->> 'set_option')::boolean, true), false, (j ->> 'oid')::int8, NULL, m.tableoid, m.xmin
-    FROM pg_auth_members m JOIN roles r ON r.oid = m.roleid JOIN roles e ON e.oid = m.member, to_jsonb(m) j WHERE r.rolname !~ '^pg_' OR e.rolname !~ '^pg_'
+    FROM pg_auth_members m JOIN roles r ON r.oid = m.roleid JOIN roles e ON e.oid = m.member, to_jsonb(m) j
     UNION ALL -- A list is taken apart, because with SET FROM CURRENT any role can store any text in it.
     SELECT 'setting', s.setrole, CASE WHEN d.oid IS NULL THEN '' ELSE 'DATABASE' END, s.setdatabase, coalesce(d.datname, ''), name,
         CASE WHEN is_list THEN coalesce(list.literals, quote_literal('')) ELSE quote_literal(raw) END, NULL, false, false, false, false, NULL,

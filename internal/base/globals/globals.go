@@ -90,10 +90,11 @@ func facts(roles, databases string) string {
 }
 
 // Merged returns a query of the facts in the FROM item from, as other servers can have them too: a privilege or membership that several roles
-// have granted is one fact, with all their options.
+// have granted is one fact, with all their options. Memberships among predefined roles are left out, since versions differ in them.
 func Merged(from string) string {
 	return `SELECT kind, role, class, object, name, value, bool_or(passes) AS passes, bool_or(inherits) AS inherits, bool_or(sets) AS sets, '' AS grantor,
-		min(age) AS age, of_owner, stored FROM ` + from + ` f GROUP BY kind, role, class, object, name, value, of_owner, stored`
+		min(age) AS age, of_owner, stored FROM ` + from + ` f WHERE kind <> 'member' OR role !~ '^pg_' OR object !~ '^pg_'
+		GROUP BY kind, role, class, object, name, value, of_owner, stored`
 }
 
 // Read returns this server's facts, with those of the current database.

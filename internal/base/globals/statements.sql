@@ -1,14 +1,17 @@
 -- The statements that turn the facts $1 into the facts $2, in their order, each with the database that it names, if any. Both sets are JSON arrays.
 -- If $3 is true, they are of different servers: facts are then paired by their names, and a privilege or membership counts whoever has granted it.
 -- Otherwise they are paired by their keys, so that a role can get another name. A statement is NULL if none may make the change.
+-- To revoke a privilege cascades, unless its fact has the field restricts.
 WITH given AS (
     SELECT f.*, wanted, CASE WHEN $3 THEN jsonb_build_array(f.kind, f.role, f.class, object_name, f.name)::text ELSE f.key END AS subject,
-        CASE WHEN f.class = 'DATABASE' THEN object_name END AS database, f.class || ' ' || quote_ident(object_name) AS target,
+        CASE WHEN f.class = 'DATABASE' THEN object_name END AS database, f.class || ' ' || CASE f.class WHEN 'PARAMETER' THEN dotted ELSE quote_ident(object_name) END AS target, dotted,
         CASE WHEN NOT ($3 AND wanted) THEN nullif(f.grantor, '') END AS giver
     FROM (VALUES (false, $1::jsonb), (true, $2::jsonb)) sets (wanted, facts),
         jsonb_to_recordset(facts) f (kind text, role text, class text, object text, name text, value text, passes boolean, inherits boolean, sets boolean,
-            grantor text, age int8, key text),
-        concat(CASE WHEN f.class = 'DATABASE' AND f.object = '' THEN current_database() ELSE f.object END) object_name
+            grantor text, age int8, key text, restricts boolean),
+        concat(CASE WHEN f.class = 'DATABASE' AND f.object = '' THEN current_database() ELSE f.object END) object_name,
+        LATERAL (SELECT string_agg(quote_ident(part), '.') -- the name of a parameter may be longer than an identifier
+            FROM string_to_table(CASE WHEN f.class = 'PARAMETER' THEN f.object WHEN f.kind = 'setting' THEN f.name END, '.') part) d (dotted)
 ), sides AS (
     SELECT subject, wanted, ROW(min(value), CASE min(kind) WHEN 'role' THEN min(role) END, bool_or(passes), bool_or(inherits), bool_or(sets))::text AS state
     FROM given GROUP BY 1, 2
@@ -18,8 +21,8 @@ WITH given AS (
     SELECT min(role) FROM changed WHERE kind = 'role' GROUP BY subject HAVING NOT bool_or(wanted)
 )
 SELECT t.statement, f.database
-FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wanted <> f.wanted AND other.giver IS NOT DISTINCT FROM f.giver
-        AND NOT ($3 AND f.kind = 'member'),
+FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wanted <> f.wanted AND NOT ($3 AND f.kind = 'member')
+        AND f.kind <> 'grant',
     LATERAL (SELECT current_setting('server_version_num')::int >= 160000, coalesce(quote_ident(nullif(f.role, '')), 'PUBLIC'),
         CASE WHEN f.role = '' AND f.class <> '' THEN 'ALTER ' || f.target
             ELSE concat('ALTER ROLE ', coalesce(quote_ident(nullif(f.role, '')), 'ALL'), CASE WHEN f.class <> '' THEN ' IN ' || f.target END) END,
@@ -32,11 +35,12 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         WHERE f.kind = 'member' AND NOT f.wanted AND other.kind IS NULL
         UNION ALL SELECT 1, format('REVOKE ADMIN OPTION FOR %I FROM %I', f.object, f.role)
         WHERE f.kind = 'member' AND NOT f.wanted AND NOT by_grantor AND f.passes AND NOT other.passes
-        UNION ALL SELECT 1, concat(as_giver, format('REVOKE %s ON %s FROM %s CASCADE', f.name, f.target, whom), CASE WHEN $3 AND f.giver <> '' THEN '; RESET ROLE' END)
+        UNION ALL SELECT 1, concat(as_giver, format('REVOKE %s ON %s FROM %s', f.name, f.target, whom), CASE WHEN f.restricts IS NOT TRUE THEN ' CASCADE' END,
+            CASE WHEN $3 AND f.giver <> '' THEN '; RESET ROLE' END)
         WHERE f.kind = 'grant' AND NOT f.wanted
         UNION ALL SELECT 2, format('ALTER %s OWNER TO CURRENT_USER', f.target) WHERE f.kind = 'owner' AND NOT f.wanted AND f.role IN (TABLE dropped)
         UNION ALL SELECT CASE WHEN f.wanted THEN 7 ELSE 2 END, format('REASSIGN OWNED BY %I TO %I', f.role, f.object) WHERE f.kind = 'reassignment'
-        UNION ALL SELECT 2, format('%s RESET %I', alter, f.name) WHERE f.kind = 'setting' AND NOT f.wanted AND other.kind IS NULL
+        UNION ALL SELECT 2, format('%s RESET %s', alter, f.dotted) WHERE f.kind = 'setting' AND NOT f.wanted AND other.kind IS NULL
         UNION ALL SELECT 2, describe || ' IS NULL' WHERE f.kind IN ('comment', 'label') AND NOT f.wanted AND other.kind IS NULL
         UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', f.role) WHERE f.kind = 'role' AND NOT f.wanted AND other.kind IS NULL
         UNION ALL SELECT 4, format('ALTER ROLE %I RENAME TO %I', other.role, f.role) WHERE f.kind = 'role' AND f.wanted AND other.role <> f.role
@@ -53,7 +57,7 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         UNION ALL SELECT 7, format('ALTER %s OWNER TO %I', f.target, f.role) WHERE f.kind = 'owner' AND f.wanted
         UNION ALL SELECT 8, concat(as_giver, format('GRANT %s ON %s TO %s', f.name, f.target, whom), CASE WHEN f.passes THEN ' WITH GRANT OPTION' END)
         WHERE f.kind = 'grant' AND f.wanted
-        UNION ALL SELECT 8, format('%s SET %I TO %s', alter, f.name, f.value) WHERE f.kind = 'setting' AND f.wanted
+        UNION ALL SELECT 8, format('%s SET %s TO %s', alter, f.dotted, f.value) WHERE f.kind = 'setting' AND f.wanted
         UNION ALL SELECT 8, describe || ' IS ' || quote_literal(f.value) WHERE f.kind IN ('comment', 'label') AND f.wanted
         UNION ALL SELECT 8, format('ALTER %s %s %s', f.target, f.name, f.value) WHERE f.kind = 'option' AND f.wanted
     ) t (step, statement)

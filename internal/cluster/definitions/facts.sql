@@ -162,7 +162,7 @@ WITH ns AS (
         85, CASE kind WHEN 'owner' THEN role ELSE value END, format('SELECT mtm.change_globals(NULL, %L)', fact),
         CASE WHEN kind NOT IN ('owner', 'option') THEN format('SELECT mtm.change_globals(%L, NULL)', fact) END, NULL, NULL
     FROM mtm.globals(ARRAY(SELECT oid FROM pg_database WHERE datname = current_database())) g, concat(CASE role WHEN '' THEN 'PUBLIC' ELSE quote_ident(role) END) whom,
-        jsonb_build_array(to_jsonb(g) || CASE class WHEN 'DATABASE' THEN '{"object": ""}' ELSE '{}' END::jsonb) fact
+        jsonb_build_array(to_jsonb(g) || '{"restricts": true}' || CASE class WHEN 'DATABASE' THEN '{"object": ""}' ELSE '{}' END::jsonb) fact
     WHERE class = 'PARAMETER' OR class = 'DATABASE' AND (kind IN ('owner', 'option', 'comment') OR kind = 'grant' AND NOT of_owner OR (kind, role) = ('setting', ''))
     UNION ALL -- Outside of a schema, default privileges replace the built-in ones.
     SELECT 'default acl ' || identity, NULL, NULL, concat_ws(' ', privilege_type, whom, passing), 85, '',

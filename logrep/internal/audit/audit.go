@@ -106,7 +106,7 @@ func checkLoose(ctx context.Context, conn *pgconn.PgConn, xid uint32, k *walk) (
 		}
 	}
 	if len(left) == 0 {
-		return nil
+		return checkNoted(ctx, conn, slices.DeleteFunc(k.withRoles, m.local))
 	}
 	return refusal(left, m.facts)
 }

@@ -47,6 +47,8 @@ const (
 	// wordRoles marks in the WAL that mtm has saved a copy of the role catalogs. The following writes to them are replicated by comparing with that
 	// copy, and so do not abort the transaction.
 	wordRoles word = "roles"
+	// These three describe the copy, in the fields of a comparison. They are written as horizon:xid, seen:xid,… and quiet:catalog,….
+	wordHorizon, wordSeen, wordQuiet word = "horizon", "seen", "quiet"
 	// wordTold is logged in the WAL when mtm has compared the role catalogs with the copy that it saved before a statement, and sends the differences
 	// to the other nodes. The writes to those catalogs in between are thus replicated, and do not abort the transaction.
 	wordTold word = "told"
@@ -99,7 +101,8 @@ type walk struct {
 	// transaction.
 	changed string
 
-	rolesNoted bool
+	// compared is not nil while the roles are noted.
+	compared *comparison
 	// rolesFrom is the index in loose, the catalog writes not yet known to be replicated, at which mtm saved a copy of the role catalogs. Later
 	// writes to those catalogs are replicated by comparing them with that copy.
 	rolesFrom int
@@ -141,7 +144,9 @@ func (k *walk) mark(text string) {
 		case wordLarge:
 			k.commandOnLarge()
 		case wordRoles:
-			k.rolesNoted, k.rolesFrom = true, len(k.loose)
+			k.compared, k.rolesFrom = &comparison{}, len(k.loose)
+		case wordHorizon, wordSeen, wordQuiet:
+			k.broken = k.broken || k.compared == nil || !k.compared.read(w, argument)
 		case wordTold, wordReassigned:
 			k.endRoles(w == wordReassigned)
 		case wordSend:
@@ -164,7 +169,7 @@ func (k *walk) mark(text string) {
 }
 
 func (k *walk) enter(w word, state string) {
-	idle := len(k.spans) == 0 && !k.rolesNoted
+	idle := len(k.spans) == 0 && k.compared == nil
 	switch {
 	case k.trusted > 0, state == k.state, k.changed != "":
 	case idle && (state == "" || w == wordReset): // between statements, a client's RESET ALL cannot hide DDL from replication, so allow it
@@ -244,14 +249,17 @@ func covers(end word, w *write) bool {
 }
 
 func (k *walk) endRoles(reassigned bool) {
-	if !k.rolesNoted {
+	compared := k.compared
+	if k.compared = nil; compared == nil {
 		k.broken = true
 		return
 	}
-	k.rolesNoted = false
 	k.account(k.rolesFrom, func(w *write) bool {
+		if w.catalog.in(compared.quiet...) {
+			return false
+		}
 		if w.catalog.ofRoles() {
-			k.withRoles = append(k.withRoles, w)
+			k.withRoles, w.compared = append(k.withRoles, w), compared
 			return true
 		}
 		if w.ofLargeObject() {

@@ -83,6 +83,10 @@ type write struct {
 	// repeat the write, so it aborts the transaction unless it is replicated in another way.
 	hidden bool
 
+	// replacesOrigin is true if the write updates or deletes the row's committed version. compared is set if mtm.tell_roles has covered it.
+	replacesOrigin bool
+	compared       *comparison
+
 	// pages is set for pg_largeobject, whose consecutive row changes are merged into one entry. It has their block ranges, to find the rows to send
 	// to the other nodes, and their counts, to check that none is missed.
 	pages          *wal.Pages
@@ -144,11 +148,11 @@ func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, write
 }
 
 func (k *walk) write(position int, name catalog, e wal.CatalogEntry) *write {
-	r := &row{born: position}
+	r, replacesOrigin := &row{born: position}, false
 	if e.Op == wal.Updated || e.Op == wal.Deleted {
 		old := place{string(name), e.Old.String()}
 		if r = k.rows[old]; r == nil {
-			r = &row{origin: old.tid}
+			r, replacesOrigin = &row{origin: old.tid}, true
 		}
 		delete(k.rows, old)
 	}
@@ -159,7 +163,7 @@ func (k *walk) write(position int, name catalog, e wal.CatalogEntry) *write {
 	if name == "pg_authid" && r.deleted {
 		k.dropsRole()
 	}
-	w := &write{position: position, catalog: name, op: e.Op, row: r, file: e.File, pages: e.Pages}
+	w := &write{position: position, catalog: name, op: e.Op, row: r, file: e.File, pages: e.Pages, replacesOrigin: replacesOrigin}
 	if k.next == string(name) && w.updates() {
 		r.shared = true
 	} else {
