@@ -2,16 +2,17 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"mtm"
 	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/majority"
-	"mtm/internal/cluster/verify"
-	"mtm/proto/mtmpb"
+	"mtm/internal/operator/repairer"
 )
 
 const repairHelp = `repair compares the nodes as verify does, and mends what is wrong while clients keep writing. It shows its plan, and asks.
@@ -41,7 +42,7 @@ func newRepair() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "repair", Short: "Repair damaged nodes from the majority, while they are in use", Long: repairHelp, Args: noArgs,
 		Example: "  mtmctl repair --dry-run --cert-dir certs --node db1:7433\n  mtmctl repair --trust 2",
-		RunE:    func(cmd *cobra.Command, _ []string) error { return f.repair(cmd, (*repairer).byMajority) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return f.repair(cmd, repairer.ByMajority) },
 	}
 	f.addComparing(cmd)
 	f.fix.addDestructiveFlags(cmd)
@@ -50,192 +51,104 @@ func newRepair() *cobra.Command {
 	return cmd
 }
 
-// byMajority is the work of repair.
-func (r *repairer) byMajority(ctx context.Context) error {
-	all, sources := r.ids, r.sources
-	r.result.byMajority = true
-	if err := r.setStuckAside(ctx); err != nil {
+// repair connects to the nodes, has mend do the work, and prints its report.
+func (f *verifyFlags) repair(cmd *cobra.Command, mend func(context.Context, repairer.Options) (repairer.Report, error)) error {
+	o, err := f.repairOptions(cmd)
+	if err != nil {
 		return err
 	}
-	if err := r.compare(ctx); err != nil {
+	defer f.close()
+	if o.Nodes, err = f.nodesOf(cmd.Context(), o.IDs); err != nil {
 		return err
 	}
-	if err := r.inPlace(ctx, r.planByVote); err != nil {
+	r, err := mend(cmd.Context(), o)
+	if r.Result == nil || errors.Is(err, errDeclined) {
 		return err
 	}
-	copied, err := r.giveFreshCopies(ctx)
-	if copied {
-		r.ids, r.sources = all, sources
-		err = r.compare(ctx)
+	if shown := show(cmd, r, func(w io.Writer) { repairText(w, r) }); err != nil || shown != nil {
+		return errors.Join(err, shown)
 	}
-	if copied && err == nil && len(r.definitions(true)) > 0 { // of a node that could not be compared before; a copy does not align all of them
-		err = r.inPlace(ctx, r.planByVote)
+	if len(r.Reinit) > 0 {
+		return errDiffer
 	}
-	if err == nil && r.result.isSound() && !r.dryRun {
-		r.restartScrub(ctx)
-	}
-	r.refuseServers()
-	return err
+	return verdictOf(r.Result)
 }
 
-// restartScrub begins a pass if the last one has left a warning, which only the next can end. A failure leaves that warning, with its hint.
-func (r *repairer) restartScrub(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
-	defer cancel()
-	conn := r.conn(r.ids[0], mtm.HomeDatabase)
-	if scrub, err := conn.ChangeScrub(ctx, &mtmpb.ScrubChange{}); err == nil && len(scrub.Skipped) > 0 {
-		_, _ = conn.ChangeScrub(ctx, &mtmpb.ScrubChange{Start: true})
+// repairOptions gives all but the connections to the nodes.
+func (f *verifyFlags) repairOptions(cmd *cobra.Command) (o repairer.Options, err error) {
+	o = repairer.Options{
+		From: f.fix.from, Force: f.fix.force, Trust: f.fix.trust, DiscardData: f.fix.discardData, DryRun: f.fix.dryRun, Direct: map[int]string{},
+		Confirm: func(p repairer.Proposal) error { return f.propose(cmd, p) }, Unattended: f.fix.yes, HidesPlan: f.hidesPlan(),
+		Warn: func(line string) { reportProgress(cmd, "warning: "+line) }, CopyProgress: addProgress(cmd),
 	}
-}
-
-// arbiter chooses a node that no majority contradicts, or the trusted one. Without such a node it records a refusal, and gives 0.
-func (r *repairer) arbiter(subject string, wrong mtm.NodeSet, split bool) int {
-	sound := r.compared().Minus(wrong)
-	switch {
-	case sound.Has(mtm.NodeID(r.trust)):
-		return r.trust
-	case sound != 0 && !split:
-		return int(sound.IDs()[0])
+	if o.Sources, o.Compare, err = f.comparison(cmd); err != nil {
+		return o, err
 	}
-	hint := r.choice(0)
-	if r.trust != 0 { // as when its rows and the majority's share a unique value
-		hint = fmt.Sprintf("A majority contradicts node %d. Trust another node, or make all nodes equal to it: mtmctl verify --force --repair-from %[1]d", r.trust)
-	}
-	r.refuse(subject, "no node agrees with a majority in all of them", hint)
-	return 0
-}
-
-// planByVote has the nodes vote on each table in which something was found.
-func (r *repairer) planByVote(ctx context.Context) (plan []tableRepair, _ error) {
-	for _, t := range r.suspectTables() {
-		steps, err := r.planTable(ctx, t)
-		if isFatal(ctx, err) {
-			return nil, fmt.Errorf("table %s: %w", t, err)
+	for _, s := range o.Sources {
+		id, err := strconv.Atoi(s.Name)
+		if err != nil {
+			return o, err
 		}
-		for _, step := range steps {
-			if !slices.Contains(r.result.Reinit, step.Node) && !slices.ContainsFunc(r.result.Repairs, step.wasBusy) {
-				plan = append(plan, step)
-			}
+		if o.IDs, o.Configured = append(o.IDs, id), o.Configured.With(mtm.NodeID(id)); f.dev != "" {
+			o.Direct[id] = s.URL
 		}
 	}
-	return plan, nil
+	for _, skipped := range f.skip {
+		id, err := strconv.Atoi(skipped)
+		if err != nil || !mtm.NodeID(id).Valid() {
+			return o, usageError{fmt.Errorf("--skip %s: must be the ID of a node", skipped)}
+		}
+		o.Configured = o.Configured.With(mtm.NodeID(id))
+	}
+	for flag, id := range map[string]int{"--repair-from": o.From, "--trust": o.Trust} {
+		if id != 0 && !slices.Contains(o.IDs, id) {
+			return o, usageError{fmt.Errorf("%s %d: the nodes to compare are %s", flag, id, ids(o.IDs))}
+		}
+	}
+	return o, nil
 }
 
-// planTable gives a step for each node that is wrong in a table. If a row stays in dispute, it records a refusal.
-func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []tableRepair, err error) {
-	var vote admin.Vote
-	var tally admin.Tally
-	var mend mendFunc
-	var choice verify.Choice
-	equal := t.rows.Name == "" && !t.unread // or it is local, or dropped
-	if !equal {
-		r.options.Progress("voting on the rows of %s", t)
-		vote, tally, err = r.holdVote(ctx, t)
+func (f *verifyFlags) hidesPlan() bool { return f.fix.yes && f.quiet }
+
+// propose shows a plan, after the last comparison unless --yes answers the question, and asks.
+func (f *verifyFlags) propose(cmd *cobra.Command, p repairer.Proposal) error {
+	w := cmd.ErrOrStderr()
+	if p.Copy != nil {
+		reinitResult{Node: p.CopyTo, ReinitPlan: *p.Copy}.describe(w)
 	}
-	if t.damaged.Contains(r.compared()) {
-		if len(r.ids) < r.configured.Len() {
-			r.refuse("table "+t.String(), "all nodes that were compared show damage there, so another may have the only copy of some rows",
-				"Bring that node online, or save the table with pg_dump on a direct connection to it, and give it a fresh copy with mtmctl reinit.")
-			return nil, nil
-		}
-		reportProgress(r.cmd, fmt.Sprintf("warning: all nodes show damage in table %s: a row that none of them has is lost, unless a backup has it", t))
+	if !f.fix.yes {
+		verifyText(w, p.Comparison)
 	}
-	switch open := tally.Undecided + tally.Distrusted; {
-	case equal:
-	case err != nil:
-		r.refuse("table "+t.String(), "the nodes could not vote on its rows: "+err.Error(),
-			"Remove the cause, and repeat the command. Or give the damaged node a fresh copy with mtmctl reinit.")
+	if !f.hidesPlan() {
+		repairPlanText(w, p.Plan, true)
+		directWritesText(w, p.Undone)
+	}
+	return f.fix.confirm(cmd, p.Question)
+}
+
+// nodesOf connects to nodes. The address of one that --node does not give is taken from the others.
+func (t *target) nodesOf(ctx context.Context, wanted []int) (map[int]admin.Node, error) {
+	given, err := t.open()
+	if err != nil {
 		return nil, err
-	case tally.Materialized && t.damaged != 0 && 2*r.compared().Minus(t.damaged).Len() <= r.configured.Len():
-		r.refuse("materialized view "+t.String(), "no majority of the nodes is undamaged there",
-			"Run REFRESH MATERIALIZED VIEW through a gateway, and repeat the command.")
-		return nil, nil
-	case tally.Materialized: // it is rebuilt where its rows are right; the other nodes need a fresh copy
-		outvoted, _ := r.outvoted(t.rows.Rows)
-		t.faulty = t.faulty.Minus(outvoted)
-	case open > 0:
-		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.choice(vote.Doubted))
-		if tally.Distrusted > 0 || t.damaged != 0 { // a repair of the other rows would remove the evidence
-			return nil, nil
+	}
+	known := slices.Clone(given)
+	nodes := map[int]admin.Node{}
+	for _, id := range wanted {
+		find := func() int { return slices.IndexFunc(known, func(n admin.Node) bool { return n.ID == id }) }
+		for ; find() < 0 && len(given) > 0; given = given[1:] {
+			var members []admin.Node
+			err = ask(ctx, given[0], "nodes", &members)
+			known = append(known, members...)
 		}
-		fallthrough
-	default:
-		mend = func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error) {
-			tally, err := admin.RepairByVote(ctx, conn, vote, progress)
-			return tally.Done, err
+		if find() < 0 {
+			return nil, errors.Join(fmt.Errorf("the address of node %d is unknown: specify it with --node", id), err)
 		}
-		choice = r.choiceOf(vote)
-	}
-	for _, id := range r.ids {
-		if rows, outvoted := tally.Outvoted[id]; outvoted || t.faulty.Has(mtm.NodeID(id)) {
-			plan = append(plan, tableRepair{tableName: t.tableName, Node: id, RepairedRows: rows, mend: mend, choice: choice, damaged: t.damaged.Has(mtm.NodeID(id))})
+		node := known[find()]
+		if node.Admin, err = t.dial(node.Peer, id); err != nil {
+			return nil, err
 		}
+		nodes[id] = node
 	}
-	return plan, nil
-}
-
-// choiceOf foretells a vote.
-func (r *repairer) choiceOf(vote admin.Vote) verify.Choice {
-	rule := majority.Rule{Configured: r.configured, Damaged: vote.Damaged, Doubted: vote.Doubted, Straying: vote.Straying, Trusted: vote.Trusted}
-	return func(nodes []int, versions [][]int64, keyless bool) int {
-		voters := make([]mtm.NodeID, len(nodes))
-		for i, at := range nodes {
-			voters[i] = mtm.NodeID(r.ids[at])
-		}
-		winner, _ := rule.Decide(voters, versions, keyless)
-		return slices.Index(voters, winner)
-	}
-}
-
-// holdVote finds the nodes that are doubted in a table, and counts the votes. It returns the vote that changes the rows.
-func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vote, tally admin.Tally, err error) {
-	at := max(slices.IndexFunc(r.ids, func(id int) bool { return !slices.Contains(r.result.Reinit, id) }), 0)
-	count := func() {
-		tally, err = admin.RepairByVote(ctx, r.conn(r.ids[at], t.DatabaseID), vote, r.counter())
-	}
-	vote = admin.Vote{Table: t.Table, DryRun: true, Damaged: t.damaged, Doubted: t.damaged}
-	count()
-	first, straying := vote, mtm.NodeSet(0)
-	for id, rows := range tally.Outvoted {
-		if rows.Inserted > 0 {
-			vote.Doubted = vote.Doubted.With(mtm.NodeID(id))
-		}
-		if rows.Deleted > 0 {
-			straying = straying.With(mtm.NodeID(id))
-		}
-	}
-	if 2*straying.Len() > r.configured.Len() { // fewer change no vote
-		vote.Straying = straying
-	}
-	disputed := tally.Undecided+tally.Distrusted > 0 || straying != 0 || tally.Materialized
-	for _, id := range r.ids {
-		if err == nil && disputed && !t.damaged.Has(mtm.NodeID(id)) {
-			var blank int64
-			if blank, err = admin.CountBlankPages(ctx, r.conn(id, t.DatabaseID), t.Table); blank > 0 {
-				t.damaged = t.damaged.With(mtm.NodeID(id))
-			}
-		}
-	}
-	vote.Damaged, vote.Doubted, vote.Trusted = t.damaged, vote.Doubted.Union(t.damaged), mtm.NodeID(r.trust)
-	if err == nil && vote != first {
-		count()
-	}
-	vote.DryRun = false
-	return vote, tally, err
-}
-
-// refuse records what is not repaired, and the way on.
-func (r *repairer) refuse(subject, why, hint string) {
-	r.result.Refused = append(r.result.Refused, refusal{subject, why, hint})
-}
-
-// choice tells the operator how to decide what no majority decides.
-func (r *repairer) choice(doubted mtm.NodeSet) string {
-	switch sound := r.compared().Minus(doubted); sound.Len() {
-	case 0:
-		return "All nodes show damage there. Restore a backup, or choose the best node for mtmctl verify --force --repair-from."
-	case 1:
-		return fmt.Sprintf("Only node %d shows no damage there. Run mtmctl repair --trust %[1]d", sound.IDs()[0])
-	}
-	return "mtmctl verify shows the values, with --skip for a node that cannot read them. Choose the node that is right, and repeat with --trust and its ID."
+	return nodes, nil
 }

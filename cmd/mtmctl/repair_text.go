@@ -7,104 +7,51 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/verify"
+	"mtm/internal/operator/repairer"
 )
 
-// repairResult is the last comparison, and what was changed before and after it. With DryRun, nothing was.
-type repairResult struct {
-	*verify.Result
-	RepairFrom       int                `json:"repair_from,omitempty"`
-	DryRun           bool               `json:"dry_run"`
-	Repairs          []tableRepair      `json:"repairs"`
-	Refused          []refusal          `json:"refused,omitempty"`
-	IncidentsCleared []int              `json:"incidents_cleared"` // nodes
-	IncidentsLeft    []int              `json:"incidents_left"`    // nodes that have had one since the comparison began
-	Reinit           []int              `json:"reinit"`            // nodes that need a fresh copy, ascending
-	Copied           []int              `json:"copied,omitempty"`  // nodes that have got one
-	RolesRepaired    bool               `json:"roles_repaired"`
-	Mended           []definitionRepair `json:"mended_definitions,omitempty"`
-	Undone           []directWrite      `json:"direct_writes,omitempty"` // that a plan which was not carried out would undo
-
-	faults           map[int]admin.Faults
-	rolesFrom, donor int
-	byMajority       bool
-}
-
-// refusal is something that repair has left as it is.
-type refusal struct {
-	Subject string `json:"subject"`
-	Reason  string `json:"reason"`
-	Hint    string `json:"hint"`
-}
-
-// record adds steps that were taken, or planned. A step replaces an earlier attempt that has failed and changed nothing.
-func (r *repairResult) record(p repairPlan) {
-	if p.rolesFrom != 0 {
-		r.RolesRepaired, r.rolesFrom = true, p.rolesFrom
-	}
-	for _, d := range p.definitions {
-		r.Mended = append(slices.DeleteFunc(r.Mended, func(old definitionRepair) bool {
-			return old.Node == d.Node && old.databaseID == d.databaseID && !old.isPossible()
-		}), d)
-	}
-	for _, step := range p.tables {
-		r.Repairs = append(slices.DeleteFunc(r.Repairs, func(old tableRepair) bool {
-			return old.isLike(step) && old.Error != "" && !old.changesRows() && !old.busy
-		}), step)
-	}
-}
-
-// isSound reports whether the nodes are equal, and none is left with a table that it should have rebuilt.
-func (r repairResult) isSound() bool { return r.Equal && len(r.Reinit) == 0 && !r.isHeldUp() }
-
-// isHeldUp reports whether something was left as it is, until an operator has acted.
-func (r repairResult) isHeldUp() bool {
-	return len(r.Refused) > 0 || slices.ContainsFunc(r.Repairs, func(step tableRepair) bool { return step.busy }) ||
-		slices.ContainsFunc(r.Mended, func(step definitionRepair) bool { return step.busy })
-}
-
-// text begins with what was done, or with the plan. A dry run ends with the comparison, which may be long.
-func (r repairResult) text(w io.Writer) {
+// repairText begins with what was done, or with the plan. A dry run ends with the comparison, which may be long.
+func repairText(w io.Writer, r repairer.Report) {
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) }
-	steps := repairPlan{definitions: r.Mended, tables: r.Repairs}
+	steps := repairer.Plan{Definitions: r.Mended, Tables: r.Repairs}
 	if r.DryRun {
-		steps.rolesFrom = r.rolesFrom
-		steps.text(w, true)
-		r.restText(w)
+		steps.RolesFrom = r.RolesFrom
+		repairPlanText(w, steps, true)
+		restText(w, r)
 		if r.Equal && len(r.Repairs)+len(r.IncidentsCleared) == 0 {
 			line("nothing to repair")
 		}
 		line("")
-		r.comparisonText(w, "see the plan")
+		comparisonText(w, r, "see the plan")
 		line("dry run: nothing was changed")
 		return
 	}
-	steps.text(w, false)
+	repairPlanText(w, steps, false)
 	for _, id := range r.Copied {
 		line("node %d has a fresh copy", id)
 	}
-	r.comparisonText(w, "see below")
+	comparisonText(w, r, "see below")
 	stray := func(d verify.Difference) bool {
-		return d.Kind == "role" && d.On[slices.Index(r.Nodes, strconv.Itoa(r.rolesFrom))] == ""
+		return d.Kind == "role" && d.On[slices.Index(r.Nodes, strconv.Itoa(r.RolesFrom))] == ""
 	}
 	switch {
 	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, stray):
-		line("roles were changed to match node %d. A role that it lacks stays: drop that on a direct connection, or repair from its node with --force", r.rolesFrom)
+		line("roles were changed to match node %d. A role that it lacks stays: drop that on a direct connection, or repair from its node with --force", r.RolesFrom)
 	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, verify.Difference.OfRoles):
-		line("roles were changed to match node %d, but mtmd's role keeps its attributes, and a node of release 0.6.0 its comments: change those on a direct connection to template1", r.rolesFrom)
+		line("roles were changed to match node %d, but mtmd's role keeps its attributes, and a node of release 0.6.0 its comments: change those on a direct connection to template1", r.RolesFrom)
 	case r.RolesRepaired:
-		line("roles were changed to match node %d", r.rolesFrom)
+		line("roles were changed to match node %d", r.RolesFrom)
 	}
-	r.restText(w)
+	restText(w, r)
 }
 
 // comparisonText has instead in place of the advice to run the repair.
-func (r repairResult) comparisonText(w io.Writer, instead string) {
+func comparisonText(w io.Writer, r repairer.Report, instead string) {
 	shown := *r.Result
 	shown.Findings = slices.Clone(shown.Findings)
 	for i, f := range shown.Findings {
-		if f.Table != "" && strings.HasPrefix(f.Repair, verify.RunRepair) && r.byMajority {
+		if f.Table != "" && strings.HasPrefix(f.Repair, verify.RunRepair) && r.ByMajority {
 			shown.Findings[i].Repair = instead
 		}
 	}
@@ -112,7 +59,7 @@ func (r repairResult) comparisonText(w io.Writer, instead string) {
 }
 
 // restText has what is not repaired in place, and what becomes of the incidents.
-func (r repairResult) restText(w io.Writer) {
+func restText(w io.Writer, r repairer.Report) {
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) }
 	for _, x := range r.Refused {
 		line("not repaired: %s: %s", x.Subject, x.Reason)
@@ -120,12 +67,12 @@ func (r repairResult) restText(w io.Writer) {
 	}
 	for _, id := range r.Reinit {
 		switch {
-		case r.donor == 0:
+		case r.Donor == 0:
 			line("node %d: it needs a fresh copy, and gets one when the rest is repaired", id)
-		case r.DryRun && r.byMajority:
-			line("node %d: to get a fresh copy of node %d, because it cannot be repaired in place", id, r.donor)
+		case r.DryRun && r.ByMajority:
+			line("node %d: to get a fresh copy of node %d, because it cannot be repaired in place", id, r.Donor)
 		default:
-			line("node %d: its definitions or tables cannot be repaired in place: run mtmctl reinit %[1]d --donor %d%s", id, r.donor, discardFlag(r.faults[id].Bypassed))
+			line("node %d: its definitions or tables cannot be repaired in place: run mtmctl reinit %[1]d --donor %d%s", id, r.Donor, repairer.DiscardFlag(r.Faults[id].Bypassed))
 		}
 	}
 	directWritesText(w, r.Undone)
@@ -141,26 +88,26 @@ func (r repairResult) restText(w io.Writer) {
 	}
 }
 
-func directWritesText(w io.Writer, undone []directWrite) {
+func directWritesText(w io.Writer, undone []repairer.DirectWrite) {
 	for _, d := range undone {
 		_, _ = fmt.Fprintf(w, "node %d: writes have bypassed its gateway, and the repair will undo them\n", d.Node)
 		_, _ = fmt.Fprintf(w, "  %s\n", d.Keep)
 	}
 }
 
-func (p repairPlan) text(w io.Writer, planned bool) {
-	if p.rolesFrom != 0 {
-		_, _ = fmt.Fprintf(w, "roles would be changed to match node %d\n", p.rolesFrom)
+func repairPlanText(w io.Writer, p repairer.Plan, planned bool) {
+	if p.RolesFrom != 0 {
+		_, _ = fmt.Fprintf(w, "roles would be changed to match node %d\n", p.RolesFrom)
 	}
-	for _, d := range p.definitions {
-		d.text(w, planned)
+	for _, d := range p.Definitions {
+		definitionRepairText(w, d, planned)
 	}
-	repairsText(w, p.tables, planned)
+	repairsText(w, p.Tables, planned)
 }
 
-func (d definitionRepair) text(w io.Writer, planned bool) {
+func definitionRepairText(w io.Writer, d repairer.DefinitionRepair, planned bool) {
 	line := func(subject, what string) {
-		_, _ = fmt.Fprintf(w, "node %d, %s%s: %s\n", d.Node, subject, inDatabase(d.Database), what)
+		_, _ = fmt.Fprintf(w, "node %d, %s%s: %s\n", d.Node, subject, verify.InDatabase(d.Database), what)
 	}
 	if d.Error != "" {
 		line("definitions", "not repaired: "+d.Error)
@@ -174,13 +121,13 @@ func (d definitionRepair) text(w io.Writer, planned bool) {
 		}
 	}
 	for _, object := range d.Left {
-		if d.mayNeedCopy() {
+		if d.MayNeedCopy() {
 			line(object, "cannot be repaired in place")
 		}
 	}
 }
 
-func repairsText(w io.Writer, repairs []tableRepair, planned bool) {
+func repairsText(w io.Writer, repairs []repairer.TableRepair, planned bool) {
 	for _, t := range repairs {
 		format := "node %d, table %s: %d inserted, %d updated, %d deleted\n"
 		if planned {
@@ -188,11 +135,11 @@ func repairsText(w io.Writer, repairs []tableRepair, planned bool) {
 		} else if t.Rebuilt {
 			format = "node %d, table %s: %d inserted, %d updated, %d deleted, rebuilt\n"
 		}
-		if t.Error == "" || t.changesRows() {
-			_, _ = fmt.Fprintf(w, format, t.Node, t.tableName, t.Inserted, t.Updated, t.Deleted)
+		if t.Error == "" || t.ChangesRows() {
+			_, _ = fmt.Fprintf(w, format, t.Node, t.TableName, t.Inserted, t.Updated, t.Deleted)
 		}
 		if t.Error != "" {
-			_, _ = fmt.Fprintf(w, "node %d, table %s: not repaired: %s\n", t.Node, t.tableName, t.Error)
+			_, _ = fmt.Fprintf(w, "node %d, table %s: not repaired: %s\n", t.Node, t.TableName, t.Error)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/verify"
+	"mtm/internal/operator/repairer"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
@@ -110,7 +111,7 @@ func (f *verifyFlags) run(cmd *cobra.Command) error {
 		return err
 	}
 	if repair {
-		return f.repair(cmd, (*repairer).fromOneNode)
+		return f.repair(cmd, repairer.FromOneNode)
 	}
 	sources, o, err := f.comparison(cmd)
 	if err != nil {
@@ -226,7 +227,7 @@ func verifyText(w io.Writer, r *verify.Result) {
 		if t.More {
 			more = "at least "
 		}
-		fmt.Fprintf(w, "table %s%s: %s%d rows differ\n", t.Name, inDatabase(t.Database), more, len(t.Rows))
+		fmt.Fprintf(w, "table %s%s: %s%d rows differ\n", t.Name, verify.InDatabase(t.Database), more, len(t.Rows))
 		for _, d := range t.Rows {
 			differenceText(w, "  ", r.Nodes, d)
 		}
@@ -256,21 +257,13 @@ func findingText(w io.Writer, nodes []string, f verify.Finding) {
 	if f.Warning {
 		level = "warning"
 	}
-	_, _ = fmt.Fprintf(w, "%s: %s: %s%s\n", level, f.Kind, f.Name, inDatabase(f.Database))
+	_, _ = fmt.Fprintf(w, "%s: %s: %s%s\n", level, f.Kind, f.Name, verify.InDatabase(f.Database))
 	for i, on := range f.On {
 		if on != "" {
 			_, _ = fmt.Fprintf(w, "  node %s: %s\n", nodes[i], on)
 		}
 	}
 	_, _ = fmt.Fprintf(w, "  repair: %s\n", f.Repair)
-}
-
-// inDatabase follows the name of an object that is not in the home.
-func inDatabase(name string) string {
-	if name == "" {
-		return ""
-	}
-	return fmt.Sprintf(" in database %q", name)
 }
 
 func differenceText(w io.Writer, indent string, nodes []string, d verify.Difference) {
@@ -281,7 +274,7 @@ func differenceText(w io.Writer, indent string, nodes []string, d verify.Differe
 	if d.Kind == verify.LargeObjects {
 		note = " (not decided)"
 	}
-	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, inDatabase(d.Database)+note)
+	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, verify.InDatabase(d.Database)+note)
 	for i, on := range d.On {
 		if on == "" {
 			on = "(none)"

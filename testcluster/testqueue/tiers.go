@@ -60,7 +60,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"internal/base/fulldisk/ internal/node/disks/ sql/gateway/fulldisk.go", "OneFullDisk"},
 	{"internal/cluster/overview/ internal/health/reporting/ internal/node/engine/renew.go testcluster/faults/", "TestCommonFaults"},
 	{"internal/health/pgmonitor/standby.go", "HangingStandby"},
-	{"cmd/mtmctl/repair.go cmd/mtmctl/repair_definitions.go cmd/mtmctl/repair_keys.go internal/base/indexprobe/ internal/cluster/definitions/ internal/cluster/majority/ internal/health/repair/ internal/health/scrub/ internal/cluster/verify/ logrep/rowsync/", "TestDamage"},
+	{"cmd/mtmctl/repair.go internal/operator/repairer/ internal/base/indexprobe/ internal/cluster/definitions/ internal/cluster/majority/ internal/health/repair/ internal/health/scrub/ internal/cluster/verify/ logrep/rowsync/", "TestDamage"},
 	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/nodes.md docs/referee.md docs/credentials.md docs/setup.md docs/upgrade.md", "InstallationManual FifteenCommands"},
 	{"packaging/ scripts/install.sh scripts/dist.sh", "TestMakeInstall TestTarball TestRPM"},
 	{"cmd/mtmctl/internal/container/ packaging/container/ docs/containers.md", "TestContainers"},

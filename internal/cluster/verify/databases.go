@@ -101,6 +101,14 @@ func (lists databaseLists) difference(d schema.Database, changing bool) Differen
 	return difference
 }
 
+// InDatabase follows the name of an object. The home's name is empty, and is left out.
+func InDatabase(name string) string {
+	if name == "" {
+		return ""
+	}
+	return fmt.Sprintf(" in database %q", name)
+}
+
 // include adds the result of another database. What the whole server shares is listed once.
 func (r *Result) include(other *Result, d schema.Database) {
 	r.Equal, r.Tables, r.Rows = r.Equal && other.Equal, r.Tables+other.Tables, r.Rows+other.Rows
@@ -126,7 +134,7 @@ func (r *Result) include(other *Result, d schema.Database) {
 		r.Findings = append(r.Findings, f)
 	}
 	for _, m := range other.Misplaced {
-		m.Name = fmt.Sprintf("%s in database %q", m.Name, d.Name)
+		m.Name += InDatabase(d.Name)
 		r.Misplaced = append(r.Misplaced, m)
 	}
 }

@@ -95,11 +95,7 @@ func (svc *Service) recordFault(t admin.SuspectTable, finder, fault string) erro
 		defer in.writing.Unlock()
 		return in.save(*in.now.Load()) // an earlier attempt may have failed
 	}
-	what := "table " + t.Table
-	if t.Database != "" {
-		what += fmt.Sprintf(" in database %q", t.Database)
-	}
-	what += " " + fault
+	what := "table " + t.Table + verify.InDatabase(t.Database) + " " + fault
 	svc.cfg.Counted()
 	in.log.Error("incident: a table must be repaired", events.Key, overview.EventIncident, "what", what, "repair", verify.RunRepair)
 	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: t.Damaged, Table: admin.EncodeSuspectTable(t)}, finder)

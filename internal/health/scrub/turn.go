@@ -184,12 +184,7 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 }
 
 // name adds the database to the name of an object outside the home.
-func (t *turn) name(object string) string {
-	if t.database.ID == mtm.HomeDatabase {
-		return object
-	}
-	return fmt.Sprintf("%s in database %q", object, t.database.Name)
-}
+func (t *turn) name(object string) string { return object + verify.InDatabase(t.database.Name) }
 
 var errNotAligned = errors.New("the nodes have not reached the same commits")
 

@@ -1,4 +1,4 @@
-package main
+package repairer
 
 import (
 	"context"
@@ -14,11 +14,11 @@ import (
 	"mtm/internal/pgconf"
 )
 
-// definitionRepair is the change of the definitions of one database on one node.
-type definitionRepair struct {
+// DefinitionRepair is the change of the definitions of one database on one node.
+type DefinitionRepair struct {
 	Node     int            `json:"node"`
 	Database string         `json:"database,omitempty"`
-	Objects  []objectRepair `json:"objects"`
+	Objects  []ObjectRepair `json:"objects"`
 	Left     []string       `json:"left,omitempty"` // the objects that no statement mends
 	Error    string         `json:"error,omitempty"`
 
@@ -27,17 +27,17 @@ type definitionRepair struct {
 	busy       bool // an object could not be locked
 }
 
-// objectRepair is what happens to an object.
-type objectRepair struct {
+// ObjectRepair is what happens to an object.
+type ObjectRepair struct {
 	Object string `json:"object"`
 	Action string `json:"action"` // create, change or drop
 }
 
-func (d definitionRepair) isPossible() bool { return len(d.Objects) > 0 && d.Error == "" }
+func (d DefinitionRepair) isPossible() bool { return len(d.Objects) > 0 && d.Error == "" }
 
-// mayNeedCopy reports whether a plan leaves something that differs. An extension brings and takes objects of all kinds.
-func (d definitionRepair) mayNeedCopy() bool {
-	return d.Error != "" || len(d.Left) > 0 && !slices.ContainsFunc(d.Objects, func(o objectRepair) bool { return strings.HasPrefix(o.Object, "extension ") })
+// MayNeedCopy reports whether a plan leaves something that differs. An extension brings and takes objects of all kinds.
+func (d DefinitionRepair) MayNeedCopy() bool {
+	return d.Error != "" || len(d.Left) > 0 && !slices.ContainsFunc(d.Objects, func(o ObjectRepair) bool { return strings.HasPrefix(o.Object, "extension ") })
 }
 
 // sourceOf is a node that has the right definition in d; 0 if that is not decided. It prefers the nodes that are right in all.
@@ -46,10 +46,10 @@ func (r *repairer) sourceOf(d verify.Difference, wrong mtm.NodeSet) int {
 	switch right := r.compared().Minus(outvoted); {
 	case d.Undecided:
 		return 0
-	case r.from != 0:
-		return r.from
+	case r.From != 0:
+		return r.From
 	case split:
-		return r.trust
+		return r.Trust
 	case right.Minus(wrong) != 0:
 		return int(right.Minus(wrong).IDs()[0])
 	default:
@@ -58,7 +58,7 @@ func (r *repairer) sourceOf(d verify.Difference, wrong mtm.NodeSet) int {
 }
 
 // planDefinitions gives a step for each node and database in which one is wrong.
-func (r *repairer) planDefinitions(ctx context.Context) (plan []definitionRepair, _ error) {
+func (r *repairer) planDefinitions(ctx context.Context) (plan []DefinitionRepair, _ error) {
 	differences := r.definitions(false)
 	wrong, _ := r.outvoted(differences)
 	var objects []map[int][]string // of each step, by source
@@ -68,10 +68,10 @@ func (r *repairer) planDefinitions(ctx context.Context) (plan []definitionRepair
 			continue
 		}
 		for _, id := range r.unlike(source, []verify.Difference{d}).IDs() {
-			at := slices.IndexFunc(plan, func(step definitionRepair) bool { return step.Node == int(id) && step.databaseID == d.DatabaseID })
+			at := slices.IndexFunc(plan, func(step DefinitionRepair) bool { return step.Node == int(id) && step.databaseID == d.DatabaseID })
 			if at < 0 {
 				at, objects = len(plan), append(objects, map[int][]string{})
-				plan = append(plan, definitionRepair{Node: int(id), Database: d.Database, databaseID: d.DatabaseID})
+				plan = append(plan, DefinitionRepair{Node: int(id), Database: d.Database, databaseID: d.DatabaseID})
 			}
 			objects[at][source] = append(objects[at][source], d.Kind+" "+d.Name)
 		}
@@ -83,14 +83,14 @@ func (r *repairer) planDefinitions(ctx context.Context) (plan []definitionRepair
 			plan[i].Error = err.Error()
 		}
 	}
-	return slices.DeleteFunc(plan, func(step definitionRepair) bool {
-		return slices.ContainsFunc(r.result.Mended, func(d definitionRepair) bool { return d.busy && d.Node == step.Node })
+	return slices.DeleteFunc(plan, func(step DefinitionRepair) bool {
+		return slices.ContainsFunc(r.result.Mended, func(d DefinitionRepair) bool { return d.busy && d.Node == step.Node })
 	}), nil
 }
 
 // describe reads the objects on their sources and on the node, and notes what would happen to each.
-func (r *repairer) describe(ctx context.Context, step *definitionRepair, objects map[int][]string) error {
-	for _, id := range r.ids {
+func (r *repairer) describe(ctx context.Context, step *DefinitionRepair, objects map[int][]string) error {
+	for _, id := range r.IDs {
 		if len(objects[id]) > 0 {
 			d, err := admin.ReadDefinitions(ctx, r.conn(id, step.databaseID), objects[id])
 			if err != nil {
@@ -122,7 +122,7 @@ func (r *repairer) describe(ctx context.Context, step *definitionRepair, objects
 	}
 	for _, object := range step.want.Objects {
 		if action := actions[object]; action != "" {
-			step.Objects = append(step.Objects, objectRepair{object, action})
+			step.Objects = append(step.Objects, ObjectRepair{object, action})
 		} else if !touched[object] {
 			step.Left = append(step.Left, object)
 		}
@@ -130,16 +130,16 @@ func (r *repairer) describe(ctx context.Context, step *definitionRepair, objects
 	return nil
 }
 
-func (r *repairer) repairDefinitions(ctx context.Context, plan []definitionRepair) error {
+func (r *repairer) repairDefinitions(ctx context.Context, plan []DefinitionRepair) error {
 	for _, step := range plan {
 		var err error
 		if step.isPossible() {
-			r.options.Progress("repairing definitions%s on node %d", inDatabase(step.Database), step.Node)
+			r.Compare.Progress("repairing definitions%s on node %d", verify.InDatabase(step.Database), step.Node)
 			if err = admin.MendDefinitions(ctx, r.conn(step.Node, step.databaseID), step.want); err != nil {
 				step.Error, step.busy = err.Error(), errors.Is(err, admin.ErrBusy)
 			}
 		}
-		if r.result.record(repairPlan{definitions: []definitionRepair{step}}); isFatal(ctx, err) {
+		if r.result.record(Plan{Definitions: []DefinitionRepair{step}}); isFatal(ctx, err) {
 			return fmt.Errorf("the definitions of node %d: %w", step.Node, err)
 		}
 	}
@@ -150,13 +150,13 @@ func (r *repairer) repairDefinitions(ctx context.Context, plan []definitionRepai
 func (r *repairer) refuseServers() {
 	for _, d := range r.result.Definitions {
 		stored := func(other verify.Difference) bool { return !other.OfServer() && strings.HasPrefix(other.Name, d.Name) }
-		if !d.OfServer() || d.Undecided || r.dryRun && slices.ContainsFunc(r.result.Definitions, stored) {
+		if !d.OfServer() || d.Undecided || r.DryRun && slices.ContainsFunc(r.result.Definitions, stored) {
 			continue
 		}
 		hint := pgconf.FixSurroundings("the version of the collation")
 		if d.Kind == string(verify.ServerSetting) {
 			hint = pgconf.Difference{Name: d.Name}.Fix()
 		}
-		r.refuse(d.Kind+" "+d.Name+inDatabase(d.Database), "it belongs to the server, so a fresh copy would not change it", hint)
+		r.refuse(d.Kind+" "+d.Name+verify.InDatabase(d.Database), "it belongs to the server, so a fresh copy would not change it", hint)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package repairer
 
 import (
 	"context"
@@ -17,20 +17,20 @@ import (
 // touchedKey is a foreign key of a table whose rows a plan changes.
 type touchedKey struct {
 	*verify.ForeignKey
-	database tableName // without a table
+	database TableName // without a table
 	node     int       // one that is changed
 }
 
 // breach is a key that has orphans.
 type breach struct {
 	*verify.Breach
-	database tableName // without a table
+	database TableName // without a table
 }
 
 // foresee finds the keys that a plan would break, and notes those that it touches.
-func (r *repairer) foresee(ctx context.Context, plan []tableRepair) (all []breach, _ error) {
+func (r *repairer) foresee(ctx context.Context, plan []TableRepair) (all []breach, _ error) {
 	r.foreseen = nil
-	var databases []tableName
+	var databases []TableName
 	for _, step := range plan {
 		if d := step.in(""); step.mayChangeRows() && !slices.Contains(databases, d) {
 			databases = append(databases, d)
@@ -46,10 +46,10 @@ func (r *repairer) foresee(ctx context.Context, plan []tableRepair) (all []breac
 }
 
 // foreseeIn checks the keys of one database; if scope names a table, only those that refer to it.
-func (r *repairer) foreseeIn(ctx context.Context, scope tableName, plan []tableRepair) (all []breach, _ error) {
+func (r *repairer) foreseeIn(ctx context.Context, scope TableName, plan []TableRepair) (all []breach, _ error) {
 	database := scope.in("")
-	plan = slices.DeleteFunc(slices.Clone(plan), func(step tableRepair) bool { return !step.mayChangeRows() || step.in("") != database })
-	keys, err := verify.OpenKeys(ctx, r.sources, database.Database, slices.Index(r.ids, r.model()))
+	plan = slices.DeleteFunc(slices.Clone(plan), func(step TableRepair) bool { return !step.mayChangeRows() || step.in("") != database })
+	keys, err := verify.OpenKeys(ctx, r.Sources, database.Database, slices.Index(r.IDs, r.model()))
 	if err != nil {
 		return nil, err
 	}
@@ -59,13 +59,13 @@ func (r *repairer) foreseeIn(ctx context.Context, scope tableName, plan []tableR
 		choices[step.Table] = step.choice
 	}
 	for _, key := range keys.All {
-		at := slices.IndexFunc(plan, func(step tableRepair) bool {
+		at := slices.IndexFunc(plan, func(step TableRepair) bool {
 			return slices.Contains(key.Children, step.Table) || slices.Contains(key.Parents, step.Table)
 		})
 		if at < 0 || scope.Table != "" && !slices.Contains(key.Parents, scope.Table) {
 			continue
 		}
-		r.options.Progress("checking foreign key %s", key)
+		r.Compare.Progress("checking foreign key %s", key)
 		r.foreseen = append(r.foreseen, touchedKey{key, database, plan[at].Node})
 		if found, err := keys.Foresee(ctx, key, choices); err != nil {
 			return nil, err
@@ -89,12 +89,12 @@ func (r *repairer) stopFor(breaches []breach, err error) error {
 }
 
 // keepParents checks the keys that refer to a table once more, just before a step takes rows from it. A damaged table must get its rows back in any case.
-func (r *repairer) keepParents(ctx context.Context, plan []tableRepair, step tableRepair) error {
+func (r *repairer) keepParents(ctx context.Context, plan []TableRepair, step TableRepair) error {
 	refers := func(k touchedKey) bool { return k.database == step.in("") && slices.Contains(k.Parents, step.Table) }
 	if step.damaged || step.Updated+step.Deleted == 0 || !slices.ContainsFunc(r.touched, refers) {
 		return nil
 	}
-	return r.stopFor(r.foreseeIn(ctx, step.tableName, plan))
+	return r.stopFor(r.foreseeIn(ctx, step.TableName, plan))
 }
 
 // model is the node whose foreign keys all will have.
@@ -102,46 +102,46 @@ func (r *repairer) model() int {
 	constraints := slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool { return d.Kind != "constraint" && d.Kind != "column" })
 	outvoted, split := r.outvoted(constraints)
 	switch right := r.compared().Minus(outvoted); {
-	case r.from != 0:
-		return r.from
-	case r.trust != 0 && (split || right == 0):
-		return r.trust
+	case r.From != 0:
+		return r.From
+	case r.Trust != 0 && (split || right == 0):
+		return r.Trust
 	case right != 0:
 		return int(right.IDs()[0])
 	}
-	return r.ids[0]
+	return r.IDs[0]
 }
 
 // keepKeys reports whether a plan breaks no key, once the trusted node has decided the tables in which it would. Else it records a refusal.
-func (r *repairer) keepKeys(ctx context.Context, p *repairPlan) (safe bool, _ error) {
-	breaches, err := r.foresee(ctx, p.tables)
+func (r *repairer) keepKeys(ctx context.Context, p *Plan) (safe bool, _ error) {
+	breaches, err := r.foresee(ctx, p.Tables)
 	if err != nil || len(breaches) == 0 {
 		return err == nil, err
 	}
-	if r.trust != 0 {
-		if plan, taken, err := r.takeFrom(ctx, r.trust, p.tables, breaches); err != nil || taken != nil {
-			p.tables = plan
+	if r.Trust != 0 {
+		if plan, taken, err := r.takeFrom(ctx, r.Trust, p.Tables, breaches); err != nil || taken != nil {
+			p.Tables = plan
 			return err == nil, err
 		}
 	}
-	hint, err := r.wayOut(ctx, p.tables, breaches)
+	hint, err := r.wayOut(ctx, p.Tables, breaches)
 	r.refuseBreaches(breaches, hint)
 	return false, err
 }
 
 // takeFrom changes a plan so that node source decides tables, until no key is broken. It tries a key's parents before its children.
 // taken lists those tables, and is nil if that does not help, or if source shows damage in one.
-func (r *repairer) takeFrom(ctx context.Context, source int, plan []tableRepair, breaches []breach) (_ []tableRepair, taken []string, err error) {
-	var done []tableName
+func (r *repairer) takeFrom(ctx context.Context, source int, plan []TableRepair, breaches []breach) (_ []TableRepair, taken []string, err error) {
+	var done []TableName
 	for len(breaches) > 0 {
 		b := breaches[0]
 		open := func(tables []string) []*suspectTable {
 			return slices.DeleteFunc(r.suspectTables(), func(t *suspectTable) bool {
-				return t.in("") != b.database || !slices.Contains(tables, t.Table) || slices.Contains(done, t.tableName)
+				return t.in("") != b.database || !slices.Contains(tables, t.Table) || slices.Contains(done, t.TableName)
 			})
 		}
 		next := open(b.Key.Parents)
-		if len(next) == 0 || !slices.Contains(b.Holders, slices.Index(r.ids, source)) && len(open(b.Key.Children)) > 0 {
+		if len(next) == 0 || !slices.Contains(b.Holders, slices.Index(r.IDs, source)) && len(open(b.Key.Children)) > 0 {
 			next = open(b.Key.Children)
 		}
 		if len(next) == 0 || slices.ContainsFunc(next, func(t *suspectTable) bool { return t.damaged.Has(mtm.NodeID(source)) }) {
@@ -152,8 +152,8 @@ func (r *repairer) takeFrom(ctx context.Context, source int, plan []tableRepair,
 			if err != nil {
 				return nil, nil, err
 			}
-			plan = append(slices.DeleteFunc(slices.Clone(plan), func(step tableRepair) bool { return step.tableName == t.tableName }), steps...)
-			done, taken = append(done, t.tableName), append(taken, t.String())
+			plan = append(slices.DeleteFunc(slices.Clone(plan), func(step TableRepair) bool { return step.TableName == t.TableName }), steps...)
+			done, taken = append(done, t.TableName), append(taken, t.String())
 		}
 		if breaches, err = r.foresee(ctx, plan); err != nil {
 			return nil, nil, err
@@ -163,13 +163,13 @@ func (r *repairer) takeFrom(ctx context.Context, source int, plan []tableRepair,
 }
 
 // wayOut names a command that is known to break no key. It prefers one that keeps the parents.
-func (r *repairer) wayOut(ctx context.Context, plan []tableRepair, breaches []breach) (string, error) {
+func (r *repairer) wayOut(ctx context.Context, plan []TableRepair, breaches []breach) (string, error) {
 	var holders []int
 	for _, at := range breaches[0].Holders {
-		holders = append(holders, r.ids[at])
+		holders = append(holders, r.IDs[at])
 	}
 	insert := fmt.Sprintf("Insert the missing rows into %s through a gateway, and repeat the command.", breaches[0].Key.Parent)
-	for _, id := range slices.Concat(holders, slices.DeleteFunc(slices.Clone(r.ids), func(id int) bool { return slices.Contains(holders, id) })) {
+	for _, id := range slices.Concat(holders, slices.DeleteFunc(slices.Clone(r.IDs), func(id int) bool { return slices.Contains(holders, id) })) {
 		command, err := r.commandFor(ctx, id, plan, breaches)
 		switch {
 		case err != nil:
@@ -189,15 +189,15 @@ func (r *repairer) wayOut(ctx context.Context, plan []tableRepair, breaches []br
 }
 
 // commandFor ends a sentence with the command that repairs from node id; empty if that breaks a key too.
-func (r *repairer) commandFor(ctx context.Context, id int, plan []tableRepair, breaches []breach) (string, error) {
-	if r.from == 0 {
+func (r *repairer) commandFor(ctx context.Context, id int, plan []TableRepair, breaches []breach) (string, error) {
+	if r.From == 0 {
 		_, taken, err := r.takeFrom(ctx, id, plan, breaches)
 		if taken == nil {
 			return "", err
 		}
 		return fmt.Sprintf("take all rows of %s from node %d. Run mtmctl repair --trust %[2]d", strings.Join(taken, ", "), id), nil
 	}
-	if id == r.from || !r.canSpread(ctx, id) {
+	if id == r.From || !r.canSpread(ctx, id) {
 		return "", nil
 	}
 	return fmt.Sprintf("make all nodes equal to node %d. Run mtmctl verify --force --repair-from %[1]d", id), nil
@@ -210,7 +210,7 @@ func (r *repairer) refuseBreaches(breaches []breach, hint string) {
 }
 
 func (b breach) subject() string {
-	return "foreign key " + b.Key.String() + inDatabase(b.database.Database)
+	return "foreign key " + b.Key.String() + verify.InDatabase(b.database.Database)
 }
 
 func (b breach) missing() string {
@@ -224,9 +224,9 @@ func (r *repairer) checkKeys(ctx context.Context) (err error) {
 		return nil
 	}
 	var all []breach
-	bypassed := slices.ContainsFunc(r.ids, func(id int) bool { return r.faults[id].Bypassed })
-	if bypassed && len(r.result.Repairs) == 0 && (r.result.byMajority || r.from != 0) {
-		all, err = r.allOrphansOn(ctx, r.ids[0])
+	bypassed := slices.ContainsFunc(r.IDs, func(id int) bool { return r.result.Faults[id].Bypassed })
+	if bypassed && len(r.result.Repairs) == 0 && (r.result.ByMajority || r.From != 0) {
+		all, err = r.allOrphansOn(ctx, r.IDs[0])
 	}
 	for i, key := range r.touched {
 		if err == nil && !slices.ContainsFunc(r.touched[:i], func(k touchedKey) bool { return k.Valid && k.database == key.database && k.String() == key.String() }) {
@@ -245,7 +245,7 @@ func (r *repairer) checkKeys(ctx context.Context) (err error) {
 // allOrphansOn checks the keys of all databases on one node.
 func (r *repairer) allOrphansOn(ctx context.Context, id int) (all []breach, _ error) {
 	for _, name := range slices.Concat([]string{""}, r.result.OtherNames) {
-		found, err := r.orphansOn(ctx, id, tableName{Database: name}, nil)
+		found, err := r.orphansOn(ctx, id, TableName{Database: name}, nil)
 		if all = append(all, found...); err != nil {
 			return nil, err
 		}
@@ -254,9 +254,9 @@ func (r *repairer) allOrphansOn(ctx context.Context, id int) (all []breach, _ er
 }
 
 // orphansOn checks one key of a database on one node, or all if only is nil.
-func (r *repairer) orphansOn(ctx context.Context, id int, database tableName, only *verify.ForeignKey) (all []breach, _ error) {
-	at := slices.Index(r.ids, id)
-	keys, err := verify.OpenKeys(ctx, r.sources[at:at+1], database.Database, 0)
+func (r *repairer) orphansOn(ctx context.Context, id int, database TableName, only *verify.ForeignKey) (all []breach, _ error) {
+	at := slices.Index(r.IDs, id)
+	keys, err := verify.OpenKeys(ctx, r.Sources[at:at+1], database.Database, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func (r *repairer) orphansOn(ctx context.Context, id int, database tableName, on
 		} else if only != nil && !key.Valid {
 			key = only
 		}
-		r.options.Progress("checking foreign key %s on node %d", key, id)
+		r.Compare.Progress("checking foreign key %s on node %d", key, id)
 		if found, err := keys.Check(ctx, key); err != nil {
 			return nil, err
 		} else if found != nil {
@@ -279,7 +279,7 @@ func (r *repairer) orphansOn(ctx context.Context, id int, database tableName, on
 
 // keepParentsOf records a refusal if the donor has orphans, whose parents may be among the direct writes of node id.
 func (r *repairer) keepParentsOf(ctx context.Context, id int) error {
-	found, err := r.allOrphansOn(ctx, r.result.donor)
+	found, err := r.allOrphansOn(ctx, r.result.Donor)
 	for _, b := range found {
 		r.refuse(b.subject(), fmt.Sprintf("rows refer to %s, of which node %d may have the only copy", b.missing(), id),
 			fmt.Sprintf("Read them on a direct connection to node %d, insert them through a gateway, and repeat the command. "+

@@ -1,4 +1,4 @@
-package main
+package repairer
 
 import (
 	"context"
@@ -24,14 +24,14 @@ const stuckWait = time.Minute
 // setStuckAside leaves the nodes out of the comparison that cannot apply what the others have committed. They need a fresh copy.
 func (r *repairer) setStuckAside(ctx context.Context) error {
 	var stuck mtm.NodeSet
-	for _, id := range r.ids {
+	for _, id := range r.IDs {
 		is, err := r.isStuck(ctx, id)
 		if err != nil {
 			return fmt.Errorf("node %d: %w. To repair the others, add --skip %[1]d", id, err)
 		}
 		if is {
 			stuck = stuck.With(mtm.NodeID(id))
-			if r.faults[id], err = admin.ReadFaults(ctx, r.conn(id, mtm.HomeDatabase)); err != nil {
+			if r.result.Faults[id], err = admin.ReadFaults(ctx, r.conn(id, mtm.HomeDatabase)); err != nil {
 				return fmt.Errorf("node %d: %w", id, err)
 			}
 		}
@@ -39,12 +39,12 @@ func (r *repairer) setStuckAside(ctx context.Context) error {
 	r.needsCopy(stuck)
 	var ids []int
 	var sources []verify.Source
-	for i, id := range r.ids {
+	for i, id := range r.IDs {
 		if !stuck.Has(mtm.NodeID(id)) {
-			ids, sources = append(ids, id), append(sources, r.sources[i])
+			ids, sources = append(ids, id), append(sources, r.Sources[i])
 		}
 	}
-	if r.ids, r.sources = ids, sources; len(ids) < 2 {
+	if r.IDs, r.Sources = ids, sources; len(ids) < 2 {
 		return fmt.Errorf("%w: fewer than two nodes are online. Give the others a fresh copy with mtmctl reinit", admin.ErrPrecheck)
 	}
 	return nil
@@ -80,23 +80,23 @@ func (r *repairer) isStuck(ctx context.Context, id int) (stuck bool, err error) 
 func (r *repairer) giveFreshCopies(ctx context.Context) (copied bool, _ error) {
 	r.chooseDonor()
 	for _, id := range r.result.Reinit {
-		if r.result.donor != 0 && r.faults[id].Bypassed && (!r.dryRun || !slices.Contains(r.ids, id)) { // after a dry run, the donor is not repaired
+		if r.result.Donor != 0 && r.result.Faults[id].Bypassed && (!r.DryRun || !slices.Contains(r.IDs, id)) { // after a dry run, the donor is not repaired
 			if err := r.keepParentsOf(ctx, id); err != nil {
 				return false, err
 			}
 		}
-		if r.dryRun && r.faults[id].Bypassed && !slices.ContainsFunc(r.result.Undone, func(w directWrite) bool { return w.Node == id }) {
-			r.result.Undone = append(r.result.Undone, directWrite{id, r.howToSave(id)})
+		if r.DryRun && r.result.Faults[id].Bypassed && !slices.ContainsFunc(r.result.Undone, func(w DirectWrite) bool { return w.Node == id }) {
+			r.result.Undone = append(r.result.Undone, DirectWrite{id, r.howToSave(id)})
 		}
 	}
 	if len(r.result.Refused) > 0 {
-		r.result.donor = 0
+		r.result.Donor = 0
 	}
-	if r.result.donor == 0 || len(r.result.Reinit) == 0 || r.dryRun {
+	if r.result.Donor == 0 || len(r.result.Reinit) == 0 || r.DryRun {
 		return false, nil
 	}
-	if _, err := r.conn(r.result.donor, mtm.HomeDatabase).ClearIncidents(ctx, r.seen[r.result.donor]); err != nil { // it may be quarantined for what is repaired
-		return false, fmt.Errorf("node %d: %w", r.result.donor, err)
+	if _, err := r.conn(r.result.Donor, mtm.HomeDatabase).ClearIncidents(ctx, r.seen[r.result.Donor]); err != nil { // it may be quarantined for what is repaired
+		return false, fmt.Errorf("node %d: %w", r.result.Donor, err)
 	}
 	for len(r.result.Reinit) > 0 {
 		id := r.result.Reinit[0]
@@ -115,7 +115,7 @@ func (r *repairer) chooseDonor() {
 	}
 	differences, faulty := r.unmended(), mtm.NodeSet(0)
 	for _, t := range r.suspectTables() {
-		if !r.dryRun { // else the tables would have been repaired
+		if !r.DryRun { // else the tables would have been repaired
 			differences, faulty = append(differences, t.rows.Rows...), faulty.Union(t.damaged)
 		}
 	}
@@ -126,19 +126,19 @@ func (r *repairer) chooseDonor() {
 	if outvoted.Union(faulty) == 0 && !split {
 		return
 	}
-	if r.trust != 0 && r.isTrustedAgainst(outvoted, faulty) {
+	if r.Trust != 0 && r.isTrustedAgainst(outvoted, faulty) {
 		outvoted = 0
 	}
-	if r.result.donor = r.arbiter("the definitions and tables that still differ", outvoted.Union(faulty), split); r.result.donor != 0 {
-		r.needsCopy(faulty.Union(r.unlike(r.result.donor, differences)))
+	if r.result.Donor = r.arbiter("the definitions and tables that still differ", outvoted.Union(faulty), split); r.result.Donor != 0 {
+		r.needsCopy(faulty.Union(r.unlike(r.result.Donor, differences)))
 	}
 }
 
 // unmended are the definitions that still differ; in a dry run, those that would.
 func (r *repairer) unmended() []verify.Difference {
 	return slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool {
-		return r.dryRun && r.sourceOf(d, 0) != 0 && !slices.ContainsFunc(r.result.Mended, func(step definitionRepair) bool {
-			return step.databaseID == d.DatabaseID && step.mayNeedCopy() && (step.Error != "" || slices.Contains(step.Left, d.Kind+" "+d.Name))
+		return r.DryRun && r.sourceOf(d, 0) != 0 && !slices.ContainsFunc(r.result.Mended, func(step DefinitionRepair) bool {
+			return step.databaseID == d.DatabaseID && step.MayNeedCopy() && (step.Error != "" || slices.Contains(step.Left, d.Kind+" "+d.Name))
 		})
 	})
 }
@@ -150,39 +150,41 @@ func (r *repairer) isTrustedAgainst(outvoted, faulty mtm.NodeSet) bool {
 
 func (r *repairer) reinit(ctx context.Context, id int) error {
 	var others []admin.Node
-	for _, other := range slices.Sorted(maps.Keys(r.nodes)) {
+	for _, other := range slices.Sorted(maps.Keys(r.Nodes)) {
 		if r.conn(other, mtm.HomeDatabase); other != id {
-			others = append(others, r.nodes[other])
+			others = append(others, r.Nodes[other])
 		}
 	}
 	o := runbook.ReinitOptions{
-		AddOptions: lifecycle.AddOptions{Donor: r.result.donor, Progress: addProgress(r.cmd)},
-		Report:     func(line string) { r.options.Progress("%s", line) }, DiscardLocalData: r.discardData,
-		DiscardDirectWrites: r.faults[id].Bypassed, // which a repair undoes in any case
+		AddOptions: lifecycle.AddOptions{Donor: r.result.Donor, Progress: r.CopyProgress},
+		Report:     func(line string) { r.Compare.Progress("%s", line) }, DiscardLocalData: r.DiscardData,
+		DiscardDirectWrites: r.result.Faults[id].Bypassed, // which a repair undoes in any case
 	}
-	plan, err := runbook.PlanReinit(ctx, r.nodes[id], others, o)
+	plan, err := runbook.PlanReinit(ctx, r.Nodes[id], others, o)
 	if errors.Is(err, admin.ErrPrecheck) {
 		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(plan.Nodes))
 	} else if err != nil {
 		return err
 	}
-	reinitResult{Node: id, ReinitPlan: plan}.describe(r.cmd.ErrOrStderr())
-	var undone []directWrite
-	if o.DiscardDirectWrites {
-		undone = []directWrite{{id, r.howToSave(id)}}
+	proposal := Proposal{
+		Comparison: r.result.Result, Copy: &plan, CopyTo: id,
+		Question: fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.Donor),
 	}
-	if err := r.ask(repairPlan{}, undone, fmt.Sprintf("Node %d cannot be repaired in place. Replace its copy by one of node %d?", id, r.result.donor)); err != nil {
+	if o.DiscardDirectWrites {
+		proposal.Undone = []DirectWrite{{id, r.howToSave(id)}}
+	}
+	if err := r.Confirm(proposal); err != nil {
 		return err
 	}
-	if err := runbook.Reinit(ctx, r.nodes[id], plan, o); err != nil {
-		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d%s", err, id, r.result.donor, discardFlag(o.DiscardLocalData || o.DiscardDirectWrites))
+	if err := runbook.Reinit(ctx, r.Nodes[id], plan, o); err != nil {
+		return fmt.Errorf("%w. Go on with mtmctl reinit %d --donor %d%s", err, id, r.result.Donor, DiscardFlag(o.DiscardLocalData || o.DiscardDirectWrites))
 	}
 	_ = r.conn(id, mtm.HomeDatabase).RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort
 	return nil
 }
 
-// discardFlag is what mtmctl reinit needs for a node with data of its own.
-func discardFlag(needed bool) string {
+// DiscardFlag is what mtmctl reinit needs for a node with data of its own.
+func DiscardFlag(needed bool) string {
 	if needed {
 		return " --discard-local-data"
 	}

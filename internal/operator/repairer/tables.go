@@ -1,4 +1,4 @@
-package main
+package repairer
 
 import (
 	"cmp"
@@ -13,8 +13,8 @@ import (
 	"mtm/internal/cluster/verify"
 )
 
-// tableName is a table of any replicated database.
-type tableName struct {
+// TableName is a table of any replicated database.
+type TableName struct {
 	Table string `json:"table"`
 
 	// Beside the home.
@@ -22,14 +22,14 @@ type tableName struct {
 	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
-func (t tableName) String() string { return t.Table + inDatabase(t.Database) }
+func (t TableName) String() string { return t.Table + verify.InDatabase(t.Database) }
 
 // in names another table of the same database.
-func (t tableName) in(table string) tableName { return tableName{table, t.Database, t.DatabaseID} }
+func (t TableName) in(table string) TableName { return TableName{table, t.Database, t.DatabaseID} }
 
 // suspectTable is what a comparison has found in a table.
 type suspectTable struct {
-	tableName
+	TableName
 	rows    verify.Table
 	faulty  mtm.NodeSet // cannot read it, or have an index that disagrees with it
 	damaged mtm.NodeSet // those of them whose pages are the cause
@@ -38,30 +38,30 @@ type suspectTable struct {
 
 // suspectTables lists the tables in which the last comparison has found something that a repair can mend, and those of the nodes' incidents.
 func (r *repairer) suspectTables() (all []*suspectTable) {
-	find := func(name tableName) *suspectTable {
-		at := slices.IndexFunc(all, func(t *suspectTable) bool { return t.tableName == name })
+	find := func(name TableName) *suspectTable {
+		at := slices.IndexFunc(all, func(t *suspectTable) bool { return t.TableName == name })
 		if at < 0 {
-			at, all = len(all), append(all, &suspectTable{tableName: name})
+			at, all = len(all), append(all, &suspectTable{TableName: name})
 		}
 		return all[at]
 	}
 	for _, t := range r.result.Differing {
-		find(tableName{t.Name, t.Database, t.DatabaseID}).rows = t
+		find(TableName{t.Name, t.Database, t.DatabaseID}).rows = t
 	}
 	for _, f := range r.result.Findings {
 		if f.Table == "" || f.Warning && f.Kind != verify.BlankPages || f.Alike && f.Kind != verify.BrokenIndex {
 			continue
 		}
-		t, on := find(tableName{f.Table, f.Database, f.DatabaseID}), r.those(func(i int) bool { return f.On[i] != "" })
+		t, on := find(TableName{f.Table, f.Database, f.DatabaseID}), r.those(func(i int) bool { return f.On[i] != "" })
 		t.unread = t.unread || f.Kind == verify.Unreadable
 		if t.faulty = t.faulty.Union(on); !f.Computed && !f.Alike && !f.Warning {
 			t.damaged = t.damaged.Union(on)
 		}
 	}
-	for _, id := range r.ids {
-		for _, s := range r.faults[id].Tables {
-			name, exists := tableName{s.Table, s.Database, s.DatabaseID}, s.DatabaseID == mtm.HomeDatabase || slices.Contains(r.result.Others, s.DatabaseID)
-			if !exists || slices.ContainsFunc(r.result.Repairs, tableRepair{tableName: name, Node: id}.wasDone) {
+	for _, id := range r.IDs {
+		for _, s := range r.result.Faults[id].Tables {
+			name, exists := TableName{s.Table, s.Database, s.DatabaseID}, s.DatabaseID == mtm.HomeDatabase || slices.Contains(r.result.Others, s.DatabaseID)
+			if !exists || slices.ContainsFunc(r.result.Repairs, TableRepair{TableName: name, Node: id}.wasDone) {
 				continue
 			}
 			t := find(name)
@@ -73,9 +73,9 @@ func (r *repairer) suspectTables() (all []*suspectTable) {
 	return all
 }
 
-// tableRepair is what is changed in one table on one node.
-type tableRepair struct {
-	tableName
+// TableRepair is what is changed in one table on one node.
+type TableRepair struct {
+	TableName
 	Node int `json:"node"`
 	admin.RepairedRows
 	Rebuilt bool   `json:"rebuilt"` // its indexes and maps
@@ -87,36 +87,37 @@ type tableRepair struct {
 	busy    bool          // the table could not be locked
 }
 
-func (step tableRepair) changesRows() bool { return step.RepairedRows != (admin.RepairedRows{}) }
+// ChangesRows reports whether any row is inserted, updated or deleted.
+func (step TableRepair) ChangesRows() bool { return step.RepairedRows != (admin.RepairedRows{}) }
 
 // mayChangeRows includes a damaged table, whose rows cannot always be counted.
-func (step tableRepair) mayChangeRows() bool {
-	return step.choice != nil && (step.changesRows() || step.damaged)
+func (step TableRepair) mayChangeRows() bool {
+	return step.choice != nil && (step.ChangesRows() || step.damaged)
 }
 
 // isLike reports whether other is about the same table and node.
-func (step tableRepair) isLike(other tableRepair) bool {
-	return other.tableName == step.tableName && other.Node == step.Node
+func (step TableRepair) isLike(other TableRepair) bool {
+	return other.TableName == step.TableName && other.Node == step.Node
 }
 
 // wasDone reports whether earlier was an attempt at the same step that succeeded.
-func (step tableRepair) wasDone(earlier tableRepair) bool {
+func (step TableRepair) wasDone(earlier TableRepair) bool {
 	return step.isLike(earlier) && earlier.Error == ""
 }
 
 // wasBusy reports whether earlier was an attempt at the same step that could not lock the table.
-func (step tableRepair) wasBusy(earlier tableRepair) bool {
+func (step TableRepair) wasBusy(earlier TableRepair) bool {
 	return step.isLike(earlier) && earlier.busy
 }
 
 // mendFunc repairs a table's rows on the node of conn.
 type mendFunc func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error)
 
-func (r *repairer) repairTables(ctx context.Context, plan []tableRepair) error {
+func (r *repairer) repairTables(ctx context.Context, plan []TableRepair) error {
 	for _, step := range plan {
 		var err error
 		if step.Error == "" {
-			r.options.Progress("repairing %s on node %d", step.tableName, step.Node)
+			r.Compare.Progress("repairing %s on node %d", step.TableName, step.Node)
 			err = r.repairTable(ctx, plan, &step)
 		}
 		if errors.Is(err, errOvertaken) || errors.Is(err, verify.ErrKeys) {
@@ -124,8 +125,8 @@ func (r *repairer) repairTables(ctx context.Context, plan []tableRepair) error {
 		} else if err != nil {
 			step.Error = err.Error()
 		}
-		if r.result.record(repairPlan{tables: []tableRepair{step}}); isFatal(ctx, err) {
-			return fmt.Errorf("node %d, table %s: %w", step.Node, step.tableName, err)
+		if r.result.record(Plan{Tables: []TableRepair{step}}); isFatal(ctx, err) {
+			return fmt.Errorf("node %d, table %s: %w", step.Node, step.TableName, err)
 		}
 	}
 	return nil
@@ -138,7 +139,7 @@ func isFatal(ctx context.Context, err error) bool {
 
 // repairTable rebuilds the table first, so that no new row takes a place at which an old index entry points. A rebuild may fail on rows that
 // are wrong, as on a duplicate key, and is then repeated after them.
-func (r *repairer) repairTable(ctx context.Context, plan []tableRepair, step *tableRepair) (err error) {
+func (r *repairer) repairTable(ctx context.Context, plan []TableRepair, step *TableRepair) (err error) {
 	conn, planned := r.conn(step.Node, step.DatabaseID), *step
 	step.RepairedRows = admin.RepairedRows{}
 	rebuild := func() error {
@@ -172,7 +173,7 @@ func (r *repairer) counter() func(admin.RepairedRows) {
 	return func(n admin.RepairedRows) {
 		if time.Since(told) > time.Second {
 			told = time.Now()
-			r.options.Progress("  %d rows so far", n.Inserted+n.Updated+n.Deleted)
+			r.Compare.Progress("  %d rows so far", n.Inserted+n.Updated+n.Deleted)
 		}
 	}
 }
