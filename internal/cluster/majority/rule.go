@@ -1,4 +1,5 @@
-// Package majority decides which version of a row stands in a repair. The nodes vote by it, and mtmctl foretells their vote by it.
+// Package majority decides which version of a row or a definition stands. The scrub blames a node by it, the nodes vote by it in a repair,
+// and mtmctl foretells their vote by it.
 package majority
 
 import (
@@ -9,6 +10,23 @@ import (
 
 // Version is what a node has under one key: the hashes of its rows, ascending. A node without such a row has none.
 type Version = []int64
+
+// Holders are those of the nodes whose version a majority of the configured nodes has; none if no version has a majority. A configured node
+// that does not vote counts against every version.
+func Holders[V any](configured mtm.NodeSet, nodes []mtm.NodeID, versions []V, equal func(a, b V) bool) mtm.NodeSet {
+	for _, v := range versions {
+		var alike mtm.NodeSet
+		for i, other := range versions {
+			if equal(v, other) {
+				alike = alike.With(nodes[i])
+			}
+		}
+		if alike.IsMajorityOf(configured) {
+			return alike
+		}
+	}
+	return 0
+}
 
 // Verdict is how the vote on a key ends.
 type Verdict int
@@ -36,18 +54,10 @@ type Rule struct {
 // Decide names a node whose version stands; 0 unless the verdict is decided. The nodes have voted for these versions.
 func (r Rule) Decide(nodes []mtm.NodeID, versions []Version, keyless bool) (mtm.NodeID, Verdict) {
 	voters, result := mtm.Nodes(nodes...), Undecided
-	for i, v := range versions {
-		var alike mtm.NodeSet
-		for k, other := range versions {
-			if slices.Equal(v, other) {
-				alike = alike.With(nodes[k])
-			}
-		}
-		if !alike.IsMajorityOf(r.Configured) {
-			continue
-		}
-		if r.stands(alike, voters.Minus(alike), len(v) == 0, keyless) {
-			return nodes[i], Decided
+	if alike := Holders(r.Configured, nodes, versions, slices.Equal); alike != 0 {
+		first := slices.IndexFunc(nodes, alike.Has)
+		if r.stands(alike, voters.Minus(alike), len(versions[first]) == 0, keyless) {
+			return nodes[first], Decided
 		}
 		result = Distrusted
 	}

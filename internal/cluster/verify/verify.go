@@ -60,21 +60,6 @@ type Difference struct {
 	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
-// Outvoted reports, for each node, whether it lacks what more than half of so many nodes have. It is nil if they have nothing in common.
-func (d Difference) Outvoted(nodes int) []bool {
-	alike := map[string]int{}
-	for _, value := range d.On {
-		if alike[value]++; 2*alike[value] > nodes {
-			outvoted := make([]bool, len(d.On))
-			for i, other := range d.On {
-				outvoted[i] = other != value
-			}
-			return outvoted
-		}
-	}
-	return nil
-}
-
 // LargeObjects is the Kind of the undecided Difference which says that the contents of large objects could not be read.
 const LargeObjects = "large objects"
 

@@ -40,17 +40,11 @@ func (t *turn) drifts(r *verify.Result) (all []drift) {
 
 // vote gives an incident to each node that a majority outvotes in one of the differences, and to all nodes if one has no majority.
 func (t *turn) vote(subject string, differences ...verify.Difference) (all []drift) {
-	nodes := mtm.Nodes(t.nodes...)
+	nodes := t.nodes.All()
 	damaged, _ := t.cfg.Damaged() // their word proves no other node damaged
 	var named mtm.NodeSet
-	var split bool
 	for _, d := range differences {
-		if d.Undecided {
-			continue
-		}
-		outvoted := d.Outvoted(len(t.nodes))
-		wrong := t.those(func(i int) bool { return outvoted != nil && outvoted[i] })
-		if split = split || outvoted == nil; !named.Contains(wrong) {
+		if wrong, _ := t.nodes.Outvoted(d); !named.Contains(wrong) {
 			right := nodes.Minus(wrong)
 			all = append(all, drift{
 				on: wrong.Minus(named), what: fmt.Sprintf("%s outvote %s in %s", nodeList(right), nodeList(wrong), subject), damaged: !damaged.Contains(right),
@@ -58,25 +52,15 @@ func (t *turn) vote(subject string, differences ...verify.Difference) (all []dri
 			named = named.Union(wrong)
 		}
 	}
-	if split {
+	if _, split := t.nodes.Outvoted(differences...); split {
 		all = append(all, drift{on: nodes, what: "the nodes differ in " + subject + ", and no majority agrees"})
 	}
 	return all
 }
 
-// those are the nodes whose position meets a condition.
-func (t *turn) those(are func(i int) bool) (nodes mtm.NodeSet) {
-	for i, id := range t.nodes {
-		if are(i) {
-			nodes = nodes.With(id)
-		}
-	}
-	return nodes
-}
-
 // damage is for what a node finds wrong with itself. A user's function proves no node damaged.
 func (t *turn) damage(f verify.Finding) drift {
-	on, format := t.those(func(i int) bool { return f.On[i] != "" }), "index %s does not agree with its table on %s"
+	on, format := t.nodes.Faulty(f), "index %s does not agree with its table on %s"
 	switch f.Kind {
 	case verify.WrongPartition:
 		format = "partition %s has rows that belong to another on %s"

@@ -34,7 +34,7 @@ type turn struct {
 	status   *coordinator.Status
 	progress *mtmpb.ScrubProgress
 	database schema.Database
-	nodes    []mtm.NodeID
+	nodes    verify.Voters
 	peers    map[mtm.NodeID]*admin.Conn
 }
 
@@ -65,7 +65,8 @@ func (s *Scrubber) takeTurn(ctx context.Context, status *coordinator.Status) err
 		if id := uint64(all[at].ID); id != p.GetDatabase() {
 			p.Database, p.Cursor, p.Failures = id, nil, 0
 		}
-		t := &turn{Scrubber: s, status: status, progress: p, database: all[at], nodes: status.Generation.Members.IDs(), peers: map[mtm.NodeID]*admin.Conn{}}
+		nodes := verify.Voters{IDs: status.Generation.Members.IDs(), Configured: status.Generation.Configured}
+		t := &turn{Scrubber: s, status: status, progress: p, database: all[at], nodes: nodes, peers: map[mtm.NodeID]*admin.Conn{}}
 		err = t.run(ctx, func(done float64) { p.Done = (float64(at) + done) / float64(len(all)) })
 	}
 	if at < 0 || p.GetDatabase() > uint64(all[len(all)-1].ID) {
@@ -78,7 +79,7 @@ func (s *Scrubber) takeTurn(ctx context.Context, status *coordinator.Status) err
 func (t *turn) run(ctx context.Context, tell func(done float64)) error {
 	var names []string
 	var conns []*pgx.Conn
-	for _, id := range t.nodes {
+	for _, id := range t.nodes.IDs {
 		if id != t.cfg.NodeID {
 			peer, err := t.cfg.Dial(id)
 			if err != nil {
@@ -176,7 +177,7 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 		if f.Alike && !f.Warning {
 			t.skip(t.name(f.Name) + ", which has the same fault on all nodes")
 		} else if f.Kind == verify.BlankPages {
-			t.skip(t.name(f.Name) + ", which has blank pages on " + nodeList(t.those(func(i int) bool { return f.On[i] != "" })))
+			t.skip(t.name(f.Name) + ", which has blank pages on " + nodeList(t.nodes.Faulty(f)))
 		}
 	}
 	*c, p.Failures = next, 0
@@ -193,7 +194,7 @@ func (t *turn) align(ctx context.Context) error {
 	var positions []*mtmpb.CommitPosition
 	for range 2 {
 		ask := &mtmpb.ScrubPositions{Positions: positions}
-		for _, id := range t.nodes {
+		for _, id := range t.nodes.IDs {
 			var own *mtmpb.CommitPosition
 			var err error
 			if peer := t.peers[id]; peer != nil {

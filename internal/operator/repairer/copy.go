@@ -122,7 +122,7 @@ func (r *repairer) chooseDonor() {
 	for _, id := range r.result.Reinit {
 		faulty = faulty.With(mtm.NodeID(id))
 	}
-	outvoted, split := r.outvoted(differences)
+	outvoted, split := r.voters().Outvoted(differences...)
 	if outvoted.Union(faulty) == 0 && !split {
 		return
 	}
@@ -130,7 +130,7 @@ func (r *repairer) chooseDonor() {
 		outvoted = 0
 	}
 	if r.result.Donor = r.arbiter("the definitions and tables that still differ", outvoted.Union(faulty), split); r.result.Donor != 0 {
-		r.needsCopy(faulty.Union(r.unlike(r.result.Donor, differences)))
+		r.needsCopy(faulty.Union(r.voters().Unlike(mtm.NodeID(r.result.Donor), differences...)))
 	}
 }
 

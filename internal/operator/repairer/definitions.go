@@ -42,7 +42,7 @@ func (d DefinitionRepair) MayNeedCopy() bool {
 
 // sourceOf is a node that has the right definition in d; 0 if that is not decided. It prefers the nodes that are right in all.
 func (r *repairer) sourceOf(d verify.Difference, wrong mtm.NodeSet) int {
-	outvoted, split := r.outvoted([]verify.Difference{d})
+	outvoted, split := r.voters().Outvoted(d)
 	switch right := r.compared().Minus(outvoted); {
 	case d.Undecided:
 		return 0
@@ -60,14 +60,14 @@ func (r *repairer) sourceOf(d verify.Difference, wrong mtm.NodeSet) int {
 // planDefinitions gives a step for each node and database in which one is wrong.
 func (r *repairer) planDefinitions(ctx context.Context) (plan []DefinitionRepair, _ error) {
 	differences := r.definitions(false)
-	wrong, _ := r.outvoted(differences)
+	wrong, _ := r.voters().Outvoted(differences...)
 	var objects []map[int][]string // of each step, by source
 	for _, d := range differences {
 		source := r.sourceOf(d, wrong)
 		if source == 0 {
 			continue
 		}
-		for _, id := range r.unlike(source, []verify.Difference{d}).IDs() {
+		for _, id := range r.voters().Unlike(mtm.NodeID(source), d).IDs() {
 			at := slices.IndexFunc(plan, func(step DefinitionRepair) bool { return step.Node == int(id) && step.databaseID == d.DatabaseID })
 			if at < 0 {
 				at, objects = len(plan), append(objects, map[int][]string{})

@@ -23,7 +23,7 @@ func (r *repairer) fromOneNode(ctx context.Context) error {
 	}
 	err := r.inPlace(ctx, r.planFromOne)
 	if r.result.Donor = r.From; !r.result.isHeldUp() {
-		r.needsCopy(r.unlike(r.From, r.unmended()))
+		r.needsCopy(r.voters().Unlike(mtm.NodeID(r.From), r.unmended()...))
 	}
 	r.refuseServers()
 	return err
@@ -43,14 +43,14 @@ func (r *repairer) planFromOne(ctx context.Context) (plan []TableRepair, _ error
 func (r *repairer) checkSource(ctx context.Context) error {
 	source := mtm.NodeID(r.From)
 	var wrong []string
-	if outvoted, _ := r.outvoted(r.definitions(true)); outvoted.Has(source) {
+	if outvoted, _ := r.voters().Outvoted(r.definitions(true)...); outvoted.Has(source) {
 		wrong = append(wrong, "roles")
 	}
-	if outvoted, _ := r.outvoted(r.definitions(false)); outvoted.Has(source) {
+	if outvoted, _ := r.voters().Outvoted(r.definitions(false)...); outvoted.Has(source) {
 		wrong = append(wrong, "definitions")
 	}
 	for _, t := range r.suspectTables() {
-		outvoted, _ := r.outvoted(t.rows.Rows)
+		outvoted, _ := r.voters().Outvoted(t.rows.Rows...)
 		if outvoted = outvoted.Union(t.damaged); !outvoted.Has(source) && t.rows.More { // only a vote covers the rows that are not listed
 			tally, err := admin.RepairByVote(ctx, r.conn(r.From, t.DatabaseID), admin.Vote{Table: t.Table, DryRun: true}, r.counter())
 			if isFatal(ctx, err) {
@@ -86,7 +86,7 @@ func (r *repairer) planFromSource(ctx context.Context, source int, t *suspectTab
 	unsure := t.rows.More || slices.ContainsFunc(t.rows.Rows, func(d verify.Difference) bool { return d.Undecided })
 	for _, id := range r.IDs {
 		node := mtm.NodeID(id)
-		if id == source || !unsure && !r.unlike(source, t.rows.Rows).Union(t.damaged).Has(node) {
+		if id == source || !unsure && !r.voters().Unlike(mtm.NodeID(source), t.rows.Rows...).Union(t.damaged).Has(node) {
 			continue
 		}
 		r.Compare.Progress("counting the differences of %s on node %d", t, id)

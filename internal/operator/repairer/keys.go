@@ -100,7 +100,7 @@ func (r *repairer) keepParents(ctx context.Context, plan []TableRepair, step Tab
 // model is the node whose foreign keys all will have.
 func (r *repairer) model() int {
 	constraints := slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool { return d.Kind != "constraint" && d.Kind != "column" })
-	outvoted, split := r.outvoted(constraints)
+	outvoted, split := r.voters().Outvoted(constraints...)
 	switch right := r.compared().Minus(outvoted); {
 	case r.From != 0:
 		return r.From

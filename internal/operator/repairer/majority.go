@@ -108,12 +108,12 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []Table
 		r.refuse("table "+t.String(), "the nodes could not vote on its rows: "+err.Error(),
 			"Remove the cause, and repeat the command. Or give the damaged node a fresh copy with mtmctl reinit.")
 		return nil, err
-	case tally.Materialized && t.damaged != 0 && 2*r.compared().Minus(t.damaged).Len() <= r.Configured.Len():
+	case tally.Materialized && t.damaged != 0 && !r.compared().Minus(t.damaged).IsMajorityOf(r.Configured):
 		r.refuse("materialized view "+t.String(), "no majority of the nodes is undamaged there",
 			"Run REFRESH MATERIALIZED VIEW through a gateway, and repeat the command.")
 		return nil, nil
 	case tally.Materialized: // it is rebuilt where its rows are right; the other nodes need a fresh copy
-		outvoted, _ := r.outvoted(t.rows.Rows)
+		outvoted, _ := r.voters().Outvoted(t.rows.Rows...)
 		t.faulty = t.faulty.Minus(outvoted)
 	case open > 0:
 		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.choice(vote.Doubted))
@@ -166,7 +166,7 @@ func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vo
 			straying = straying.With(mtm.NodeID(id))
 		}
 	}
-	if 2*straying.Len() > r.Configured.Len() { // fewer change no vote
+	if straying.IsMajorityOf(r.Configured) { // fewer change no vote
 		vote.Straying = straying
 	}
 	disputed := tally.Undecided+tally.Distrusted > 0 || straying != 0 || tally.Materialized

@@ -31,7 +31,7 @@ func (r *repairer) inPlace(ctx context.Context, planTables func(context.Context)
 	var p Plan
 	if roles := r.definitions(true); len(roles) > 0 {
 		if p.RolesFrom = r.From; r.From == 0 {
-			outvoted, split := r.outvoted(roles)
+			outvoted, split := r.voters().Outvoted(roles...)
 			p.RolesFrom = r.arbiter("the roles", outvoted, split)
 		}
 	}

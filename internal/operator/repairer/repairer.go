@@ -114,36 +114,16 @@ func (r *repairer) compare(ctx context.Context) error {
 	return err
 }
 
-// those are the nodes whose position in a comparison meets a condition.
-func (r *repairer) those(are func(i int) bool) (nodes mtm.NodeSet) {
-	for i, id := range r.IDs {
-		if are(i) {
-			nodes = nodes.With(mtm.NodeID(id))
-		}
+// voters are the nodes that are compared.
+func (r *repairer) voters() verify.Voters {
+	v := verify.Voters{Configured: r.Configured}
+	for _, id := range r.IDs {
+		v.IDs = append(v.IDs, mtm.NodeID(id))
 	}
-	return nodes
+	return v
 }
 
-// compared are all nodes of a comparison.
-func (r *repairer) compared() mtm.NodeSet { return r.those(func(int) bool { return true }) }
-
-// outvoted are the nodes that a majority contradicts in one of the differences. split: another one has no majority.
-func (r *repairer) outvoted(differences []verify.Difference) (nodes mtm.NodeSet, split bool) {
-	for _, d := range differences {
-		if wrong := d.Outvoted(r.Configured.Len()); !d.Undecided {
-			nodes, split = nodes.Union(r.those(func(i int) bool { return wrong != nil && wrong[i] })), split || wrong == nil
-		}
-	}
-	return nodes, split
-}
-
-// unlike are the nodes that differ from node id in one of the differences.
-func (r *repairer) unlike(id int, differences []verify.Difference) mtm.NodeSet {
-	at := slices.Index(r.IDs, id)
-	return r.those(func(i int) bool {
-		return slices.ContainsFunc(differences, func(d verify.Difference) bool { return !d.Undecided && d.On[i] != d.On[at] })
-	})
-}
+func (r *repairer) compared() mtm.NodeSet { return r.voters().All() }
 
 // definitions are those that differ, of roles or in the databases.
 func (r *repairer) definitions(roles bool) []verify.Difference {

@@ -52,7 +52,7 @@ func (r *repairer) suspectTables() (all []*suspectTable) {
 		if f.Table == "" || f.Warning && f.Kind != verify.BlankPages || f.Alike && f.Kind != verify.BrokenIndex {
 			continue
 		}
-		t, on := find(TableName{f.Table, f.Database, f.DatabaseID}), r.those(func(i int) bool { return f.On[i] != "" })
+		t, on := find(TableName{f.Table, f.Database, f.DatabaseID}), r.voters().Faulty(f)
 		t.unread = t.unread || f.Kind == verify.Unreadable
 		if t.faulty = t.faulty.Union(on); !f.Computed && !f.Alike && !f.Warning {
 			t.damaged = t.damaged.Union(on)
