@@ -83,15 +83,26 @@ func eachNodeIsWrong(t *testing.T, c *testcluster.Cluster) {
 	require.Contains(t, repairing(t, c, 5, "repair"), "not repaired: table public.t: no majority of undamaged nodes agrees on 1 rows")
 	requireOnAll(t, c, "200 7", "SELECT concat(count(*), ' ', min(owner) FILTER (WHERE id = 7)) FROM t")
 	require.Equal(t, "-2", c.Node(2).Psql("SELECT owner FROM t WHERE id = 9"))
-	saved, err := filepath.Glob(filepath.Join(dataDir(c.Node(2)), "replaced", "*"))
+	require.Equal(t, "0\t\\N\ta\\tb\n", replacedOn(t, c.Node(2)))
+
+	repairing(t, c, 0, "repair", "--trust", "3")
+	requireOnAll(t, c, "9", "SELECT owner::text FROM t WHERE id = 9")
+
+	execSQL(t, writableDirectly(t, c.Node(3)), "INSERT INTO t VALUES (-1, 5, 'stray')")
+	require.NoError(t, os.RemoveAll(filepath.Join(dataDir(c.Node(3)), "replaced")))
+	require.Contains(t, repairing(t, c, 0, "verify", "--repair-from", "1"), "node 3, table public.t: 0 inserted, 0 updated, 1 deleted")
+	require.Equal(t, "-1\t5\tstray\n", replacedOn(t, c.Node(3)))
+}
+
+// replacedOn reads the one file of rows that a repair has saved on a node.
+func replacedOn(t *testing.T, n *testcluster.Node) string {
+	t.Helper()
+	saved, err := filepath.Glob(filepath.Join(dataDir(n), "replaced", "*"))
 	require.NoError(t, err)
 	require.Len(t, saved, 1)
 	text, err := os.ReadFile(saved[0])
 	require.NoError(t, err)
-	require.Equal(t, "0\t\\N\ta\\tb\n", string(text))
-
-	repairing(t, c, 0, "repair", "--trust", "3")
-	requireOnAll(t, c, "9", "SELECT owner::text FROM t WHERE id = 9")
+	return string(text)
 }
 
 func twoNodesLoseTheSamePage(t *testing.T, c *testcluster.Cluster) {

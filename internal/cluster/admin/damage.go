@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"mtm"
+	"mtm/internal/cluster/majority"
 	"mtm/proto/mtmpb"
 )
 
@@ -16,14 +17,11 @@ var ErrBusy = errors.New("the table could not be locked: end the long or prepare
 
 func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn) }
 
-// Vote asks a node to give each row of a table the version that a majority of the nodes has.
+// Vote asks a node to give each row of a table the version that stands by a rule. The node uses its own Configured.
 type Vote struct {
-	Table    string // quoted, with its schema
-	DryRun   bool
-	Damaged  mtm.NodeSet // nodes whose pages show damage in the table
-	Doubted  mtm.NodeSet // those, and the nodes that lack rows which a majority has
-	Straying mtm.NodeSet // nodes that have a row which a majority lacks
-	Trusted  mtm.NodeID  // decides the rows that no majority decides; 0: nobody
+	Table  string // quoted, with its schema
+	DryRun bool
+	majority.Rule
 }
 
 // Tally is the result of a Vote.
@@ -37,7 +35,14 @@ type Tally struct {
 }
 
 // RepairByVote calls progress with the counts so far. It returns the last tally that the node has reported, also with an error.
+//
+// A vote with a Winner travels as RepairTable, because an older node would ignore a new field of the request, and follow the majority. Its tally
+// has only Done, which in a dry run is what would be done.
 func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRows)) (tally Tally, err error) {
+	if v.Winner != 0 {
+		tally.Done, err = c.RepairTable(ctx, RepairRequest{Source: int(v.Winner), Table: v.Table, DryRun: v.DryRun}, progress)
+		return tally, err
+	}
 	stream, err := c.damage().RepairByVote(ctx, &mtmpb.RepairByVoteRequest{
 		Table: v.Table, DryRun: v.DryRun, Damaged: uint64(v.Damaged), Doubted: uint64(v.Doubted), Straying: uint64(v.Straying), Trusted: uint32(v.Trusted),
 	})

@@ -46,14 +46,20 @@ const (
 type Rule struct {
 	Configured mtm.NodeSet
 	Damaged    mtm.NodeSet // whose pages show damage
-	Doubted    mtm.NodeSet // those too
+	Doubted    mtm.NodeSet // those too, and the nodes that lack rows which a majority has
 	Straying   mtm.NodeSet // have a row that a majority lacks
-	Trusted    mtm.NodeID  // 0: nobody
+	Trusted    mtm.NodeID  // decides the rows that no majority decides; 0: nobody
+	Winner     mtm.NodeID  // decides all rows, whatever the others have; 0: nobody
 }
 
 // Decide names a node whose version stands; 0 unless the verdict is decided. The nodes have voted for these versions.
 func (r Rule) Decide(nodes []mtm.NodeID, versions []Version, keyless bool) (mtm.NodeID, Verdict) {
 	voters, result := mtm.Nodes(nodes...), Undecided
+	if voters.Has(r.Winner) {
+		return r.Winner, Decided
+	} else if r.Winner != 0 {
+		return 0, Undecided
+	}
 	if alike := Holders(r.Configured, nodes, versions, slices.Equal); alike != 0 {
 		first := slices.IndexFunc(nodes, alike.Has)
 		if r.stands(alike, voters.Minus(alike), len(versions[first]) == 0, keyless) {

@@ -15,7 +15,7 @@ func TestVotes(t *testing.T) {
 		damaged, lacking mtm.NodeSet
 		straying         mtm.NodeSet
 		keyless          bool
-		trusted          mtm.NodeID
+		trusted, winner  mtm.NodeID
 		want             string
 		verdict          Verdict
 	}{
@@ -39,9 +39,11 @@ func TestVotes(t *testing.T) {
 		{name: "trust decides", votes: "- a -", damaged: mtm.Nodes(1, 3), trusted: 2, want: "a"},
 		{name: "but not against a majority", votes: "a b a", trusted: 2, want: "a"},
 		{name: "and not for a doubted node", votes: "a b c", damaged: mtm.Nodes(2), trusted: 2, verdict: Undecided},
+		{name: "a fixed winner overrules a majority", votes: "a - a", winner: 2, want: "-"},
+		{name: "and no majority takes its place", votes: "a a ?", winner: 3, trusted: 1, verdict: Undecided},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, votes := Rule{Damaged: c.damaged, Doubted: c.damaged.Union(c.lacking), Straying: c.straying, Trusted: c.trusted}, strings.Fields(c.votes)
+			r, votes := Rule{Damaged: c.damaged, Doubted: c.damaged.Union(c.lacking), Straying: c.straying, Trusted: c.trusted, Winner: c.winner}, strings.Fields(c.votes)
 			var nodes []mtm.NodeID
 			var versions []Version
 			for i, vote := range votes {

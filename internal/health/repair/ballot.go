@@ -16,7 +16,7 @@ import (
 	"mtm/proto/mtmpb"
 )
 
-// ballot is the rowsync.Source of the table that the majority has. It reads the table on all voters, in snapshots that contain the same commits.
+// ballot is the rowsync.Source of the table that stands by a rule. It reads the table on all voters, in snapshots that contain the same commits.
 // Where the vote on a key is not decided it has this node's version, so that nothing changes.
 type ballot struct {
 	rule   majority.Rule
@@ -52,7 +52,7 @@ func (b *ballot) Close() {
 	}
 }
 
-// Align leaves out the nodes whose table has other columns.
+// Align leaves out the nodes whose table has other columns. It fails if the fixed winner is one of them.
 func (b *ballot) Align(ctx context.Context) (string, error) {
 	descriptions := map[*voter]string{}
 	for _, v := range b.voters {
@@ -61,6 +61,9 @@ func (b *ballot) Align(ctx context.Context) (string, error) {
 			return "", err
 		}
 		descriptions[v] = description
+		if own := descriptions[b.voters[0]]; v.id == b.rule.Winner && description != own {
+			return "", fmt.Errorf("its columns are (%.500s) here and (%.500s) on the source: give the node a fresh copy with mtmctl reinit", own, description)
+		}
 	}
 	own := descriptions[b.voters[0]]
 	b.voters = slices.DeleteFunc(b.voters, func(v *voter) bool {

@@ -107,6 +107,11 @@ func (in *Incidents) Damaged() bool {
 	return r.Damaging > r.Cleared
 }
 
+// showDamageIn reports whether an incident that was not cleared has found a table's pages damaged.
+func (in *Incidents) showDamageIn(database mtm.DatabaseID, table string) bool {
+	return slices.ContainsFunc(in.now.Load().Tables, func(t admin.SuspectTable) bool { return t.Damaged && t.DatabaseID == database && t.Table == table })
+}
+
 // Bypassed reports whether an incident that was not cleared may be a write that only this node has.
 func (in *Incidents) Bypassed() bool { return in.now.Load().bypassed() }
 

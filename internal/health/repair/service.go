@@ -11,11 +11,8 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/logrep"
-	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 	"mtm/sql/notify"
 )
@@ -74,47 +71,6 @@ func (svc *Service) takeTurn(ctx context.Context) (release func(), err error) {
 	case <-time.After(turnWait):
 		return nil, fmt.Errorf("node %d takes part in another repair: wait until that has ended", svc.cfg.NodeID)
 	}
-}
-
-// RepairTable implements the service Repair.
-func (svc *Service) RepairTable(req *mtmpb.RepairTableRequest, out grpc.ServerStreamingServer[mtmpb.RepairedRows]) error {
-	if id := req.GetSource(); id < 1 || id > mtm.MaxNodes || mtm.NodeID(id) == svc.cfg.NodeID {
-		return admin.Refusal(fmt.Errorf("the source is node %d: it must be another node of the cluster", id))
-	}
-	send := func(c rowsync.Counts) error { return out.Send(encodeCounts(c)) }
-	done, err := svc.repair(out.Context(), mtm.NodeID(req.GetSource()), rowsync.Job{
-		Table: req.GetTable(), DryRun: req.GetDryRun(),
-		Progress: func(c rowsync.Counts) { _ = send(c) }, // a caller that is gone ends the context
-	})
-	if !req.GetDryRun() && done != (rowsync.Counts{}) {
-		svc.cfg.Log.Info("repaired rows", events.Key, overview.EventRepair, "table", req.GetTable(), "source", req.GetSource(),
-			"inserted", done.Inserted, "updated", done.Updated, "deleted", done.Deleted)
-	}
-	sendErr := send(done)
-	if err != nil {
-		return admin.Refusal(err)
-	}
-	return sendErr
-}
-
-func (svc *Service) repair(ctx context.Context, source mtm.NodeID, job rowsync.Job) (done rowsync.Counts, err error) {
-	if err := svc.bothOnline(source); err != nil {
-		return done, err
-	}
-	release, err := svc.takeTurn(ctx)
-	if err != nil {
-		return done, err
-	}
-	defer release()
-	online := func() error { return svc.bothOnline(source) }
-	err = svc.cfg.Dial.CallWhile(ctx, source, online, func(ctx context.Context, conn *admin.Conn) (err error) {
-		job.Open = func(ctx context.Context) (rowsync.Source, error) {
-			return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table, false)
-		}
-		done, err = logrep.NewRowSync(svc.cfg.Logrep()).Repair(ctx, job)
-		return err
-	})
-	return done, err
 }
 
 func (svc *Service) bothOnline(source mtm.NodeID) error {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 
@@ -26,28 +28,62 @@ type damageService struct {
 }
 
 func (d damageService) RepairByVote(req *mtmpb.RepairByVoteRequest, out grpc.ServerStreamingServer[mtmpb.RowTally]) error {
-	done, tally, err := d.svc.repairByVote(out.Context(), req, func(c rowsync.Counts) {
-		_ = out.Send(&mtmpb.RowTally{Done: encodeCounts(c)}) // a caller that is gone ends the context
-	})
-	if !req.GetDryRun() && done != (rowsync.Counts{}) {
-		d.svc.cfg.Log.Info("repaired rows", events.Key, overview.EventRepair, "table", req.GetTable(), "source", "majority",
-			"inserted", done.Inserted, "updated", done.Updated, "deleted", done.Deleted)
-	}
+	v := admin.Vote{Table: req.GetTable(), DryRun: req.GetDryRun(), Rule: majority.Rule{
+		Damaged: mtm.NodeSet(req.GetDamaged()), Doubted: mtm.NodeSet(req.GetDoubted()), Straying: mtm.NodeSet(req.GetStraying()), Trusted: mtm.NodeID(req.GetTrusted()),
+	}}
+	tally, err := d.svc.vote(out.Context(), v, func(done *mtmpb.RepairedRows) error { return out.Send(&mtmpb.RowTally{Done: done}) })
 	if errors.Is(err, rowsync.ErrMaterialized) {
-		tally, err = &mtmpb.RowTally{Materialized: true}, nil
+		tally.Materialized, err = true, nil
+	}
+	return refusalOr(err, out.Send(tally))
+}
+
+// RepairTable implements the service Repair, as a vote that the source wins.
+func (svc *Service) RepairTable(req *mtmpb.RepairTableRequest, out grpc.ServerStreamingServer[mtmpb.RepairedRows]) error {
+	v := admin.Vote{Table: req.GetTable(), DryRun: req.GetDryRun(), Rule: majority.Rule{Winner: mtm.NodeID(req.GetSource())}}
+	if !v.Winner.Valid() || v.Winner == svc.cfg.NodeID {
+		return admin.Refusal(fmt.Errorf("the source is node %d: it must be another node of the cluster", req.GetSource()))
+	}
+	if svc.cfg.Incidents.showDamageIn(svc.cfg.Logrep().Database, v.Table) {
+		v.Damaged = mtm.Nodes(svc.cfg.NodeID)
+	}
+	tally, err := svc.vote(out.Context(), v, out.Send)
+	if v.DryRun {
+		tally.Done = cmp.Or(tally.GetOutvoted()[uint32(svc.cfg.NodeID)], tally.GetDone())
+	}
+	return refusalOr(err, out.Send(tally.GetDone()))
+}
+
+// refusalOr ends a call that has sent its last message.
+func refusalOr(failure, sendErr error) error {
+	if failure != nil {
+		return admin.Refusal(failure)
+	}
+	return sendErr
+}
+
+// vote repairs a table on this node, and logs that. The tally has what was done, also with an error. Its votes are those of the last comparison.
+func (svc *Service) vote(ctx context.Context, v admin.Vote, progress func(*mtmpb.RepairedRows) error) (*mtmpb.RowTally, error) {
+	done, tally, err := svc.voteWithPeers(ctx, v, func(c rowsync.Counts) {
+		_ = progress(encodeCounts(c)) // a caller that is gone ends the context
+	})
+	if done != (rowsync.Counts{}) {
+		source := slog.String("source", "majority")
+		if v.Winner != 0 {
+			source = slog.Int("source", int(v.Winner))
+		}
+		svc.cfg.Log.Info("repaired rows", events.Key, overview.EventRepair, "table", v.Table, source,
+			"inserted", done.Inserted, "updated", done.Updated, "deleted", done.Deleted)
 	}
 	tally = cmp.Or(tally, &mtmpb.RowTally{})
 	tally.Done = encodeCounts(done)
-	if sendErr := out.Send(tally); err == nil {
-		return sendErr
-	}
-	return admin.Refusal(err)
+	return tally, err
 }
 
-// repairByVote has the members of the present generation vote. The tally is that of the last comparison; nil if that found no difference.
-func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteRequest, progress func(rowsync.Counts)) (rowsync.Counts, *mtmpb.RowTally, error) {
+// voteWithPeers has the members of the present generation vote, or only this node and a fixed winner. The tally is nil if they do not differ.
+func (svc *Service) voteWithPeers(ctx context.Context, v admin.Vote, progress func(rowsync.Counts)) (rowsync.Counts, *mtmpb.RowTally, error) {
 	status := svc.cfg.Core.Status()
-	if err := svc.bothOnline(svc.cfg.NodeID); err != nil || status == nil {
+	if err := svc.bothOnline(cmp.Or(v.Winner, svc.cfg.NodeID)); err != nil || status == nil {
 		return rowsync.Counts{}, nil, cmp.Or(err, admin.ErrNotRunning)
 	}
 	release, err := svc.takeTurn(ctx)
@@ -56,6 +92,9 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 	}
 	defer release()
 	peers := status.Generation.Members.Without(svc.cfg.NodeID).IDs()
+	if v.Configured = status.Generation.Configured; v.Winner != 0 {
+		peers = []mtm.NodeID{v.Winner}
+	}
 	ctx, stop := admin.While(ctx, func() (err error) {
 		for _, id := range peers {
 			err = cmp.Or(err, svc.bothOnline(id))
@@ -71,27 +110,23 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 		defer func() { _ = conns[id].Close() }()
 	}
 	node, last := logrep.NewRowSync(svc.cfg.Logrep()), &ballot{}
-	r := majority.Rule{
-		Configured: status.Generation.Configured, Damaged: mtm.NodeSet(req.GetDamaged()), Doubted: mtm.NodeSet(req.GetDoubted()),
-		Straying: mtm.NodeSet(req.GetStraying()), Trusted: mtm.NodeID(req.GetTrusted()),
-	}
-	job := rowsync.Job{Table: req.GetTable(), Progress: progress}
+	job := rowsync.Job{Table: v.Table, Progress: progress}
 	replaced := &replacedRows{dataDir: svc.cfg.DataDir}
 	defer replaced.close(svc.cfg.Log, job.Table)
 	job.Open = func(ctx context.Context) (_ rowsync.Source, err error) {
-		if last, err = svc.openBallot(ctx, node, job.Table, conns); err != nil {
+		if last, err = svc.openBallot(ctx, node, v, conns); err != nil {
 			return nil, err
 		}
-		if last.rule = r; req.GetDryRun() {
+		if v.DryRun {
 			return onlyAligned{last}, nil
 		}
-		if !r.Damaged.Has(svc.cfg.NodeID) {
+		if !v.Damaged.Has(svc.cfg.NodeID) {
 			last.keep = replaced.add
 		}
 		return last, nil
 	}
 	done, err := node.Repair(ctx, job)
-	if req.GetDryRun() && last != nil {
+	if v.DryRun && last != nil {
 		defer last.Close()
 		if errors.Is(err, errAligned) {
 			err = last.countOnly(ctx)
@@ -103,15 +138,15 @@ func (svc *Service) repairByVote(ctx context.Context, req *mtmpb.RepairByVoteReq
 	return done, last.tally, nil
 }
 
-// openBallot opens a table on this node and on the others.
-func (svc *Service) openBallot(ctx context.Context, node *rowsync.Node, table string, others map[mtm.NodeID]*admin.Conn) (*ballot, error) {
-	own, err := node.Salvaging().Open(ctx, table)
+// openBallot opens a table on this node and on the others. A fixed winner must read all of it, because a row that it passed over would be deleted.
+func (svc *Service) openBallot(ctx context.Context, node *rowsync.Node, v admin.Vote, others map[mtm.NodeID]*admin.Conn) (*ballot, error) {
+	own, err := node.Salvaging().Open(ctx, v.Table)
 	if err != nil {
 		return nil, err
 	}
-	b := &ballot{voters: []*voter{{Source: ownTable{own}, id: svc.cfg.NodeID}}}
+	b := &ballot{rule: v.Rule, voters: []*voter{{Source: ownTable{own}, id: svc.cfg.NodeID}}}
 	for _, id := range slices.Sorted(maps.Keys(others)) {
-		theirs, err := openRemote(ctx, others[id].Repair(), id, svc.cfg.Core, table, true)
+		theirs, err := openRemote(ctx, others[id].Repair(), id, svc.cfg.Core, v.Table, id != v.Winner)
 		if err != nil {
 			b.Close()
 			return nil, err

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/cluster/admin"
+	"mtm/internal/cluster/majority"
 	"mtm/internal/cluster/verify"
 )
 
@@ -71,18 +72,15 @@ func (r *repairer) checkSource(ctx context.Context) error {
 		admin.ErrPrecheck, r.From, strings.Join(wrong, ", "))
 }
 
-// choiceFrom foretells a repair from one node.
-func (r *repairer) choiceFrom(source int) verify.Choice {
-	return func(nodes []int, _ [][]int64, _ bool) int { return slices.Index(nodes, slices.Index(r.IDs, source)) }
+// wonBy is the vote on t that has a fixed winner.
+func (t *suspectTable) wonBy(source int) *admin.Vote {
+	return &admin.Vote{Table: t.Table, Rule: majority.Rule{Winner: mtm.NodeID(source)}}
 }
 
 // planFromSource counts what would change in a table on each node.
 func (r *repairer) planFromSource(ctx context.Context, source int, t *suspectTable) (plan []TableRepair, _ error) {
-	from := func(dryRun bool) mendFunc {
-		return func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error) {
-			return conn.RepairTable(ctx, admin.RepairRequest{Source: source, Table: t.Table, DryRun: dryRun}, progress)
-		}
-	}
+	counting := *t.wonBy(source)
+	counting.DryRun = true
 	unsure := t.rows.More || slices.ContainsFunc(t.rows.Rows, func(d verify.Difference) bool { return d.Undecided })
 	for _, id := range r.IDs {
 		node := mtm.NodeID(id)
@@ -90,11 +88,11 @@ func (r *repairer) planFromSource(ctx context.Context, source int, t *suspectTab
 			continue
 		}
 		r.Compare.Progress("counting the differences of %s on node %d", t, id)
-		step := TableRepair{TableName: t.TableName, Node: id, mend: from(false), choice: r.choiceFrom(source), damaged: t.damaged.Has(node)}
-		var err error
-		if step.RepairedRows, err = from(true)(ctx, r.conn(id, t.DatabaseID), r.counter()); isFatal(ctx, err) {
+		tally, err := admin.RepairByVote(ctx, r.conn(id, t.DatabaseID), counting, r.counter())
+		if isFatal(ctx, err) {
 			return nil, fmt.Errorf("node %d, table %s: %w", id, t, err)
 		}
+		step := TableRepair{TableName: t.TableName, Node: id, RepairedRows: tally.Done, vote: t.wonBy(source), damaged: t.damaged.Has(node)}
 		if err != nil && !t.damaged.Has(node) { // a damaged table may be readable once it is rebuilt
 			step.Error = err.Error()
 		}

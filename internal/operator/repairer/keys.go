@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/cluster/majority"
 	"mtm/internal/cluster/verify"
 )
 
@@ -56,7 +57,7 @@ func (r *repairer) foreseeIn(ctx context.Context, scope TableName, plan []TableR
 	defer keys.Close()
 	choices := map[string]verify.Choice{}
 	for _, step := range plan {
-		choices[step.Table] = step.choice
+		choices[step.Table] = r.choiceOf(step.vote.Rule)
 	}
 	for _, key := range keys.All {
 		at := slices.IndexFunc(plan, func(step TableRepair) bool {
@@ -74,6 +75,18 @@ func (r *repairer) foreseeIn(ctx context.Context, scope TableName, plan []TableR
 		}
 	}
 	return all, nil
+}
+
+// choiceOf foretells a vote.
+func (r *repairer) choiceOf(rule majority.Rule) verify.Choice {
+	return func(nodes []int, versions [][]int64, keyless bool) int {
+		voters := make([]mtm.NodeID, len(nodes))
+		for i, at := range nodes {
+			voters[i] = mtm.NodeID(r.IDs[at])
+		}
+		winner, _ := rule.Decide(voters, versions, keyless)
+		return slices.Index(voters, winner)
+	}
 }
 
 // errOvertaken ends a plan that has become unsafe. A refusal is recorded.

@@ -8,7 +8,6 @@ import (
 	"mtm"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/majority"
-	"mtm/internal/cluster/verify"
 	"mtm/proto/mtmpb"
 )
 
@@ -59,7 +58,7 @@ func (r *repairer) arbiter(subject string, wrong mtm.NodeSet, split bool) int {
 	case sound != 0 && !split:
 		return int(sound.IDs()[0])
 	}
-	hint := r.choice(0)
+	hint := r.howToDecide(0)
 	if r.Trust != 0 { // as when its rows and the majority's share a unique value
 		hint = fmt.Sprintf("A majority contradicts node %d. Trust another node, or make all nodes equal to it: mtmctl verify --force --repair-from %[1]d", r.Trust)
 	}
@@ -87,8 +86,7 @@ func (r *repairer) planByVote(ctx context.Context) (plan []TableRepair, _ error)
 func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []TableRepair, err error) {
 	var vote admin.Vote
 	var tally admin.Tally
-	var mend mendFunc
-	var choice verify.Choice
+	var mend *admin.Vote
 	equal := t.rows.Name == "" && !t.unread // or it is local, or dropped
 	if !equal {
 		r.Compare.Progress("voting on the rows of %s", t)
@@ -116,37 +114,20 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []Table
 		outvoted, _ := r.voters().Outvoted(t.rows.Rows...)
 		t.faulty = t.faulty.Minus(outvoted)
 	case open > 0:
-		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.choice(vote.Doubted))
+		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.howToDecide(vote.Doubted))
 		if tally.Distrusted > 0 || t.damaged != 0 { // a repair of the other rows would remove the evidence
 			return nil, nil
 		}
 		fallthrough
 	default:
-		mend = func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error) {
-			tally, err := admin.RepairByVote(ctx, conn, vote, progress)
-			return tally.Done, err
-		}
-		choice = r.choiceOf(vote)
+		mend = &vote
 	}
 	for _, id := range r.IDs {
 		if rows, outvoted := tally.Outvoted[id]; outvoted || t.faulty.Has(mtm.NodeID(id)) {
-			plan = append(plan, TableRepair{TableName: t.TableName, Node: id, RepairedRows: rows, mend: mend, choice: choice, damaged: t.damaged.Has(mtm.NodeID(id))})
+			plan = append(plan, TableRepair{TableName: t.TableName, Node: id, RepairedRows: rows, vote: mend, damaged: t.damaged.Has(mtm.NodeID(id))})
 		}
 	}
 	return plan, nil
-}
-
-// choiceOf foretells a vote.
-func (r *repairer) choiceOf(vote admin.Vote) verify.Choice {
-	rule := majority.Rule{Configured: r.Configured, Damaged: vote.Damaged, Doubted: vote.Doubted, Straying: vote.Straying, Trusted: vote.Trusted}
-	return func(nodes []int, versions [][]int64, keyless bool) int {
-		voters := make([]mtm.NodeID, len(nodes))
-		for i, at := range nodes {
-			voters[i] = mtm.NodeID(r.IDs[at])
-		}
-		winner, _ := rule.Decide(voters, versions, keyless)
-		return slices.Index(voters, winner)
-	}
 }
 
 // holdVote finds the nodes that are doubted in a table, and counts the votes. It returns the vote that changes the rows.
@@ -155,7 +136,7 @@ func (r *repairer) holdVote(ctx context.Context, t *suspectTable) (vote admin.Vo
 	count := func() {
 		tally, err = admin.RepairByVote(ctx, r.conn(r.IDs[at], t.DatabaseID), vote, r.counter())
 	}
-	vote = admin.Vote{Table: t.Table, DryRun: true, Damaged: t.damaged, Doubted: t.damaged}
+	vote = admin.Vote{Table: t.Table, DryRun: true, Rule: majority.Rule{Configured: r.Configured, Damaged: t.damaged, Doubted: t.damaged}}
 	count()
 	first, straying := vote, mtm.NodeSet(0)
 	for id, rows := range tally.Outvoted {
@@ -191,8 +172,8 @@ func (r *repairer) refuse(subject, why, hint string) {
 	r.result.Refused = append(r.result.Refused, Refusal{subject, why, hint})
 }
 
-// choice tells the operator how to decide what no majority decides.
-func (r *repairer) choice(doubted mtm.NodeSet) string {
+// howToDecide tells the operator how to decide what no majority decides.
+func (r *repairer) howToDecide(doubted mtm.NodeSet) string {
 	switch sound := r.compared().Minus(doubted); sound.Len() {
 	case 0:
 		return "All nodes show damage there. Restore a backup, or choose the best node for mtmctl verify --force --repair-from."

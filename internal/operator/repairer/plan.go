@@ -136,7 +136,7 @@ func (r *repairer) canSpread(ctx context.Context, id int) bool {
 		if t.damaged.Has(mtm.NodeID(id)) {
 			return false
 		}
-		plan = append(plan, TableRepair{TableName: t.TableName, choice: r.choiceFrom(id), damaged: true})
+		plan = append(plan, TableRepair{TableName: t.TableName, vote: t.wonBy(id), damaged: true})
 	}
 	steps, err := trial.planDefinitions(ctx)
 	if err != nil || len(r.IDs) < r.Configured.Len() || slices.ContainsFunc(steps, DefinitionRepair.MayNeedCopy) {

@@ -81,10 +81,9 @@ type TableRepair struct {
 	Rebuilt bool   `json:"rebuilt"` // its indexes and maps
 	Error   string `json:"error,omitempty"`
 
-	mend    mendFunc      // nil: the node's rows cannot be written
-	choice  verify.Choice // foretells mend
-	damaged bool          // the node's pages show damage in the table, or did
-	busy    bool          // the table could not be locked
+	vote    *admin.Vote // that changes the rows; nil: they cannot be written
+	damaged bool        // the node's pages show damage in the table, or did
+	busy    bool        // the table could not be locked
 }
 
 // ChangesRows reports whether any row is inserted, updated or deleted.
@@ -92,7 +91,7 @@ func (step TableRepair) ChangesRows() bool { return step.RepairedRows != (admin.
 
 // mayChangeRows includes a damaged table, whose rows cannot always be counted.
 func (step TableRepair) mayChangeRows() bool {
-	return step.choice != nil && (step.ChangesRows() || step.damaged)
+	return step.vote != nil && (step.ChangesRows() || step.damaged)
 }
 
 // isLike reports whether other is about the same table and node.
@@ -109,9 +108,6 @@ func (step TableRepair) wasDone(earlier TableRepair) bool {
 func (step TableRepair) wasBusy(earlier TableRepair) bool {
 	return step.isLike(earlier) && earlier.busy
 }
-
-// mendFunc repairs a table's rows on the node of conn.
-type mendFunc func(ctx context.Context, conn *admin.Conn, progress func(admin.RepairedRows)) (admin.RepairedRows, error)
 
 func (r *repairer) repairTables(ctx context.Context, plan []TableRepair) error {
 	for _, step := range plan {
@@ -154,8 +150,10 @@ func (r *repairer) repairTable(ctx context.Context, plan []TableRepair, step *Ta
 	if err := r.keepParents(ctx, plan, planned); err != nil { // the rebuild has waited for open transactions
 		return err
 	}
-	if step.mend != nil {
-		step.RepairedRows, err = step.mend(ctx, conn, r.counter())
+	if step.vote != nil {
+		var tally admin.Tally
+		tally, err = admin.RepairByVote(ctx, conn, *step.vote, r.counter())
+		step.RepairedRows = tally.Done
 	}
 	if rebuilding != nil && err == nil {
 		rebuilding = rebuild()
