@@ -79,8 +79,8 @@ func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	return s, nil
 }
 
-const findSQL = `SELECT n.nspname, c.relname, c.relkind, c.relpersistence = 'p' AND n.nspname NOT IN ('mtm', 'information_schema')
-	AND n.nspname NOT LIKE 'pg\_%' AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
+const findSQL = `SELECT n.nspname, c.relname, c.relkind, ` + rowdigest.ComparedSQL + `
+	AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
 	OR c.oid IN ('` + rowdigest.PagesTable + `'::regclass, '` + rowdigest.ObjectsTable + `'::regclass)
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = to_regclass($1)`
 
@@ -104,14 +104,10 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 }
 
 // columnsSQL lists the columns of table $1 that a repair compares: all except generated columns that do not depend on settings. It marks the key,
-// which is the replica identity or else the primary key. An index with a generated column does not count as a key.
+// if that is the table's identity.
 var columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
 	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]'
-FROM pg_attribute a LEFT JOIN (
-	SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS columns FROM pg_index i
-	WHERE i.indrelid = $1::regclass AND (i.indisreplident OR i.indisprimary)
-		AND NOT EXISTS (SELECT FROM pg_attribute g WHERE g.attrelid = i.indrelid AND g.attgenerated <> '' AND g.attnum = ANY (i.indkey))
-	ORDER BY i.indisreplident DESC LIMIT 1) k ON true
+FROM pg_attribute a LEFT JOIN (SELECT key.columns FROM (SELECT $1::regclass::oid) c (oid), LATERAL (` + rowdigest.KeySQL + `) key WHERE key.identity) k ON true
 WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's'
 	AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = a.attrelid AND tgfoid = to_regproc('mtm.tell_settings'))) ORDER BY a.attnum`
 
@@ -147,14 +143,13 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 // Close ends the snapshot.
 func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
 
-// columns returns the SQL expressions by which the table's columns, or only its key columns, are compared. In regclass and similar columns, the OID
-// of a dropped object is replaced with 0, because it differs on each node.
+// columns returns the SQL expressions by which the table's columns, or only its key columns, are compared.
 func (s *Snapshot) columns(onlyKey bool) []string {
 	var list []string
 	for i, c := range s.table.Columns {
 		value := s.values[i]
 		if s.naming[i] {
-			value = "pg_catalog.regexp_replace(pg_catalog.concat(" + value + "), '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
+			value = rowdigest.ByName(value)
 		}
 		if c.Key || !onlyKey {
 			list = append(list, value)

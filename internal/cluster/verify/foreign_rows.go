@@ -31,6 +31,9 @@ type keyTable struct {
 func (k *Keys) table(name string, key *ForeignKey, of side) keyTable {
 	model, replicated := k.tables[k.model][name]
 	t := keyTable{table: model, of: of, choice: k.choices[name]}
+	if !t.Identity { // the vote then takes each row as a whole
+		t.Key, t.KeyTypes = nil, nil
+	}
 	if t.choice == nil || !replicated {
 		t.table, t.choice = table{Name: name, Plain: model.Plain}, nil
 		for _, c := range key.Columns {

@@ -38,13 +38,13 @@ func (t table) rows() rowdigest.Rows {
 	return r
 }
 
-// textOf prints the OID of a dropped object as 0: it has no name any more, and had another number on each node.
+// textOf is the text by which these columns are compared.
 func (t table) textOf(columns []string) rowdigest.Text {
 	list := make([]string, len(columns))
 	for i, c := range columns {
 		list[i] = "t." + c
 		if slices.Contains(t.Naming, c) {
-			list[i] = "pg_catalog.regexp_replace(pg_catalog.concat(t." + c + "), '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
+			list[i] = rowdigest.ByName(list[i])
 		}
 	}
 	return rowdigest.TextOf(list...)

@@ -22,6 +22,7 @@ type table struct {
 	Naming   []string // those of Columns whose type names an object, as regclass does
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
+	Identity bool     // a repair pairs rows by Key
 	Estimate int64    // of rows
 	Pages    int64    // on the node that has most
 	Plain    bool     // its plans evaluate no expression
@@ -35,8 +36,7 @@ func (t table) continues(earlier table) bool {
 	return t.Name == earlier.Name || t.OID != 0 && t.OID == earlier.OID
 }
 
-// tablesSQL lists tables and matviews with what a table needs. The key is the primary key, else the index of the
-// replica identity, else any unique index of columns that cannot be NULL. The text form of a key is looked up by a
+// tablesSQL lists tables and matviews with what a table needs. The text form of a key is looked up by a
 // cast to its type; that is done for types of pg_catalog only, where "=" is certainly the right one.
 const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 	(SELECT array_agg(format('%I', attname) ORDER BY attnum) FROM pg_attribute
@@ -44,7 +44,7 @@ const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 	ARRAY(SELECT format('%I', attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND atttypid = ANY (ARRAY(
 		WITH RECURSIVE naming AS (SELECT oid FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 			UNION SELECT t.oid FROM pg_type t JOIN naming n ON n.oid IN (t.typbasetype, t.typelem)) TABLE naming))),
-	coalesce(k.names, '{}'), CASE WHEN k.simple THEN k.types ELSE '{}' END,
+	coalesce(k.names, '{}'), CASE WHEN k.simple THEN k.types ELSE '{}' END, coalesce(k.identity, false),
 	greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 500), coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int,
 	NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND num_nonnulls(indexprs, indpred) > 0)
 		AND NOT EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid AND 'e' = ANY (stxkind))
@@ -52,17 +52,11 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (
 	SELECT array_agg(format('%I', a.attname) ORDER BY p.n) AS names,
 		array_agg(format('pg_catalog.%I', t.typname) ORDER BY p.n) AS types,
-		bool_and(t.typnamespace = 'pg_catalog'::regnamespace AND t.typtype = 'b') AS simple
-	FROM pg_index i, LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS p (att, n), pg_attribute a, pg_type t
-	WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
-		AND p.n <= i.indnkeyatts AND a.attrelid = c.oid AND a.attnum = p.att AND t.oid = a.atttypid
-	GROUP BY i.indexrelid, i.indisprimary, i.indisreplident
-	HAVING bool_and(a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'n' AND conkey[1] = a.attnum AND NOT convalidated))
-	ORDER BY i.indisprimary DESC, i.indisreplident DESC, min(i.indexrelid::regclass::text)
-	LIMIT 1
+		bool_and(t.typnamespace = 'pg_catalog'::regnamespace AND t.typtype = 'b') AS simple, bool_and(key.identity) AS identity
+	FROM (` + rowdigest.KeySQL + `) key, unnest(key.columns) WITH ORDINALITY AS p (att, n), pg_attribute a, pg_type t
+	WHERE key.strict AND a.attrelid = c.oid AND a.attnum = p.att AND t.oid = a.atttypid
 ) k ON true
-WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated
-	AND n.nspname NOT IN ('information_schema', 'mtm') AND n.nspname NOT LIKE 'pg\_%'`
+WHERE c.relkind IN ('r', 'm') AND c.relispopulated AND ` + rowdigest.ComparedSQL
 
 // localSQL lists the tables that users have made local.
 const localSQL = `SELECT format('%I.%I', n.nspname, c.relname)
@@ -97,8 +91,8 @@ func (v *verifier) readTables(ctx context.Context, i int) (map[string]table, err
 	}
 	all := map[string]table{}
 	_, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t table, err error) {
-		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Naming, &t.Key, &t.KeyTypes, &t.Estimate, &t.Pages, &t.Plain)
-		if slices.ContainsFunc(t.Key, func(c string) bool { return slices.Contains(t.Naming, c) }) { // see textOf
+		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Naming, &t.Key, &t.KeyTypes, &t.Identity, &t.Estimate, &t.Pages, &t.Plain)
+		if slices.ContainsFunc(t.Key, func(c string) bool { return slices.Contains(t.Naming, c) }) { // see rowdigest.ByName
 			t.Key, t.KeyTypes = nil, nil
 		}
 		if !local[t.Name] {
