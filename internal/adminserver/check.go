@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -211,8 +209,7 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 		c.release = nil
 	case "check_digest":
 		a.Buckets = map[int32]string{}
-		sql := "SELECT bucket, pg_catalog.concat(n, ' ', sum) AS digest FROM (SELECT " + checked.Digests() + " FROM t GROUP BY 1) d (bucket, n, sum)"
-		err = c.read(ctx, sql, func(text []byte) error {
+		err = c.read(ctx, checked.Summary("t"), func(text []byte) error {
 			var r struct {
 				Bucket int32
 				Digest string
@@ -368,29 +365,28 @@ func (c *comparison) show(ctx context.Context, bucket int32) (string, error) {
 		return "", err
 	}
 	last := int64(math.MaxInt64) // of a bucket that was cut short only what all have is compared
-	counts, texts := map[int64]map[int]int64{}, map[int64]string{}
-	for i, a := range answers {
+	merge := rowdigest.Merge[checkRow]{Order: func(a, b checkRow) int { return cmp.Compare(a.Hash, b.Hash) }}
+	for _, a := range answers {
 		if len(a.Rows) == checkRows {
 			last = min(last, a.Rows[checkRows-1].Hash)
 		}
-		for _, row := range a.Rows {
-			if counts[row.Hash] == nil {
-				counts[row.Hash] = map[int]int64{}
-			}
-			counts[row.Hash][i] = row.Count
-			texts[row.Hash] = row.Text
-		}
+		merge.Scans = append(merge.Scans, rowdigest.ScanOf(a.Rows))
 	}
-	for _, hash := range slices.Sorted(maps.Keys(counts)) {
-		var says []string
-		differ := false
+	for {
+		rows, err := merge.Next(ctx)
+		if rows == nil {
+			return "the nodes have different rows", err
+		}
+		var row checkRow
+		counts, says := make([]int64, len(rows)), make([]string, len(rows))
 		for i, n := range c.nodes {
-			differ = differ || counts[hash][i] != counts[hash][0]
-			says = append(says, "node "+strconv.Itoa(n.ID)+": "+strconv.FormatInt(counts[hash][i], 10))
+			if rows[i] != nil {
+				row, counts[i] = rows[i][0], rows[i][0].Count
+			}
+			says[i] = fmt.Sprintf("node %d: %d", n.ID, counts[i])
 		}
-		if differ && hash <= last {
-			return fmt.Sprintf("the number of occurrences of row %s differs: %s", texts[hash], strings.Join(says, ", ")), nil
+		if slices.Min(counts) != slices.Max(counts) && row.Hash <= last {
+			return fmt.Sprintf("the number of occurrences of row %s differs: %s", row.Text, strings.Join(says, ", ")), nil
 		}
 	}
-	return "the nodes have different rows", nil
 }

@@ -1,6 +1,7 @@
 package rowsync
 
 import (
+	"cmp"
 	"context"
 
 	"mtm/internal/base/contain"
@@ -57,16 +58,20 @@ func (c *comparison) eachBatch(ctx context.Context, do func([]difference) error)
 	if len(c.buckets) == 0 {
 		return nil
 	}
-	local, source := &scan{reader: c.local}, &scan{reader: c.source}
-	for _, s := range []*scan{local, source} {
-		if err := s.reader.Scan(ctx, c.buckets); err != nil {
+	both := rowdigest.Merge[Fingerprint]{
+		Order: func(a, b Fingerprint) int { return cmp.Compare(a.Key, b.Key) },
+		Apart: func(_, _ Fingerprint) bool { return true }, // a difference has at most one row of each side
+	}
+	for _, reader := range []Reader{c.local, c.source} {
+		if err := reader.Scan(ctx, c.buckets); err != nil {
 			return err
 		}
+		both.Scans = append(both.Scans, rowdigest.NewScan(reader.Next))
 	}
 	var batch []difference
 	var size int64
 	for {
-		d, err := nextDifference(ctx, local, source)
+		d, err := nextDifference(ctx, both)
 		if err != nil {
 			return err
 		}
@@ -109,52 +114,20 @@ func (c *comparison) fetch(ctx context.Context, batch []difference) error {
 	return nil
 }
 
-// nextDifference advances two sorted scans to their next difference, and returns it. It returns the zero value when both scans have ended.
-func nextDifference(ctx context.Context, local, source *scan) (difference, error) {
+// nextDifference advances the local and the source's scan to their next difference, and returns it. It returns the zero value when both have ended.
+func nextDifference(ctx context.Context, both rowdigest.Merge[Fingerprint]) (difference, error) {
 	for {
-		here, err := local.peek(ctx)
-		if err != nil {
+		rows, err := both.Next(ctx)
+		if rows == nil {
 			return difference{}, err
 		}
-		there, err := source.peek(ctx)
-		switch {
-		case err != nil || here == nil && there == nil:
-			return difference{}, err
-		case there == nil || here != nil && here.Key < there.Key:
-			return difference{local: local.take()}, nil
-		case here == nil || there.Key < here.Key:
-			return difference{source: source.take()}, nil
-		case here.Row != there.Row:
-			return difference{local: local.take(), source: source.take()}, nil
+		switch here, there := rows[0], rows[1]; {
+		case there == nil:
+			return difference{local: &here[0]}, nil
+		case here == nil:
+			return difference{source: &there[0]}, nil
+		case here[0].Row != there[0].Row:
+			return difference{local: &here[0], source: &there[0]}, nil
 		}
-		local.rest, source.rest = local.rest[1:], source.rest[1:]
 	}
-}
-
-// scan iterates over the row fingerprints of a Reader, one at a time.
-type scan struct {
-	reader Reader
-	rest   []Fingerprint
-	ended  bool
-}
-
-// peek returns the hashes and location (Fingerprint) of the next row of the table being compared, without consuming it. It
-// returns nil after the last row.
-func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
-	if len(s.rest) == 0 && !s.ended {
-		s.rest, err = s.reader.Next(ctx)
-		s.ended = len(s.rest) == 0
-	}
-	if s.ended {
-		return nil, err
-	}
-	return &s.rest[0], nil
-}
-
-// take consumes the hashes and location (Fingerprint) of the next row of the table being compared. It returns a copy, so that a list of differing
-// rows does not keep the whole fetched slice in memory.
-func (s *scan) take() *Fingerprint {
-	first := s.rest[0]
-	s.rest = s.rest[1:]
-	return &first
 }

@@ -216,8 +216,7 @@ func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
 
 // digests reads those of a FROM item that is called t.
 func (s *Snapshot) digests(ctx context.Context, from string) (map[int32]string, error) {
-	rows, err := fetch(ctx, s.conn, readAs(s.name, []string{"bucket", "n", "sum"},
-		"FROM (SELECT "+s.rows().Digests()+" FROM "+from+" GROUP BY 1) d (bucket, n, sum)"))
+	rows, err := fetch(ctx, s.conn, readAs(s.name, []string{"bucket", "digest"}, "FROM ("+s.rows().Summary(from)+") summary"))
 	if err != nil {
 		return nil, err
 	}
@@ -227,7 +226,7 @@ func (s *Snapshot) digests(ctx context.Context, from string) (map[int32]string, 
 		if err != nil {
 			return nil, err
 		}
-		digests[int32(bucket)] = string(row[1]) + " " + string(row[2])
+		digests[int32(bucket)] = string(row[1])
 	}
 	return digests, nil
 }

@@ -1,6 +1,6 @@
 // Package rowdigest is how rows are compared between nodes. Each row is hashed by its text, and falls into a bucket by the hash of its key.
 // A bucket's digest is the number of its rows and the sum of their hashes, which does not depend on any order. Only the buckets whose
-// digests differ need to be read.
+// digests differ need to be read, and a Merge goes through their rows on all nodes at once.
 //
 // Digests travel between nodes of different releases, so the values of these expressions must never change. All their names are
 // qualified: they mean the same under any search_path. The caller fixes the settings by which values are printed.
@@ -66,6 +66,11 @@ func (r Rows) Digests() string {
 		list += sum(1)
 	}
 	return list
+}
+
+// Summary is a query for the digests of a FROM item that is called t, in the form in which nodes send them: the columns bucket and digest.
+func (r Rows) Summary(from string) string {
+	return "SELECT bucket, pg_catalog.concat(n, ' ', sum) AS digest FROM (SELECT " + r.Digests() + " FROM " + from + " GROUP BY 1) d (bucket, n, sum)"
 }
 
 // Differing lists, ascending, the buckets whose digests are not the same on all nodes. A node has no entry for a bucket without rows.

@@ -126,30 +126,26 @@ func (r keyRow) compare(other keyRow) int {
 	return cmp.Or(cmp.Compare(r.Item, other.Item), cmp.Compare(r.Key, other.Key))
 }
 
-// cursor has the rows of a scan on one node. Other scans may run between its fetches.
-type cursor struct {
-	conn  *pgx.Conn
-	name  string
-	rest  []keyRow
-	ended bool
-}
-
-// fill leaves rest empty only at the end.
-func (c *cursor) fill(ctx context.Context) (err error) {
-	if len(c.rest) == 0 && !c.ended {
-		rows, _ := c.conn.Query(ctx, fmt.Sprintf("FETCH %d FROM %s", valuesPerBatch, c.name))
-		c.rest, err = pgx.CollectRows(rows, pgx.RowToStructByPos[keyRow])
-		if c.ended = len(c.rest) < valuesPerBatch; c.ended && err == nil {
-			_, err = c.conn.Exec(ctx, "CLOSE "+c.name)
+// cursor scans one that is declared, and closes it at its end. Other scans may run between its fetches.
+func cursor(conn *pgx.Conn, name string) *rowdigest.Scan[keyRow] {
+	closed := false
+	return rowdigest.NewScan(func(ctx context.Context) ([]keyRow, error) {
+		if closed {
+			return nil, nil
 		}
-	}
-	return err
+		rows, _ := conn.Query(ctx, fmt.Sprintf("FETCH %d FROM %s", valuesPerBatch, name))
+		batch, err := pgx.CollectRows(rows, pgx.RowToStructByPos[keyRow])
+		if closed = len(batch) < valuesPerBatch; closed && err == nil {
+			_, err = conn.Exec(ctx, "CLOSE "+name)
+		}
+		return batch, err
+	})
 }
 
 // scan calls visit for each item and key, among the rows that rest selects. item and value are expressions, and rest follows "FROM t".
 func (k *Keys) scan(ctx context.Context, t keyTable, item, value, rest string, visit func(versions) error) error {
 	k.cursors++
-	name, cursors := fmt.Sprint("scan_", k.cursors), make([]*cursor, len(k.tables))
+	name, cursors := fmt.Sprint("scan_", k.cursors), make([]*rowdigest.Scan[keyRow], len(k.tables))
 	sql := fmt.Sprintf("SELECT DISTINCT %s::int8, %s, %s, %s FROM t %s ORDER BY 1, 2, 3", item, t.rows().KeyHash(), t.rows().Row.Hash(), value, rest)
 	nodes, err := k.onEach(ctx, t, func(i int) error {
 		rows, err := k.v.queryAfter(ctx, i, "DECLARE "+name+" NO SCROLL CURSOR FOR ", t.table, []string{"int8", "int8", "int8", "text"}, sql)
@@ -159,40 +155,33 @@ func (k *Keys) scan(ctx context.Context, t keyTable, item, value, rest string, v
 		if rows.Close(); rows.Err() != nil {
 			return rows.Err()
 		}
-		cursors[i] = &cursor{conn: k.v.conns[i], name: name}
-		return cursors[i].fill(ctx) // the sort reads the whole table, so damage shows here
+		cursors[i] = cursor(k.v.conns[i], name)
+		_, err = cursors[i].Peek(ctx) // the sort reads the whole table, so damage shows here
+		return err
 	})
 	if err == nil && len(nodes) == 0 && t.of == asParent && item != "0" {
 		return errUnreadable
 	}
+	merge := rowdigest.Merge[keyRow]{Order: keyRow.compare}
+	for _, i := range nodes {
+		merge.Scans = append(merge.Scans, cursors[i])
+	}
 	for err == nil {
-		var g versions
-		if g, err = t.next(ctx, nodes, cursors); g.nodes == nil {
+		var rows [][]keyRow
+		if rows, err = merge.Next(ctx); rows == nil {
 			break
 		}
-		err = visit(g)
+		err = visit(t.versionsOf(nodes, rows))
 	}
 	return err
 }
 
-// next takes the rows of the least item and key. It gives no nodes at the end.
-func (t keyTable) next(ctx context.Context, nodes []int, cursors []*cursor) (versions, error) {
-	var least *keyRow
-	for _, i := range nodes {
-		if rest := cursors[i].rest; len(rest) > 0 && (least == nil || rest[0].compare(*least) < 0) {
-			least = &rest[0]
-		}
-	}
-	if least == nil {
-		return versions{}, nil
-	}
-	g, hashes := versions{item: least.Item, nodes: nodes, values: make([][]string, len(nodes))}, make([][]int64, len(nodes))
-	for at, i := range nodes {
-		for c := cursors[i]; len(c.rest) > 0 && c.rest[0].compare(*least) == 0; {
-			g.values[at], hashes[at], c.rest = append(g.values[at], c.rest[0].Value), append(hashes[at], c.rest[0].Row), c.rest[1:]
-			if err := c.fill(ctx); err != nil {
-				return versions{}, err
-			}
+// versionsOf takes the rows that each of the nodes has with one item and key.
+func (t keyTable) versionsOf(nodes []int, rows [][]keyRow) versions {
+	g, hashes := versions{nodes: nodes, values: make([][]string, len(nodes))}, make([][]int64, len(nodes))
+	for at := range nodes {
+		for _, row := range rows[at] {
+			g.item, g.values[at], hashes[at] = row.Item, append(g.values[at], row.Value), append(hashes[at], row.Row)
 		}
 	}
 	g.standing = slices.Concat(g.values...)
@@ -201,5 +190,5 @@ func (t keyTable) next(ctx context.Context, nodes []int, cursors []*cursor) (ver
 			g.standing = g.values[at]
 		}
 	}
-	return g, nil
+	return g
 }

@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/bits"
 	"slices"
 	"strconv"
@@ -20,6 +21,7 @@ const (
 	keySeparator = "\x00" // which no text of PostgreSQL contains
 	perBucket    = 512    // rows, about
 	maxBuckets   = 1 << 16
+	rowsPerBatch = 100
 	shownText    = 300 // characters of a row that a difference shows
 )
 
@@ -80,129 +82,71 @@ func (v *verifier) digests(ctx context.Context, i int, t table) (map[int32]diges
 	return all, err
 }
 
-// stream is the keys of some buckets with the hashes of their rows, in the order of the keys' hashes.
-type stream struct {
-	rows pgx.Rows
-	keys int
-	ok   bool // there is a row that was not taken
-	hash int64
+// shownRow is a row as a node shows it. In a table without a key, it stands for all its copies, and its version is how many there are.
+type shownRow struct {
+	hash int64 // of the key
 	key  string
-	now  reading
+	reading
 }
 
-// streamTypes are those of the columns of a stream.
-func (t table) streamTypes() []string {
-	return append([]string{"int8"}, slices.Repeat([]string{"text"}, 2+len(t.Key))...)
-}
-
-// numbers is an array constant.
-func numbers(list []int64) string {
-	texts := make([]string, len(list))
-	for i, n := range list {
-		texts[i] = strconv.FormatInt(n, 10)
-	}
-	return "'{" + strings.Join(texts, ",") + "}'"
-}
-
-func (v *verifier) openStream(ctx context.Context, i int, t table, buckets []int32) (*stream, error) {
+// queryRows asks node i for shownRows, in the order of their hashes. rest follows "FROM t", and selects them.
+func (v *verifier) queryRows(ctx context.Context, i int, t table, rest string) (pgx.Rows, error) {
 	r := t.rows()
-	var sql string
-	if len(t.Key) == 0 {
-		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %s GROUP BY 1 ORDER BY 1`,
-			r.KeyHash(), r.Row, shownText, r.In(buckets...))
-	} else {
-		sql = fmt.Sprintf(`SELECT %s, %s::text, left(%s, %d), %s FROM t WHERE %s ORDER BY 1`,
-			r.KeyHash(), r.Row.Hash(), r.Row, shownText, t.keyList(), r.In(buckets...))
+	sql := fmt.Sprintf("SELECT %s, count(*)::text, min(left(%s, %d)) FROM t %s GROUP BY 1", r.KeyHash(), r.Row, shownText, rest)
+	if len(t.Key) > 0 {
+		sql = fmt.Sprintf("SELECT %s, %s::text, left(%s, %d), %s FROM t %s", r.KeyHash(), r.Row.Hash(), r.Row, shownText, t.keyList(), rest)
 	}
-	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
-	if err != nil {
-		return nil, err
-	}
-	s := &stream{rows: rows, keys: len(t.Key)}
-	return s, s.next()
+	return v.query(ctx, i, t, append([]string{"int8"}, slices.Repeat([]string{"text"}, 2+len(t.Key))...), sql+" ORDER BY 1")
 }
 
-// next reads a row.
-func (s *stream) next() error {
-	s.ok = s.rows.Next()
-	if !s.ok {
-		return s.rows.Err()
+// nextRows reads up to so many rows of queryRows.
+func (t table) nextRows(rows pgx.Rows, limit int) (batch []shownRow, _ error) {
+	for len(batch) < limit && rows.Next() {
+		var row shownRow
+		parts, to := make([]string, len(t.Key)), []any{&row.hash, &row.version, &row.text}
+		for i := range parts {
+			to = append(to, &parts[i])
+		}
+		if err := rows.Scan(to...); err != nil {
+			return nil, err
+		}
+		if row.key = strings.Join(parts, keySeparator); len(t.Key) == 0 {
+			row.key, row.text = strconv.FormatInt(row.hash, 10), row.version+" × "+row.text
+		}
+		if !utf8.ValidString(row.key) && !pgpool.AnyBytes(rows.Conn().PgConn()) {
+			return nil, errGarbledKey
+		}
+		batch = append(batch, row)
 	}
-	parts := make([]string, s.keys)
-	to := []any{&s.hash, &s.now.version, &s.now.text}
-	for i := range parts {
-		to = append(to, &parts[i])
-	}
-	if err := s.rows.Scan(to...); err != nil {
-		return err
-	}
-	if s.key = strings.Join(parts, keySeparator); s.keys == 0 {
-		s.key = strconv.FormatInt(s.hash, 10)
-		s.now.text = copies(s.now)
-	}
-	if !utf8.ValidString(s.key) && !pgpool.AnyBytes(s.rows.Conn().PgConn()) {
-		return errGarbledKey
-	}
-	return nil
+	return batch, rows.Err()
 }
 
-// copies is what is shown of a row of a table without a key; its version is how many there are.
-func copies(r reading) string { return r.version + " × " + r.text }
-
-func (s *stream) close() { s.rows.Close() }
-
-// nextGroups takes from all streams the rows whose key has the smallest hash that any has.
-func (v *verifier) nextGroups(streams []*stream) (groups []map[string]reading, end bool, err error) {
-	end = true
-	var smallest int64
-	for _, s := range streams {
-		if s.ok && (end || s.hash < smallest) {
-			smallest, end = s.hash, false
-		}
+func byKey(rows []shownRow) map[string]reading {
+	all := make(map[string]reading, len(rows))
+	for _, row := range rows {
+		all[row.key] = row.reading
 	}
-	groups = make([]map[string]reading, len(streams))
-	for i, s := range streams {
-		groups[i] = map[string]reading{}
-		for s.ok && s.hash == smallest && !end {
-			groups[i][s.key] = s.now
-			if err := s.next(); err != nil {
-				return nil, false, v.onNode(i, err)
-			}
-		}
-	}
-	return groups, end, nil
+	return all
 }
 
 // readRows gives what node i has under the given keys now.
 func (v *verifier) readRows(ctx context.Context, i int, t table, keys []string) (map[string]reading, error) {
-	var sql string
+	var rest string
 	if len(t.Key) == 0 {
-		hashes := make([]int64, len(keys))
-		for k, key := range keys {
-			hashes[k], _ = strconv.ParseInt(key, 10, 64)
-		}
-		r := t.rows()
-		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %[1]s = ANY (%[4]s) GROUP BY 1`,
-			r.KeyHash(), r.Row, shownText, numbers(hashes))
+		rest = "WHERE " + t.rows().KeyHash() + " = ANY ('{" + strings.Join(keys, ",") + "}')" // nextRows has printed those numbers
 	} else {
-		t.Range, sql = "", t.lookUp(keys) // a node that sorts differently has some of the keys in another range
+		t.Range, rest = "", t.lookUp(keys) // a node that sorts differently has some of the keys in another range
 	}
-	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
+	rows, err := v.queryRows(ctx, i, t, rest)
 	if err != nil {
 		return nil, err
 	}
-	s := &stream{rows: rows, keys: len(t.Key)}
-	defer s.close()
-	all := map[string]reading{}
-	for {
-		if err := s.next(); err != nil || !s.ok {
-			return all, err
-		}
-		all[s.key] = s.now
-	}
+	defer rows.Close()
+	all, err := t.nextRows(rows, math.MaxInt)
+	return byKey(all), err
 }
 
-// lookUp is the query for rows by the text of their keys.
+// lookUp is the join that selects rows by the text of their keys.
 func (t table) lookUp(keys []string) string {
 	columns := make([][]string, len(t.Key))
 	for _, key := range keys {
@@ -220,8 +164,5 @@ func (t table) lookUp(keys []string) string {
 			equal = append(equal, fmt.Sprintf(`%s COLLATE "C" = w.w%d COLLATE "C"`, t.keyAsText(t.Key[c]), c))
 		}
 	}
-	r := t.rows()
-	return fmt.Sprintf(`SELECT 0::int8, %s::text, left(%s, %d), %s FROM t JOIN unnest(%s) AS w (%s) ON %s`,
-		r.Row.Hash(), r.Row, shownText, t.keyList(),
-		strings.Join(arrays, ", "), strings.Join(names, ", "), strings.Join(equal, " AND "))
+	return fmt.Sprintf("JOIN unnest(%s) AS w (%s) ON %s", strings.Join(arrays, ", "), strings.Join(names, ", "), strings.Join(equal, " AND "))
 }

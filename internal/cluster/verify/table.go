@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -279,21 +280,32 @@ func unexcused[T any](t table, each []T) (rest []T) {
 func (v *verifier) differingRows(ctx context.Context, t table, buckets []int32) (open []*watched, more bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	streams := make([]*stream, len(v.conns))
-	err = v.each(func(i int) (err error) { streams[i], err = v.openStream(ctx, i, t, buckets); return err })
+	merge := rowdigest.Merge[shownRow]{Scans: make([]*rowdigest.Scan[shownRow], len(v.conns)), Order: func(a, b shownRow) int { return cmp.Compare(a.hash, b.hash) }}
+	results := make([]pgx.Rows, len(v.conns))
 	defer func() {
-		for _, s := range streams {
-			if s != nil {
-				s.close()
+		for _, rows := range results {
+			if rows != nil {
+				rows.Close()
 			}
 		}
 	}()
+	err = v.each(func(i int) (err error) {
+		results[i], err = v.queryRows(ctx, i, t, "WHERE "+t.rows().In(buckets...))
+		merge.Scans[i] = rowdigest.NewScan(func(context.Context) ([]shownRow, error) {
+			batch, err := t.nextRows(results[i], rowsPerBatch)
+			return batch, v.onNode(i, err)
+		})
+		return err
+	})
 	now := time.Now()
 	for err == nil {
-		groups, end, e := v.nextGroups(streams)
-		if e != nil || end {
-			err = e
+		var rows [][]shownRow
+		if rows, err = merge.Next(ctx); rows == nil {
 			break
+		}
+		groups := make([]map[string]reading, len(rows))
+		for i := range rows {
+			groups[i] = byKey(rows[i])
 		}
 		for key := range union(groups) {
 			at := pick(groups, key)

@@ -217,12 +217,7 @@ func (v *verifier) close() {
 func (v *verifier) each(f func(i int) error) error {
 	var g contain.Group
 	for i := range v.conns {
-		g.Go(func() error {
-			if err := f(i); err != nil {
-				return v.onNode(i, err)
-			}
-			return nil
-		})
+		g.Go(func() error { return v.onNode(i, f(i)) })
 	}
 	return g.Wait()
 }
@@ -236,6 +231,9 @@ type nodeError struct {
 func (e nodeError) Unwrap() error { return e.error }
 
 func (v *verifier) onNode(i int, err error) error {
+	if err == nil {
+		return nil
+	}
 	return nodeError{fmt.Errorf("node %s: %w", v.result.Nodes[i], err), i}
 }
 

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -20,19 +21,18 @@ import (
 // Where the vote on a key is not decided it has this node's version, so that nothing changes.
 type ballot struct {
 	rule   majority.Rule
-	voters []*voter // this node first
+	voters []*voter                             // this node first
+	scans  rowdigest.Merge[rowsync.Fingerprint] // by voter
 	tally  *mtmpb.RowTally
 
 	keep   func(rows [][]byte) error // saves this node's outvoted rows before they change; may be nil
 	losing []string                  // the places of those that it has not got yet
 }
 
-// voter is one node's table, and the position of a scan in it.
+// voter is one node's table.
 type voter struct {
 	rowsync.Source
-	id    mtm.NodeID
-	rest  []rowsync.Fingerprint
-	ended bool
+	id mtm.NodeID
 }
 
 // ownTable is this node's part in a ballot. The repair has locked the table, so any snapshot has the right commits.
@@ -108,33 +108,30 @@ func (b *ballot) countOnly(ctx context.Context) error {
 
 func (b *ballot) Scan(ctx context.Context, buckets []int32) error {
 	b.tally = &mtmpb.RowTally{Outvoted: map[uint32]*mtmpb.RepairedRows{}}
+	b.scans = rowdigest.Merge[rowsync.Fingerprint]{
+		Order: func(a, b rowsync.Fingerprint) int { return cmp.Compare(a.Key, b.Key) },
+		// Each copy of a row gets a vote of its own: a table without a key may have millions.
+		Apart: func(last, next rowsync.Fingerprint) bool { return last.Row == next.Row },
+	}
 	for _, v := range b.voters {
-		v.rest, v.ended = nil, false
 		if err := v.Scan(ctx, buckets); err != nil {
 			return err
 		}
+		b.scans.Scans = append(b.scans.Scans, rowdigest.NewScan(v.Next))
 	}
 	return nil
 }
 
 func (b *ballot) Next(ctx context.Context) (prints []rowsync.Fingerprint, err error) {
 	for len(prints) < nextRows {
-		var least *rowsync.Fingerprint
-		for _, v := range b.voters {
-			if p, err := v.peek(ctx); err != nil {
-				return nil, err
-			} else if p != nil && (least == nil || p.Key < least.Key) {
-				least = p
-			}
-		}
-		if least == nil {
-			break
-		}
-		winning, err := b.vote(ctx, *least)
+		rows, err := b.scans.Next(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if prints = append(prints, winning...); len(b.losing) >= keptRows {
+		if rows == nil {
+			break
+		}
+		if prints = append(prints, b.vote(rows)...); len(b.losing) >= keptRows {
 			if err := b.saveLosing(ctx); err != nil {
 				return nil, err
 			}
@@ -154,19 +151,16 @@ func (b *ballot) saveLosing(ctx context.Context) error {
 	return b.keep(rows)
 }
 
-// vote takes the rows that have the key of p from all voters, and returns those that stand.
-func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.Fingerprint, err error) {
-	nodes, rows, versions := make([]mtm.NodeID, len(b.voters)), make([][]rowsync.Fingerprint, len(b.voters)), make([]majority.Version, len(b.voters))
+// vote takes each voter's rows with one key, and returns those that stand.
+func (b *ballot) vote(rows [][]rowsync.Fingerprint) []rowsync.Fingerprint {
+	nodes, versions, keyless := make([]mtm.NodeID, len(b.voters)), make([]majority.Version, len(b.voters)), false
 	for i, v := range b.voters {
-		if rows[i], err = v.take(ctx, p.Key); err != nil {
-			return nil, err
-		}
 		nodes[i] = v.id
 		for _, row := range rows[i] {
-			versions[i] = append(versions[i], row.Row)
+			versions[i], keyless = append(versions[i], row.Row), row.Key == row.Row
 		}
 	}
-	winner, verdict := b.rule.Decide(nodes, versions, p.Key == p.Row)
+	winner, verdict := b.rule.Decide(nodes, versions, keyless)
 	at := max(slices.Index(nodes, winner), 0)
 	switch verdict {
 	case majority.Undecided:
@@ -186,7 +180,7 @@ func (b *ballot) vote(ctx context.Context, p rowsync.Fingerprint) (_ []rowsync.F
 	for i := range rows[at] {
 		rows[at][i].CTID = strconv.Itoa(at) + " " + rows[at][i].CTID
 	}
-	return rows[at], nil
+	return rows[at]
 }
 
 // count adds to the tally what makes a node's version the right one.
@@ -235,27 +229,4 @@ func (b *ballot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
 		}
 	}
 	return rows, nil
-}
-
-// peek gives the next row of the scan; nil at its end.
-func (v *voter) peek(ctx context.Context) (_ *rowsync.Fingerprint, err error) {
-	if len(v.rest) == 0 && !v.ended {
-		v.rest, err = v.Next(ctx)
-		v.ended = len(v.rest) == 0
-	}
-	if v.ended {
-		return nil, err
-	}
-	return &v.rest[0], nil
-}
-
-// take consumes the different rows of a key. It stops before a copy of a row, which gets a vote of its own: a table without a key may have millions.
-func (v *voter) take(ctx context.Context, key int64) (rows []rowsync.Fingerprint, err error) {
-	for {
-		p, err := v.peek(ctx)
-		if p == nil || p.Key != key || len(rows) > 0 && rows[len(rows)-1].Row == p.Row {
-			return rows, err
-		}
-		rows, v.rest = append(rows, *p), v.rest[1:]
-	}
 }
