@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"mtm/internal/base/copytext"
 	"mtm/internal/base/durable"
 	"mtm/internal/cluster/overview"
 	"mtm/internal/node/events"
@@ -25,8 +26,6 @@ type replacedRows struct {
 	file    *os.File // nil before the first row
 }
 
-var copyEscapes = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
-
 // add stores bodies of Insert messages durably.
 func (r *replacedRows) add(rows [][]byte) error {
 	var text strings.Builder
@@ -38,8 +37,8 @@ func (r *replacedRows) add(rows [][]byte) error {
 		}
 		values := make([]string, len(insert.New))
 		for i, value := range insert.New {
-			if values[i] = `\N`; value.Kind == pgoutput.Text {
-				values[i] = copyEscapes.Replace(string(value.Data))
+			if values[i] = copytext.Null; value.Kind == pgoutput.Text {
+				values[i] = string(copytext.Append(nil, value.Data))
 			}
 		}
 		text.WriteString(strings.Join(values, "\t") + "\n")

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/copytext"
 	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -436,37 +437,12 @@ func appendCopyRow(b []byte, row pgoutput.Tuple) ([]byte, error) {
 		}
 		switch v.Kind {
 		case pgoutput.Null:
-			b = append(b, `\N`...)
+			b = append(b, copytext.Null...)
 		case pgoutput.Text:
-			b = appendCopyText(b, v.Data)
+			b = copytext.Append(b, v.Data)
 		default:
 			return nil, pgoutput.ErrMalformed
 		}
 	}
 	return append(b, '\n'), nil
-}
-
-func appendCopyText(b, data []byte) []byte {
-	lacks := func(c byte) bool { return bytes.IndexByte(data, c) < 0 }
-	if lacks('\\') && lacks('\t') && lacks('\n') && lacks('\r') { // as most values do; IndexAny looks at one byte at a time
-		return append(b, data...)
-	}
-	for {
-		i := bytes.IndexAny(data, "\\\t\n\r")
-		if i < 0 {
-			return append(b, data...)
-		}
-		b = append(append(b, data[:i]...), '\\')
-		switch data[i] {
-		case '\t':
-			b = append(b, 't')
-		case '\n':
-			b = append(b, 'n')
-		case '\r':
-			b = append(b, 'r')
-		default:
-			b = append(b, '\\')
-		}
-		data = data[i+1:]
-	}
 }

@@ -4,13 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"io"
-	"strings"
-)
 
-// The escapes that COPY TO writes in text format.
-var (
-	unescapeCopy = strings.NewReplacer(`\\`, `\`, `\b`, "\b", `\f`, "\f", `\n`, "\n", `\r`, "\r", `\t`, "\t", `\v`, "\v")
-	escapeCopy   = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
+	"mtm/internal/base/copytext"
 )
 
 // RestoreCopy is Restore for the output of COPY TO in text format. columns has the paths of the xml parts, by a column's place in a row. The
@@ -50,7 +45,7 @@ func (r *copyRestorer) next() {
 	values := bytes.Split(r.row[:len(r.row)-1], []byte{'\t'})
 	for i, value := range values {
 		if paths := r.columns[i]; paths != nil && bytes.Contains(value, []byte(`\n`)) {
-			values[i] = []byte(escapeCopy.Replace(string(Restore([]byte(unescapeCopy.Replace(string(value))), paths))))
+			values[i] = copytext.Append(nil, Restore(copytext.Unescape(value), paths))
 		}
 	}
 	r.row = append(bytes.Join(values, []byte{'\t'}), '\n')
