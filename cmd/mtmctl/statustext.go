@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm/internal/base/terminal"
+	"mtm/internal/base/units"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
 )
@@ -106,7 +107,7 @@ func lagCell(lag *overview.Lag) string {
 	}
 	text := admin.Size(int64(lag.Bytes))
 	if lag.Rows > 0 {
-		text += fmt.Sprintf(", about %d rows", lag.Rows)
+		text += ", about " + units.Count(lag.Rows, "row")
 	}
 	if lag.BytesPerSecond > 0 {
 		text += fmt.Sprintf(", %s/s, %v left", admin.Size(int64(lag.BytesPerSecond)), time.Duration(lag.SecondsLeft)*time.Second)

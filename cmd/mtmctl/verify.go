@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mtm/internal/base/units"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/verify"
 	"mtm/internal/operator/repairer"
@@ -227,7 +228,7 @@ func verifyText(w io.Writer, r *verify.Result) {
 		if t.More {
 			more = "at least "
 		}
-		fmt.Fprintf(w, "table %s%s: %s%d rows differ\n", t.Name, verify.InDatabase(t.Database), more, len(t.Rows))
+		fmt.Fprintf(w, "table %s%s: %s%s\n", t.Name, verify.InDatabase(t.Database), more, units.Counted(len(t.Rows), "row differs", "rows differ"))
 		for _, d := range t.Rows {
 			differenceText(w, "  ", r.Nodes, d)
 		}
@@ -249,7 +250,7 @@ func verifyText(w io.Writer, r *verify.Result) {
 	default:
 		verdict = "different"
 	}
-	fmt.Fprintf(w, "%d nodes, %d tables, %d rows: %s\n", len(r.Nodes), r.Tables, r.Rows, verdict)
+	fmt.Fprintf(w, "%d nodes, %s, %s: %s\n", len(r.Nodes), units.Count(r.Tables, "table"), units.Count(r.Rows, "row"), verdict)
 }
 
 func findingText(w io.Writer, nodes []string, f verify.Finding) {

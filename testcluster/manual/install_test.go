@@ -94,7 +94,7 @@ func addsNode4(s *site, blocks []string, hbaLine string) {
 	require.NotContains(s.t, out, "could not be checked")
 	require.Equal(s.t, "1|app|5MB", s.query(4,
 		`SELECT (SELECT count(*) FROM public.greeting), datdba::regrole, current_setting('work_mem') FROM pg_database WHERE datname = 'shop'`))
-	require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 tables, 1 rows: equal")
+	require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 table, 1 row: equal")
 
 	s.operator.run("mtmctl drop-node 4 --yes")
 	s.operator.run(`MTM_NODES="$MTM_NODES 4=db4:7433" mtmctl reinit 4 --yes; mtmctl verify --quiet; mtmctl drop-node 4 --yes`)

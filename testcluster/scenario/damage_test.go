@@ -80,7 +80,7 @@ func eachNodeIsWrong(t *testing.T, c *testcluster.Cluster) {
 	require.Contains(t, repairing(t, c, 4, "verify", "--repair-from", "3", "--max-rows", "1"), "table public.t")
 	require.Contains(t, repairing(t, c, 5, "repair", "--dry-run"), "node 1, table public.t: 50 to insert, 0 to update, 0 to delete")
 
-	require.Contains(t, repairing(t, c, 5, "repair"), "not repaired: table public.t: no majority of undamaged nodes agrees on 1 rows")
+	require.Contains(t, repairing(t, c, 5, "repair"), "not repaired: table public.t: no majority of undamaged nodes agrees on 1 row\n")
 	requireOnAll(t, c, "200 7", "SELECT concat(count(*), ' ', min(owner) FILTER (WHERE id = 7)) FROM t")
 	require.Equal(t, "-2", c.Node(2).Psql("SELECT owner FROM t WHERE id = 9"))
 	require.Equal(t, "0\t\\N\ta\\tb\n", replacedOn(t, c.Node(2)))

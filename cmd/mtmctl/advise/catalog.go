@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/obstacle"
+	"mtm/internal/base/units"
 	"mtm/sql/schema"
 )
 
@@ -89,7 +90,7 @@ func (s *survey) addObstacles(found []obstacle.Object) {
 		s.gap(WorkersHidden, "background workers and preloaded libraries", "connect as a member of "+strings.Join(roles, " and "))
 	}
 	if unread := names[obstacle.UnreadSequence]; unread != nil {
-		s.gap(SequencesHidden, "the position of "+count(len(unread), "sequence")+", such as "+unread[0], "grant SELECT on them, or repeat when none is locked")
+		s.gap(SequencesHidden, "the position of "+units.Count(len(unread), "sequence")+", such as "+unread[0], "grant SELECT on them, or repeat when none is locked")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/base/turns"
+	"mtm/internal/base/units"
 )
 
 // Writers on different nodes wait for each other, except for a long transaction, and while busy nodes share the turn (docs/locks.md).
@@ -45,7 +46,7 @@ func (s *survey) readActivity(ctx context.Context, tx pgx.Tx) (err error) {
 	rows, _ := tx.Query(ctx, loadSQL, hotRows) // CollectOneRow returns the error
 	s.activity, err = pgx.CollectOneRow(rows, pgx.RowToStructByPos[activity])
 	if others := s.activity.OtherDatabases; len(others) > 0 {
-		s.gap(otherDatabases, count(len(others), "other database")+", such as "+others[0], "repeat in each that the application uses")
+		s.gap(otherDatabases, units.Count(len(others), "other database")+", such as "+others[0], "repeat in each that the application uses")
 	}
 	return err
 }

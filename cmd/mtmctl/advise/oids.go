@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/internal/base/obstacle"
+	"mtm/internal/base/units"
 )
 
 // A column of type oid has either large objects, which have the same OID on all nodes, or the OIDs of tables and the like.
@@ -78,7 +79,7 @@ func (s *survey) readOIDColumns(ctx context.Context, conn *pgx.Conn) error {
 		}
 	}
 	if unknown != nil {
-		s.gap(oidsUnknown, "what is kept in "+count(len(unknown), "column")+" of type oid, such as "+unknown[0],
+		s.gap(oidsUnknown, "what is kept in "+units.Count(len(unknown), "column")+" of type oid, such as "+unknown[0],
 			"taken for large objects; repeat with SELECT on the table, when it has values")
 	}
 	return nil

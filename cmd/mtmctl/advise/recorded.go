@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/internal/base/obstacle"
+	"mtm/internal/base/units"
 )
 
 // The extension's own view, whatever else has its name. Version 1.9 added the column toplevel and pg_stat_statements_info.
@@ -92,7 +93,7 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 		return err
 	}
 	if hidden > 0 {
-		s.gap(StatementsHidden, count(hidden, "statement")+" of other roles", "connect as a member of pg_read_all_stats")
+		s.gap(StatementsHidden, units.Count(hidden, "statement")+" of other roles", "connect as a member of pg_read_all_stats")
 	} else if !slices.ContainsFunc(s.sources, s.ranOnTables) {
 		s.gap(statementsNone, allStatements+", since none that is recorded uses its tables", "run the application, and repeat")
 	}

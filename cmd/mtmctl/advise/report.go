@@ -87,10 +87,3 @@ func (r *Report) Text() string {
 	}
 	return strings.Join(lines, "\n") + "\n"
 }
-
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm/internal/base/units"
 	"mtm/internal/cluster/overview"
 )
 
@@ -72,7 +73,7 @@ func (s *survey) report() *Report {
 	if names := s.unread.names; len(names) > 0 {
 		const examples = 3
 		s.gap(TextUnread, fmt.Sprintf("%s in another language, too long or malformed, such as %s",
-			count(len(names), "text"), strings.Join(names[:min(len(names), examples)], ", ")), "review them yourself")
+			units.Count(len(names), "text"), strings.Join(names[:min(len(names), examples)], ", ")), "review them yourself")
 	}
 	r := &Report{Findings: []Finding{}, Gaps: append([]Gap{}, s.gaps...), Statements: s.statements, OneOff: s.oneOff}
 	for _, f := range advice {

@@ -3,6 +3,8 @@ package advise
 import (
 	"fmt"
 	"strings"
+
+	"mtm/internal/base/units"
 )
 
 // conclusion is the verdict of a report's first line: the least that the application needs to run in a cluster.
@@ -41,9 +43,9 @@ func (r *Report) conclude(database string) {
 			r.Summary = "Runs unchanged with many writers, as far as could be read."
 		}
 	}
-	r.Summary += " Read: the catalogs and " + count(r.Statements, "statement") + "."
+	r.Summary += " Read: the catalogs and " + units.Count(r.Statements, "statement") + "."
 	if r.OneOff > 0 {
-		r.Summary += " Left out unless refused: " + count(r.OneOff, "one-off statement") + " of migrations."
+		r.Summary += " Left out unless refused: " + units.Count(r.OneOff, "one-off statement") + " of migrations."
 	}
 	for _, g := range r.Gaps {
 		r.Summary += fmt.Sprintf(" Not read: %s (%s).", g.What, g.Remedy)

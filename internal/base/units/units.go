@@ -1,5 +1,5 @@
 // Package units reads durations, sizes and switches as operators write them, in Go's notation or in PostgreSQL's.
-// mtmd and mtmctl share it, so that a value means the same in a file, in the environment and in a flag.
+// mtmd and mtmctl share it, so that a value means the same in a file, in the environment and in a flag. It also writes counts.
 package units
 
 import (

@@ -10,6 +10,7 @@ import (
 
 	"mtm/internal/base/damage"
 	"mtm/internal/base/indexprobe"
+	"mtm/internal/base/units"
 )
 
 const moveRows = "Through a gateway, copy the rows to a new table with INSERT ... SELECT ... ON CONFLICT DO NOTHING, which keeps one row of each key, and replace the old table."
@@ -39,13 +40,13 @@ func (s indexState) faulty() bool { return !s.None() || s.corrupt != "" }
 func (s indexState) reading() reading {
 	var parts []string
 	if s.Lost > 0 {
-		parts = append(parts, fmt.Sprintf("%d rows of %s are not found by their key", s.Lost, s.Table))
+		parts = append(parts, units.Counted(s.Lost, "row of "+s.Table+" is not found by its key", "rows of "+s.Table+" are not found by their key"))
 	}
 	if s.Duplicates > 0 {
-		parts = append(parts, fmt.Sprintf("%d rows of %s repeat a key", s.Duplicates, s.Table))
+		parts = append(parts, units.Counted(s.Duplicates, "row of "+s.Table+" repeats a key", "rows of "+s.Table+" repeat a key"))
 	}
 	if s.Stray > 0 {
-		parts = append(parts, fmt.Sprintf("%d entries do not lead to their row of %s", s.Stray, s.Table))
+		parts = append(parts, units.Counted(s.Stray, "entry does not lead to its row of ", "entries do not lead to their row of ")+s.Table)
 	}
 	if s.Example != "" {
 		parts = append(parts, "for example "+s.Example)

@@ -52,7 +52,7 @@ func TestStepsFindDamage(t *testing.T) {
 				w.on("b", sql)
 			}
 			w.on("abc", "INSERT INTO t VALUES (-1, 'new', repeat('x', 700))")
-			const stray = ": |1 entries do not lead to their row of public.t|"
+			const stray = ": |1 entry does not lead to its row of public.t|"
 			require.Equal(t, []string{"index public.by_id" + stray, "index public.by_n" + stray}, w.stepped(verify.Indexes, nothing))
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/internal/base/units"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/majority"
 	"mtm/proto/mtmpb"
@@ -114,7 +115,7 @@ func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []Table
 		outvoted, _ := r.voters().Outvoted(t.rows.Rows...)
 		t.faulty = t.faulty.Minus(outvoted)
 	case open > 0:
-		r.refuse("table "+t.String(), fmt.Sprintf("no majority of undamaged nodes agrees on %d rows", open), r.howToDecide(vote.Doubted))
+		r.refuse("table "+t.String(), "no majority of undamaged nodes agrees on "+units.Count(open, "row"), r.howToDecide(vote.Doubted))
 		if tally.Distrusted > 0 || t.damaged != 0 { // a repair of the other rows would remove the evidence
 			return nil, nil
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/units"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/verify"
 )
@@ -171,7 +172,7 @@ func (r *repairer) counter() func(admin.RepairedRows) {
 	return func(n admin.RepairedRows) {
 		if time.Since(told) > time.Second {
 			told = time.Now()
-			r.Compare.Progress("  %d rows so far", n.Inserted+n.Updated+n.Deleted)
+			r.Compare.Progress("  %s so far", units.Count(n.Inserted+n.Updated+n.Deleted, "row"))
 		}
 	}
 }
