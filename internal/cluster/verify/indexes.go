@@ -76,6 +76,7 @@ func (v *verifier) indexes(ctx context.Context) error {
 func (v *verifier) listIndexes(ctx context.Context) (probers []*indexprobe.Prober, each []map[string]indexState, names []string, err error) {
 	probers = make([]*indexprobe.Prober, len(v.conns))
 	each, names, err = listOnEach(v, func(i int) (_ map[string]indexState, err error) {
+		// Not with v.readers: an ordinary role may have made its first function while the rows were compared.
 		if probers[i], err = indexprobe.New(ctx, v.conns[i]); err != nil {
 			return nil, err
 		}

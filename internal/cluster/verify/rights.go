@@ -46,8 +46,10 @@ func (v *verifier) queryAfter(ctx context.Context, i int, prefix string, t table
 		sql = "SELECT * FROM (WITH t AS NOT MATERIALIZED (SELECT * FROM t WHERE " + t.Range + ") " + sql + ") ranged"
 	}
 	if !v.readers[i].Lends() || t.Catalog != "" {
-		if err := v.readers[i].Table(t.Name).Disarm(ctx); err != nil {
-			return nil, err
+		if t.Catalog == "" { // no ordinary role can put an expression on a catalog
+			if err := v.readers[i].Table(t.Name).Disarm(ctx); err != nil {
+				return nil, err
+			}
 		}
 		return v.conns[i].Query(ctx, prefix+"WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "ctid, *")+" FROM ONLY "+t.Name+" t) "+sql)
 	}
