@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/blocking"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
 	"mtm/logrep/internal/executor"
@@ -65,7 +66,7 @@ var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIA
 // Open connects and locks a table against DDL, in order to read it. table is the name as written in SQL. The caller must call Take next.
 func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	conn, err := n.cfg.Connect(ctx, pgpool.Compare, map[string]string{
-		"lock_timeout": postgres.Milliseconds(holdLimit), "client_connection_check_interval": "1s",
+		"lock_timeout": postgres.Milliseconds(blocking.HoldLimit), "client_connection_check_interval": "1s",
 		"enable_indexonlyscan": "off", // An index may have rows that its table has lost.
 	})
 	if err != nil {

@@ -3,30 +3,18 @@ package rowsync
 import (
 	"context"
 	"fmt"
-	"time"
 
+	"mtm/internal/base/blocking"
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
 
-const (
-	// lockWait is how long a repair waits for the table's lock in one attempt, while writers queue behind it. It is below PostgreSQL's default
-	// deadlock_timeout, so that no client becomes the victim of a deadlock. The pause between attempts is equally long.
-	lockWait  = 500 * time.Millisecond
-	lockTries = 30
-	// holdLimit is the longest that a repair may hold the table's lock, which blocks all writers.
-	holdLimit = 30 * time.Second
-	// maxRetries bounds how often a repair transaction is retried with a new workaround for its table, such as skipping a
-	// CHECK constraint or setting a search_path.
-	maxRetries = 8
-)
+// maxRetries bounds how often a repair transaction is retried with a new workaround for its table, such as skipping a
+// CHECK constraint or setting a search_path.
+const maxRetries = 8
 
-var (
-	errBusy = fmt.Errorf("the table could not be locked for %v: end the long or prepared transaction that uses it (see mtm.locks), and repeat the command",
-		2*lockTries*lockWait)
-	errHeldTooLong = fmt.Errorf("gave up after blocking the table's writers for %v: repeat the command, or give the node a fresh copy with mtmctl reinit", holdLimit)
-)
+var errHeldTooLong = fmt.Errorf("gave up after blocking the table's writers for %v: repeat the command, or give the node a fresh copy with mtmctl reinit", blocking.HoldLimit)
 
 // writer is the PostgreSQL session in which a repair locks the table and changes its rows.
 type writer struct {
@@ -35,11 +23,11 @@ type writer struct {
 }
 
 func (n *Node) openWriter(ctx context.Context) (*writer, error) {
-	limit := postgres.Milliseconds(holdLimit) // PostgreSQL enforces holdLimit too, in case this process freezes.
+	limit := postgres.Milliseconds(blocking.HoldLimit) // PostgreSQL enforces blocking.HoldLimit too, in case this process freezes.
 	session, err := executor.NewSession(ctx, &n.cfg, pgpool.Repair, map[string]string{
-		"lock_timeout": postgres.Milliseconds(lockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
+		"lock_timeout": postgres.Milliseconds(blocking.LockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
 		"client_connection_check_interval": "1s", "enable_seqscan": "off", "jit": "off", "lc_messages": "C",
-		"deadlock_timeout": postgres.Milliseconds(lockWait / 2), // after which autovacuum gives way
+		"deadlock_timeout": postgres.Milliseconds(blocking.LockWait / 2), // after which autovacuum gives way
 	}, nil)
 	return &writer{cfg: &n.cfg, session: session}, err
 }
@@ -47,21 +35,9 @@ func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 // lock begins a transaction that holds an EXCLUSIVE lock on table, so that nobody else can write or lock its rows. A statement that waits for this
 // lock takes its snapshot afterwards, and so does not miss a row that the repair deleted and inserted again.
 func (w *writer) lock(ctx context.Context, table string) error {
-	for range lockTries {
-		err := postgres.Run(ctx, w.session.Conn, "BEGIN; LOCK TABLE ONLY "+table+" IN EXCLUSIVE MODE")
-		if code := pgpool.SQLState(err); code != "55P03" && code != executor.CodeDeadlock {
-			return err
-		}
-		if err := postgres.Run(ctx, w.session.Conn, "ROLLBACK"); err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(lockWait):
-		}
-	}
-	return errBusy
+	return blocking.Try(ctx, w.session.Conn, func() error {
+		return postgres.Run(ctx, w.session.Conn, "BEGIN; LOCK TABLE ONLY "+table+" IN EXCLUSIVE MODE")
+	})
 }
 
 // locked runs do in a transaction that holds the table's lock, and commits. retry is true if the transaction failed, but may succeed if repeated.
@@ -69,7 +45,7 @@ func (w *writer) locked(ctx context.Context, table string, do func(context.Conte
 	if err := w.lock(ctx, table); err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, holdLimit, errHeldTooLong)
+	ctx, cancel := context.WithTimeoutCause(ctx, blocking.HoldLimit, errHeldTooLong)
 	defer cancel()
 	defer postgres.Interruptible(ctx, w.session.Conn)()
 	w.cfg.Catalog.Changed() // Forget cached table definitions, since DDL may have added a trigger or an index before the lock was granted.

@@ -6,14 +6,12 @@ import (
 	"io"
 
 	"mtm"
+	"mtm/internal/base/blocking"
 	"mtm/internal/cluster/majority"
 	"mtm/proto/mtmpb"
 )
 
 const damageCalls = "repair by the majority"
-
-// ErrBusy is the error of RebuildTable and MendDefinitions for a table that stays in use.
-var ErrBusy = errors.New("the table could not be locked: end the long or prepared transaction that uses it (see mtm.locks), and repeat the command")
 
 func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn) }
 
@@ -64,7 +62,7 @@ func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRo
 }
 
 // RebuildTable has a node build the indexes and maps of a table anew, and discard the rows that it cannot read. The node first records an
-// incident if the table is Damaged.
+// incident if the table is Damaged. A table that stays in use gives blocking.ErrBusy.
 func RebuildTable(ctx context.Context, c *Conn, t SuspectTable) error {
 	request := &mtmpb.DamagedTable{Table: t.Table}
 	if t.Damaged {
@@ -72,7 +70,7 @@ func RebuildTable(ctx context.Context, c *Conn, t SuspectTable) error {
 	}
 	rebuilt, err := c.damage().RebuildTable(ctx, request)
 	if rebuilt.GetBusy() {
-		return ErrBusy
+		return blocking.ErrBusy
 	}
 	return c.explainTyped(damageCalls, err)
 }

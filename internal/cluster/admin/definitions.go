@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/blocking"
 	"mtm/internal/callpb"
 	"mtm/internal/cluster/definitions"
 )
@@ -21,12 +22,12 @@ func ReadDefinitions(ctx context.Context, c *Conn, objects []string) (d definiti
 	return d, err
 }
 
-// MendDefinitions has a node make objects what want says.
+// MendDefinitions has a node make objects what want says. An object that stays in use gives blocking.ErrBusy.
 func MendDefinitions(ctx context.Context, c *Conn, want definitions.Description) error {
 	request, _ := anybytes.MarshalForPeer(want) // strings and numbers always encode
 	mended, err := callpb.NewCallsClient(c.conn).MendDefinitions(ctx, &callpb.ObjectDefinitions{Json: request})
 	if mended.GetBusy() {
-		return ErrBusy
+		return blocking.ErrBusy
 	}
 	return c.explainTyped(definitionCalls, err)
 }

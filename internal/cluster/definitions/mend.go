@@ -3,59 +3,32 @@ package definitions
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/base/blocking"
 )
 
-const (
-	// lockWait is the wait for one lock, below PostgreSQL's default deadlock_timeout. The transaction is then rolled back, and repeated after as long.
-	lockWait  = 500 * time.Millisecond
-	lockTries = 30
-	// holdLimit bounds the transaction, whose locks block clients.
-	holdLimit = 30 * time.Second
-	// maxRepeats bounds how often one fact is made, in case later statements keep undoing it.
-	maxRepeats = 3
-	// blockingBytes is the size of a table up to which its indexes are built in the transaction.
-	blockingBytes = 16 << 20
-)
+// maxRepeats bounds how often one fact is made, in case later statements keep undoing it.
+const maxRepeats = 3
 
-// ErrBusy is the error of Mend if an object stays locked. Nothing was changed.
-var ErrBusy = errors.New("an object could not be locked")
-
-var errHeldTooLong = fmt.Errorf("it would block clients for more than %v", holdLimit)
+var errHeldTooLong = fmt.Errorf("it would block clients for more than %v", blocking.HoldLimit)
 
 // Mend makes the objects what want says, in one transaction that is not replicated, or changes nothing. Only plain indexes of large tables
 // are built afterwards, concurrently. committing is called before the commit, and its result after it. conn must be a superuser's, and is of no further use.
 func Mend(ctx context.Context, conn *pgx.Conn, want Description, committing func() (ended func())) error {
-	for range lockTries {
-		m := &mender{conn: conn, want: want, made: map[factKey]int{}}
-		err := m.inTransaction(ctx, committing)
-		if err == nil {
-			return m.buildConcurrently(ctx, committing)
-		} else if !isLocked(err) {
-			return err
-		}
-		if _, err := conn.Exec(ctx, "ROLLBACK"); err != nil {
-			return err
-		}
-		if err := retry.Pause(ctx, lockWait); err != nil {
-			return err
-		}
+	var m *mender
+	err := blocking.Try(ctx, conn.PgConn(), func() error {
+		m = &mender{conn: conn, want: want, made: map[factKey]int{}}
+		return m.inTransaction(ctx, committing)
+	})
+	if err != nil {
+		return err
 	}
-	return ErrBusy
-}
-
-func isLocked(err error) bool {
-	pg, is := errors.AsType[*pgconn.PgError](err)
-	return is && (pg.Code == "55P03" || pg.Code == "40P01")
+	return m.buildConcurrently(ctx, committing)
 }
 
 // mender is one attempt.
@@ -67,7 +40,7 @@ type mender struct {
 }
 
 func (m *mender) inTransaction(ctx context.Context, committing func() func()) error {
-	limited, cancel := context.WithTimeoutCause(ctx, holdLimit, errHeldTooLong)
+	limited, cancel := context.WithTimeoutCause(ctx, blocking.HoldLimit, errHeldTooLong)
 	defer cancel()
 	_, err := m.conn.Exec(limited, "BEGIN")
 	for more := true; more && err == nil; {
@@ -102,7 +75,7 @@ func (m *mender) advance(ctx context.Context) (more bool, _ error) {
 		switch err := m.change(ctx, c); {
 		case err == nil:
 			m.made[f.key()], more = m.made[f.key()]+1, true
-		case isLocked(err) || m.conn.IsClosed():
+		case blocking.IsRefused(err) || m.conn.IsClosed():
 			return false, err
 		default:
 			failed = cmp.Or(failed, fmt.Errorf("%s: %w", f.Object, err))
@@ -133,7 +106,7 @@ func (m *mender) change(ctx context.Context, c Change) error {
 	}
 	if !later {
 		steps = []statement{{c.Want.Role, c.Want.Make}}
-		if err = m.try(ctx, steps...); err == nil || isLocked(err) {
+		if err = m.try(ctx, steps...); err == nil || blocking.IsRefused(err) {
 			return err
 		}
 	}
@@ -172,7 +145,7 @@ func (m *mender) try(ctx context.Context, steps ...statement) error {
 func (m *mender) isLargeIndex(ctx context.Context, f Fact) (large bool, err error) {
 	table, ofTable := strings.CutPrefix(f.PartOf, "table ")
 	if ofTable && f.IsDefinition() && f.Role == "" && strings.HasPrefix(f.Object, "index ") {
-		err = m.conn.QueryRow(ctx, "SELECT coalesce(pg_relation_size(to_regclass($1)) > $2, false)", table, blockingBytes).Scan(&large)
+		err = m.conn.QueryRow(ctx, "SELECT coalesce(pg_relation_size(to_regclass($1)) > $2, false)", table, blocking.SmallTable).Scan(&large)
 	}
 	return large, err
 }

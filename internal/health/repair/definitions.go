@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/blocking"
 	"mtm/internal/base/pgpool"
 	"mtm/internal/callpb"
 	"mtm/internal/cluster/admin"
@@ -57,7 +58,7 @@ func (d Definitions) MendDefinitions(ctx context.Context, req *callpb.ObjectDefi
 	} else if err := anybytes.Unmarshal(req.GetJson(), &want); err != nil {
 		return nil, admin.Refusal(err)
 	}
-	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, definitions.ErrBusy) {
+	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, blocking.ErrBusy) {
 		return &callpb.MendedDefinitions{Busy: true}, nil
 	} else if err != nil {
 		return nil, admin.Refusal(err)
@@ -69,7 +70,7 @@ func (d Definitions) MendDefinitions(ctx context.Context, req *callpb.ObjectDefi
 func (svc *Service) mendDefinitions(ctx context.Context, want definitions.Description) error {
 	release, err := svc.takeTurn(ctx)
 	if err != nil {
-		return definitions.ErrBusy
+		return blocking.ErrBusy
 	}
 	defer release()
 	conn, err := svc.cfg.Connect(ctx, pgpool.Repair)

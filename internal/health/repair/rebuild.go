@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/blocking"
 	"mtm/internal/base/damage"
 	"mtm/internal/base/indexprobe"
 	"mtm/internal/base/pgpool"
@@ -24,15 +24,9 @@ import (
 )
 
 // An entry of an index that points at a lost row cannot be seen, until another row takes that place and is found by the wrong key. So a table in
-// which a node was wrong is rebuilt there, whatever a check says.
+// which a node was wrong is rebuilt there, whatever a check says. A small one is rewritten, which blocks its users.
 
 const (
-	// rewriteBytes is the size up to which a table is rewritten, which blocks its users. The indexes of a larger one are rebuilt concurrently.
-	rewriteBytes = 16 << 20
-	rewriteLimit = 30 * time.Second
-	// A statement waits lockWait for its lock, which is below PostgreSQL's deadlock_timeout, and tries again after as long.
-	lockWait  = 500 * time.Millisecond
-	lockTries = 30
 	// deadTries is how often a rewrite waits for the transactions that may still see the discarded rows.
 	deadTries = 10
 	fitRows   = 50000
@@ -66,7 +60,7 @@ func (d damageService) RebuildTable(ctx context.Context, req *mtmpb.DamagedTable
 			return nil, admin.Refusal(fmt.Errorf("record the damage: %w", err))
 		}
 	}
-	if err := d.svc.rebuild(ctx, req.GetTable()); errors.Is(err, admin.ErrBusy) {
+	if err := d.svc.rebuild(ctx, req.GetTable()); errors.Is(err, blocking.ErrBusy) {
 		return &mtmpb.RebuiltTable{Busy: true}, nil
 	} else if err != nil {
 		return nil, admin.Refusal(err)
@@ -97,7 +91,7 @@ func (svc *Service) rebuild(ctx context.Context, table string) error {
 		err = r.concurrently(ctx, discard)
 		svc.cfg.TidyIndexes()
 	} else {
-		err = r.blocking(ctx, "VACUUM (FULL) "+r.name)
+		err = r.locking(ctx, "VACUUM (FULL) "+r.name)
 	}
 	if evidence, _ := damage.Of(err); evidence == damage.None || r.local {
 		return err
@@ -112,7 +106,7 @@ func (r *rebuild) prepare(ctx context.Context, table string) error {
 	if _, err := r.conn.Exec(ctx, "SET client_connection_check_interval = '1s'"); err != nil {
 		return err
 	}
-	if err := r.conn.QueryRow(ctx, rebuildSQL, table, rewriteBytes).Scan(&r.name, &r.toast, &r.large, &foreign, &path, &r.local); err != nil {
+	if err := r.conn.QueryRow(ctx, rebuildSQL, table, blocking.SmallTable).Scan(&r.name, &r.toast, &r.large, &foreign, &path, &r.local); err != nil {
 		return err
 	}
 	if foreign {
@@ -151,21 +145,17 @@ func fittingSettings(ctx context.Context, conn *pgx.Conn, table string) (indexpr
 	return usual[0], nil
 }
 
-// blocking runs a statement whose lock blocks the table's users, for a bounded time.
-func (r *rebuild) blocking(ctx context.Context, sql string) error {
+// locking runs a statement whose lock blocks the table's users, for a bounded time.
+func (r *rebuild) locking(ctx context.Context, sql string) error {
 	_, err := r.conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d; SET statement_timeout = %d; SET deadlock_timeout = %d", // after which autovacuum gives way
-		lockWait.Milliseconds(), rewriteLimit.Milliseconds(), lockWait.Milliseconds()/2))
-	for try := 1; err == nil; try++ {
-		_, err = r.conn.Exec(ctx, sql)
-		if pg, is := errors.AsType[*pgconn.PgError](err); !is || pg.Code != "55P03" && pg.Code != "40P01" {
-			return err
-		}
-		if try == lockTries {
-			return admin.ErrBusy
-		}
-		err = retry.Pause(ctx, lockWait)
+		blocking.LockWait.Milliseconds(), blocking.HoldLimit.Milliseconds(), blocking.LockWait.Milliseconds()/2))
+	if err != nil {
+		return err
 	}
-	return err
+	return blocking.Try(ctx, r.conn.PgConn(), func() error {
+		_, err := r.conn.Exec(ctx, sql)
+		return err
+	})
 }
 
 // exclusionsSQL lists the indexes that cannot be built concurrently.
@@ -184,7 +174,7 @@ func (r *rebuild) concurrently(ctx context.Context, discard func() error) error 
 	}
 	for _, index := range exclusions {
 		if err == nil {
-			err = r.blocking(ctx, "REINDEX INDEX "+index)
+			err = r.locking(ctx, "REINDEX INDEX "+index)
 		}
 	}
 	if err == nil && r.toast != "" && !r.local { // a value may have lost its chunks
@@ -199,17 +189,17 @@ func (r *rebuild) concurrently(ctx context.Context, discard func() error) error 
 func (r *rebuild) salvage(ctx context.Context, discard func() error) error {
 	_, err := r.conn.Exec(ctx, "SET zero_damaged_pages = on")
 	if err == nil && r.toast != "" {
-		err = r.blocking(ctx, "REINDEX TABLE "+r.toast)
+		err = r.locking(ctx, "REINDEX TABLE "+r.toast)
 	}
 	for try := 0; err == nil; try++ {
-		err = r.blocking(ctx, "VACUUM (FULL) "+r.name)
+		err = r.locking(ctx, "VACUUM (FULL) "+r.name)
 		if evidence, _ := damage.Of(err); evidence == damage.None || try == deadTries {
 			break
 		}
 		if try == 0 {
 			err = discard()
 		} else {
-			err = retry.Pause(ctx, lockWait)
+			err = retry.Pause(ctx, blocking.LockWait)
 		}
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/blocking"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/definitions"
 	"mtm/internal/cluster/verify"
@@ -136,7 +137,7 @@ func (r *repairer) repairDefinitions(ctx context.Context, plan []DefinitionRepai
 		if step.isPossible() {
 			r.Compare.Progress("repairing definitions%s on node %d", verify.InDatabase(step.Database), step.Node)
 			if err = admin.MendDefinitions(ctx, r.conn(step.Node, step.databaseID), step.want); err != nil {
-				step.Error, step.busy = err.Error(), errors.Is(err, admin.ErrBusy)
+				step.Error, step.busy = err.Error(), errors.Is(err, blocking.ErrBusy)
 			}
 		}
 		if r.result.record(Plan{Definitions: []DefinitionRepair{step}}); isFatal(ctx, err) {

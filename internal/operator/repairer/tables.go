@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/blocking"
 	"mtm/internal/base/units"
 	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/verify"
@@ -141,7 +142,7 @@ func (r *repairer) repairTable(ctx context.Context, plan []TableRepair, step *Ta
 	step.RepairedRows = admin.RepairedRows{}
 	rebuild := func() error {
 		err := admin.RebuildTable(ctx, conn, admin.SuspectTable{Table: step.Table, Database: step.Database, DatabaseID: step.DatabaseID, Damaged: step.damaged})
-		step.busy = errors.Is(err, admin.ErrBusy)
+		step.busy = errors.Is(err, blocking.ErrBusy)
 		return err
 	}
 	rebuilding := rebuild()
