@@ -107,6 +107,7 @@ func EncodeSuspectTable(t SuspectTable) *mtmpb.SuspectTable {
 
 // Faults is what a node's incidents that are not cleared say.
 type Faults struct {
+	Seen     Incidents // for ClearIncidents
 	Tables   []SuspectTable
 	Bypassed bool // a write has bypassed its gateway; never so on a node of release 0.6.0
 }
@@ -117,6 +118,6 @@ func ReadFaults(ctx context.Context, c *Conn) (f Faults, _ error) {
 	for _, t := range r.GetTables() {
 		f.Tables = append(f.Tables, SuspectTableOf(t))
 	}
-	f.Bypassed = r.GetBypassed()
+	f.Seen, f.Bypassed = Incidents{Total: r.GetTotal(), Cleared: r.GetCleared()}, r.GetBypassed()
 	return f, c.explainTyped("repair", err)
 }

@@ -50,8 +50,8 @@ type Incidents struct{ Total, Cleared uint64 }
 
 // Incidents reads the node's record. A comparison that starts afterwards covers them all.
 func (c *Conn) Incidents(ctx context.Context) (Incidents, error) {
-	r, err := c.Repair().GetIncidents(ctx, &mtmpb.GetIncidentsRequest{})
-	return Incidents{Total: r.GetTotal(), Cleared: r.GetCleared()}, c.explainTyped("repair", err)
+	f, err := ReadFaults(ctx, c)
+	return f.Seen, err
 }
 
 // ClearIncidents clears those that were seen, and returns the record. Later incidents stay.

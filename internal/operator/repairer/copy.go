@@ -95,7 +95,7 @@ func (r *repairer) giveFreshCopies(ctx context.Context) (copied bool, _ error) {
 	if r.result.Donor == 0 || len(r.result.Reinit) == 0 || r.DryRun {
 		return false, nil
 	}
-	if _, err := r.conn(r.result.Donor, mtm.HomeDatabase).ClearIncidents(ctx, r.seen[r.result.Donor]); err != nil { // it may be quarantined for what is repaired
+	if _, err := r.conn(r.result.Donor, mtm.HomeDatabase).ClearIncidents(ctx, r.result.Faults[r.result.Donor].Seen); err != nil { // it may be quarantined for what is repaired
 		return false, fmt.Errorf("node %d: %w", r.result.Donor, err)
 	}
 	for len(r.result.Reinit) > 0 {

@@ -51,7 +51,6 @@ const askWait = 10 * time.Second
 // repairer is one run of ByMajority or FromOneNode.
 type repairer struct {
 	Options
-	seen   map[int]admin.Incidents // before the last comparison
 	result Report
 
 	foreseen []touchedKey // by the last plan that was checked
@@ -70,7 +69,7 @@ func FromOneNode(ctx context.Context, o Options) (Report, error) {
 
 // run has mend do the work, and clears the incidents of nodes that are then equal.
 func run(ctx context.Context, o Options, mend func(*repairer, context.Context) error) (Report, error) {
-	r := &repairer{Options: o, seen: map[int]admin.Incidents{}, result: Report{
+	r := &repairer{Options: o, result: Report{
 		RepairFrom: o.From, DryRun: o.DryRun, Repairs: []TableRepair{}, IncidentsCleared: []int{}, IncidentsLeft: []int{}, Reinit: []int{},
 		Faults: map[int]admin.Faults{},
 	}}
@@ -97,15 +96,12 @@ func (r *repairer) conn(id int, database mtm.DatabaseID) *admin.Conn {
 func (r *repairer) compare(ctx context.Context) error {
 	for _, id := range r.IDs {
 		call, cancel := context.WithTimeout(ctx, askWait)
-		seen, err := r.conn(id, mtm.HomeDatabase).Incidents(call)
-		if err == nil {
-			r.result.Faults[id], err = admin.ReadFaults(call, r.conn(id, mtm.HomeDatabase))
-		}
+		faults, err := admin.ReadFaults(call, r.conn(id, mtm.HomeDatabase))
 		cancel()
 		if err != nil {
 			return fmt.Errorf("node %d: %w", id, err)
 		}
-		r.seen[id] = seen
+		r.result.Faults[id] = faults
 	}
 	compared, err := verify.RunAll(ctx, r.Sources, r.Compare)
 	if err == nil {
@@ -141,7 +137,7 @@ func (r *repairer) needsCopy(nodes mtm.NodeSet) {
 
 func (r *repairer) clearIncidents(ctx context.Context) error {
 	for _, id := range r.IDs {
-		seen := r.seen[id]
+		seen := r.result.Faults[id].Seen
 		if !r.DryRun {
 			call, cancel := context.WithTimeout(ctx, askWait)
 			now, err := r.conn(id, mtm.HomeDatabase).ClearIncidents(call, seen)
