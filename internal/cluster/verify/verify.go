@@ -170,10 +170,14 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	return v.result, nil
 }
 
-// settings make every node print the same value in the same way.
-const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle', 'ISO'),
-	('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('extra_float_digits', '1'), ('bytea_output', 'hex'),
-	('lc_monetary', 'C'), ('default_transaction_read_only', 'on')) AS s (name, value)`
+// settings make every node print a value as it does for replication.
+var settings = func() string {
+	sql := "SELECT set_config('default_transaction_read_only', 'on', false)"
+	for name, value := range pgpool.Notation() {
+		sql += fmt.Sprintf(", set_config(%s, %s, false)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
+	}
+	return sql
+}()
 
 func (v *verifier) connect(ctx context.Context, sources []Source) error {
 	return v.each(func(i int) (err error) {
