@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/cert"
+	"mtm/internal/cluster/admin"
 	"mtm/internal/cluster/overview"
 	"mtm/sql/schema"
 	"mtm/testcluster"
@@ -111,6 +113,7 @@ func twoNodesLoseTheSamePage(t *testing.T, c *testcluster.Cluster) {
 	require.Contains(t, repairing(t, c, 5, "repair"), "agrees on 2") // only the blank pages tell
 	damagePage(t, c, 1, garbled, "t", "t", 5)
 	damagePage(t, c, 3, garbled, "t", "t", 5)
+	aFixedWinnerMustReadAllRows(t, c)
 	for range 2 { // the first attempt must leave the evidence
 		require.Contains(t, repairing(t, c, 5, "repair"), "Only node 2 shows no damage there. Run mtmctl repair --trust 2\n")
 	}
@@ -118,6 +121,16 @@ func twoNodesLoseTheSamePage(t *testing.T, c *testcluster.Cluster) {
 	repairing(t, c, 0, "repair", "--trust", "2")
 	runAsShop(t, c.Node(3), "INSERT INTO t SELECT g, 99 FROM generate_series(201, 900) g; SET enable_seqscan = off; DELETE FROM t WHERE owner = 15")
 	requireOnAll(t, c, "890", "SELECT count(*)::text FROM t")
+}
+
+// aFixedWinnerMustReadAllRows: node 1 has a page that it cannot read, and node 2 the only copy of those rows.
+func aFixedWinnerMustReadAllRows(t *testing.T, c *testcluster.Cluster) {
+	node2, err := admin.Dial(c.Node(2).Info().Peer, 2, cert.In(c.Dev().Info(t.Context()).CertDir, cert.AdminName))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, node2.Close()) }()
+	_, err = node2.RepairTable(t.Context(), admin.RepairRequest{Source: 1, Table: "public.t"}, func(admin.RepairedRows) {})
+	require.ErrorContains(t, err, "on node 1: ")
+	require.Equal(t, "200", c.Node(2).Psql("SELECT count(*) FROM t"))
 }
 
 func eachNodeHasItsOwnKey(t *testing.T, c *testcluster.Cluster) {

@@ -7,7 +7,8 @@ import (
 	"mtm/internal/cluster/verify"
 )
 
-// Report is the last comparison, and what was changed before and after it. With DryRun, nothing was. Result is nil if the repair failed before its first comparison.
+// Report is the last comparison, and what was changed before and after it. With DryRun, nothing was.
+// Result is nil if the repair failed before its first comparison.
 type Report struct {
 	*verify.Result
 	RepairFrom       int                `json:"repair_from,omitempty"`
