@@ -14,7 +14,7 @@ importers=" 0.1.0 0.2.0 "
 aliased=(admin overview uninstall verify)
 unaliased=(overview.Database overview.Shared verify.Run verify.RunAll verify.ErrConnect) # released as the types of fields, or wrapped
 # The folders of internal that are behind each package of aliases, beside operator/NAME. Those of one NAME must not declare a name twice.
-behind=(cluster/admin=admin cluster/lifecycle=admin operator/runbook=admin cluster/overview=overview cluster/teardown=uninstall cluster/verify=verify)
+behind=(cluster/admin=admin cluster/lifecycle=admin operator/runbook=admin operator/procedure=admin cluster/overview=overview cluster/teardown=uninstall cluster/verify=verify)
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
