@@ -24,7 +24,7 @@ import (
 var recursions = map[string]string{
 	"cmd/mtmctl/internal/container: resolved": "the directories of one path",
 	"cmd/mtmctl: helpToMarkdown":              "the tree of commands",
-	"cmd/mtmctl: newMan":                      "one level, when the command runs",
+	"cmd/mtmctl: commands":                    "one level, when the command runs",
 	"internal/base/units: ExtendCommand":      "the tree of commands",
 	"internal/base/public: Text":              "how often the code has wrapped one error",
 	"internal/base/anybytes: changeTexts":     "the 10,000 levels that encoding/json and protobuf decode",
