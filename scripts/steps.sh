@@ -86,7 +86,7 @@ export -f idly favored with reported go_test build_tests built_test
 # run_jobs runs the target's jobs. Tests at full size take longer, and so have a record of their own.
 run_jobs() {
 	"$MTM_BUILT/testqueue" run -target "$TEST_TARGET" -dir "$dir" -record "$user_cache/test-record${LONG:+-long}.json" -steps "${STEP:-}" \
-		-began "$BEGAN" ${BUDGET:+-budget "${BUDGET}m"} -since "${SINCE:-}" -variant "$SEED ${LONG:-}" ${JOBS:+-jobs "$JOBS"} ||
+		-began "$BEGAN" ${BUDGET:+-budget "${BUDGET}m"} -since "${SINCE:-}" -variant "$SEED ${LONG:-}" -affected "${AFFECTED:-}" ${JOBS:+-jobs "$JOBS"} ||
 		grep -qs FAILED "$dir/steps" || echo "queue FAILED 0 0" >>"$dir/steps"
 }
 

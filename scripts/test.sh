@@ -7,6 +7,7 @@
 #   JOBS=5          at most so many jobs at once; by default one more than twice the processors, and in test-release one on each
 #   LONG=1          tests take their full size
 #   BUDGET=42       the minutes of test-ci, from BEGAN (seconds since 1970; by default now)
+#   AFFECTED="NAME..."  test-release resumes although files have changed, and repeats these steps or jobs, or none
 #   SINCE=COMMIT    test-ci takes what has changed since that commit
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -80,6 +81,7 @@ seed_of() {
 new_seeds() {
 	local kept
 	kept=$dir/seed-$(git rev-parse HEAD)
+	[ -n "${SEED:-}" ] || [ -z "${AFFECTED:-}" ] || SEED=$(cat "$dir"/seed-* 2>/dev/null)
 	[ -n "${SEED:-}" ] || SEED=$(cat "$kept" 2>/dev/null) || SEED=$((1 + (RANDOM << 15 | RANDOM)))
 	rm -f "$dir"/seed-* && echo "$SEED" >"$kept"
 	export MTM_SEED=$SEED MTM_SOAK_SEED=$SEED MTM_DIFFERENTIAL_SEED=$SEED MTM_DIFFERENTIAL=5m

@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -66,6 +67,9 @@ func command(ctx context.Context, args []string) error {
 	return errUsage
 }
 
+// noJob is the value of -affected after a change that no job can notice.
+const noJob = "none"
+
 // options are the flags of a run.
 type options struct {
 	target      target
@@ -76,6 +80,7 @@ type options struct {
 	budget      time.Duration
 	since       string
 	variant     string
+	affected    []string
 }
 
 func parseOptions(args []string) (o options, err error) {
@@ -86,6 +91,7 @@ func parseOptions(args []string) (o options, err error) {
 	flags.DurationVar(&o.budget, "budget", 45*time.Minute-grace, "the time of test-ci")
 	flags.StringVar(&o.since, "since", "", "test-ci takes what has changed since this `commit`, instead of asking the record")
 	flags.StringVar(&o.variant, "variant", "", "test-release resumes a run only if the files and this `text`, such as a seed, are the same")
+	affected := flags.String("affected", "", "test-release resumes although files have changed, and repeats the steps or jobs with these `names`, or "+noJob)
 	flags.StringVar(&o.dir, "dir", "", "the `directory` for output and results")
 	flags.StringVar(&o.record, "record", "", "a `file` that remembers when each job passed, and how long it took")
 	flags.IntVar(&o.most, "jobs", 0, "the most jobs at once, beside those in the background; 0: as many as suit the machine and the target")
@@ -93,6 +99,7 @@ func parseOptions(args []string) (o options, err error) {
 		return o, err
 	}
 	o.target, o.steps, o.began = target(*name), strings.Fields(*steps), time.Unix(*began, 0)
+	o.affected = strings.Fields(*affected)
 	o.most = cmp.Or(o.most, o.target.mostJobs(runtime.NumCPU()))
 	if targets[o.target] == nil || o.dir == "" || o.most < 1 {
 		return o, errors.New("a run needs a known -target, -dir, and -jobs of at least 0 (see go doc)")
@@ -113,7 +120,13 @@ func (o options) run(ctx context.Context, all []job) error {
 	if o.target == targetRelease && repoErr == nil {
 		identity = string(repo.tree) + " " + o.variant
 	}
-	log, err := openResults(o.dir, identity)
+	var stale []job
+	if len(o.affected) > 0 && !slices.Equal(o.affected, []string{noJob}) {
+		if stale, err = onlySteps(o.target.of(all), o.affected); err != nil {
+			return err
+		}
+	}
+	log, err := openResults(o.dir, identity, len(o.affected) > 0, stale)
 	if err != nil {
 		return err
 	}

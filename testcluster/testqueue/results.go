@@ -93,16 +93,19 @@ type results struct {
 	own  []result // of this run
 }
 
-// openResults keeps the jobs that have passed in a run with the same identity. A run with an empty identity resumes nothing.
-func openResults(dir, identity string) (*results, error) {
+// openResults keeps the jobs that have passed in a run with the same identity, or with any if force is set, except the stale ones. A run with an
+// empty identity resumes nothing.
+func openResults(dir, identity string, force bool, stale []job) (*results, error) {
 	log := &results{dir: dir}
-	if earlier, _ := os.ReadFile(filepath.Join(dir, "identity")); identity != "" && string(earlier) == identity { // none: a first run
+	if earlier, _ := os.ReadFile(filepath.Join(dir, "identity")); identity != "" && (string(earlier) == identity || force && len(earlier) > 0) { // none: a first run
 		lines, err := readLines(filepath.Join(dir, "jobs"))
 		if err != nil {
 			return nil, err
 		}
-		log.jobs = slices.DeleteFunc(lines, func(l line) bool { return l.outcome != passed })
-		fmt.Printf("=== %d jobs have already passed on these files, with this seed\n", len(log.jobs))
+		log.jobs = slices.DeleteFunc(lines, func(l line) bool {
+			return l.outcome != passed || slices.ContainsFunc(stale, func(j job) bool { return j.String() == l.name })
+		})
+		fmt.Printf("=== %d jobs have already passed\n", len(log.jobs))
 	}
 	if err := writeLines(filepath.Join(dir, "jobs"), log.jobs); err != nil {
 		return nil, err

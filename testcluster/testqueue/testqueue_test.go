@@ -80,7 +80,11 @@ func TestNewAndLongJobsStartFirst(t *testing.T) {
 
 // runJobs runs real commands for a target, in a directory that is named after it.
 func runJobs(t *testing.T, parent string, to target, jobs ...job) (steps string, err error) {
-	o := options{target: to, dir: filepath.Join(parent, string(to)), record: filepath.Join(parent, "cache", "record"), most: 1, began: time.Now(), budget: time.Hour}
+	return runWith(t, parent, options{target: to}, jobs...)
+}
+
+func runWith(t *testing.T, parent string, o options, jobs ...job) (steps string, err error) {
+	o.dir, o.record, o.most, o.began, o.budget = filepath.Join(parent, string(o.target)), filepath.Join(parent, "cache", "record"), 1, time.Now(), time.Hour
 	require.NoError(t, os.MkdirAll(o.dir, 0o755))
 	require.NoError(t, os.RemoveAll(filepath.Join(o.dir, "steps")))
 	err = o.run(t.Context(), jobs)
@@ -109,9 +113,9 @@ func TestOneFailedJobFailsItsStep(t *testing.T) {
 func TestAReleaseResumesUntilAFileChanges(t *testing.T) {
 	parent := t.TempDir()
 	c := newClone(t)
-	run := func() string {
+	run := func(affected ...string) string {
 		require.NoError(t, os.RemoveAll(filepath.Join(parent, "ran")))
-		_, _ = runJobs(t, parent, targetRelease, // one of them fails
+		_, _ = runWith(t, parent, options{target: targetRelease, affected: affected}, // one of them fails
 			job{step: "s", name: "good", class: shared, command: "echo good >>" + parent + "/ran"},
 			job{step: "s", name: "bad", class: shared, command: "echo bad >>" + parent + "/ran; false"})
 		ran, err := os.ReadFile(filepath.Join(parent, "ran"))
@@ -123,6 +127,10 @@ func TestAReleaseResumesUntilAFileChanges(t *testing.T) {
 	require.Equal(t, "bad\n", run())
 	c.write("new.go", "package x")
 	require.ElementsMatch(t, []string{"good", "bad"}, strings.Fields(run()))
+	c.write("new.go", "package y")
+	require.Equal(t, "bad\n", run(noJob))
+	c.write("new.go", "package z")
+	require.ElementsMatch(t, []string{"good", "bad"}, strings.Fields(run("good")))
 }
 
 func TestAJobThatOverrunsIsStoppedAndOwed(t *testing.T) {
