@@ -33,7 +33,7 @@ var refusals = []refusal{
 		"has defined or dropped other objects than tables",
 	},
 	{"0A000", `^the query of a cursor WITH HOLD may change large`, `(?s)\bCREATE (OR REPLACE )?(FUNCTION|PROCEDURE) .*WITH HOLD`, "its transaction has defined code that may"},
-	{"0A000", `was created or changed cannot be replicated`, `(?s)\bDO .*REASSIGN OWNED BY (?P<one>\w+) TO (?P<same>\w+)`, "both by and to one role in one `DO`"},
+	{"0A000", `was created or changed cannot be replicated`, `(?s)\bDO .*REASSIGN OWNED BY (?P<one>\w+) TO (?P<same>\w+)`, "both by and to one role in one function or `DO`"},
 	{"0A000", `^a transaction cannot both change large objects`, `(DROP|REASSIGN) OWNED`, "changes large objects, and runs `DROP ROLE`"},
 	{"0A000", `depends on OIDs`, `PARTITION BY HASH \(c1\)`, "depends on OIDs"},
 	{"42704", `^unrecognized configuration parameter "app.tenant"`, `fixture.setting\('tenant'\)`, "computes the name of a custom setting"},
