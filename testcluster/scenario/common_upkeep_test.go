@@ -10,10 +10,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -74,7 +74,7 @@ func loseSlotsBehindPrepared(in *incident) {
 
 // hangStandbys gives each PostgreSQL a synchronous standby, and stops the process that feeds it.
 func hangStandbys(in *incident) {
-	var senders []int
+	senders := map[*pgx.Conn]int{}
 	for _, n := range in.c.Nodes() {
 		spare, err := in.c.Dev().Spare(in.t.Context(), n.ID)
 		require.NoError(in.t, err)
@@ -86,11 +86,10 @@ func hangStandbys(in *incident) {
 		})
 		alterSystem(in.t, n, fmt.Sprintf("SET synchronous_standby_names = '%s'", name))
 		awaitRows(in.t, in.c, pg, "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'", name)
-		senders = append(senders, sender)
+		senders[pg] = sender
 	}
-	for _, sender := range senders {
-		require.NoError(in.t, syscall.Kill(sender, syscall.SIGSTOP))
-		in.t.Cleanup(func() { _ = syscall.Kill(sender, syscall.SIGCONT) })
+	for pg, sender := range senders {
+		freezeWhenIdle(in.t, in.c, pg, sender)
 	}
 }
 

@@ -201,7 +201,7 @@ func TestALoginTriggerLocksNobodyOut(t *testing.T) {
 	}
 	execAll(t, db, "BEGIN", "CREATE EVENT TRIGGER greet ON "+event+" EXECUTE FUNCTION greet()")
 	walsender := one[int](t, pg, "SELECT active_pid FROM pg_replication_slots WHERE database = 'shop'")
-	require.NoError(t, syscall.Kill(walsender, syscall.SIGSTOP))
+	freezeWhenIdle(t, c, pg, walsender)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	committed := make(chan error, 1)

@@ -39,8 +39,7 @@ func TestAHangingStandbyIsNamed(t *testing.T) {
 	})
 	awaitStandby(c.Node(3), name)
 	awaitRows(t, c, pg, "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'", name)
-	require.NoError(t, syscall.Kill(sender, syscall.SIGSTOP))
-	t.Cleanup(func() { _ = syscall.Kill(sender, syscall.SIGCONT) })
+	freezeWhenIdle(t, c, pg, sender)
 	await(t, c, "the exclusion", func() error {
 		execSQL(t, db, "INSERT INTO visits DEFAULT VALUES")
 		return checkMatches(t, c, fmt.Sprintf(`^MTM WARNING - 2 of 3 nodes serve; node 3: its commits wait for a synchronous standby .*"%s" \(streaming\)`, name))

@@ -1,0 +1,33 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/testcluster"
+)
+
+// freezeWhenIdle suspends a process of pg's server while it waits for work, until the test ends. At another moment it might hold a lightweight
+// lock, and the whole server would hang.
+func freezeWhenIdle(t *testing.T, c *testcluster.Cluster, pg *pgx.Conn, pid int) {
+	t.Helper()
+	t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
+	await(t, c, "an idle process to freeze", func() error {
+		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+			return err
+		}
+		if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)); !strings.Contains(string(status), "T (stopped)") {
+			return errors.Join(errors.New("the signal has not arrived"), err)
+		}
+		if !one[bool](t, pg, "SELECT count(*) > 0 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type IN ('Activity', 'Client')", pid) {
+			return errors.Join(errors.New("it is at work"), syscall.Kill(pid, syscall.SIGCONT))
+		}
+		return nil
+	})
+}
