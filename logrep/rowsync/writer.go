@@ -27,7 +27,7 @@ func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 	session, err := executor.NewSession(ctx, &n.cfg, pgpool.Repair, map[string]string{
 		"lock_timeout": postgres.Milliseconds(blocking.LockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
 		"client_connection_check_interval": "1s", "enable_seqscan": "off", "jit": "off", "lc_messages": "C",
-		"deadlock_timeout": postgres.Milliseconds(blocking.LockWait / 2), // after which autovacuum gives way
+		"deadlock_timeout": postgres.Milliseconds(blocking.DeadlockWait),
 	}, nil)
 	return &writer{cfg: &n.cfg, session: session}, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/retry"
 )
 
@@ -15,6 +16,8 @@ const (
 	// LockWait is the lock_timeout of one attempt. It is below PostgreSQL's default deadlock_timeout, so that no client becomes the victim of a
 	// deadlock. The pause between attempts is equally long.
 	LockWait = 500 * time.Millisecond
+	// DeadlockWait is the deadlock_timeout of an attempt, after which autovacuum gives way.
+	DeadlockWait = LockWait / 2
 	// HoldLimit is the longest that a repair may hold a lock.
 	HoldLimit = 30 * time.Second
 	// SmallTable is the size, in bytes, up to which a table's indexes are built under a lock. Those of a larger one are built concurrently.
@@ -28,8 +31,8 @@ var ErrBusy = errors.New("the table could not be locked: end the long or prepare
 
 // IsRefused reports whether a statement did not get its lock.
 func IsRefused(err error) bool {
-	pg, is := errors.AsType[*pgconn.PgError](err)
-	return is && (pg.Code == "55P03" || pg.Code == "40P01")
+	code := pgpool.SQLState(err)
+	return code == "55P03" || code == "40P01"
 }
 
 // Try repeats attempt, which runs statements in conn, while its lock is refused. It rolls back what such an attempt has left open.

@@ -3,12 +3,12 @@ package lockholders
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/base/pgpool"
 )
 
 // Lasting is the age for a caller that looks every second.
@@ -19,8 +19,7 @@ const Lasting = time.Second / 2
 func End(ctx context.Context, conn *pgx.Conn, age time.Duration) error {
 	_, err := conn.Exec(ctx, `SELECT mtm.end_lock_holders() WHERE EXISTS (SELECT FROM pg_stat_get_activity(NULL)
 		WHERE xact_start <= now() - $1::interval OR state = 'disabled')`, age)
-	var pg *pgconn.PgError
-	if err == nil || errors.As(err, &pg) && pg.Code == "42883" {
+	if err == nil || pgpool.SQLState(err) == "42883" {
 		return nil
 	}
 	return fmt.Errorf("look for sessions that lock the tables of schema mtm: %w", err)

@@ -78,7 +78,7 @@ func configure(ctx context.Context, conn *pgx.Conn) error {
 	settings["search_path"], settings["standard_conforming_strings"], settings["check_function_bodies"] = "pg_catalog, pg_temp", "on", "off"
 	settings["jit"], settings["client_connection_check_interval"] = "off", "1s"
 	settings["session_replication_role"] = "replica" // what users' event triggers wrote would be on this node only
-	settings["lock_timeout"], settings["deadlock_timeout"] = fmt.Sprint(blocking.LockWait.Milliseconds()), fmt.Sprint(blocking.LockWait.Milliseconds()/2)
+	settings["lock_timeout"], settings["deadlock_timeout"] = fmt.Sprint(blocking.LockWait.Milliseconds()), fmt.Sprint(blocking.DeadlockWait.Milliseconds())
 	_, err := conn.Exec(ctx, "SELECT pg_catalog.set_config(key, value, false) FROM pg_catalog.jsonb_each_text($1)", settings)
 	return err
 }

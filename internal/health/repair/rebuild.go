@@ -147,8 +147,8 @@ func fittingSettings(ctx context.Context, conn *pgx.Conn, table string) (indexpr
 
 // locking runs a statement whose lock blocks the table's users, for a bounded time.
 func (r *rebuild) locking(ctx context.Context, sql string) error {
-	_, err := r.conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d; SET statement_timeout = %d; SET deadlock_timeout = %d", // after which autovacuum gives way
-		blocking.LockWait.Milliseconds(), blocking.HoldLimit.Milliseconds(), blocking.LockWait.Milliseconds()/2))
+	_, err := r.conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d; SET statement_timeout = %d; SET deadlock_timeout = %d",
+		blocking.LockWait.Milliseconds(), blocking.HoldLimit.Milliseconds(), blocking.DeadlockWait.Milliseconds()))
 	if err != nil {
 		return err
 	}
