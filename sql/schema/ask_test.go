@@ -167,13 +167,16 @@ func TestLateAnswerIsForItsQuestionOnly(t *testing.T) {
 
 func TestSizesAreBounded(t *testing.T) {
 	conn, daemon := announced(t)
-	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) {
-		if r.Kind == channel.LastGID {
-			return strings.Repeat("x", channel.MaxContent), nil
-		}
-		return r.Argument, nil
-	})
-	require.Equal(t, "54000", <-asking(t, conn, `SELECT mtm.last_gid()`))
+	// The request is made by hand, so that nobody gives up while a busy machine encodes the answer.
+	const id = "0f8fad5b-d9cb-469f-a165-70867728950e"
+	box, asker := query(t, conn, `SELECT mtm.own_mailbox()`)[0], pidText(conn)+" "+id
+	mustExec(t, conn, fmt.Sprintf(`SELECT mtm.post('request_%s', '%s %s %x'); SET application_name = 'mtm?%[1]s %[5]s'`, box, asker, pidText(daemon), "{}", id))
+	desk := channel.NewDesk(daemon)
+	require.NoError(t, desk.Answer(testContext(t), next(t, desk.Look), strings.Repeat("x", channel.MaxContent), nil))
+	require.Equal(t, []string{"54000"}, query(t, conn, fmt.Sprintf(`SELECT mtm.await_answer(NULL, mtm.read_line('answer_%s', '%s')) #>> '{error,code}'`, box, asker)))
+	mustExec(t, conn, `RESET application_name`)
+
+	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) { return r.Argument, nil })
 	require.Equal(t, "54000", <-asking(t, conn, `SELECT mtm.ask('echo', to_jsonb(repeat('x', $1)))::text`, channel.MaxContent))
 	long := strings.Repeat("ä\\\"\n", 100_000)
 	require.Equal(t, long, <-asking(t, conn, `SELECT mtm.ask('echo', to_jsonb($1::text)) #>> '{}'`, long))
