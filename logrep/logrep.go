@@ -10,7 +10,6 @@ import (
 	"mtm/internal/base/pgpool"
 	"mtm/logrep/apply"
 	"mtm/logrep/capture"
-	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -125,7 +124,7 @@ func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc { return pgpool.I
 func HideConnInfo(err error) error { return postgres.HideConnInfo(err) }
 
 // NeedsPath reports whether err comes from a function that did not find an object that it names without a schema.
-func NeedsPath(err error) bool { return executor.NeedsPath(err) }
+func NeedsPath(err error) bool { return pgpool.NeedsPath(err) }
 
 // Severity returns the level at which to log err: DEBUG if PostgreSQL is down or starting, which its monitor reports once; otherwise WARN.
 func Severity(err error) slog.Level { return postgres.Severity(err) }

@@ -166,7 +166,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		switch {
 		case news: // a payload may teach something of each of its tables
 			n--
-		case pgpool.SQLState(err) == executor.CodeDeadlock && deadlocks < maxDeadlocks:
+		case pgpool.SQLState(err) == pgpool.CodeDeadlock && deadlocks < maxDeadlocks:
 			deadlocks++
 			n--
 		}

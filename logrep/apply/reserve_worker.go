@@ -24,7 +24,6 @@ type reserver struct {
 }
 
 const (
-	codeLockNotAvailable = "55P03"
 	// reserveDeadlocks is how often a LOCK TABLE on behalf of another node's client is retried after a deadlock error. A worker's backend checks for
 	// deadlocks after a few milliseconds, and so also reports those that mtm is about to resolve by making one side give way.
 	reserveDeadlocks = 20
@@ -186,11 +185,11 @@ func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error)
 		}
 		switch code := pgpool.SQLState(failure); {
 		case errors.Is(failure, errYielded):
-		case code == executor.CodeDeadlock && deadlocks < reserveDeadlocks:
+		case code == pgpool.CodeDeadlock && deadlocks < reserveDeadlocks:
 			deadlocks++
-		case code == executor.CodeDeadlock:
+		case code == pgpool.CodeDeadlock:
 			return &mtm.Error{Code: code, Msg: "deadlock detected", Detail: h.inUse(o)}, nil
-		case code == codeLockNotAvailable:
+		case code == pgpool.CodeLockTimeout:
 			return &mtm.Error{Code: code, Msg: fmt.Sprintf("could not obtain lock on relation %q", o.tables[0].Name), Detail: h.inUse(o)}, nil
 		default: // The request was withdrawn, or a table does not exist on this node yet.
 			return nil, nil

@@ -151,7 +151,7 @@ func (c *Capture) Run(ctx context.Context) error {
 		}
 		// No stream can start while a catalog is locked, whose holder may wait for the undecoded transactions. A lock on the database keeps
 		// out even the login, for which lock_timeout does not hold.
-		if pgpool.SQLState(err) == codeLockTimeout || pgconn.Timeout(err) {
+		if pgpool.SQLState(err) == pgpool.CodeLockTimeout || pgconn.Timeout(err) {
 			c.giveWay()
 		}
 		slotGone := errors.Is(err, errSlotGone)

@@ -60,7 +60,6 @@ type resumption struct {
 
 // The SQLSTATEs that capture distinguishes.
 const (
-	codeLockTimeout   = "55P03"
 	codeUndefined     = "42704"
 	codeNoFreeSlot    = "53400"
 	codeLimitExceeded = "54000"
@@ -104,7 +103,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 func failsPermanently(err error) bool {
 	code := pgpool.SQLState(err)
 	_, refusal := errors.AsType[*mtm.Error](err)
-	return refusal || code == codeLockTimeout || strings.HasPrefix(code, "22") || strings.HasPrefix(code, "54") || strings.HasPrefix(code, "XX")
+	return refusal || code == pgpool.CodeLockTimeout || strings.HasPrefix(code, "22") || strings.HasPrefix(code, "54") || strings.HasPrefix(code, "XX")
 }
 
 // undecodable is the error for the client of a transaction whose decoding failed with err.
@@ -125,7 +124,7 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 	}
 	e.Detail = strings.TrimSpace("Logical decoding failed with: " + pg.Message + ". " + pg.Detail)
 	switch {
-	case pg.Code == codeLockTimeout:
+	case pg.Code == pgpool.CodeLockTimeout:
 		return mtm.Conflict(fmt.Sprintf("Logical decoding waited %v for a lock on a row type or a catalog that it needs for this transaction.", c.limits.lock))
 	case ddltext.SeesTwoVersions(pg):
 		return mtm.Conflict(ddltext.DecodedEarlyDetail + ": " + pg.Message)

@@ -37,7 +37,7 @@ const failuresUnreadable = 2
 // transient causes, such as a lock timeout, a cancellation or a shutdown.
 func (c *Capture) noteFailure(err error) {
 	code := pgpool.SQLState(err)
-	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
+	passes := code == "" || code == pgpool.CodeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
 	if passes && !errors.Is(err, errSilent) && !errors.Is(err, wal.ErrFormat) {
 		return
 	}
@@ -71,7 +71,7 @@ func (c *Capture) unreadable() bool {
 func refusesConnection(err error) bool {
 	_, connecting := errors.AsType[*pgconn.ConnectError](err)
 	code := pgpool.SQLState(err)
-	return connecting && code != "" && code != codeLockTimeout && !strings.HasPrefix(code, "57")
+	return connecting && code != "" && code != pgpool.CodeLockTimeout && !strings.HasPrefix(code, "57")
 }
 
 // losses is what the Captures of a node's databases have reported since the slot was last replaced.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/turns"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/patience"
@@ -46,7 +47,7 @@ func awaitTurn(ctx context.Context, c plan.Conn, call session.AwaitTurn) (answer
 		return answered, e
 	}
 	e = patience.Await(ctx, c, patience.Wait{Run: wait, Detail: turnDetail, Waited: usualTurnWait, Passed: usualTurnWait})
-	if e != nil && e.Code == plan.CodeLockTimeout && e.Detail == turnDetail {
+	if e != nil && e.Code == pgpool.CodeLockTimeout && e.Detail == turnDetail {
 		e = nil
 	}
 	return answered, e

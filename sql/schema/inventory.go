@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 )
 
 // Inventory is what a database holds of mtm, and what would keep Remove from taking it away.
@@ -110,7 +111,7 @@ func inspectDependents(ctx context.Context, conn *pgx.Conn, inv Inventory) ([]st
 
 func isLockTimeout(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.Code == "55P03"
+	return ok && pg.Code == pgpool.CodeLockTimeout
 }
 
 // dependents lists users' objects that are in schema mtm or depend on something in it, such as a view of mtm.status().

@@ -32,7 +32,7 @@ var ErrBusy = errors.New("the table could not be locked: end the long or prepare
 // IsRefused reports whether a statement did not get its lock.
 func IsRefused(err error) bool {
 	code := pgpool.SQLState(err)
-	return code == "55P03" || code == "40P01"
+	return code == pgpool.CodeLockTimeout || code == pgpool.CodeDeadlock
 }
 
 // Try repeats attempt, which runs statements in conn, while its lock is refused. It rolls back what such an attempt has left open.

@@ -181,7 +181,7 @@ func (k *Keys) search(ctx context.Context, key *ForeignKey, choices map[string]C
 		})
 	}
 	err := run()
-	if needsPath(err) {
+	if pgpool.NeedsPath(err) {
 		err = k.v.usualPath(ctx, run)
 	}
 	if err != nil && !errors.Is(err, errFound) {

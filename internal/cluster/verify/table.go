@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/rowdigest"
 )
 
@@ -153,7 +153,7 @@ func (v *verifier) tables(ctx context.Context) error {
 			}
 			compare := func() error { return v.readTable(ctx, t, func() error { return v.table(ctx, t) }) }
 			err := compare()
-			if needsPath(err) {
+			if pgpool.NeedsPath(err) {
 				err = v.usualPath(ctx, compare)
 			}
 			if err != nil && changedUnderway(err) {
@@ -171,13 +171,6 @@ func (v *verifier) tables(ctx context.Context) error {
 			return again
 		}
 	}
-}
-
-// needsPath reports whether a function did not find what it names without a schema. PostgreSQL looks into those of a table's indexes when it plans to
-// read it.
-func needsPath(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
 
 // usualPath runs f with the search_path with which sessions begin, on the nodes where the session reads with its own rights.

@@ -135,7 +135,7 @@ func takeAll(ctx context.Context, conn *pgx.Conn, looks []look) (faults error) {
 // passes reports whether a look has failed for a reason that is no fault: a lock, or the end of the daemon.
 func passes(err error) bool {
 	pg, _ := errors.AsType[*pgconn.PgError](err)
-	return pg != nil && pg.Code == "55P03" || pgconn.Timeout(err) || errors.Is(err, context.Canceled) || errors.Is(err, pgpool.ErrFull)
+	return pg != nil && pg.Code == pgpool.CodeLockTimeout || pgconn.Timeout(err) || errors.Is(err, context.Canceled) || errors.Is(err, pgpool.ErrFull)
 }
 
 // lookForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.

@@ -86,7 +86,7 @@ func (svc *Service) work(ctx context.Context, x *mtmpb.HiddenIndex, f func(*pgx.
 		select {
 		case <-busy:
 		case <-timeout:
-			return &pgconn.PgError{Code: "55P03", Message: "canceling statement due to lock timeout"}
+			return &pgconn.PgError{Code: pgpool.CodeLockTimeout, Message: "canceling statement due to lock timeout"}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -65,7 +65,7 @@ func (svc *Service) Run(ctx context.Context) error {
 		}
 		firstDDL, lastDDL = time.Time{}, time.Time{}
 		if err := svc.sweep(ctx, recovering); err != nil {
-			if pg, _ := errors.AsType[*pgconn.PgError](err); errors.Is(err, errInUse) || pg != nil && pg.Code == "55P03" {
+			if pg, _ := errors.AsType[*pgconn.PgError](err); errors.Is(err, errInUse) || pg != nil && pg.Code == pgpool.CodeLockTimeout {
 				svc.cfg.Log.Debug("hidden indexes are not dropped yet", logkey.Error, err)
 			} else {
 				taskSweep.Failed(svc.cfg.Log, err)

@@ -368,7 +368,7 @@ func refusedDraw(err error) (*mtm.Error, error) {
 		return nil, fmt.Errorf("allocate a sequence range: %w", err)
 	}
 	code := e.Code
-	if code == "55P03" || code == "57014" || code == "40P01" { // somebody else has the row
+	if code == pgpool.CodeLockTimeout || code == "57014" || code == pgpool.CodeDeadlock { // somebody else has the row
 		code = mtm.CodeSerialization
 	}
 	return &mtm.Error{Code: code, Msg: e.Message, Detail: e.Detail, Hint: e.Hint, Err: err}, nil

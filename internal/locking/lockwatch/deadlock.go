@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/proto/mtmpb"
 )
 
@@ -181,7 +182,7 @@ func (c cycle) failure() *mtm.Error {
 		lines[i] = fmt.Sprintf("Process %d on node %d waits for %s; blocked by %v.", w.waiter.PID, w.waiter.Node, w.what, w.blocker)
 	}
 	return &mtm.Error{
-		Code: "40P01", Msg: "deadlock detected", Detail: strings.Join(lines, "\n"),
+		Code: pgpool.CodeDeadlock, Msg: "deadlock detected", Detail: strings.Join(lines, "\n"),
 		Hint: "Retry the transaction. To avoid this, take locks in the same order on all nodes.",
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/base/public"
 	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/nodestate"
@@ -196,7 +197,7 @@ func where(node mtm.NodeID, st *stmtError) string {
 // transient tells failures of the moment from failures of the data (PostgreSQL manual, appendix A).
 func transient(code string) bool {
 	switch {
-	case code == "55P03", code == "55006", code == mtm.CodeQueryCanceled:
+	case code == pgpool.CodeLockTimeout, code == "55006", code == mtm.CodeQueryCanceled:
 		return true
 	}
 	switch code[:2] {

@@ -2,15 +2,11 @@ package executor
 
 import (
 	"errors"
-	"slices"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/nodestate"
 )
-
-const CodeDeadlock = "40P01" // CodeDeadlock is PostgreSQL's SQLSTATE deadlock_detected.
 
 // Curable reports in again whether a transaction that failed to apply with err may succeed if it is retried, and prepares s for the retry. news is
 // true if the retry will avoid the error in a new way, such as skipping a constraint or sending rows one by one, which can happen only a limited
@@ -31,7 +27,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 		return true, yielded
 	}
 	switch st.err.Code {
-	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
+	case mtm.CodeQueryCanceled, "42710", pgpool.CodeDeadlock:
 		// These errors are worth a retry: a late cancel signal that was meant for the worker's previous transaction, a deadlock within this node, and
 		// a transaction name (GID) that is already prepared, which the caller then checks for and counts as success (see Applier.attempt).
 		return true, false
@@ -70,17 +66,10 @@ func (s *Session) learnFrom(st *stmtError) bool {
 	switch {
 	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
 		return true
-	case NeedsPath(st.err):
+	case pgpool.NeedsPath(st.err):
 		return s.learnServerPath() == nil && s.learn(st.rel, quirkPath)
 	}
 	return s.revoked(st)
-}
-
-// NeedsPath reports whether err comes from a function that failed for lack of a search_path. The function did not find a function, table, type or
-// text search configuration by an unqualified name, or found no schema in search_path.
-func NeedsPath(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
 
 // keyTypeTrouble has the SQLSTATEs with which "key = $1" fails if the key's type has no "=" operator, or if PostgreSQL infers a parameter type that

@@ -48,7 +48,7 @@ func isSuspicious(err error) bool {
 	}
 	code := pgpool.SQLState(err)
 	// These are conflicts, unavailable locks, and size limits. A value's size depends on how each node has compressed it.
-	return !strings.HasPrefix(code, "40") && code != "55P03" && !strings.HasPrefix(code, "54")
+	return !strings.HasPrefix(code, "40") && code != pgpool.CodeLockTimeout && !strings.HasPrefix(code, "54")
 }
 
 // isInRoutine reports whether err arose in a function that is about no one table, such as those that follow a sequence or run deferred checks.

@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/base/anybytes"
+	"mtm/internal/base/pgpool"
 	"mtm/sql/gateway/internal/catalog"
 )
 
@@ -175,14 +176,11 @@ type Wait struct {
 	Check func() *mtm.Error
 }
 
-// CodeLockTimeout is the SQLSTATE lock_not_available.
-const CodeLockTimeout = "55P03"
-
 // Timeout is the error of a statement that exceeded lock_timeout ("lock") or statement_timeout ("statement").
 func Timeout(which, detail string) *mtm.Error {
 	code := mtm.CodeQueryCanceled
 	if which == "lock" {
-		code = CodeLockTimeout
+		code = pgpool.CodeLockTimeout
 	}
 	return &mtm.Error{Code: code, Msg: "canceling statement due to " + which + " timeout", Detail: detail}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -28,7 +29,7 @@ const (
 )
 
 var (
-	errTablesInUse = &mtm.Error{Code: "55P03", Msg: "the tables are in use"}
+	errTablesInUse = &mtm.Error{Code: pgpool.CodeLockTimeout, Msg: "the tables are in use"}
 
 	tryLocks = plan.Declare("try_locks", "SELECT mtm.try_locks($1::pg_catalog.text[], $2::pg_catalog.text)")
 )

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/graph"
@@ -243,7 +244,7 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
-				Code: "55P03", Msg: fmt.Sprintf("could not obtain lock on relation %q", table.Name),
+				Code: pgpool.CodeLockTimeout, Msg: fmt.Sprintf("could not obtain lock on relation %q", table.Name),
 			})
 			e = acquire(brief, false)
 			cancel()
