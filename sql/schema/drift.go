@@ -16,7 +16,8 @@ const replicatedGlobals = "mtm.globals(ARRAY(SELECT datoid FROM mtm.databases) |
 
 // withGlobals puts the queries of package globals into a script.
 var withGlobals = strings.NewReplacer(":facts", globals.FactsSQL("$1"), ":statements", globals.StatementsSQL, ":options", globals.RoleOptions,
-	":this", globals.ThisDatabase, ":replicated", replicatedGlobals, ":merged", globals.Merged(replicatedGlobals))
+	":this", globals.ThisDatabase, ":replicated", replicatedGlobals, ":merged", globals.Merged(replicatedGlobals),
+	":catalogs", strings.Join(globals.Catalogs, ","), ":writers", "SELECT xmin FROM "+strings.Join(globals.Catalogs, " UNION SELECT xmin FROM "))
 
 // SharedDigests gives a digest of each thing that should be the same on all nodes, by a name for people. It is nil until schema mtm is upgraded.
 func SharedDigests(ctx context.Context, conn *pgx.Conn) (digests map[string]string, err error) {

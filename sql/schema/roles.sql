@@ -97,8 +97,7 @@ END $$;
 
 -- For each catalog that has facts, a number that grows with this session's writes to it. It is NULL if PostgreSQL does not count.
 CREATE OR REPLACE FUNCTION mtm.global_writes() RETURNS jsonb LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT jsonb_object_agg(c, mtm.rows_written(c::regclass))
-    FROM unnest('{pg_authid,pg_auth_members,pg_db_role_setting,pg_shdescription,pg_shseclabel,pg_database,pg_tablespace,pg_parameter_acl}'::text[]) c
+    SELECT jsonb_object_agg(c, mtm.rows_written(c::regclass)) FROM unnest('{:catalogs}'::text[]) c
     WHERE current_setting('track_counts') = 'on'
 $$;
 
@@ -109,9 +108,7 @@ CREATE OR REPLACE FUNCTION mtm.visible_writers() RETURNS SETOF text LANGUAGE sql
     SELECT 'horizon:' || first % 4294967296 FROM recent
     UNION ALL
     SELECT 'seen:' || string_agg(x::text, ',') FROM (
-        SELECT x, row_number() OVER () / 100 FROM recent, (SELECT xmin FROM pg_authid UNION SELECT xmin FROM pg_auth_members UNION SELECT xmin FROM pg_db_role_setting
-            UNION SELECT xmin FROM pg_shdescription UNION SELECT xmin FROM pg_shseclabel UNION SELECT xmin FROM pg_database UNION SELECT xmin FROM pg_tablespace
-            UNION SELECT xmin FROM pg_parameter_acl) w (x)
+        SELECT x, row_number() OVER () / 100 FROM recent, (:writers) w (x)
         WHERE (x::text::int8 - first) & 4294967295 < next - first) w (x, part) GROUP BY part
 $$;
 

@@ -26,6 +26,11 @@ var (
 	StatementsSQL string
 )
 
+// Catalogs are those that the facts come from.
+var Catalogs = []string{
+	"pg_authid", "pg_auth_members", "pg_db_role_setting", "pg_shdescription", "pg_shseclabel", "pg_database", "pg_tablespace", "pg_parameter_acl",
+}
+
 // Kind is what a fact says.
 type Kind string
 

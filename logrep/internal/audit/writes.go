@@ -3,6 +3,7 @@ package audit
 import (
 	"slices"
 
+	"mtm/internal/base/globals"
 	"mtm/logrep/internal/wal"
 )
 
@@ -31,9 +32,7 @@ const (
 func (c catalog) in(list ...catalog) bool { return slices.Contains(list, c) }
 
 // ofRoles reports whether c is one of the catalogs that mtm.tell_roles compares in order to replicate changes of roles.
-func (c catalog) ofRoles() bool {
-	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, pgTablespace, "pg_shdescription", "pg_shseclabel", "pg_parameter_acl")
-}
+func (c catalog) ofRoles() bool { return slices.Contains(globals.Catalogs, string(c)) }
 
 func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
 
