@@ -33,7 +33,7 @@ func repairText(w io.Writer, r repairer.Report) {
 	}
 	comparisonText(w, r, "see below")
 	stray := func(d verify.Difference) bool {
-		return d.Kind == "role" && d.On[slices.Index(r.Nodes, strconv.Itoa(r.RolesFrom))] == ""
+		return d.Kind == verify.KindRole && d.On[slices.Index(r.Nodes, strconv.Itoa(r.RolesFrom))] == ""
 	}
 	switch {
 	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, stray):

@@ -94,7 +94,7 @@ func (lists databaseLists) allHave(d schema.Database) bool {
 }
 
 func (lists databaseLists) difference(d schema.Database, changing bool) Difference {
-	difference := Difference{Kind: "database", Name: d.Name, Undecided: changing}
+	difference := Difference{Kind: kindDatabase, Name: d.Name, Undecided: changing}
 	for _, names := range lists {
 		difference.On = append(difference.On, names[d.ID])
 	}

@@ -3,29 +3,9 @@ package verify
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
-
-// OfRoles reports whether d is about a role.
-func (d Difference) OfRoles() bool {
-	return d.Kind == "role" || strings.HasPrefix(d.Kind, "role ") || d.Kind == "database setting" && strings.Contains(d.Name, " of role ") || d.isRoleComment()
-}
-
-func (d Difference) isRoleComment() bool {
-	return d.Kind == "comment" && strings.HasPrefix(d.Name, "on role ")
-}
-
-// OfServer reports whether d lies in the configuration or the libraries of a server, which neither a statement nor a fresh copy changes.
-func (d Difference) OfServer() bool {
-	return d.Kind == "setting" || d.Kind == "database" && d.Name == "collation version"
-}
-
-// IsWatched reports whether the nodes compare the subject of d all the time, and warn of it for as long as it differs.
-func (d Difference) IsWatched() bool {
-	return d.OfRoles() && !d.isRoleComment() || d.OfServer() || d.Kind == "database setting"
-}
 
 const (
 	// keepersSQL gives mtmd's role, which owns schema mtm, and whether passwords can be read.
@@ -50,7 +30,7 @@ func (v *verifier) passwords(ctx context.Context) (add func(node int, to map[str
 		rows, _ := v.conns[node].Query(ctx, passwordsSQL, keepers)
 		passwords, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ Role, Digest string }])
 		for _, p := range passwords {
-			to["role password\x00"+p.Role] = reading{version: "=" + p.Digest, text: p.Digest}
+			to[kindPassword+"\x00"+p.Role] = reading{version: "=" + p.Digest, text: p.Digest}
 		}
 		return err
 	}, nil

@@ -26,7 +26,7 @@ func (v *verifier) serverSettings(ctx context.Context, sources []Source) error {
 		return v.tolerate(ctx, "the servers' settings", err)
 	}
 	for _, d := range pgconf.Compare(each) {
-		if !slices.ContainsFunc(v.result.Definitions, func(listed Difference) bool { return listed.Kind == string(ServerSetting) && listed.Name == d.Name }) {
+		if !slices.ContainsFunc(v.result.Definitions, func(listed Difference) bool { return listed.Kind == KindServerSetting && listed.Name == d.Name }) {
 			v.report(Finding{Kind: ServerSetting, Name: d.Name, On: d.On, Repair: d.Fix(), Warning: true})
 		}
 	}

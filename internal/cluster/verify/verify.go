@@ -60,9 +60,6 @@ type Difference struct {
 	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
-// LargeObjects is the Kind of the undecided Difference which says that the contents of large objects could not be read.
-const LargeObjects = "large objects"
-
 // Table is a table with rows that differ.
 type Table struct {
 	Name string       `json:"table"`

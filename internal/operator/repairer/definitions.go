@@ -155,7 +155,7 @@ func (r *repairer) refuseServers() {
 			continue
 		}
 		hint := pgconf.FixSurroundings("the version of the collation")
-		if d.Kind == string(verify.ServerSetting) {
+		if d.Kind == verify.KindServerSetting {
 			hint = pgconf.Difference{Name: d.Name}.Fix()
 		}
 		r.refuse(d.Kind+" "+d.Name+verify.InDatabase(d.Database), "it belongs to the server, so a fresh copy would not change it", hint)

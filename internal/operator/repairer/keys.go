@@ -112,7 +112,7 @@ func (r *repairer) keepParents(ctx context.Context, plan []TableRepair, step Tab
 
 // model is the node whose foreign keys all will have.
 func (r *repairer) model() int {
-	constraints := slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool { return d.Kind != "constraint" && d.Kind != "column" })
+	constraints := slices.DeleteFunc(r.definitions(false), func(d verify.Difference) bool { return d.Kind != verify.KindConstraint && d.Kind != verify.KindColumn })
 	outvoted, split := r.voters().Outvoted(constraints...)
 	switch right := r.compared().Minus(outvoted); {
 	case r.From != 0:
