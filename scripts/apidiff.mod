@@ -1,7 +1,7 @@
 // The tool of scripts/apidiff.sh, apart from go.mod. To change its version: go get -modfile=scripts/apidiff.mod -tool MODULE@VERSION
 module mtm
 
-go 1.26.0
+go 1.27.0
 
 tool golang.org/x/exp/cmd/apidiff
 

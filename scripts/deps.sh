@@ -209,7 +209,7 @@ if [ "${1:-}" = docs ]; then
 	exit 0
 fi
 
-have go || missing+=("go 1.26 or newer (https://go.dev/dl)")
+have go || missing+=("go 1.27 or newer (https://go.dev/dl)")
 have gcc || have cc || missing+=("a C compiler (Debian: apt-get install gcc libc6-dev)")
 if [ -z "$(pg_bin)" ] || ! [ -x "$(pg_bin)/pgbench" ]; then
 	if can_install; then

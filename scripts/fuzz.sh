@@ -14,8 +14,6 @@ fuzz() { # package target
 	log=$(mktemp)
 	local ok=0
 	go test "$1" -run xxx -fuzz "^$2\$" -fuzztime "${MINUTES}m" -parallel 1 >"$log" 2>&1 || ok=1
-	# Go 1.26 ends so now and then, without an input that failed (golang/go#75804).
-	if [ $ok = 1 ] && grep -q 'context deadline exceeded' "$log" && ! grep -q 'Failing input' "$log"; then ok=0; fi
 	echo "$1 $2: $(grep 'execs:' "$log" | tail -1)"
 	[ $ok = 0 ] || cat "$log"
 	rm "$log"

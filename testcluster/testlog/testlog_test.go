@@ -13,7 +13,7 @@ import (
 
 // sample is a module whose tests end in every way. Its lines are indented, so that they are not taken for tests of this package.
 var sample = map[string]string{
-	"go.mod": "module mtm\ngo 1.26",
+	"go.mod": "module mtm\ngo 1.27",
 	"a/a_test.go": `package a
 		import ("os"; "testing")
 		func TestMain(m *testing.M) { os.Exit(m.Run()) }

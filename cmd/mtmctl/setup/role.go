@@ -11,9 +11,11 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"golang.org/x/text/secure/precis"
+	"github.com/xdg-go/stringprep"
+	"golang.org/x/text/unicode/norm"
 
 	"mtm"
 )
@@ -85,10 +87,7 @@ func isPassword(stored, password string) bool {
 
 // scramSecret is what pg_authid stores for a password (RFC 5803). Sending it instead keeps the password out of the server's log.
 func scramSecret(password string, salt []byte, iterations int) (string, error) {
-	if prepared, err := precis.OpaqueString.String(password); err == nil { // as pgx does when it logs in
-		password = prepared
-	}
-	salted, err := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size)
+	salted, err := pbkdf2.Key(sha256.New, saslPrep(password), salt, iterations, sha256.Size)
 	if err != nil {
 		return "", err
 	}
@@ -99,4 +98,16 @@ func scramSecret(password string, salt []byte, iterations int) (string, error) {
 	}
 	storedKey, encode := sha256.Sum256(key("Client Key")), base64.StdEncoding.EncodeToString
 	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", iterations, encode(salt), encode(storedKey[:]), encode(key("Server Key"))), nil
+}
+
+// saslPrep is SASLprep (RFC 4013) as PostgreSQL and its clients apply it. They take U+200B for a space, look for prohibited characters
+// before they normalize, and leave a password as it is if they cannot prepare it.
+func saslPrep(password string) string {
+	profile := stringprep.SASLprep
+	profile.Normalize = false
+	mapped, err := profile.Prepare(strings.ReplaceAll(password, "\u200b", " "))
+	if err != nil || mapped == "" {
+		return password
+	}
+	return norm.NFKC.String(mapped)
 }
