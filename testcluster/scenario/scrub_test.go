@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -75,7 +76,12 @@ func TestTheScrubFindsWhatDiffers(t *testing.T) {
 	scrubPass(t, c)
 	require.Empty(t, scrubIncidents(t, c))
 	require.WithinDuration(t, time.Now(), scrubOf(t, c).LastPass, time.Minute)
-	require.Regexp(t, `mtm_scrub_age_seconds \d{1,2}(\.\d+)?\n`, metricsOf(t, c.Node(3)))
+	await(t, c, "the end of the pass on node 3, which is told last", func() error {
+		if metrics := metricsOf(t, c.Node(3)); !regexp.MustCompile(`mtm_scrub_age_seconds \d{1,2}(\.\d+)?\n`).MatchString(metrics) {
+			return fmt.Errorf("got %s", metrics)
+		}
+		return nil
+	})
 	require.Contains(t, statusPageOf(t, c.Node(2)), "the last full pass ended")
 
 	const ready = "UPDATE pg_index SET indisready = %t WHERE indexrelid = 'by_note'::regclass"

@@ -113,6 +113,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		}
 		pause := retry.Until(lookEvery)
 		if err != nil {
+			informedIn = 0 // no turn follows the last of a pass, which could tell a node that has missed it
 			if pause = failurePause; !errors.Is(err, admin.ErrTooOld) && s.isStillIn(status) && !s.state().GetOrders().GetPaused() {
 				taskScrub.Failed(s.cfg.Log, err)
 			}
