@@ -130,7 +130,7 @@ func lostFileDuringIndexBuild(t *testing.T, c *testcluster.Cluster, db *pgx.Conn
 	require.False(t, isMember(t, db, 3))
 	restore()
 	require.NoError(t, old.Close(t.Context()))
-	<-build // it may fail, since a member was lost
+	t.Log("the build, which may fail since a member was lost:", <-build)
 }
 
 func lostFileIsConfirmed(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) {
