@@ -171,8 +171,9 @@ func (g gauges) read(t *testing.T) usage {
 const sampledBytes = 4096
 
 // histories matches the functions that fill mtmd's bounded histories, which take longer to fill than this test runs. The constants
-// minRecentEntries, maxAnnouncements, keptChanges and maxRetired bound them.
-var histories = regexp.MustCompile(`engine\.\(\*recent\[.*\)\.put|certify\.\(\*announcements\)\.put|catalog\.\(\*Changes\)\.add|wal\.\(\*retiredLog\)\.add|wal\.\(\*tracker\)\.marked`)
+// minRecentEntries, maxAnnouncements, keptChanges, maxRetired, recentGIDs and openTimeout bound them.
+var histories = regexp.MustCompile(`engine\.\(\*recent\[.*\)\.put|certify\.\(\*announcements\)\.put|catalog\.\(\*Changes\)\.add|` +
+	`wal\.\(\*retiredLog\)\.add|wal\.\(\*tracker\)\.marked|capture\.\(\*Capture\)\.decoded|engine\.\(\*gate\)\.limitHold`)
 
 // heapInUse estimates the bytes of a heap profile in text form that are not in histories.
 func heapInUse(t *testing.T, profile string) int64 {

@@ -73,8 +73,13 @@ func (g *gate) Held(gid mtm.GID, xid uint64, obey func(gateway.Order)) {
 	h.obey[gid], h.xids[gid] = obey, xid
 	h.mu.Unlock()
 	g.ended(coordinator.Prepared{GID: gid, Open: true}, g.expectOpen.Load())
+	g.limitHold(gid)
+}
+
+// limitHold cancels a transaction that is held open, unless it has been accepted within openTimeout.
+func (g *gate) limitHold(gid mtm.GID) {
 	late := mtm.Conflict("The transaction cannot be prepared, and did not reach all nodes within " + openTimeout.String() + ".")
-	time.AfterFunc(openTimeout, func() { g.post(coordinator.Cancelled{GID: gid, Err: late}) }) // does nothing to what has been accepted by then
+	time.AfterFunc(openTimeout, func() { g.post(coordinator.Cancelled{GID: gid, Err: late}) })
 }
 
 // openTimeout bounds how long a transaction that is held open may take to come to its precommit: a reconnect of the slot can
