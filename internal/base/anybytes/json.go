@@ -13,7 +13,7 @@ var separators = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "
 // Marshal is json.Marshal, but writes all bytes of a text as they are, as PostgreSQL's to_json does.
 func Marshal(v any) ([]byte, error) {
 	data, err := json.Marshal(v)
-	if bytes.Contains(data, []byte(`\ufffd`)) { // it has replaced a byte
+	if bytes.ContainsRune(data, utf8.RuneError) || bytes.Contains(data, []byte(`\ufffd`)) { // a replaced byte; GOEXPERIMENT=nojsonv2 escapes it
 		Hide(&v)
 		if data, err = json.Marshal(v); err != nil {
 			return nil, err
