@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/base/testsize"
 )
 
 // hungAfter is several times what the longest test takes beside others.
-const hungAfter = 15 * time.Minute
+var hungAfter = testsize.Of(15*time.Minute, 45*time.Minute)
 
 // endIfHung fails the test after limit, and kills the cluster, so that its clients return and the other tests run. The timeout of go test
 // would show the clients' stacks, and nothing of the servers.

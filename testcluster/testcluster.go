@@ -50,7 +50,7 @@ var mtmd = sync.OnceValues(func() (string, error) {
 })
 
 // Start makes a cluster, waits until all its nodes are online, and arranges its end with that of the test. Without
-// PostgreSQL on the machine the test is skipped, but in CI (CI set in the environment) it fails. So it does after 15 minutes, or shortly before
+// PostgreSQL on the machine the test is skipped, but in CI (CI set in the environment) it fails. So it does after 15 minutes (LONG=1: 45), or shortly before
 // go test's timeout, and tells who waits for whom; not with -timeout 0.
 //
 // The cluster has a history (Options.Aged), unless Options.Newborn says why not, or it has spare WAL for a measurement.
