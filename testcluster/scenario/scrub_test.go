@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -76,13 +75,15 @@ func TestTheScrubFindsWhatDiffers(t *testing.T) {
 	scrubPass(t, c)
 	require.Empty(t, scrubIncidents(t, c))
 	require.WithinDuration(t, time.Now(), scrubOf(t, c).LastPass, time.Minute)
-	await(t, c, "the end of the pass on node 3, which is told last", func() error {
-		if metrics := metricsOf(t, c.Node(3)); !regexp.MustCompile(`mtm_scrub_age_seconds \d{1,2}(\.\d+)?\n`).MatchString(metrics) {
-			return fmt.Errorf("got %s", metrics)
-		}
-		return nil
-	})
-	require.Contains(t, statusPageOf(t, c.Node(2)), "the last full pass ended")
+	for _, n := range c.Nodes() { // the driver tells the others after it has stored the end
+		await(t, c, fmt.Sprint("the end of the pass on node ", n.ID), func() error {
+			if page := statusPageOf(t, n); !strings.Contains(page, "the last full pass ended") {
+				return fmt.Errorf("got %s", page)
+			}
+			return nil
+		})
+	}
+	require.Regexp(t, `mtm_scrub_age_seconds \d{1,2}(\.\d+)?\n`, metricsOf(t, c.Node(3)))
 
 	const ready = "UPDATE pg_index SET indisready = %t WHERE indexrelid = 'by_note'::regclass"
 	second := writableDirectly(t, shop.Node(2))
