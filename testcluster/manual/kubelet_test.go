@@ -36,6 +36,10 @@ ln -s "$PWD/packaging" "$DIR/home/"`
 const kubernetesReport = `set +e; tail -n 5 $DIR/log/*.log; kubectl get pods,pvc -o wide; kubectl get events | tail -n 30
 for pod in $(kubectl get pods -o name); do echo "--- $pod"; kubectl logs --tail 60 $pod; done`
 
+// execOverSPDY keeps kubectl exec from using WebSockets. That client begins to read before it has created its streams, so on a busy machine it
+// discards the first message, and prints "Unknown stream id" among the command's output.
+const execOverSPDY = "KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false"
+
 // startKubernetes starts a cluster of one machine, worker-1, whose namespace default enforces the Pod Security Standard restricted.
 func startKubernetes(t *testing.T) *engine {
 	if _, err := os.Stat("/sys/fs/cgroup/cpu/cpu.cfs_quota_us"); err != nil {
@@ -46,7 +50,7 @@ func startKubernetes(t *testing.T) *engine {
 	script := filepath.Join(e.workDir, "testcluster/manual/testdata/kubernetes.sh")
 	e.workDir, e.patience = e.dir+"/home", 6*time.Minute
 	e.env = append(e.env, "KUBECONFIG="+e.dir+"/kubeconfig", "CGROUP="+filepath.Base(e.dir), "HOME="+e.workDir,
-		fmt.Sprintf("PATH=%s/bin:%s", e.dir, os.Getenv("PATH")))
+		fmt.Sprintf("PATH=%s/bin:%s", e.dir, os.Getenv("PATH")), execOverSPDY)
 	t.Cleanup(e.removeCgroups)
 	e.boot("exec "+script, kubernetesReport)
 	e.await("[ -e $DIR/booted ] && kubectl wait --for condition=Ready node/worker-1 && kubectl get serviceaccount default")
