@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -132,9 +131,7 @@ func withAdvisoryLocks(t *testing.T) (h *harness, m *advisoryManager, on *atomic
 	m, on = &advisoryManager{held: map[advisoryGrant]bool{}, remote: map[string]chan struct{}{}}, &atomic.Bool{}
 	on.Store(true)
 	h = start(t, func(c *Config) { c.Locks, c.ClusterLocks, c.Catalog = m, on.Load, func() any { return 1 } })
-	script, err := os.ReadFile("../schema/advisory.sql")
-	require.NoError(t, err)
-	h.run(t, string(script)+";"+advisoryCode, "drop schema al cascade")
+	h.run(t, advisoryCode, "drop schema al cascade")
 	fresh(t, h)
 	return h, m, on
 }

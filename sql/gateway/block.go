@@ -10,13 +10,11 @@ import (
 )
 
 // waitForLock keeps a backend inside a statement while its session waits in the gateway, so that it can be cancelled and is not timed out as idle. It
-// waits for the advisory lock $1, a random key that the gateway holds meanwhile, and releases it at once. A cancel at just that moment leaves the
-// session a shared lock on the key, which is harmless.
-var waitForLock = plan.Declare("pass_lock", "SELECT CASE WHEN pg_catalog.pg_advisory_lock_shared($1::pg_catalog.int8) IS NOT NULL "+
-	"THEN pg_catalog.pg_advisory_unlock_shared($1::pg_catalog.int8) END")
+// waits for the advisory lock $1, a random key that the gateway holds meanwhile.
+var waitForLock = plan.Declare("pass_lock", "SELECT mtm.advisory_pass($1::pg_catalog.int8, NULL::pg_catalog.int4, true)")
 
-var mayWaitForLock = plan.Declare("may_pass_lock", "SELECT pg_catalog.has_function_privilege('pg_catalog.pg_advisory_lock_shared(pg_catalog.int8)', 'EXECUTE') "+
-	"AND pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock_shared(pg_catalog.int8)', 'EXECUTE')")
+var mayWaitForLock = plan.Declare("may_pass_lock",
+	"SELECT pg_catalog.has_function_privilege('pg_catalog.pg_advisory_xact_lock_shared(pg_catalog.int8)', 'EXECUTE')")
 
 // Block is for a session that waits in the gateway, for example for a cluster-wide lock. It keeps the backend inside a statement until ctx ends, so
 // that pg_cancel_backend() works and idle timeouts do not fire. The statement waits for an advisory lock that the gateway's own connection holds.

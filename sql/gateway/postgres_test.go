@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,6 +41,10 @@ var tables = []string{
 }
 
 func setUp() error {
+	advisoryFunctions, err := os.ReadFile("../schema/advisory.sql")
+	if err != nil {
+		return err
+	}
 	return pg.Exec("postgres", append(slices.Clone(tables),
 		"create role scrammer login superuser password 'secret'",
 		"set password_encryption = 'md5'", "create role md5er login password 'secret'", "reset password_encryption",
@@ -58,6 +63,7 @@ func setUp() error {
 		"create function mtm.tuning_of(jsonb) returns jsonb language sql return null::jsonb",
 		"create function mtm.planner_settings() returns jsonb language sql return '{}'::jsonb",
 		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",
+		string(advisoryFunctions),
 	)...)
 }
 

@@ -27,6 +27,16 @@ CREATE OR REPLACE FUNCTION mtm.works_for_mtm(process int) RETURNS boolean LANGUA
     SELECT EXISTS (SELECT FROM pg_locks WHERE pid = process AND relation = to_regclass('mtm.said') AND mode = 'RowShareLock' AND granted)
 $$;
 
+-- Waits for the local lock, and does not keep it. A session-level lock would stay if the statement is cancelled just as it is granted.
+CREATE OR REPLACE FUNCTION mtm.advisory_pass(key1 int8, key2 int4, shared boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM mtm.advisory_local(key1, key2, shared, true, false);
+    RAISE SQLSTATE 'MTM02'; -- only a rollback releases a transaction-level lock
+EXCEPTION WHEN SQLSTATE 'MTM02' THEN
+    NULL;
+END $$;
+
 -- Waits in PostgreSQL's queue while another client of this node holds the lock exclusively, and does not keep it: the applier of the
 -- cluster's holder needs it. Queueing behind a shared holder, an applier or a prepared transaction would block the next applier.
 CREATE OR REPLACE FUNCTION mtm.advisory_queue(key1 int8, key2 int4, shared boolean) RETURNS void
@@ -40,11 +50,8 @@ BEGIN
             AND objid::int8 = coalesce(key2, key1) & 4294967295
             AND NOT EXISTS (SELECT FROM pg_stat_get_activity(l.pid) a JOIN pg_roles r ON r.oid = a.usesysid WHERE r.rolsuper AND a.application_name = 'mtm_apply'))
     THEN
-        PERFORM mtm.advisory_local(key1, key2, shared, true, false);
+        PERFORM mtm.advisory_pass(key1, key2, shared);
     END IF;
-    RAISE SQLSTATE 'MTM02'; -- only a rollback releases a transaction-level lock
-EXCEPTION WHEN SQLSTATE 'MTM02' THEN
-    NULL;
 END $$;
 
 -- Takes the cluster's lock, then the local one.

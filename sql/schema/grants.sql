@@ -3,8 +3,8 @@
 DO $$
 DECLARE
     for_all CONSTANT name[] := '{
-        advisory_counts,
-        advisory_acquire, advisory_local, advisory_queue, advisory_released, allow_changes, allow_streaming, announce, announce_prepared, block_sizes, change_state, check_commit,
+        advisory_acquire, advisory_counts, advisory_local, advisory_pass, advisory_queue, advisory_released,
+        allow_changes, allow_streaming, announce, announce_prepared, block_sizes, change_state, check_commit,
         arm_commit, await_commit, call_slot, check_call, check_xid, command_id, common_catalogs, concurrent_table, daemon, ddl_search_path, ddl_settings, default_sequence_mode, doubts, drawn,
         drawn_among, finish_prepared, fire_deferred, given, guard, index_settings, is_block, is_hidden_index, is_noted, is_own, is_pivot, keep_guard, large_object_writer, last_gid,
         lift_bounds, list_events, list_locks, list_sessions, make_table_local, names_after, next_rows, nodes, note_roles, note_set_back,

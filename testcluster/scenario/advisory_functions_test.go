@@ -124,7 +124,7 @@ func wrappedWaits(t *testing.T, w wrappers) {
 	for setting, want := range map[string]string{"lock_timeout": "55P03", "statement_timeout": "57014"} {
 		_, err := b.Exec(t.Context(), "SET LOCAL "+setting+" = '300ms'; SELECT keep(601)")
 		require.Equal(t, want, sqlState(err))
-		require.Zero(t, one[int](t, b, ownLocks+" AND objid = 601")) // a timeout can leave the random key of the gateway's waitForLock
+		require.Zero(t, one[int](t, b, ownLocks))
 	}
 }
 

@@ -3,6 +3,7 @@ package scenario
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -122,8 +123,9 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("all runs share one statement_timeout", oneTimeout)
 	run("timeouts and cancel requests", waitEnds)
 	run("PostgreSQL shows the wait, and can cancel it", waitsInPostgres)
+	run("a cancel request at the end of the wait leaves no lock", cancelledAtEnd)
 	run("a role that may not take advisory locks", func(w rowWaits) {
-		const lock = "EXECUTE ON FUNCTION pg_advisory_lock_shared(int8)"
+		const lock = "EXECUTE ON FUNCTION pg_advisory_xact_lock_shared(int8)"
 		execSQL(w, viewer, "REVOKE "+lock+" FROM public")
 		defer execSQL(w, viewer, "GRANT "+lock+" TO public")
 		sendEach(w.T, holder, "BEGIN", counterLock(1))
@@ -292,6 +294,22 @@ func waitsInPostgres(w rowWaits) {
 	sendEach(w.T, w.holder, "ROLLBACK")
 	require.NoError(w, <-done)
 	require.Zero(w, one[int](w, direct, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1"))
+}
+
+// cancelledAtEnd has the backend meet a cancel request and the grant of the gateway's advisory lock at once, as when a timeout ends the wait.
+func cancelledAtEnd(w rowWaits) {
+	direct, pid := w.c.Node(2).ConnectPg(), int(w.waiter.PgConn().PID())
+	granted := fmt.Sprintf("SELECT granted::text FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1 AND pid = %d", pid)
+	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
+	done := sendAside(w.T, w.waiter, counterLock(1))
+	w.awaitWaiterIn(direct, "advisory")
+	freezeInWait(w.T, w.c, direct, pid, "Lock")
+	sendEach(w.T, w.holder, "ROLLBACK")
+	awaitRows(w.T, w.c, direct, granted, "true")
+	require.True(w, one[bool](w, direct, "SELECT pg_cancel_backend($1)", pid))
+	require.NoError(w, syscall.Kill(pid, syscall.SIGCONT))
+	require.Equal(w, "57014", sqlState(<-done))
+	require.Zero(w, one[int](w, w.waiter, ownLocks))
 }
 
 func releasesWithSavepoint(w rowWaits) {
