@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix test-programs demo bench sim soak overload differential damage common-faults away fuzz lint apidiff docs reference fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix test-programs demo bench sim soak overload differential ids damage common-faults away fuzz lint docs reference fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -53,7 +53,7 @@ test-release: ## everything, at full size, with new seeds, and on PostgreSQL 15 
 	@scripts/deps.sh programs
 	@LONG=$(LONG) SEEDS=$(SEEDS) scripts/test.sh test-release
 
-test-long: ## all that CI runs in turn, without a budget: the other cluster tests, packages, upgrades, -race, apidiff (STEP= runs one step or job)
+test-long: ## all that CI runs in turn, without a budget: the other cluster tests, packages, upgrades, -race (STEP= runs one step or job)
 	@scripts/deps.sh long
 	@SEEDS=$(SEEDS) scripts/test.sh test-long
 
@@ -91,6 +91,9 @@ overload: deps ## MINUTES of overload on all nodes, with loads of a million rows
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that
 	@MTM_DIFFERENTIAL=$(MINUTES)m MTM_DIFFERENTIAL_SEED=$(SEED) $(GO) test ./testcluster/differential -count=1 -v -timeout 0
 
+ids: deps ## random programs on sequences, checked against a model of one server: SEEDS=2000 programs; SEED= is the first
+	@MTM_SEEDS=$(or $(SEEDS),2000) MTM_SEED=$(SEED) $(GO) test ./testcluster/ids -count=1 -v -timeout 0 -run TestIDsFollowTheModel
+
 damage: deps ## damage random pages, and follow mtmctl's advice: SEEDS=200 seeds; SEED= is the first
 	@MTM_DAMAGE_SEEDS=$(SEEDS) MTM_DAMAGE_SEED=$(SEED) $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run TestDamagedPagesAreRepaired
 
@@ -106,21 +109,18 @@ fuzz: ## fuzz every parser for MINUTES each, JOBS=1 at a time; TARGETS= is a pat
 lint: ## run golangci-lint on the newer Go files
 	@scripts/lint.sh
 
-apidiff: ## fail if the exported Go API is incompatible with a release
-	@scripts/apidiff.sh
-
 docs: ## build the manual as a site with search, into dist/manual (SERVE=1: show it on 127.0.0.1:8000)
 	@scripts/deps.sh docs
 	@PYTHONDONTWRITEBYTECODE=1 mkdocs $(if $(SERVE),serve,build --quiet) --config-file scripts/site/mkdocs.yml
 
 reference: deps ## update the lists of the manual that are generated from the code
-	$(GO) test ./internal/node/config ./cmd/mtmd ./sql/schema ./cmd/mtmctl -run 'Reference$$' -update
+	$(GO) test ./daemon/config ./cmd/mtmd ./sql/schema ./cmd/mtmctl -run 'Reference$$' -update
 
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')
 
-proto: ## generate proto/mtmpb and internal/callpb
-	$(GO) generate ./proto/... ./internal/callpb
+proto: ## generate proto/mtmpb
+	$(GO) generate ./proto/mtmpb
 
 clean: ## remove what was built
 	rm -rf bin dist .cache

@@ -9,5 +9,5 @@ import (
 // Analyze has the node repeat a client's ANALYZE. Nodes call it for each other.
 func (c *Conn) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mtmpb.AnalyzeResponse, error) {
 	answer, err := mtmpb.NewStatisticsClient(c.conn).Analyze(ctx, req)
-	return answer, c.explainTyped("ANALYZE from another node", err)
+	return answer, c.explain(err)
 }

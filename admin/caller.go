@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 )
 
 // CallingNode is the node that the caller's certificate names; 0: it names none. The listener has verified the certificate.

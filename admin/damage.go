@@ -5,13 +5,11 @@ import (
 	"errors"
 	"io"
 
-	"mtm"
-	"mtm/internal/base/blocking"
-	"mtm/internal/cluster/majority"
+	"mtm/admin/majority"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/blocking"
 	"mtm/proto/mtmpb"
 )
-
-const damageCalls = "repair by the majority"
 
 func (c *Conn) damage() mtmpb.DamageClient { return mtmpb.NewDamageClient(c.conn) }
 
@@ -34,8 +32,7 @@ type Tally struct {
 
 // RepairByVote calls progress with the counts so far. It returns the last tally that the node has reported, also with an error.
 //
-// A vote with a Winner travels as RepairTable, because an older node would ignore a new field of the request, and follow the majority. Its tally
-// has only Done, which in a dry run is what would be done.
+// A vote with a Winner travels as RepairTable. Its tally has only Done, which in a dry run is what would be done.
 func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRows)) (tally Tally, err error) {
 	if v.Winner != 0 {
 		tally.Done, err = c.RepairTable(ctx, RepairRequest{Source: int(v.Winner), Table: v.Table, DryRun: v.DryRun}, progress)
@@ -58,7 +55,7 @@ func RepairByVote(ctx context.Context, c *Conn, v Vote, progress func(RepairedRo
 	if errors.Is(err, io.EOF) {
 		return tally, nil
 	}
-	return tally, c.explainTyped(damageCalls, err)
+	return tally, c.explain(err)
 }
 
 // RebuildTable has a node build the indexes and maps of a table anew, and discard the rows that it cannot read. The node first records an
@@ -72,19 +69,19 @@ func RebuildTable(ctx context.Context, c *Conn, t SuspectTable) error {
 	if rebuilt.GetBusy() {
 		return blocking.ErrBusy
 	}
-	return c.explainTyped(damageCalls, err)
+	return c.explain(err)
 }
 
 // CountBlankPages counts the pages of a table that a node's disk has zeroed.
 func CountBlankPages(ctx context.Context, c *Conn, table string) (int64, error) {
 	blank, err := c.damage().CountBlankPages(ctx, &mtmpb.DamagedTable{Table: table})
-	return blank.GetCount(), c.explainTyped(damageCalls, err)
+	return blank.GetCount(), c.explain(err)
 }
 
 // ExchangeDamage tells a node the state of the calling one, and returns that node's.
 func ExchangeDamage(ctx context.Context, c *Conn, own *mtmpb.DamageState) (*mtmpb.DamageState, error) {
 	theirs, err := c.damage().ExchangeDamage(ctx, own)
-	return theirs, c.explainTyped(damageCalls, err)
+	return theirs, c.explain(err)
 }
 
 // SuspectTable is a table in which a node has found a fault of its own. Nodes store it as JSON.
@@ -109,7 +106,7 @@ func EncodeSuspectTable(t SuspectTable) *mtmpb.SuspectTable {
 type Faults struct {
 	Seen     Incidents // for ClearIncidents
 	Tables   []SuspectTable
-	Bypassed bool // a write has bypassed its gateway; never so on a node of release 0.6.0
+	Bypassed bool // a write has bypassed its gateway
 }
 
 // ReadFaults asks a node for them.
@@ -119,5 +116,5 @@ func ReadFaults(ctx context.Context, c *Conn) (f Faults, _ error) {
 		f.Tables = append(f.Tables, SuspectTableOf(t))
 	}
 	f.Seen, f.Bypassed = Incidents{Total: r.GetTotal(), Cleared: r.GetCleared()}, r.GetBypassed()
-	return f, c.explainTyped("repair", err)
+	return f, c.explain(err)
 }

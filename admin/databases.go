@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // DatabaseState says whether a database is replicated.
@@ -47,7 +47,7 @@ type Added struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// databaseKey is the metadata of a call that is about another database than the home. A node that does not know it has no other.
+// databaseKey is the metadata of a call that is about another database than the home.
 const databaseKey = "mtm-database"
 
 // In makes the next calls of c be about that database. None may be under way.

@@ -12,10 +12,11 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/remote"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/network/remote"
+	"mtm/internal/text/anybytes"
+	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
 
@@ -25,9 +26,10 @@ const maxAnswer = 16 << 20
 // Conn calls the admin service of one node. Connecting happens at the first call.
 type Conn struct {
 	peer string
-	conn *grpc.ClientConn
+	conn grpc.ClientConnInterface
 
-	database mtm.DatabaseID // see In
+	dialed   *grpc.ClientConn // conn, unless Over has made c
+	database mtm.DatabaseID   // see In
 }
 
 // Dial prepares to call the node at peer (host:port), which must prove to be node id; with id 0, to be that host.
@@ -44,15 +46,22 @@ func Dial(peer string, id int, files cert.Files) (*Conn, error) {
 		return nil, fmt.Errorf("%w (the operator's certificate: mtmctl cert issue --name admin)", err)
 	}
 	c := &Conn{peer: peer}
-	c.conn, err = remote.Dial(peer, grpc.WithPerRPCCredentials(aboutDatabase{c}), grpc.WithTransportCredentials(credentials.NewTLS(tls)),
+	c.dialed, err = remote.Dial(peer, grpc.WithPerRPCCredentials(aboutDatabase{c}), grpc.WithTransportCredentials(credentials.NewTLS(tls)),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
 	if err != nil {
 		return nil, err
 	}
+	c.conn = c.dialed
 	return c, nil
 }
 
-// Call implements Caller. An error wraps ErrNotReachable when the node did not answer at all.
+// Over prepares to call a node through a channel that needs no closing, such as a Local. peer names the node in errors.
+func Over(peer string, channel grpc.ClientConnInterface) *Conn {
+	return &Conn{peer: peer, conn: channel}
+}
+
+// Call calls one method of the service Admin: in and out are what JSON carries; either may be nil.
+// An error wraps ErrNotReachable when the node did not answer at all.
 func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 	if in == nil {
 		in = struct{}{}
@@ -63,7 +72,7 @@ func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 	}
 	answer, err := mtmpb.NewAdminClient(c.conn).Call(ctx, &mtmpb.AdminRequest{Method: method, Json: body})
 	if err != nil {
-		return c.explain(method, err)
+		return c.explain(err)
 	}
 	if out == nil {
 		return nil
@@ -85,7 +94,7 @@ func (c *Conn) Watch(ctx context.Context, method string, in any, each func([]byt
 	}
 	parts, err := mtmpb.NewAdminClient(c.conn).Watch(ctx, &mtmpb.AdminRequest{Method: method, Json: body})
 	if err != nil {
-		return c.explain(method, err)
+		return c.explain(err)
 	}
 	for {
 		part, err := parts.Recv()
@@ -93,7 +102,7 @@ func (c *Conn) Watch(ctx context.Context, method string, in any, each func([]byt
 			return nil
 		}
 		if err != nil {
-			return c.explain(method, err)
+			return c.explain(err)
 		}
 		if err := each(part.GetJson()); err != nil {
 			return err
@@ -119,15 +128,21 @@ func Refusal(err error) error {
 	return status.Error(code, err.Error())
 }
 
-// explain says what an operator can do about the failure of a call.
-func (c *Conn) explain(method string, err error) error {
-	st := status.Convert(err)
+// ErrTooOld is wrapped by the error of a call that the node's release does not have.
+var ErrTooOld = errors.New("its mtmd is too old: upgrade it. If it " + proto.TooOld)
+
+// explain says what an operator can do about the failure of a call. It is nil for nil.
+func (c *Conn) explain(err error) error {
+	st, isStatus := status.FromError(err)
+	if err == nil || !isStatus { // such an error has not travelled
+		return err
+	}
 	switch st.Code() {
 	case codes.Unavailable, codes.DeadlineExceeded:
 		return fmt.Errorf("%w: mtmd at %s does not answer: %s (is it running, and is that its peer_listen address?)",
 			ErrNotReachable, c.peer, st.Message())
 	case codes.Unimplemented:
-		return fmt.Errorf("mtmd at %s does not support %q: its version differs from that of mtmctl", c.peer, method)
+		return fmt.Errorf("the node at %s does not support this call (%s): %w", c.peer, st.Message(), ErrTooOld)
 	case codes.AlreadyExists:
 		return ErrMember
 	case codes.Aborted:
@@ -137,4 +152,9 @@ func (c *Conn) explain(method string, err error) error {
 }
 
 // Close ends the connection.
-func (c *Conn) Close() error { return c.conn.Close() }
+func (c *Conn) Close() error {
+	if c.dialed == nil {
+		return nil
+	}
+	return c.dialed.Close()
+}

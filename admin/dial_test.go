@@ -9,6 +9,6 @@ import (
 
 func TestCallerRecognizesARefusal(t *testing.T) {
 	for _, err := range []error{ErrAdding, ErrMember} {
-		require.ErrorIs(t, (&Conn{}).explain("add", Refusal(fmt.Errorf("add: %w", err))), err)
+		require.ErrorIs(t, (&Conn{}).explain(Refusal(fmt.Errorf("add: %w", err))), err)
 	}
 }

@@ -44,5 +44,5 @@ func (c *Conn) feeds(list *mtmpb.FeedList, err error) (all []Feed, _ error) {
 	for _, s := range list.GetSlots() {
 		all = append(all, Feed{Slot: s.GetSlot(), Node: int(s.GetNode()), Database: s.GetDatabase(), State: FeedState(s.GetState()), WALBytes: s.GetWalBytes()})
 	}
-	return all, c.explainTyped("change feeds", err)
+	return all, c.explain(err)
 }

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"mtm/cert"
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/network/cert"
+	"mtm/internal/network/remote"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
 )
@@ -25,7 +25,7 @@ func DialReferee(peer string, files cert.Files) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{peer: peer, conn: conn}, nil
+	return &Conn{peer: peer, conn: conn, dialed: conn}, nil
 }
 
 // Status returns the status of a node or referee, as it reports it.
@@ -48,7 +48,7 @@ func (c *Conn) Events(ctx context.Context, newest int) ([]overview.Event, error)
 		}
 		events = append(events, e)
 	}
-	return events, c.explainTyped("events", err)
+	return events, c.explain(err)
 }
 
 // EncodeEvent is how a node sends an event; Events reads it.
@@ -73,7 +73,7 @@ func convertIDs[To, From int | uint32](ids []From) []To {
 // RecordEvent adds an action of mtmctl to the node's events and to its log.
 func (c *Conn) RecordEvent(ctx context.Context, kind overview.EventKind, message string) error {
 	_, err := mtmpb.NewMonitoringClient(c.conn).RecordEvent(ctx, &mtmpb.RecordEventRequest{Kind: string(kind), Message: validText(message)})
-	return c.explainTyped("events", err)
+	return c.explain(err)
 }
 
 // Probe has the node connect to each other node and to the referee.
@@ -83,11 +83,11 @@ func (c *Conn) Probe(ctx context.Context) ([]overview.Probe, error) {
 	for _, p := range out.GetResults() {
 		probes = append(probes, overview.Probe{To: int(p.GetNode()), Address: p.GetAddress(), Seconds: float64(p.GetMicros()) / 1e6, Error: p.GetError()})
 	}
-	return probes, c.explainTyped("crosscheck", err)
+	return probes, c.explain(err)
 }
 
 // ReportExit tells the node why the caller, the mtmd of another node, exits. failure is empty if it was told to stop.
 func (c *Conn) ReportExit(ctx context.Context, failure string) error {
 	_, err := mtmpb.NewMonitoringClient(c.conn).ReportExit(ctx, &mtmpb.ReportExitRequest{Error: validText(failure)})
-	return c.explainTyped("exit reports", err)
+	return c.explain(err)
 }

@@ -1,22 +1,10 @@
 package admin
 
 import (
-	"context"
 	"errors"
 
 	"mtm/sql/schema"
 )
-
-// Caller calls one method of a node's admin service: in and out are what JSON carries; either may be nil.
-type Caller interface {
-	Call(ctx context.Context, method string, in, out any) error
-}
-
-// Watcher calls a method of a node that answers in parts.
-type Watcher interface {
-	Caller
-	Watch(ctx context.Context, method string, in any, each func([]byte) error) error
-}
 
 // Node is one node to be joined.
 type Node struct {
@@ -24,7 +12,7 @@ type Node struct {
 	Peer     string `json:"peer"`               // host:port where other nodes and mtmctl reach its mtmd
 	Conninfo string `json:"conninfo,omitempty"` // how clients are told to reach it; empty: the node says
 	Away     bool   `json:"away,omitempty"`     // it did not answer us: others need not reach it either
-	Admin    Caller `json:"-"`
+	Admin    *Conn  `json:"-"`
 }
 
 // Check is one prerequisite of one node.

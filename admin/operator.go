@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/initcopy"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
@@ -16,7 +16,7 @@ import (
 
 // This file has both ends of the gRPC service Operator.
 
-// Operator has the typed calls to a node. A Caller may implement it, as Conn does.
+// Operator has the typed calls to a node. Conn implements it.
 type Operator interface {
 	// PrecheckCopy reports what the node's part in the copy to a new node would fail on. It changes nothing.
 	PrecheckCopy(context.Context, CopyRequest) (CopyAnswer, error)
@@ -54,7 +54,7 @@ func (c *Conn) PrecheckCopy(ctx context.Context, req CopyRequest) (CopyAnswer, e
 		NewNode: uint32(req.NewNode), Peer: req.Peer, Needs: encodeNeeds(req.Needs),
 	})
 	if err != nil {
-		return CopyAnswer{}, c.explain("PrecheckCopy", err)
+		return CopyAnswer{}, c.explain(err)
 	}
 	answer := CopyAnswer{Needs: decodeNeeds(out.GetNeeds())}
 	for _, p := range out.GetChecks() {

@@ -68,5 +68,6 @@ func TestPrecheckCopyReportsTextThatIsNotUTF8(t *testing.T) {
 
 func TestPrecheckCopyTellsOfAnOlderDaemon(t *testing.T) {
 	_, err := dialOperator(t, nil).PrecheckCopy(t.Context(), CopyRequest{NewNode: 4})
-	require.ErrorContains(t, err, "its version differs")
+	require.ErrorIs(t, err, ErrTooOld)
+	require.ErrorContains(t, err, "stop mtmd on all nodes")
 }

@@ -3,12 +3,12 @@ package admin
 import (
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/admin/conffile"
+	"mtm/internal/mtm"
 )
 
 // ParseNode reads "1=host:port", or, if no number is needed, "host:port".
@@ -27,9 +27,8 @@ func ParseNode(text string, needID bool) (Node, error) {
 	default:
 		n.Peer = text
 	}
-	host, port, err := net.SplitHostPort(n.Peer)
-	if p, e := strconv.ParseUint(port, 10, 16); err != nil || host == "" || e != nil || p == 0 {
-		return n, errors.New("the address must be host:port")
+	if err := conffile.CheckDialAddress(n.Peer); err != nil {
+		return n, fmt.Errorf("the address %w", err)
 	}
 	return n, nil
 }

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/retry"
+	"mtm/coordinator"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/retry"
 )
 
 // This file is how mtmd calls other nodes: one node (Dialer.Call, Ask), several at once (Each, Dialer.Broadcast), and for as long as
@@ -15,6 +16,17 @@ import (
 
 // ErrNotRunning is the answer of a node that has no cluster, or has not started its state machine yet.
 var ErrNotRunning = errors.New("this node is not part of a running cluster")
+
+// ErrAbsent is the error of Present.
+var ErrAbsent = errors.New("the node is not online")
+
+// Present returns nil if node is a member that this one is connected to, as st shows it. st may be nil.
+func Present(st *coordinator.Status, node mtm.NodeID) error {
+	if st == nil || !st.Generation.Members.Has(node) || !st.Connected.Has(node) {
+		return ErrAbsent
+	}
+	return nil
+}
 
 // Dialer prepares a connection to another node of the cluster. Only a caller that keeps the connection for many calls needs it directly.
 type Dialer func(mtm.NodeID) (*Conn, error)

@@ -10,15 +10,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
 // This file has both ends of the gRPC service Quorum.
 
-// Quorum has a node's calls for a forced quorum; proto/quorum.proto describes them. Conn implements it.
+// Quorum has a node's calls for a forced quorum; proto/node.proto describes them. Conn implements it.
 type Quorum interface {
 	Standing(context.Context) (Standing, error)
 	FindAlive(context.Context) (mtm.NodeSet, error)
@@ -34,13 +34,11 @@ type Standing struct {
 	Starting   bool // its mtmd waits for PostgreSQL, and knows no generation yet
 }
 
-// Alive reports whether a node that gave this answer to Quorum.Standing may take part in its cluster. One that is too old to tell
-// may.
+// Alive reports whether a node that gave this answer to Quorum.Standing may take part in its cluster. One that runs, but lacks the
+// call, may.
 func Alive(m Standing, err error) bool {
 	return errors.Is(err, ErrTooOld) || err == nil && (m.Starting || m.Generation.Num != 0 && !m.Dropped)
 }
-
-const forceQuorum = "force-quorum"
 
 // Standing implements Quorum.
 func (c *Conn) Standing(ctx context.Context) (Standing, error) {
@@ -48,7 +46,7 @@ func (c *Conn) Standing(ctx context.Context) (Standing, error) {
 	if status.Code(err) == codes.Unavailable && c.waitsForPostgres(ctx) {
 		return Standing{Starting: true}, nil
 	}
-	return Standing{Generation: decodeQuorumGeneration(m.GetGeneration()), Dropped: m.GetDropped()}, c.explainTyped(forceQuorum, err)
+	return Standing{Generation: decodeQuorumGeneration(m.GetGeneration()), Dropped: m.GetDropped()}, c.explain(err)
 }
 
 // waitsForPostgres asks the status, which is all that a node answers then.
@@ -63,7 +61,7 @@ func (c *Conn) waitsForPostgres(ctx context.Context) bool {
 // FindAlive implements Quorum.
 func (c *Conn) FindAlive(ctx context.Context) (mtm.NodeSet, error) {
 	alive, err := mtmpb.NewQuorumClient(c.conn).FindAlive(ctx, &mtmpb.FindAliveRequest{})
-	return mtm.NodeSet(alive.GetNodes()), c.explainTyped(forceQuorum, err)
+	return mtm.NodeSet(alive.GetNodes()), c.explain(err)
 }
 
 // Survey implements Quorum.
@@ -84,7 +82,7 @@ func (c *Conn) Force(ctx context.Context, f coordinator.Force) (coordinator.Surv
 
 func (c *Conn) survivor(p *mtmpb.QuorumSurvivor, err error) (coordinator.Survivor, error) {
 	if err != nil {
-		return coordinator.Survivor{}, c.explainTyped(forceQuorum, err)
+		return coordinator.Survivor{}, c.explain(err)
 	}
 	s := coordinator.Survivor{
 		ID: mtm.NodeID(p.GetNode()), Connected: mtm.NodeSet(p.GetConnected()), Serves: p.GetServes(), Forcing: p.GetForcing(), Leaving: p.GetLeaving(),

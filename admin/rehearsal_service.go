@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/initcopy"
 	"mtm/proto/mtmpb"
 )
@@ -46,7 +46,7 @@ func (c *Conn) InviteGuest(ctx context.Context, guest mtm.NodeID) error {
 	if err == nil {
 		_, err = stream.Recv()
 	}
-	return c.explainTyped("rehearsals", err)
+	return c.explain(err)
 }
 
 func (s rehearsalServer) InviteGuest(req *mtmpb.InviteGuestRequest, out grpc.ServerStreamingServer[mtmpb.InviteGuestResponse]) error {
@@ -85,7 +85,7 @@ func (c *Conn) Rehearse(ctx context.Context, req RehearseRequest, tell func(AddP
 			})
 		}
 	}
-	return "", c.explainTyped("rehearsals", err)
+	return "", c.explain(err)
 }
 
 func (s rehearsalServer) Rehearse(req *mtmpb.RehearseRequest, out grpc.ServerStreamingServer[mtmpb.RehearsalProgress]) error {

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/initcopy"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
@@ -94,8 +94,8 @@ func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, 
 		Nodes: uint32(req.Nodes), Needs: encodeNeeds(req.Needs), DiscardLocalData: req.DiscardLocalData,
 		DiscardDirectWrites: req.DiscardDirectWrites,
 	})
-	if err = c.explainTyped("reinit", err); errors.Is(err, ErrNotReachable) {
-		c.conn.ResetConnectBackoff()
+	if err = c.explain(err); errors.Is(err, ErrNotReachable) && c.dialed != nil {
+		c.dialed.ResetConnectBackoff()
 	}
 	state := CopyState{
 		Phase: CopyPhase(out.GetPhase()), Problem: out.GetProblem(), SystemIdentifier: out.GetSystemIdentifier(), Database: out.GetDatabase(),
@@ -141,7 +141,7 @@ func (c *Conn) DiscardCopy(ctx context.Context, req DiscardRequest) error {
 		SystemIdentifier: req.SystemIdentifier, Generation: req.Generation, Locale: encodeLocale(req.Locale), DiscardLocalData: req.DiscardLocalData,
 		DiscardDirectWrites: req.DiscardDirectWrites,
 	})
-	return c.explainTyped("reinit", err)
+	return c.explain(err)
 }
 
 func (s reinitServer) DiscardCopy(ctx context.Context, req *mtmpb.DiscardCopyRequest) (*mtmpb.DiscardCopyResponse, error) {

@@ -42,7 +42,7 @@ func (c *Conn) RepairTable(ctx context.Context, req RepairRequest, progress func
 	if errors.Is(err, io.EOF) {
 		return rows, nil
 	}
-	return rows, c.explainTyped("repair", err)
+	return rows, c.explain(err)
 }
 
 // Incidents counts the writes that bypassed a node's gateway.
@@ -57,5 +57,5 @@ func (c *Conn) Incidents(ctx context.Context) (Incidents, error) {
 // ClearIncidents clears those that were seen, and returns the record. Later incidents stay.
 func (c *Conn) ClearIncidents(ctx context.Context, seen Incidents) (Incidents, error) {
 	r, err := c.Repair().ClearIncidents(ctx, &mtmpb.ClearIncidentsRequest{UpTo: seen.Total})
-	return Incidents{Total: r.GetTotal(), Cleared: r.GetCleared()}, c.explainTyped("repair", err)
+	return Incidents{Total: r.GetTotal(), Cleared: r.GetCleared()}, c.explain(err)
 }

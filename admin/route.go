@@ -13,11 +13,11 @@ func (c *Conn) Route(ctx context.Context) (schema.Route, error) {
 	if r.GetLeader() {
 		return schema.RouteLeader, nil
 	}
-	return schema.RouteLocal, c.explainTyped("the setting route", err)
+	return schema.RouteLocal, c.explain(err)
 }
 
 // SetRoute has the node change the setting route on all nodes.
 func (c *Conn) SetRoute(ctx context.Context, route schema.Route) error {
 	_, err := mtmpb.NewWritersClient(c.conn).SetRoute(ctx, &mtmpb.Route{Leader: route == schema.RouteLeader})
-	return c.explainTyped("the setting route", err)
+	return c.explain(err)
 }

@@ -11,7 +11,7 @@ import (
 // Switchover has the node make another one the leader, and returns the new leader.
 func (c *Conn) Switchover(ctx context.Context, req *mtmpb.SwitchoverRequest) (leader int, err error) {
 	answer, err := mtmpb.NewRoutingClient(c.conn).Switchover(ctx, req)
-	return int(answer.GetLeader()), c.explainTyped("switchover", err)
+	return int(answer.GetLeader()), c.explain(err)
 }
 
 // Forward opens the stream for one client session, and returns when the node has accepted it as the leader. ctx ends the stream.
@@ -20,10 +20,10 @@ func (c *Conn) Forward(ctx context.Context) (mtmpb.Routing_ForwardClient, error)
 	if err == nil {
 		_, err = stream.Recv()
 	}
-	return stream, c.explainTyped("mtm.route", err)
+	return stream, c.explain(err)
 }
 
-// cancelKey is the metadata of a call of Forward that brings a cancel request. A node of release 0.2.0 accepts that only as the leader.
+// cancelKey is the metadata of a call of Forward that brings a cancel request.
 const cancelKey = "mtm-cancel"
 
 // ForCancel makes a call of Forward with ctx one that any node accepts.

@@ -3,14 +3,14 @@ package admin
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
 // ShareRows asks the node to hold the rows of its locking statements in the lock manager.
 func (c *Conn) ShareRows(ctx context.Context) error {
 	_, err := mtmpb.NewRowLocksClient(c.conn).ShareRows(ctx, &mtmpb.ShareRowsRequest{})
-	return c.explainTyped("row locks across nodes", err)
+	return c.explain(err)
 }
 
 // HeldRows lists the rows of the table of like that the node's sessions hold against its mode.
@@ -21,7 +21,7 @@ func (c *Conn) HeldRows(ctx context.Context, like mtm.LockedRow) (rows []mtm.Row
 	for _, row := range answer.GetRows() {
 		rows = append(rows, mtm.RowID(row))
 	}
-	return rows, c.explainTyped("row locks across nodes", err)
+	return rows, c.explain(err)
 }
 
 // Precede has the node's locking statements wait before they take rows of the table of key, until ctx ends.
@@ -29,5 +29,5 @@ func (c *Conn) Precede(ctx context.Context, by mtm.LockOwner, key mtm.LockKey) e
 	_, err := mtmpb.NewRowLocksClient(c.conn).Precede(ctx, &mtmpb.PrecedeRequest{
 		Database: uint64(key.Database), Schema: []byte(key.Table.Schema), Table: []byte(key.Table.Name), Node: uint32(by.Node), Pid: by.PID,
 	})
-	return c.explainTyped("row locks across nodes", err)
+	return c.explain(err)
 }

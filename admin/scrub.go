@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/proto/mtmpb"
 )
 
@@ -24,13 +24,13 @@ func (c *Conn) Scrub() mtmpb.ScrubClient { return mtmpb.NewScrubClient(c.conn) }
 // ChangeScrub has the node change the orders of the scrub on all members. An empty change only reads.
 func (c *Conn) ChangeScrub(ctx context.Context, change *mtmpb.ScrubChange) (overview.Scrub, error) {
 	state, err := c.Scrub().ChangeScrub(ctx, change)
-	return ScrubOf(state), c.explainTyped("the scrub", err)
+	return ScrubOf(state), c.explain(err)
 }
 
 // ExchangeScrub gives the node a state of the scrub, and returns the node's.
 func (c *Conn) ExchangeScrub(ctx context.Context, state *mtmpb.ScrubState) (*mtmpb.ScrubState, error) {
 	theirs, err := c.Scrub().ExchangeScrub(ctx, state)
-	return theirs, c.explainTyped("the scrub", err)
+	return theirs, c.explain(err)
 }
 
 // CheckScrubChange fails for a pace that cannot be kept.

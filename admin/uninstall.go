@@ -30,7 +30,7 @@ type Installation struct {
 	Generation uint64     `json:"generation"`
 }
 
-// Uninstaller takes mtm out of one server. proto/uninstall.proto describes the steps.
+// Uninstaller takes mtm out of one server. proto/node.proto describes the steps.
 type Uninstaller interface {
 	InspectInstallation(context.Context) (Installation, error)
 	HoldCommits(ctx context.Context, hold bool) error
@@ -40,7 +40,7 @@ type Uninstaller interface {
 	RemoveInstallation(context.Context, schema.Removal) error
 }
 
-// Uninstaller is the node's. Its errors are as those of Call, or wrap ErrTooOld.
+// Uninstaller is the node's. Its errors are as those of Call.
 func (c *Conn) Uninstaller() Uninstaller { return uninstallClient{c, mtmpb.NewUninstallClient(c.conn)} }
 
 type uninstallClient struct {
@@ -48,36 +48,34 @@ type uninstallClient struct {
 	rpc  mtmpb.UninstallClient
 }
 
-func (c uninstallClient) explain(err error) error { return c.conn.explainTyped("uninstall", err) }
-
 func (c uninstallClient) InspectInstallation(ctx context.Context) (Installation, error) {
 	out, err := c.rpc.InspectInstallation(ctx, &mtmpb.UninstallEmpty{})
-	return decodeInstallation(out), c.explain(err)
+	return decodeInstallation(out), c.conn.explain(err)
 }
 
 func (c uninstallClient) HoldCommits(ctx context.Context, hold bool) error {
 	_, err := c.rpc.HoldCommits(ctx, &mtmpb.HoldCommitsRequest{Hold: hold})
-	return c.explain(err)
+	return c.conn.explain(err)
 }
 
 func (c uninstallClient) ForgetCluster(ctx context.Context) error {
 	_, err := c.rpc.ForgetCluster(ctx, &mtmpb.UninstallEmpty{})
-	return c.explain(err)
+	return c.conn.explain(err)
 }
 
 func (c uninstallClient) SettlePrepared(ctx context.Context, d schema.Decisions) error {
 	_, err := c.rpc.SettlePrepared(ctx, &mtmpb.SettlePreparedRequest{Commit: convertTexts[[]byte](d.Commit), Rollback: convertTexts[[]byte](d.Rollback)})
-	return c.explain(err)
+	return c.conn.explain(err)
 }
 
 func (c uninstallClient) ReadSequencePositions(ctx context.Context) (schema.Positions, error) {
 	out, err := c.rpc.ReadSequencePositions(ctx, &mtmpb.UninstallEmpty{})
-	return decodeSequencePositions(out), c.explain(err)
+	return decodeSequencePositions(out), c.conn.explain(err)
 }
 
 func (c uninstallClient) RemoveInstallation(ctx context.Context, r schema.Removal) error {
 	_, err := c.rpc.RemoveInstallation(ctx, &mtmpb.RemoveInstallationRequest{Positions: encodeSequencePositions(r.Positions), KeepModes: r.KeepModes})
-	return c.explain(err)
+	return c.conn.explain(err)
 }
 
 // RegisterUninstall makes s answer the service Uninstall with node.
@@ -167,6 +165,12 @@ func encodeInstallation(in Installation) *mtmpb.Installation {
 		Sequences: uint32(in.Sequences), Identities: uint32(in.Identities), Slots: uint32(in.Slots), Origins: uint32(in.Origins),
 		Dependents: validTexts(in.Dependents), KeptModes: in.KeptModes,
 	}
+	if at := in.Coverage.AtTarget; at == schema.WasOnline || at == schema.WasAway {
+		out.OnlineAtTarget = new(at == schema.WasOnline)
+	}
+	for _, p := range in.Coverage.Online {
+		out.Online = append(out.Online, &mtmpb.InstallationPeriod{FromUnixMicros: p.From.UnixMicro(), UntilUnixMicros: p.Until.UnixMicro()})
+	}
 	for _, id := range in.Configured {
 		out.Configured = append(out.Configured, uint32(id))
 	}
@@ -184,6 +188,7 @@ func decodeInstallation(in *mtmpb.Installation) Installation {
 		Server: in.GetSystemIdentifier(), Database: in.GetDatabase(), Standby: in.GetStandby(), Running: in.GetRunning(), Installed: in.GetInstalled(),
 		Cluster: in.GetCluster(), NodeID: int(in.GetNodeId()), Sequences: int(in.GetSequences()), Identities: int(in.GetIdentities()),
 		Slots: int(in.GetSlots()), Origins: int(in.GetOrigins()), Dependents: in.GetDependents(), KeptModes: in.GetKeptModes(),
+		Coverage: decodeCoverage(in),
 	}}
 	for _, id := range in.GetConfigured() {
 		out.Configured = append(out.Configured, int(id))
@@ -197,11 +202,24 @@ func decodeInstallation(in *mtmpb.Installation) Installation {
 	return out
 }
 
+func decodeCoverage(in *mtmpb.Installation) schema.Coverage {
+	c := schema.Coverage{AtTarget: schema.WasAway, Online: []schema.Period{}}
+	if in == nil || in.OnlineAtTarget == nil { // a call that has failed has no answer
+		c.AtTarget = schema.PresenceUnset
+	} else if in.GetOnlineAtTarget() {
+		c.AtTarget = schema.WasOnline
+	}
+	for _, p := range in.GetOnline() {
+		c.Online = append(c.Online, schema.Period{From: time.UnixMicro(p.GetFromUnixMicros()), Until: time.UnixMicro(p.GetUntilUnixMicros())})
+	}
+	return c
+}
+
 func encodeSequencePositions(positions schema.Positions) *mtmpb.UninstallPositions {
 	out := &mtmpb.UninstallPositions{}
 	for name, p := range positions {
 		out.Positions = append(out.Positions, &mtmpb.UninstallPositions_Position{
-			Sequence: []byte(name), Value: p.Value, Called: p.Called, Descending: p.Descending, Unbound: p.Unbound,
+			Sequence: []byte(name), Value: p.Value, Called: p.Called, Descending: p.Descending, Unbound: p.Unbound, Waits: p.Waits,
 		})
 	}
 	return out
@@ -210,7 +228,7 @@ func encodeSequencePositions(positions schema.Positions) *mtmpb.UninstallPositio
 func decodeSequencePositions(in *mtmpb.UninstallPositions) schema.Positions {
 	out := schema.Positions{}
 	for _, p := range in.GetPositions() {
-		out[string(p.GetSequence())] = schema.Position{Value: p.GetValue(), Called: p.GetCalled(), Descending: p.GetDescending(), Unbound: p.GetUnbound()}
+		out[string(p.GetSequence())] = schema.Position{Value: p.GetValue(), Called: p.GetCalled(), Descending: p.GetDescending(), Unbound: p.GetUnbound(), Waits: p.GetWaits()}
 	}
 	return out
 }

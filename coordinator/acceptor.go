@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // accept takes a value at a ballot, durably before anybody hears of it.
 func (n *Node) accept(t *txn, b mtm.Ballot, commit bool) {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-// This file carries transactions, so that a client's commit survives the failure of another node (S11). docs/design.md has the safety argument.
+// This file carries transactions, so that a client's commit survives the failure of another node (S11). docs/contributing/design.md has the safety argument.
 //
 //   - R1. A transaction that may be carried is never sent under its own GID, but in a group, if need be a group of one.
 //   - R2. The transaction is sent again only when its last group is decided as aborted, and is rolled back on all members.
@@ -48,9 +48,6 @@ type CarryPlant struct {
 	// AsConflict is an injected bug: when another node refuses a transaction because of trouble with that node or its link, the transaction fails as
 	// after a conflict, instead of being carried.
 	AsConflict bool
-	// WithOld is an injected bug: a node carries a transaction even if some node runs an older release, instead of failing it. That release knows no
-	// carrying, and may tell a client that the transaction is aborted while it can still commit.
-	WithOld bool
 }
 
 // attempts records how often and for how long the origin has tried to commit a transaction that it may carry. Times are in milliseconds.
@@ -76,11 +73,9 @@ type attempts struct {
 	since uint64
 }
 
-// carryPossible reports whether this node may carry transactions. All configured nodes must support that, or one might report a transaction as
-// aborted too early (R1, R4).
+// carryPossible reports whether this node may carry transactions.
 func (n *Node) carryPossible() bool {
-	all := n.gen.Configured
-	return n.m != nil && n.cfg.CarryFor > 0 && all.Len() > 1 && (n.able.carry.With(n.cfg.ID).Contains(all) || n.cfg.Plant.Carry.WithOld)
+	return n.cfg.CarryFor > 0 && n.gen.Configured.Len() > 1
 }
 
 // mayEnter reports whether this node may send its prepared transaction t in the current generation. If t began in an earlier one, this node must be a

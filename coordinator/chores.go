@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // A chore is background work that costs a journal sync: a probe, or a Forget, which records that finished transactions may be discarded. An extra
 // sync would delay a commit's. So while one-trip commits keep arriving, chores wait until this node journals its vote on one, and one sync serves
@@ -46,9 +46,7 @@ func (n *Node) doChores() {
 		}
 	}
 	c.forgets = nil
-	if n.m != nil {
-		n.startProbe()
-	}
+	n.startProbe()
 	if n.now >= n.forgetAt {
 		n.forgetAt = n.now + n.cfg.ForgetEvery
 		n.tellForget()

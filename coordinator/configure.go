@@ -1,8 +1,8 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
-// This file is about changes of the configured nodes (Config.Elections; docs/design-generations.md).
+// This file is about changes of the configured nodes (docs/contributing/design-generations.md).
 //
 // Each transaction is decided by the nodes that were configured when it was permitted: its acceptors, which travel and
 // are journaled with it. So a ballot counts the same nodes whoever runs it, however far the configuration has moved on.
@@ -29,11 +29,11 @@ func (n *Node) concerned(t *txn) mtm.NodeSet { return t.acceptors.Union(n.gen.Co
 // dropped. The link says who it is.
 func (n *Node) listensTo(id mtm.NodeID) bool {
 	_, up := n.peers[id]
-	return n.gen.Configured.Has(id) || n.m != nil && up
+	return n.gen.Configured.Has(id) || up
 }
 
 // dropped: this node is configured no more. It serves nobody, and takes no part.
-func (n *Node) dropped() bool { return n.m != nil && n.m.Dropped() }
+func (n *Node) dropped() bool { return n.m.Dropped() }
 
 // Have is what is finished in this node's PostgreSQL, per origin: exactly, if no Finish and no ApplyRecovered is under
 // way. A copy of the data made at that moment is continued by recovery from there (Seed).
@@ -42,7 +42,7 @@ func (n *Node) Have() []mtm.OriginHave { return n.haveVector() }
 // Behind reports whether a transaction that a node in generation gen had finished, as have says, may not be finished here. A node that is
 // online in gen or later had all that was committed prepared before, so what it does not know it does not miss.
 func (n *Node) Behind(gen uint64, have []mtm.OriginHave) bool {
-	if n.gen.Num < gen || n.m != nil && !n.m.Online() {
+	if n.gen.Num < gen || !n.m.Online() {
 		return true
 	}
 	for gid, t := range n.txns {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file holds the sliding window of latency samples that pace.go uses to detect slow nodes.

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // seen is what this node knows of one origin's numbers: all up to upto are decided, but for those that are open.

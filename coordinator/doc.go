@@ -27,7 +27,7 @@
 //   - Between two transactions that block each other the older wins (generation, age, origin, sequence), on every node
 //     alike; a transaction that was precommitted is waited for (wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
 //
-// # Generations and recovery (Config.Elections; docs/design-generations.md)
+// # Generations and recovery (docs/contributing/design-generations.md)
 //
 //   - A Prepare of a generation is answered only by a node that is online in it.
 //   - All that is said or done in a generation follows its RecGeneration and RecMark, durably; the mark lists what is

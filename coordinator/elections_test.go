@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 
@@ -70,7 +70,7 @@ func streamBody(t *testing.T, d *datadriven.TestData, stream, seq uint64) mtm.Bo
 // electionStage is three nodes of which the third is excluded and back, with a stream from a donor.
 func electionStage(t *testing.T) *stage {
 	t.Helper()
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	for _, id := range []mtm.NodeID{1, 2} {
 		s.step(id, PeerDown{Node: 3})
 		s.step(id, GateClosed{Next: 1, Seq: 1})
@@ -111,7 +111,7 @@ func TestTheLastWordOfAnExcludedOriginIsResolved(t *testing.T) {
 
 // Node 1 may know the outcome already, and then all that it commits waits on node 2 until that asks.
 func TestWhatAnExcludedOriginLeftIsResolvedAtOnce(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	s.elapse([]string{"1", "2", "3"}, 200)
 	gid := mtm.GID{Origin: 3, Gen: 1, Seq: 1}
 	s.hear(3, 2, mtm.Prepare{GID: gid, Payload: mtm.Payload{Data: []byte("x")}, Acceptors: mtm.Nodes(1, 2, 3)})
@@ -362,7 +362,7 @@ func TestManyGapsFitIntoRecordsAndRequests(t *testing.T) {
 }
 
 func TestVotesBarLeasesForGood(t *testing.T) {
-	s := newStage(t, 5, Config{Elections: true})
+	s := newStage(t, 5, Config{})
 	all := s.nodes[1].Status().Generation
 	ask := func(num uint64, members mtm.NodeSet) {
 		s.hear(2, 1, mtm.Campaign{Gen: mtm.Generation{Num: num, Members: members, Configured: all.Configured}})
@@ -602,7 +602,7 @@ func TestASlotThatRestsIsReplacedInTime(t *testing.T) {
 
 // What is prepared without a slot would wait for ever, and clients that write keep PostgreSQL from making one.
 func TestOnlyReadsAndOrdersAreServedBeforeThereIsASlot(t *testing.T) {
-	s := newStage(t, 1, Config{Elections: true, NoSlot: true})
+	s := newStage(t, 1, Config{NoSlot: true})
 	n := s.nodes[1]
 	require.Contains(t, s.done, "1: do Recapture")
 	s.step(1, Tick{Now: 20})

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestDepsFitAfterGaps(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
-	n.Start(nil)
+	n.Start(0, nil)
 	for _, id := range []mtm.NodeID{2, 3} { // two peers were restarted, and end what their last lives left
 		n.Step(PeerUp{Node: id, Incarnation: 1})
 		n.Step(Received{Message: mtm.Message{From: id, To: 1, Body: mtm.Decided{GID: mtm.GID{Origin: id, Gen: 1, Seq: 70000}}}})

@@ -3,10 +3,10 @@ package coordinator
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-// This file carries out a forced quorum. See generations/force.go, and docs/design-generations.md for the safety argument.
+// This file carries out a forced quorum. See generations/force.go, and docs/contributing/design-generations.md for the safety argument.
 //
 // No transaction stays undecided from one epoch to the next (rule F4): one kept node, the source, commits or aborts them all before it enters the
 // forced generation. The other kept nodes get those outcomes by recovery, and Paxos no longer decides those transactions.
@@ -36,9 +36,6 @@ func (Force) event()      {}
 func (LaterEpoch) event() {}
 
 func (n *Node) stepForce(ev Event) {
-	if n.m == nil || !n.started {
-		return
-	}
 	switch ev := ev.(type) {
 	case Seal:
 		lost := n.gen.Configured.Minus(ev.Gen.Members)
@@ -56,12 +53,12 @@ func (n *Node) stepForce(ev Event) {
 	}
 }
 
-func (n *Node) sealed() bool { return n.m != nil && n.m.Sealed() }
+func (n *Node) sealed() bool { return n.m.Sealed() }
 
 // ofEarlierEpoch reports whether transaction gid began in an earlier epoch. Its outcome is then not decided by Paxos, but by the forced quorum, from
 // what the kept nodes knew of it (PlanForce).
 func (n *Node) ofEarlierEpoch(gid mtm.GID) bool {
-	return n.m != nil && mtm.Epoch(gid.Gen) < n.m.Epoch()
+	return mtm.Epoch(gid.Gen) < n.m.Epoch()
 }
 
 // driveForce advances a forced quorum on the source. It finishes every transaction that is unfinished here, and then starts the forced generation. It
@@ -124,7 +121,7 @@ func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 // receiveAcrossEpochs filters messages after a forced quorum. Paxos does not decide the transactions of earlier epochs, so messages about them must
 // not reach the commit protocol. Nor may any message while this node is detached. The result is true if m was consumed here.
 func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
-	if n.m == nil || n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
+	if n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
 		return false
 	}
 	gid, asks := subjectOf(m.Body)

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // forceQuorum is the commands plan, seal and force of the transcripts.
@@ -121,7 +121,7 @@ func TestForceIsRefused(t *testing.T) {
 }
 
 func TestNoNodeIsSealedWhileALostOneIsConnected(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	s.step(1, PeerDown{Node: 2})
 	s.step(1, Seal{Gen: mtm.Generation{Num: mtm.EpochSize, Members: mtm.Nodes(1), Configured: mtm.Nodes(1)}})
 	require.False(t, s.nodes[1].Status().Sealed)
@@ -129,7 +129,7 @@ func TestNoNodeIsSealedWhileALostOneIsConnected(t *testing.T) {
 
 // Its data may have diverged, and its ID may belong to a new node by now.
 func TestALostNodeStaysOutEvenIfItsIDIsConfiguredAgain(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	s.hear(1, 3, mtm.Heartbeat{Gen: mtm.Generation{Num: mtm.EpochSize + 2, Members: s.all, Configured: s.all}, Donors: s.all, LastOnline: mtm.EpochSize + 2})
 	s.restart(3, 0)
 	s.linkUp(3)
@@ -151,7 +151,7 @@ func TestRecoveryDoesNotRunAheadOfTheKnownGeneration(t *testing.T) {
 }
 
 func TestAForcedQuorumCommitsNoPartTwice(t *testing.T) {
-	n := New(Config{ID: 1, Elections: true})
+	n := New(Config{ID: 1})
 	first, second := mtm.GID{Origin: 3, Gen: 1, Seq: 2}, mtm.GID{Origin: 3, Gen: 2, Seq: 3}
 	n.Replay(mtm.RecPrepare{GID: first, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1}}})
 	n.Replay(mtm.RecVote{GID: first})
@@ -162,7 +162,7 @@ func TestAForcedQuorumCommitsNoPartTwice(t *testing.T) {
 }
 
 func TestASurvivorReportsACommitThatWaitsForItsDeps(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	first, second := mtm.GID{Origin: 1, Gen: 1, Seq: 1}, mtm.GID{Origin: 2, Gen: 1, Seq: 1}
 	s.hear(1, 3, prepareOf(first, 1))
 	s.step(3, Applied{GID: first})
@@ -178,7 +178,7 @@ func TestASurvivorReportsACommitThatWaitsForItsDeps(t *testing.T) {
 
 // Node 2 has heard that a transaction is committed, and prepares it for its return. Node 1 holds it, and has accepted nothing.
 func TestAForcedQuorumKeepsACommitThatAKeptNodeIsStillPreparing(t *testing.T) {
-	s := newStage(t, 5, Config{Elections: true})
+	s := newStage(t, 5, Config{})
 	gid := mtm.GID{Origin: 3, Gen: 2, Seq: 1}
 	without := mtm.Generation{Num: 2, Members: s.all.Without(2), Configured: s.all}
 	with := mtm.Generation{Num: 3, Members: s.all, Configured: s.all}

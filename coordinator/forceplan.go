@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file plans a forced quorum. From the kept nodes' reports it picks the forced generation and the outcomes of in-doubt transactions. It changes
@@ -55,7 +55,7 @@ type Evidence struct {
 func (s Survivor) Sealed() bool { return mtm.Epoch(s.State.Vote.Num) > mtm.Epoch(s.State.Gen.Num) }
 
 // Survivor returns this node's report for a forced quorum, with its evidence on the transactions in ask. The result may be relied on only after the
-// node's pending journal records are durable. The node must have Config.Elections, and be started.
+// node's pending journal records are durable. The node must be started.
 func (n *Node) Survivor(ask []mtm.GID) Survivor {
 	s := Survivor{
 		ID: n.cfg.ID, State: n.m.State(), Connected: n.up(), Forcing: n.forcing != nil, Dropped: n.dropped(), Leaving: n.leaving,

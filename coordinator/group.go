@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file implements groups. For every node but the origin, a group is one ordinary transaction, with its own GID and Paxos instance. On the

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // joinAll is a Joiner that appends bytes.
@@ -62,7 +62,7 @@ func describeShortcut(v any) string {
 // However many wait, and however large they are, each leaves exactly once, and no group exceeds its bounds.
 func TestGroupsAreBounded(t *testing.T) {
 	for _, size := range []int{10, 50 << 10} {
-		s := newStage(t, 3, Config{Elections: true, Joiner: joinAll{}, Reserve: 1000})
+		s := newStage(t, 3, Config{Joiner: joinAll{}, Reserve: 1000})
 		n, next := s.nodes[1], uint64(1)
 		for ; next <= 150; next++ {
 			gid := mtm.GID{Origin: 1, Gen: 1, Seq: next}
@@ -107,8 +107,7 @@ func TestGroupsAreBounded(t *testing.T) {
 func TestAPartNeverGetsTheErrorOfAnotherPart(t *testing.T) {
 	refusal, lost := &mtm.Error{Code: "23505", Detail: "Key (a)=(secret)", Unable: true, NodeFault: true}, mtm.Interrupted("Nodes {3} are out of reach.")
 	shared := func(mask uint64, failure *mtm.Error) *mtm.Error {
-		n, p := &Node{}, &txn{coord: &coord{}}
-		n.txns = map[mtm.GID]*txn{}
+		n, p := newStage(t, 3, Config{}).nodes[1], &txn{coord: &coord{}}
 		n.takeApart(&txn{failure: failure, payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: mask}}, coord: &coord{parts: []*txn{p}}}, true)
 		return p.coord.attempts.cause
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // One test per sentence of doc.go, named after it.
@@ -340,7 +340,7 @@ func TestACheckpointReplacesTheJournal(t *testing.T) {
 		for _, r := range recs {
 			n.Replay(r)
 		}
-		n.Start([]mtm.GID{gid11})
+		n.Start(0, []mtm.GID{gid11})
 		return append(n.Checkpoint(), n.Ready().Persist...)
 	}
 	want := clearPayloads(replay(whole))
@@ -366,7 +366,7 @@ func clearPayloads(recs []mtm.Record) []mtm.Record {
 func (s *stage) take0() string {
 	var text strings.Builder
 	for _, line := range s.done {
-		if !strings.Contains(line, "Gate") && !strings.Contains(line, "reserve") {
+		if !slices.ContainsFunc([]string{"Gate", "reserve", "persist generation", "persist mark"}, func(start string) bool { return strings.Contains(line, start) }) {
 			text.WriteString(line + "\n")
 		}
 	}

@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is about a node that is being stopped (generations/leave.go): no commit is cut short, at home or elsewhere, and the
 // others need not wait for its lease.
@@ -24,21 +24,12 @@ func (n *Node) beginLeaving() {
 		return
 	}
 	n.leaving, n.leaveBy = true, n.now+n.cfg.LeaveAfter+3*n.reach()
-	if n.m != nil {
-		n.m.Leave()
-	}
+	n.m.Leave()
 	n.checkGate()
 }
 
 // driveLeave goes on with it, at home and when others leave.
 func (n *Node) driveLeave() {
-	if n.m == nil {
-		if n.leaving && !n.gone {
-			n.gone = true
-			n.do(Gone{})
-		}
-		return
-	}
 	n.driveLull()
 	if leavers := n.m.Leavers(); leavers != n.leavers {
 		n.leavers = leavers

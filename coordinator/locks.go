@@ -1,8 +1,8 @@
 package coordinator
 
 import (
-	"mtm"
 	"mtm/coordinator/locks"
+	"mtm/internal/mtm"
 )
 
 // This file connects the commit protocol to the manager of cluster-wide locks (package locks). It passes on the sessions' lock requests and the
@@ -82,7 +82,7 @@ func (n *Node) tellLocks(ev Event) {
 			n.locks.Receive(ev.Message.From, ev.Message.Body)
 		}
 	case PeerUp:
-		n.locks.PeerUp(ev.Node, ev.Locks)
+		n.locks.PeerUp(ev.Node)
 	case PeerDown:
 		n.locks.PeerDown(ev.Node)
 	case AcquireLock:
@@ -99,7 +99,7 @@ func (n *Node) tellLocks(ev Event) {
 // enterLocks tells the lock manager that the generation has changed. If this node was excluded meanwhile, its sessions lose their locks, since other
 // nodes may have taken them. Those sessions are reported (LocksLost) before the gate opens again.
 func (n *Node) enterLocks() {
-	n.locks.Enter(n.gen, n.m == nil || n.m.IsDonor())
+	n.locks.Enter(n.gen, n.m.IsDonor())
 	n.takeLocks()
 }
 

@@ -5,14 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func TestDDLTravelsWithItsOwnAge(t *testing.T) {
 	for flags, want := range map[mtm.PayloadFlags]uint64{0: 9, mtm.PayloadDDL: 2} {
 		all := mtm.Nodes(1, 2)
 		n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
-		n.Start(nil)
+		n.Start(0, nil)
 		n.Step(PeerUp{Node: 2, Incarnation: 1})
 		gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
 		n.Step(Permitted{GID: gid, Age: 9, DDLAge: 2})

@@ -36,11 +36,9 @@ type planned struct {
 }
 
 func (n *Node) stepOut(ev StepOut) {
-	switch p := &n.planned; {
-	case n.m == nil:
-	case p.outing == outingNone:
+	if p := &n.planned; p.outing == outingNone {
 		p.outing, p.outBy = outingWaits, n.now+ev.Patience
-	default:
+	} else {
 		p.outBy = min(p.outBy, n.now+ev.Patience)
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // A slow PREPARE is let be in a lull, but must not hold up the failover that follows.
 func TestTheGateIsClosedAgainWhenAMemberIsLostInALull(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true, Lull: 800})
+	s := newStage(t, 3, Config{Lull: 800})
 	all := []string{"1", "2", "3"}
 	s.elapse(all, 500)
 	s.step(3, StepOut{Patience: 60_000})

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file is a member's side of a commit: applying, voting, and what both sides do once the outcome is known.
@@ -211,8 +211,8 @@ func (n *Node) setOutcome(t *txn, commit bool) {
 	t.retryAt, t.backoff = n.now+n.cfg.Retransmit, n.cfg.Retransmit
 	if !t.payload.Has(mtm.PayloadEmpty) {
 		// What is open and accepted would be prepared again after a crash, from a payload that is dropped when it is aborted.
-		firm := commit && n.m != nil || t.open && !t.accepted.IsZero()
-		if n.m != nil && t.tellsItself(n.cfg.ID) {
+		firm := commit || t.open && !t.accepted.IsZero()
+		if t.tellsItself(n.cfg.ID) {
 			firm = !commit && !n.cfg.Plant.SoftAbort || t.voted && !n.online()
 		}
 		n.persist(mtm.RecDecide{GID: t.gid, Commit: commit, Firm: firm, Parts: t.payload.Parts})
@@ -301,9 +301,7 @@ func (n *Node) onFinished(from mtm.NodeID, f mtm.Finished) {
 	t := n.txns[f.GID]
 	switch {
 	case t == nil:
-	case f.GID.Origin != n.cfg.ID && n.m != nil: // TellOutcome answers questions
-	case f.GID.Origin != n.cfg.ID:
-		n.dropForgotten(t) // the answer to a question of ours: the sender has forgotten it
+	case f.GID.Origin != n.cfg.ID: // TellOutcome answers questions
 	case t.coord == nil:
 	case t.outcome != undecided:
 		n.doneBy(t, from)
@@ -335,7 +333,7 @@ func (n *Node) settleOwn(t *txn) {
 	}
 	if c.replied && c.done.Contains(n.holdersOf(t)) {
 		n.outcomes[t.gid] = t.outcome == committed
-		if n.m != nil && t.payload.Has(mtm.PayloadEmpty) {
+		if t.payload.Has(mtm.PayloadEmpty) {
 			n.empties[t.gid] = true
 		}
 		delete(n.txns, t.gid)

@@ -4,29 +4,27 @@ import (
 	"cmp"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator/locks"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
 // Config is what a Node must be told. Times are in milliseconds of Tick.Now.
 type Config struct {
 	ID           mtm.NodeID
-	Generation   mtm.Generation
-	MaxInFlight  int    // unfinished transactions of this origin; at least 1
-	MaxPrepared  int    // instead: how many PostgreSQL can hold prepared, which the configured nodes share; 0: not known
-	Reserve      uint64 // sequences reserved per record; default 1 << 16
-	Retransmit   uint64 // first repetition of what was not answered; doubles up to 16 times; default 1000
-	ResolveAfter uint64 // from the loss of an origin to the first ballot; default 100
-	ForgetEvery  uint64 // between two Forget messages; default 200
-	RecoverAfter uint64 // silence of a donor after which another is asked; default 1000
-	LeaveAfter   uint64 // how long a node that is being stopped waits for commits under way; default 150
-	Lull         uint64 // see generations.Config
-	RestBytes    uint64 // bytes of recovered payloads after which a slot that rests is replaced; default 256 MiB
-	Plant        Plant  // faults planted by tests; none in production
+	Generation   mtm.Generation // the first; the journal knows the later ones
+	MaxInFlight  int            // unfinished transactions of this origin; at least 1
+	MaxPrepared  int            // instead: how many PostgreSQL can hold prepared, which the configured nodes share; 0: not known
+	Reserve      uint64         // sequences reserved per record; default 1 << 16
+	Retransmit   uint64         // first repetition of what was not answered; doubles up to 16 times; default 1000
+	ResolveAfter uint64         // from the loss of an origin to the first ballot; default 100
+	ForgetEvery  uint64         // between two Forget messages; default 200
+	RecoverAfter uint64         // silence of a donor after which another is asked; default 1000
+	LeaveAfter   uint64         // how long a node that is being stopped waits for commits under way; default 150
+	Lull         uint64         // see generations.Config
+	RestBytes    uint64         // bytes of recovered payloads after which a slot that rests is replaced; default 256 MiB
+	Plant        Plant          // faults planted by tests; none in production
 
-	// Elections lets the generation change. Without it Generation is in force for ever, and every node is online.
-	Elections   bool
 	Incarnation uint64 // of this process: differs from those of its earlier lives
 	Recovered   uint64 // ApplyRecovered.At that PostgreSQL keeps with the data
 	Heartbeat   uint64 // see generations.Config, and Silence
@@ -34,14 +32,14 @@ type Config struct {
 	Referee     bool // two nodes and a referee
 	NoSlot      bool // nothing that is prepared here can be captured before the first Recaptured
 
-	// With Elections, and peers that understand them (queue.go):
+	// See queue.go.
 	OneTrip  bool   // let votes carry their acceptance where that is safe
 	Joiner   Joiner // lets transactions leave in groups; nil: each leaves alone
 	Linger   uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
 	Wary     int    // how many transactions do without both after a conflict
 	CarryFor uint64 // how long in all a transaction waits to be proposed again (carry.go); 0: none is
 
-	// With Elections; see generations.Config.
+	// See generations.Config.
 	SlowAfter uint64 // 0: nothing is measured
 	Slow      generations.SlowPolicy
 	Rejoin    uint64
@@ -105,7 +103,7 @@ func (c Config) withDefaults() Config {
 }
 
 // Node is the brain of one node. It is not safe for concurrent use. Create it with New, hand it the journal with
-// Replay, then Start it once; from then on Step and Ready.
+// Replay, then Start it once; from then on Step, Ready and Status.
 type Node struct {
 	cfg   Config
 	gen   mtm.Generation
@@ -123,7 +121,6 @@ type Node struct {
 	reserved     uint64                // sequences below may be given
 	gateOpen     bool
 	ordersOnly   bool // of the last OpenGate
-	started      bool
 	forgetAt     uint64
 	forgetSent   uint64
 	forgetRepeat int              // rounds until Forget is repeated
@@ -134,19 +131,17 @@ type Node struct {
 
 	queue queue
 	parts map[mtm.GID]*txn // own ones that share the fate of a group
-	able  abilities
 	pace  pace
 
 	refusers [mtm.MaxNodes + 1]refuser
 
 	chores chores
 
-	// With elections.
-	m           *generations.Machine
-	saved       mtm.RecGeneration // as replayed
-	closes      uint64            // CloseGates so far
-	gateClosed  bool              // no permit is out
-	kept        []mtm.Prepare     // of a generation in which this node is not online yet
+	m           *generations.Machine // nil before Start
+	saved       mtm.RecGeneration    // as replayed
+	closes      uint64               // CloseGates so far
+	gateClosed  bool                 // no permit is out
+	kept        []mtm.Prepare        // of a generation in which this node is not online yet
 	rec         recovery
 	asked       uint64      // streams so far
 	truncated   mtm.NodeSet // donors whose journals do not reach back to what this node lacks
@@ -187,9 +182,6 @@ func New(cfg Config) *Node {
 	return n
 }
 
-// Remember tells, before Start, what a peer understood when an earlier life of this node met it last.
-func (n *Node) Remember(peer PeerUp) { n.able.note(peer) }
-
 func (n *Node) reset() {
 	n.txns = map[mtm.GID]*txn{}
 	n.parts = map[mtm.GID]*txn{}
@@ -221,7 +213,6 @@ func (n *Node) Step(ev Event) {
 	case Received:
 		n.receive(ev.Message)
 	case PeerUp:
-		n.able.note(ev)
 		n.peerUp(ev.Node, ev.Incarnation)
 	case PeerDown:
 		n.peerDown(ev.Node)
@@ -263,16 +254,14 @@ func (n *Node) Step(ev Event) {
 	case SlotLost:
 		n.slotLost()
 	case RefereeSaid:
-		n.refereeSaid(ev.Answer)
+		n.m.RefereeSaid(ev.Answer)
 	case GateClosed:
 		n.next = max(n.next, ev.Next)
 		n.gateClosed = n.gateClosed || !n.gateOpen && ev.Seq == n.closes
 	case Hold:
 		n.holdElections(ev.On)
 	case DropNode:
-		if n.m != nil {
-			n.m.Drop(ev.Node)
-		}
+		n.m.Drop(ev.Node)
 	case Leave:
 		n.planned.outing = outingStopped
 		n.beginLeaving()
@@ -284,17 +273,13 @@ func (n *Node) Step(ev Event) {
 		n.stepForce(ev)
 	}
 	n.turn()
-	if n.started {
-		n.driveQueue()
-		if n.chores.syncs {
-			n.doChores()
-		}
-		n.driveLeave()
-		n.turn()
+	n.driveQueue()
+	if n.chores.syncs {
+		n.doChores()
 	}
-	if n.m != nil {
-		n.m.SetNeedsGrant(n.needsGrant())
-	}
+	n.driveLeave()
+	n.turn()
+	n.m.SetNeedsGrant(n.needsGrant())
 	n.stepLocks(ev)
 }
 
@@ -305,7 +290,7 @@ func (n *Node) receive(m mtm.Message) {
 		}
 		return
 	}
-	if n.m != nil && n.m.Receive(m.From, m.Body) || n.receiveAcrossEpochs(m) {
+	if n.m.Receive(m.From, m.Body) || n.receiveAcrossEpochs(m) {
 		return
 	}
 	switch b := m.Body.(type) {
@@ -402,7 +387,7 @@ func (n *Node) known(gid mtm.GID) (commit, ok bool) {
 	if t := n.txns[gid]; t != nil && t.outcome != undecided {
 		return t.outcome == committed, true
 	}
-	if n.m != nil && n.have[gid.Origin].Has(gid.Seq) {
+	if n.have[gid.Origin].Has(gid.Seq) {
 		return true, true
 	}
 	return false, false
@@ -410,9 +395,9 @@ func (n *Node) known(gid mtm.GID) (commit, ok bool) {
 
 // isForgotten reports whether the transaction is finished on all configured nodes.
 //
-// With elections others may have forgotten what this node came back with and has not ended yet.
+// Others may have forgotten what this node came back with and has not ended yet.
 func (n *Node) isForgotten(gid mtm.GID) bool {
-	return gid.Seq <= n.forgotten[gid.Origin] && (!n.cfg.Elections || n.txns[gid] == nil)
+	return gid.Seq <= n.forgotten[gid.Origin] && n.txns[gid] == nil
 }
 
 func (n *Node) up() mtm.NodeSet {

@@ -3,11 +3,11 @@ package coordinator
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file implements one-trip commits (Gray and Lamport, Consensus on Transaction Commit, 2006). If the origin is lost, a resolver decides the
-// transaction. docs/design.md has the safety argument.
+// transaction. docs/contributing/design.md has the safety argument.
 //
 //   - T1. A member votes only after the origin's Offer, and only while it has promised no ballot. The vote is durable before it is sent.
 //   - T2. The commit is chosen when the origin has all votes and accepts. The origin's COMMIT PREPARED records that acceptance as well as a journal
@@ -20,7 +20,7 @@ import (
 // oneTripPossible reports whether this node may commit its transactions in one round trip now.
 func (n *Node) oneTripPossible() bool {
 	all := n.gen.Configured
-	if !n.cfg.OneTrip || n.gen.Members != all || all.Len() < 2 || all.Len() > 3 && !n.cfg.Plant.OneTripOfMany || !n.able.oneTrip.With(n.cfg.ID).Contains(all) {
+	if !n.cfg.OneTrip || n.gen.Members != all || all.Len() < 2 || all.Len() > 3 && !n.cfg.Plant.OneTripOfMany {
 		return false
 	}
 	for _, t := range n.txns {

@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is about transactions that PostgreSQL cannot prepare (temporary objects, NOTIFY and the like): the streamed
 // commit. At its origin a session holds such a transaction open, its locks with it, from its capture to its COMMIT;
@@ -90,7 +90,7 @@ func (n *Node) notYet(t *txn) bool {
 	case t.told || n.cfg.Plant.EarlyDecide || !n.gen.Members.Has(t.gid.Origin):
 		return false
 	}
-	return t.payload.Has(mtm.PayloadStreamed) || n.m != nil && !t.journaled
+	return t.payload.Has(mtm.PayloadStreamed) || !t.journaled
 }
 
 // commitOpen has the session commit, if it is there.

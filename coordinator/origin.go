@@ -3,7 +3,7 @@ package coordinator
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file is the origin's side of a commit: from the permit to the precommit.
@@ -51,7 +51,7 @@ func (n *Node) limit() int {
 // checkGate opens the gate when every member is in reach, and closes it when one is not.
 func (n *Node) checkGate() {
 	missing := n.gen.Members.Minus(n.up())
-	may := n.started && missing == 0 && n.online() && !n.leaving && n.leavers == 0
+	may := missing == 0 && n.online() && !n.leaving && n.leavers == 0
 	lull := may && n.planned.lull
 	switch {
 	case may && !lull:
@@ -68,7 +68,7 @@ func (n *Node) checkGate() {
 		if lull {
 			why = "A node is about to join or leave."
 		}
-		if n.m != nil && n.m.Held() {
+		if n.m.Held() {
 			why += " Elections are paused: commits wait for these nodes, or for mtmctl resume."
 		}
 		if n.leaving {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Who has forgotten a transaction refers to his journal, but for what he never had there, or has not ended yet.
@@ -13,7 +13,7 @@ func TestOutcomeIsInTheJournalOnlyIfItWasFinishedHere(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	gen := mtm.Generation{Num: 1, Members: all, Configured: all}
 	gid := func(seq uint64) mtm.GID { return mtm.GID{Origin: 2, Gen: 1, Seq: seq} }
-	n := New(Config{ID: 1, Generation: gen, Elections: true, Incarnation: 1})
+	n := New(Config{ID: 1, Generation: gen, Incarnation: 1})
 	for _, r := range []mtm.Record{
 		mtm.RecGeneration{Gen: gen, Vote: gen, LastOnline: 1},
 		mtm.RecBase{Have: []mtm.OriginHave{{Origin: 2, Upto: 10, Above: []mtm.Span{{First: 12, Last: 12}}}}},
@@ -29,6 +29,7 @@ func TestOutcomeIsInTheJournalOnlyIfItWasFinishedHere(t *testing.T) {
 	} {
 		n.Replay(r)
 	}
+	n.Start(0, []mtm.GID{gid(22), gid(33)})
 	for _, c := range []struct {
 		seq       uint64
 		outcome   string
@@ -49,7 +50,7 @@ func TestOutcomeIsInTheJournalOnlyIfItWasFinishedHere(t *testing.T) {
 func TestInDoubtSaysWhoIsWaitedFor(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3, 4, 5)
 	n := New(Config{ID: 3, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
-	n.Start(nil)
+	n.Start(0, nil)
 	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
 	from := func(id mtm.NodeID, b mtm.Body) { n.Step(Received{Message: mtm.Message{From: id, To: 3, Body: b}}) }
 	for id := range mtm.NodeID(5) {
@@ -79,7 +80,7 @@ func TestInDoubtSaysWhoIsWaitedFor(t *testing.T) {
 // simulator, seed 7011302 with members).
 func TestACopyIsADonorForWhoWasOnlineLater(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
-	n := New(Config{ID: 3, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true})
+	n := New(Config{ID: 3, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
 	have := []mtm.OriginHave{{Origin: 2, Upto: 5}}
 	for _, r := range Seed(3, mtm.Generation{Num: 7, Members: all, Configured: all}, have) {
 		n.Replay(r)
@@ -93,7 +94,10 @@ func TestACopyIsADonorForWhoWasOnlineLater(t *testing.T) {
 		require.False(t, n.reachesBack(mtm.Recover{LastOnline: 8, Have: lacks, Undecided: doubt}))
 	}
 	check()
-	for _, r := range n.Checkpoint() {
+	n.Start(0, nil)
+	checkpoint := n.Checkpoint()
+	n = New(n.cfg)
+	for _, r := range checkpoint {
 		n.Replay(r)
 	}
 	check()
@@ -106,7 +110,7 @@ func TestACopyIsADonorForWhoWasOnlineLater(t *testing.T) {
 func TestWhatWasLostAndAbortedBeforeItWasPreparedAgainEnds(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
-	n.Start(nil)
+	n.Start(0, nil)
 	n.Step(PeerUp{Node: 2, Incarnation: 1})
 	n.Step(PeerUp{Node: 3, Incarnation: 1})
 	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // When a member is unable to apply a transaction, this file lets the majority decide whether the transaction or the member is at fault. If a majority
@@ -86,8 +86,7 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 // mayOutvote reports whether the members that are unable to apply t may be outvoted. It is false for DDL: a node that lacks an extension or a
 // tablespace could never replay the DDL in recovery.
 func (n *Node) mayOutvote(t *txn) bool {
-	others := t.coord.members.Minus(t.coord.unable)
-	return n.m != nil && n.cfg.SlowAfter > 0 && t.hasOnlyRows() && n.able.outvotes.With(n.cfg.ID).Contains(others)
+	return n.cfg.SlowAfter > 0 && t.hasOnlyRows()
 }
 
 // voted handles a member's yes vote on a transaction of this node.

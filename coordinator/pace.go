@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math/bits"
 
-	"mtm"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
 // This file measures how slow this node is, and which peers delay its small commits. generations/slow.go uses that to exclude slow nodes.
@@ -402,9 +402,6 @@ func (n *Node) enterPace(g mtm.Generation) {
 // holdElections suspends or resumes elections, for mtmctl pause and resume. Resuming discards all latency samples: a node that was down meanwhile
 // stayed a member, so its absence was sampled as a delay.
 func (n *Node) holdElections(on bool) {
-	if n.m == nil {
-		return
-	}
 	if n.m.Held() && !on {
 		n.pace.forget()
 		n.m.SetPace(mtm.Pace{})
@@ -419,7 +416,7 @@ func (p *pace) forget() {
 
 // reach returns the milliseconds that deadlines must allow for each round trip to the furthest peer, or 0 on a local network.
 func (n *Node) reach() uint64 {
-	if n.m == nil {
+	if n.m == nil { // the journal is being replayed
 		return 0
 	}
 	return n.m.Reach()
@@ -431,7 +428,7 @@ func (n *Node) resolveAfter() uint64 { return n.cfg.ResolveAfter + 2*n.reach() }
 // keptOut returns the excluded nodes that may not rejoin yet, and so need no messages about t. They take no part in its commit, may be too slow
 // to keep up with the messages, and will get t by recovery.
 func (n *Node) keptOut(t *txn) (nodes mtm.NodeSet) {
-	if n.m != nil && t.gid.Gen == n.gen.Num && n.gen.Members != n.gen.Configured {
+	if t.gid.Gen == n.gen.Num && n.gen.Members != n.gen.Configured {
 		for _, a := range n.m.Absent() {
 			nodes = nodes.With(a.Node)
 		}

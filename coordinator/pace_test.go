@@ -5,11 +5,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func TestAnExclusionEndsWhatTheLastElectionHoldsAgainstANode(t *testing.T) {
-	n := newStage(t, 3, Config{Elections: true, SlowAfter: 50}).nodes[2]
+	n := newStage(t, 3, Config{SlowAfter: 50}).nodes[2]
 	for range paceSamples {
 		n.pace.own.add(delay{millis: 9800, symptom: mtm.SlowElected})
 	}
@@ -21,7 +21,7 @@ func TestAnExclusionEndsWhatTheLastElectionHoldsAgainstANode(t *testing.T) {
 }
 
 func TestAnAbsenceWhileElectionsArePausedIsNoSlowness(t *testing.T) {
-	s := newStage(t, 3, Config{Elections: true, SlowAfter: 50})
+	s := newStage(t, 3, Config{SlowAfter: 50})
 	all, others := []string{"1", "2", "3"}, []mtm.NodeID{2, 3}
 	hold := func(on bool) {
 		for id := mtm.NodeID(1); id <= 3; id++ {

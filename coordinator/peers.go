@@ -4,23 +4,21 @@ import (
 	"cmp"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file is about links, conflicts and time.
 
 func (n *Node) peerUp(id mtm.NodeID, incarnation uint64) {
-	if id == n.cfg.ID || n.m == nil && !n.gen.Configured.Has(id) {
+	if id == n.cfg.ID {
 		return
 	}
 	if _, up := n.peers[id]; up {
 		n.peerDown(id)
 	}
 	n.peers[id] = incarnation
-	if n.m != nil {
-		n.m.PeerUp(id)
-	}
-	if upto := n.forgotten[n.cfg.ID]; upto > 0 && n.started {
+	n.m.PeerUp(id)
+	if upto := n.forgotten[n.cfg.ID]; upto > 0 {
 		n.sendForget(mtm.Nodes(id), upto)
 	}
 	for _, t := range sorted(n.txns) {
@@ -36,9 +34,7 @@ func (n *Node) peerDown(id mtm.NodeID) {
 		return
 	}
 	delete(n.peers, id)
-	if n.m != nil {
-		n.m.PeerDown(id)
-	}
+	n.m.PeerDown(id)
 	for _, t := range sorted(n.txns) {
 		switch {
 		case t.coord == nil:
@@ -91,14 +87,9 @@ func (n *Node) onWound(w mtm.Wound) {
 func (n *Node) tick(now uint64) {
 	gap := now - min(max(n.now, n.restsUntil), now)
 	n.now, n.restsUntil = now, 0
-	if !n.started {
-		return
-	}
-	if n.m != nil {
-		n.m.Tick(now)
-		n.answerWithoutExcluded()
-		n.tickPace(gap)
-	}
+	n.m.Tick(now)
+	n.answerWithoutExcluded()
+	n.tickPace(gap)
 	if now >= n.retriesAt {
 		n.retriesAt = now + uint64(len(n.txns))/retryShare
 		n.retryAll()
@@ -163,7 +154,7 @@ func (n *Node) repeat(t *txn) {
 // tellForget lets the others drop the outcomes that everybody has. A node that has just come back may be an older copy of itself: what the others
 // have of it beyond its own journal says so, unless it was forgotten.
 func (n *Node) tellForget() {
-	if n.m != nil && n.m.LeaseEnd() <= n.now {
+	if n.m.LeaseEnd() <= n.now {
 		return
 	}
 	upto := n.next - 1
@@ -196,12 +187,8 @@ func (n *Node) answerWithoutExcluded() {
 
 // sendForget says for which generation it is true: who is not online in it may lack what others have finished.
 func (n *Node) sendForget(to mtm.NodeSet, upto uint64) {
-	f := mtm.Forget{Upto: upto}
-	if n.m != nil {
-		f.Gen = n.gen.Num
-	}
 	if n.online() {
-		n.sendAll(to, f)
+		n.sendAll(to, mtm.Forget{Upto: upto, Gen: n.gen.Num})
 	}
 }
 
@@ -209,7 +196,7 @@ func (n *Node) sendForget(to mtm.NodeSet, upto uint64) {
 const forgetRepeat = 16
 
 func (n *Node) onForget(from mtm.NodeID, f mtm.Forget) {
-	if f.Upto <= n.forgotten[from] || n.m != nil && (!n.m.Online() || f.Gen != n.gen.Num) {
+	if f.Upto <= n.forgotten[from] || !n.m.Online() || f.Gen != n.gen.Num {
 		return
 	}
 	n.forgetOf(from, f.Upto)
@@ -232,40 +219,22 @@ func (n *Node) dropForgotten(t *txn) {
 	if t.outcome != undecided || t.coord != nil {
 		return
 	}
-	if n.m != nil {
-		if t.local == localNone && !t.journaled {
-			delete(n.txns, t.gid) // all that is committed is here, so this is not
-			delete(n.waiting, t.gid)
-			return
-		}
-		if !t.orphan {
-			n.makeOrphan(t)
-		}
-		t.retryAt = n.now // it may be committed: ask
+	if t.local == localNone && !t.journaled {
+		delete(n.txns, t.gid) // all that is committed is here, so this is not
+		delete(n.waiting, t.gid)
 		return
 	}
-	if t.local == localLost {
-		t.local = localNone // nothing is prepared here
+	if !t.orphan {
+		n.makeOrphan(t)
 	}
-	t.outcome = aborted
-	t.attempt = nil
-	n.finish(t)
+	t.retryAt = n.now // it may be committed: ask
 }
 
 // tellForgotten answers a question about a transaction that this node has forgotten.
 func (n *Node) tellForgotten(to mtm.NodeID, gid mtm.GID) {
-	if n.inBase(gid) {
-		return
-	}
-	if n.m != nil {
+	if !n.inBase(gid) {
 		n.do(TellOutcome{To: to, GID: gid})
-		return
 	}
-	if gid.Origin == n.cfg.ID {
-		n.send(to, mtm.Forget{Upto: n.forgotten[n.cfg.ID]})
-		return
-	}
-	n.send(to, mtm.Finished{GID: gid})
 }
 
 func (n *Node) forget(origin mtm.NodeID, upto uint64) {

@@ -7,13 +7,13 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // soleWithACommitPutOff leaves node 1 alone with the grant. It is committing first, and second waits for that.
 func soleWithACommitPutOff(t *testing.T) (s *stage, first, second mtm.GID) {
 	t.Helper()
-	s = newStage(t, 2, Config{Elections: true, Referee: true})
+	s = newStage(t, 2, Config{Referee: true})
 	s.elapse([]string{"1", "2"}, 400)
 	first, second = mtm.GID{Origin: 2, Gen: 1, Seq: 1}, mtm.GID{Origin: 2, Gen: 1, Seq: 2}
 	for _, gid := range []mtm.GID{first, second} {
@@ -79,7 +79,7 @@ func (s *stage) script(lines ...string) {
 }
 
 func TestTheMarkWaitsForAHeldOpenCommitThatWasChosenAlone(t *testing.T) {
-	s := newStage(t, 2, Config{Elections: true, Referee: true})
+	s := newStage(t, 2, Config{Referee: true})
 	s.script("elapse nodes=1,2 to=400", "down node=1 peer=2", "elapse nodes=1 to=420", "referee node=1 kind=probe gen=2 ok",
 		"elapse nodes=1 to=1000", "closed node=1 next=1 seq=1", "referee node=1 kind=grant gen=2 ok", "permit node=1 gid=mtm-1-2-1 age=10",
 		"prepared node=1 gid=mtm-1-2-1 open", "captured node=1 gid=mtm-1-2-1 open", "confirmed node=1 gid=mtm-1-2-1")

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file decides how a node sends its client's captured transaction to the other members. It goes at once, or in a group with others that were
@@ -38,24 +38,6 @@ func (Numbered) event()   {}
 // groupBytes bounds the total size of the payloads of a group's parts.
 const groupBytes = 256 << 10
 
-// abilities holds, for each optional protocol feature, the peers that supported it when they were last connected.
-type abilities struct {
-	groups, oneTrip, carry, pledges, outvotes mtm.NodeSet
-}
-
-func (a *abilities) note(ev PeerUp) {
-	set := func(peers *mtm.NodeSet, has bool) {
-		if *peers = peers.Without(ev.Node); has {
-			*peers = peers.With(ev.Node)
-		}
-	}
-	set(&a.groups, ev.Groups)
-	set(&a.oneTrip, ev.OneTrip)
-	set(&a.carry, ev.Carry)
-	set(&a.pledges, ev.Pledges)
-	set(&a.outvotes, ev.Outvotes)
-}
-
 // queue holds this node's transactions from their capture until they are journaled and sent to the members.
 type queue struct {
 	txns []*txn // txns are the transactions that wait to be sent, in the order of their capture.
@@ -76,10 +58,9 @@ type queue struct {
 	wary int
 }
 
-// groupsPossible reports whether this node may send several transactions as one group. All configured nodes must support groups, since a node that
-// is down will get them in recovery.
+// groupsPossible reports whether this node may send several transactions as one group.
 func (n *Node) groupsPossible() bool {
-	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
+	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1
 }
 
 // enqueue adds a client's captured transaction t to the queue, and reports whether it did; if not, the caller sends t at once. t is queued if it may
@@ -87,7 +68,7 @@ func (n *Node) groupsPossible() bool {
 // capture can outrun. flags are t's payload flags.
 func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	q, c := &n.queue, t.coord
-	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
+	c.offerable = q.wary == 0 && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
 	c.joinable = c.offerable && n.groupsPossible() && n.cfg.Joiner.Joinable(t.payload)
 	q.wary = max(q.wary-1, 0)
 	carried := n.carryPossible() && flags&^(mtm.PayloadWaitLocal|mtm.PayloadDDL) == 0 && !n.cfg.Plant.Carry.SentAsPart

@@ -3,11 +3,11 @@ package coordinator
 import (
 	"maps"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Every read must see all acknowledged commits (S7). So either the committing client waits for each member's COMMIT PREPARED, or that member's
-// readers wait for it. This file implements the second way, by pledges. A member recalls a pledge by asking the origin to release it. docs/design.md
+// readers wait for it. This file implements the second way, by pledges. A member recalls a pledge by asking the origin to release it. docs/contributing/design.md
 // shows why that is safe.
 //
 //   - W1. A member without readers may add a pledge to its vote on a transaction: it admits no reader until it has committed the transaction in its
@@ -51,7 +51,7 @@ func (n *Node) Pledged() bool {
 // pledgeable reports whether this node may pledge for t. t must be of another origin, and only change or lock rows. DDL, for example, also affects
 // logins, which a pledge would not keep up to date.
 func (n *Node) pledgeable(t *txn) bool {
-	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
+	return t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
 
 // pledge gives a pledge for t, which has just been prepared here (W1). It gives none if t may have seen a transaction that this node has neither
@@ -62,7 +62,7 @@ func (n *Node) pledge(t *txn) {
 			return
 		}
 	}
-	if n.pledgeable(t) && !t.recovered && n.able.pledges.Has(t.gid.Origin) {
+	if n.pledgeable(t) && !t.recovered {
 		n.pledged[t.gid] = t
 	}
 }
@@ -89,7 +89,7 @@ const recallPatience = 5
 // recallPledges runs while pledges block a reader. An undecided transaction may take long, so this node recalls its pledge for each. If no answer
 // comes in time, this node becomes the transaction's resolver.
 func (n *Node) recallPledges() {
-	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
+	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
 		if t.recallEnd == 0 {
 			t.recallEnd = n.now + recallPatience*n.resolveAfter()

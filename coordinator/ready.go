@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // Ready is what a step asks the loop to do, its fields in the order in which the loop owes them.
 type Ready struct {
@@ -177,12 +177,6 @@ type Received struct {
 type PeerUp struct {
 	Node        mtm.NodeID
 	Incarnation uint64
-	Locks       bool // the peer has a lock manager
-	Groups      bool // … understands groups
-	OneTrip     bool // … and PayloadOneTrip
-	Carry       bool // … and that a transaction may be proposed again
-	Pledges     bool // … and mtm.Vote.Pledge
-	Outvotes    bool // … and mtm.Pace.Outvoted
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.

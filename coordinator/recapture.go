@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is the state machine that renews capture. A renewal (Recapture) has one of two reasons:
 //
@@ -8,7 +8,7 @@ import "mtm"
 //   - A loss (SlotLost): in some database, capture may leave out transactions or parts of them.
 //
 // One renewal is under way at a time, and it covers only the losses that were reported before it was asked for. From a loss to the end of a
-// renewal that covers it, nothing that capture delivers commits. docs/design.md, "Renewing capture", has the argument.
+// renewal that covers it, nothing that capture delivers commits. docs/contributing/design.md, "Renewing capture", has the argument.
 
 // captureState is the state of that machine.
 type captureState int

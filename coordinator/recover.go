@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file is about recovery: a node that missed commits gets them from the journal of one that is online, in the
@@ -221,7 +221,7 @@ func (n *Node) haveVector() []mtm.OriginHave {
 
 // onRecover is the donor's side: its driver reads the journal, and this node says what the journal need not be asked.
 func (n *Node) onRecover(from mtm.NodeID, r mtm.Recover) {
-	if n.m == nil || (!n.m.Online() || r.Gen != n.gen.Num) && !n.cfg.Plant.AnyDonor {
+	if (!n.m.Online() || r.Gen != n.gen.Num) && !n.cfg.Plant.AnyDonor {
 		return
 	}
 	if r.Stream <= n.served[from] {
@@ -258,7 +258,7 @@ func (n *Node) awaited(id mtm.NodeID) bool {
 // own, and is overtaken. One that was lost ends the stream, when nothing more comes in its turn.
 func (n *Node) onRecoverItem(from mtm.NodeID, stream, life, seq uint64, b mtm.Body) {
 	r := &n.rec
-	if n.m == nil || n.m.Online() || from != r.donor || stream != r.stream {
+	if n.m.Online() || from != r.donor || stream != r.stream {
 		return
 	}
 	if d, ok := b.(mtm.RecoverDone); ok && seq == 0 {
@@ -506,7 +506,7 @@ func (n *Node) takeMark(d mtm.RecoverDone) bool {
 
 // misses: commit was decided without this node, which does not hold the transaction. Recovery brings it.
 func (n *Node) misses(t *txn) bool {
-	if n.m == nil || t.coord != nil {
+	if t.coord != nil {
 		return false
 	}
 	switch t.local {

@@ -1,9 +1,9 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is about a node of two that goes on alone, by the referee's grant (generations.Arbiter). The argument is in
-// docs/design-generations.md.
+// docs/contributing/design-generations.md.
 
 // AskReferee hands a request to the referee. → RefereeSaid, or nothing: what is not answered is asked again. A request
 // or an answer that is repeated, late or lost does no harm.
@@ -19,14 +19,8 @@ type RefereeSaid struct {
 func (AskReferee) action() {}
 func (RefereeSaid) event() {}
 
-func (n *Node) refereeSaid(a mtm.RefereeAnswer) {
-	if n.m != nil && n.started {
-		n.m.RefereeSaid(a)
-	}
-}
-
 // sole reports whether this node goes on alone.
-func (n *Node) sole() bool { return n.m != nil && n.m.Sole() }
+func (n *Node) sole() bool { return n.m.Sole() }
 
 // quorum reports whether s may accept, or promise, for all: a majority of the acceptors, or a node that goes on alone.
 // Of two configured nodes a majority is both, so whatever was decided before was accepted by this one, and whatever

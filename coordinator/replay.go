@@ -3,7 +3,7 @@ package coordinator
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file is about restarts: reading the journal again, meeting PostgreSQL, and keeping the journal short.
@@ -81,16 +81,16 @@ func (n *Node) replayOne(r mtm.Record) {
 // mayBeUnfinished reports whether PostgreSQL may still hold a transaction that its origin has forgotten. An origin does not wait for a node that
 // has been excluded, so this node may have come back with it. The record of a commit does not show that COMMIT PREPARED has followed.
 func (n *Node) mayBeUnfinished(t *txn) bool {
-	if !n.cfg.Elections || !t.journaled {
+	if !t.journaled {
 		return false
 	}
 	cameBackWith := t.gid.Gen < n.saved.Gen.Num && (t.gid.Origin != n.cfg.ID || t.recovered)
 	return t.outcome == undecided || t.outcome == committed && cameBackWith
 }
 
-// replayPrepared: with elections others may have forgotten what this node still has to end.
+// replayPrepared: others may have forgotten what this node still has to end.
 func (n *Node) replayPrepared(gid mtm.GID) *txn {
-	if n.cfg.Elections && n.txns[gid] == nil {
+	if n.txns[gid] == nil {
 		return n.newTxn(gid)
 	}
 	return n.replayTxn(gid)
@@ -113,9 +113,10 @@ func (n *Node) replayTxn(gid mtm.GID) *txn {
 // transaction that is committed here behind our back could be seen by one whose Deps leave it out. A client's PREPARE
 // may land later: the slot delivers it, and it is rolled back.
 // committed lists what PostgreSQL has committed of Open.
-func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
-	n.shadow = nil
-	n.started = true
+//
+// now is the time by Tick's clock. The node votes on no membership until the leases that it may have granted before now have expired.
+func (n *Node) Start(now uint64, prepared []mtm.GID, committed ...mtm.GID) {
+	n.shadow, n.now = nil, now
 	n.endReplay()
 	n.startMachine()
 	n.enterLocks()
@@ -173,7 +174,7 @@ func (n *Node) rollBackStray(gid mtm.GID) {
 		n.do(Finish{GID: gid}) // its PREPARE landed after its rollback: everybody knows that it is aborted
 		return
 	}
-	if n.m != nil && gid.Origin != n.cfg.ID && gid.Gen > n.m.State().LastOnline {
+	if gid.Origin != n.cfg.ID && gid.Gen > n.m.State().LastOnline {
 		// It came at a mark, and was not journaled: others may commit it without this node, and recovery brings it.
 		n.strays[gid] = true
 		n.do(Finish{GID: gid})
@@ -198,12 +199,12 @@ func (n *Node) rollBackStray(gid mtm.GID) {
 
 func (n *Node) startTxn(t *txn, held bool) {
 	held = held && !n.strays[t.gid]
-	if n.m != nil && (t.recovered || !t.journaled) && !held && t.outcome == undecided && t.gid.Origin != n.cfg.ID {
+	if (t.recovered || !t.journaled) && !held && t.outcome == undecided && t.gid.Origin != n.cfg.ID {
 		t.journaled, t.recovered = false, false // never prepared here, and nobody was told that it is
 		n.makeOrphan(t)
 		return
 	}
-	t.veils = n.m != nil && t.gid.Gen < n.gen.Num // it may be one that this node came back with
+	t.veils = t.gid.Gen < n.gen.Num // it may be one that this node came back with
 	n.veiled = n.veiled || t.veils
 	t.local = localLost
 	if held {
@@ -219,7 +220,7 @@ func (n *Node) startTxn(t *txn, held bool) {
 		n.finish(t)
 	case t.outcome != undecided:
 		n.settled(t)
-	case n.m != nil && !held && t.tellsItself(n.cfg.ID) && !n.cfg.Plant.OwnForgotten:
+	case !held && t.tellsItself(n.cfg.ID) && !n.cfg.Plant.OwnForgotten:
 		// It was finished in an earlier life, whose last record is lost. Here it comes before all that this life journals.
 		t.outcome = committed
 		n.persist(mtm.RecDecide{GID: t.gid, Commit: true, Firm: true, Parts: t.payload.Parts})
@@ -246,10 +247,7 @@ func (n *Node) startTxn(t *txn, held bool) {
 // one piece, in the order of what Ready held before. Payloads are left out, but for the names of spill files: after a
 // restart nothing is applied again.
 func (n *Node) Checkpoint() []mtm.Record {
-	recs := []mtm.Record{mtm.RecCheckpoint{Generation: n.gen}, mtm.RecReserve{Upto: n.reserved}}
-	if n.m != nil {
-		recs = append(recs, n.m.State())
-	}
+	recs := []mtm.Record{mtm.RecCheckpoint{Generation: n.gen}, mtm.RecReserve{Upto: n.reserved}, n.m.State()}
 	for _, id := range allOrigins {
 		if n.forgotten[id] > 0 {
 			recs = append(recs, mtm.RecForget{Origin: id, Upto: n.forgotten[id]})
@@ -260,7 +258,7 @@ func (n *Node) Checkpoint() []mtm.Record {
 	}
 	recs = append(recs, n.haveRecords()...)
 	for _, t := range sorted(n.txns) {
-		if n.m == nil || !t.payload.Has(mtm.PayloadEmpty) {
+		if !t.payload.Has(mtm.PayloadEmpty) {
 			recs = append(recs, t.records(!n.cfg.Plant.NoPromises)...)
 		}
 	}

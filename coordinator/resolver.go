@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // The resolver ends transactions whose origin is lost, or restarted: one Paxos instance each, abort unless somebody
 // may have accepted commit.

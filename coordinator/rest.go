@@ -5,7 +5,7 @@ package coordinator
 // within the returned time.
 func (n *Node) Rest() uint64 {
 	n.restsUntil = 0
-	if n.m != nil && n.online() && !n.leaving && len(n.txns)+len(n.outcomes)+len(n.pending) == 0 && n.now >= n.pace.busyEnd {
+	if n.online() && !n.leaving && len(n.txns)+len(n.outcomes)+len(n.pending) == 0 && n.now >= n.pace.busyEnd {
 		n.restsUntil = n.m.RestsUntil()
 	}
 	return n.restsUntil - min(n.now, n.restsUntil)

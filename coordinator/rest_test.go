@@ -5,12 +5,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
 func restingStage(t *testing.T) *stage {
-	s := newStage(t, 3, Config{Elections: true})
+	s := newStage(t, 3, Config{})
 	s.elapse([]string{"1", "2", "3"}, 2000)
 	require.NotZero(t, s.nodes[1].Rest())
 	return s

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Standing is what mtmd's journal says of how this node has ended a prepared transaction: committed, aborted, not yet, or unknown. Node.Start

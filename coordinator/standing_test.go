@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func TestStandingIsWhatStartWouldMakeOfATransactionThatIsGone(t *testing.T) {
@@ -24,13 +24,13 @@ func TestStandingIsWhatStartWouldMakeOfATransactionThatIsGone(t *testing.T) {
 		"committed":   {[]mtm.Record{prepare, vote, mtm.RecDecide{GID: gid, Commit: true}}, StandingCommitted, OutcomeCommitted},
 		"rolled back": {[]mtm.Record{prepare, vote, mtm.RecDecide{GID: gid}}, StandingAborted, OutcomeAborted},
 	} {
-		n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 2})
+		n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Incarnation: 2})
 		for _, r := range c.journal {
 			n.Replay(r)
 		}
 		require.Equal(t, c.want, n.Standing(gid), name)
 		require.Equal(t, c.want == StandingPresumed, len(n.Presumed(nil)) == 1, name)
-		n.Start(nil)
+		n.Start(0, nil)
 		require.Equal(t, c.outcome, n.Outcome(gid), name)
 	}
 }
@@ -38,7 +38,7 @@ func TestStandingIsWhatStartWouldMakeOfATransactionThatIsGone(t *testing.T) {
 func TestOwnGroupIsPresumedOnlyIfAPartIsGone(t *testing.T) {
 	all, group := mtm.Nodes(1, 2, 3), mtm.GID{Origin: 1, Gen: 1, Seq: 9}
 	payload := mtm.Payload{Flags: mtm.PayloadOneTrip, Parts: mtm.Parts{First: 7, Mask: 0b11}}
-	n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 2})
+	n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Incarnation: 2})
 	n.Replay(mtm.RecPrepare{GID: group, Acceptors: all, Payload: payload})
 	parts := payload.Parts.Of(group)
 	require.Empty(t, n.Presumed(parts))
@@ -46,7 +46,7 @@ func TestOwnGroupIsPresumedOnlyIfAPartIsGone(t *testing.T) {
 }
 
 func TestAWaitingPartWasNotCommittedByThisNode(t *testing.T) {
-	n := New(Config{ID: 1, Elections: true})
+	n := New(Config{ID: 1})
 	part, first, second := mtm.GID{Origin: 1, Gen: 1, Seq: 1}, mtm.GID{Origin: 1, Gen: 1, Seq: 2}, mtm.GID{Origin: 1, Gen: 2, Seq: 3}
 	n.Replay(mtm.RecPrepare{GID: first, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1}}})
 	n.Replay(mtm.RecDecide{GID: first})

@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // Status is what the node says of itself to operators.
 type Status struct {
@@ -9,7 +9,7 @@ type Status struct {
 	Connected  mtm.NodeSet // itself counted
 	Generation mtm.Generation
 	Online     mtm.NodeSet // members known to be online
-	LeaseEnd   uint64      // until when reads may be answered, by Tick.Now; 0: no lease, or no elections
+	LeaseEnd   uint64      // until when reads may be answered, by Tick.Now; 0: no lease
 	Donor      mtm.NodeID  // whom it recovers from; 0: nobody
 	Behind     uint64      // while it recovers: bytes of the donor's journal that are still to come, or to be done
 	InFlight   int         // own transactions that are not finished everywhere
@@ -88,34 +88,21 @@ func (n *Node) LeaseEnd() uint64 { return n.lease() }
 
 // Status describes the node now.
 func (n *Node) Status() Status {
-	s := Status{ID: n.cfg.ID, Connected: n.up(), Generation: n.gen}
-	s.Online = n.gen.Members.Intersect(s.Connected)
-	if n.m != nil {
-		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
-		s.Donor = n.rec.donor
-		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
-		s.Refusals, s.Overloaded, s.Slotless = n.refusalsShown(), n.m.Overloaded(), n.m.Slotless()
-		s.NoLogin, s.LoginsSettled = n.m.NoLogin()
-		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
-		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
-			s.Behind = n.rec.behind + n.toApply()
-		}
-		s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
-		s.Superseded, s.Sealed = n.m.Superseded(), n.m.Sealed()
-		s.NoSlot, s.Out = n.noSlot(), n.m.HasLeft()
-		s.Truncated = !n.m.Online() && n.needsCopy()
-		s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck
+	s := Status{ID: n.cfg.ID, Status: n.statusOf(), Connected: n.up(), Generation: n.gen}
+	s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
+	s.Donor = n.rec.donor
+	s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
+	s.Refusals, s.Overloaded, s.Slotless = n.refusalsShown(), n.m.Overloaded(), n.m.Slotless()
+	s.NoLogin, s.LoginsSettled = n.m.NoLogin()
+	s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
+	if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
+		s.Behind = n.rec.behind + n.toApply()
 	}
-	switch {
-	case n.m != nil:
-		s.Status = n.statusOf()
-	case !n.started:
-		s.Status = mtm.StatusDisabled
-	case s.Connected.Contains(n.gen.Members):
-		s.Status = mtm.StatusOnline
-	default:
-		s.Status = mtm.StatusIsolated
-	}
+	s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
+	s.Superseded, s.Sealed = n.m.Superseded(), n.m.Sealed()
+	s.NoSlot, s.Out = n.noSlot(), n.m.HasLeft()
+	s.Truncated = !n.m.Online() && n.needsCopy()
+	s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck
 	doubtful := func(t *txn) bool {
 		if t.coord != nil {
 			s.InFlight += max(1, len(t.coord.parts))
@@ -135,14 +122,14 @@ func (n *Node) Status() Status {
 // InJournal reports whether all nodes have finished the transaction, this one too, and it has forgotten how: the journal may tell.
 // So it may of one of an earlier generation that is unknown here: it can have been part of an aborted group.
 func (n *Node) InJournal(gid mtm.GID) bool {
-	return !n.inBase(gid) && (n.isForgotten(gid) || n.m != nil && n.online() && gid.Gen < n.gen.Num && !n.mayReturn(gid) && n.Outcome(gid) == "")
+	return !n.inBase(gid) && (n.isForgotten(gid) || n.online() && gid.Gen < n.gen.Num && !n.mayReturn(gid) && n.Outcome(gid) == "")
 }
 
 // KnowsOnlyNumber reports whether the node knows that gid's origin and sequence number have committed, but not under which generation. Outcome
 // then holds only if gid was issued.
 func (n *Node) KnowsOnlyNumber(gid mtm.GID) bool {
 	_, exact := n.outcomes[gid]
-	return !exact && n.txnOrPart(gid) == nil && !n.inBase(gid) && n.m != nil && n.have[gid.Origin].Has(gid.Seq)
+	return !exact && n.txnOrPart(gid) == nil && !n.inBase(gid) && n.have[gid.Origin].Has(gid.Seq)
 }
 
 // What Outcome tells.

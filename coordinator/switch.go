@@ -3,18 +3,14 @@ package coordinator
 import (
 	"fmt"
 
-	"mtm"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
-// This file joins the brain with generations.Machine: leaving a generation, and becoming online in the next. Without
-// Config.Elections there is no machine, one generation, and every node is online in it.
+// This file joins the brain with generations.Machine: leaving a generation, and becoming online in the next.
 
 // startMachine begins elections with what the journal remembers of generations.
 func (n *Node) startMachine() {
-	if !n.cfg.Elections {
-		return
-	}
 	cfg := generations.Config{
 		ID: n.cfg.ID, Initial: n.cfg.Generation, Heartbeat: n.cfg.Heartbeat, Silence: n.cfg.Silence, Lull: n.cfg.Lull,
 		Referee: n.cfg.Referee, Life: n.cfg.Incarnation, AnyBase: n.cfg.Plant.AnyBase, ServeOn: n.cfg.Plant.ServeOn,
@@ -31,16 +27,13 @@ func (n *Node) startMachine() {
 }
 
 // online reports whether this node may commit.
-func (n *Node) online() bool { return n.m == nil || n.m.Online() }
+func (n *Node) online() bool { return n.m.Online() }
 
 // Electing reports whether ticks should come more often for a while.
-func (n *Node) Electing() bool { return n.m != nil && n.m.Electing() }
+func (n *Node) Electing() bool { return n.m.Electing() }
 
 // turn follows what the machine says, until it says nothing more.
 func (n *Node) turn() {
-	if n.m == nil {
-		return
-	}
 	for again := true; again; {
 		again = n.takeMachine()
 		if !n.m.Online() {
@@ -103,7 +96,7 @@ func (n *Node) leave() {
 }
 
 // stale: t belongs to a generation that this node has left, so it must not be prepared here any more.
-func (n *Node) stale(t *txn) bool { return n.m != nil && t.gid.Gen < n.gen.Num && !t.recovered }
+func (n *Node) stale(t *txn) bool { return t.gid.Gen < n.gen.Num && !t.recovered }
 
 // giveUp refuses what is not prepared yet.
 func (n *Node) giveUp(t *txn) {
@@ -143,7 +136,7 @@ func (n *Node) idle() bool {
 
 // advance brings a node that is not online nearer to it; it reports whether it became online.
 func (n *Node) advance() bool {
-	if !n.started || n.dropped() || n.leaving {
+	if n.dropped() || n.leaving {
 		return false
 	}
 	if n.sealed() {
@@ -211,7 +204,7 @@ func (n *Node) forgottenVector() (v mtm.Deps) {
 
 // keep holds a Prepare of a generation in which this node is not online yet; false: it is refused.
 func (n *Node) keep(p mtm.Prepare) bool {
-	if n.m == nil || p.GID.Gen < n.gen.Num || len(n.kept) >= maxKept {
+	if p.GID.Gen < n.gen.Num || len(n.kept) >= maxKept {
 		return false
 	}
 	if p.GID.Gen == n.gen.Num && (n.m.Online() || !n.gen.Members.Has(n.cfg.ID)) {
@@ -234,9 +227,6 @@ const maxKept = 4096
 // lease is until when this node may answer reads, by Tick's clock. What it took over undecided when it came back hides
 // rows that others may have shown already, so there is no lease before that is finished here.
 func (n *Node) lease() uint64 {
-	if n.m == nil {
-		return 0
-	}
 	end := n.m.LeaseEnd()
 	if end == 0 || !n.veiled {
 		return end
@@ -250,10 +240,10 @@ func (n *Node) lease() uint64 {
 	return end
 }
 
-// statusOf is the word for a node with elections.
+// statusOf is the word for this node.
 func (n *Node) statusOf() mtm.Status {
 	switch {
-	case !n.started, n.m.Detached():
+	case n.m.Detached():
 		return mtm.StatusDisabled
 	case n.m.Online() && n.noSlot():
 		return mtm.StatusRecovery
@@ -269,21 +259,17 @@ func (n *Node) statusOf() mtm.Status {
 	return mtm.StatusDisabled
 }
 
-// holdersOf is who has to finish an own transaction before it is let go: with elections the members of the current
+// holdersOf is who has to finish an own transaction before it is let go: the members of the current
 // generation only, since an excluded node recovers.
 func (n *Node) holdersOf(t *txn) mtm.NodeSet {
 	self := mtm.Nodes(n.cfg.ID)
 	switch {
 	case t.payload.Has(mtm.PayloadEmpty):
 		return self
-	case t.outcome == aborted && n.m != nil:
-		return t.coord.sent.Intersect(n.gen.Members).Union(self)
 	case t.outcome == aborted:
-		return t.coord.sent.Union(self)
-	case n.m != nil:
-		return n.gen.Members.Union(self)
+		return t.coord.sent.Intersect(n.gen.Members).Union(self)
 	}
-	return n.gen.Configured
+	return n.gen.Members.Union(self)
 }
 
 // waitedFor is who must have an own committed transaction before its client is told: the members of its generation, but
@@ -293,7 +279,7 @@ func (n *Node) waitedFor(t *txn) mtm.NodeSet {
 	if t.outcome != committed || t.payload.Has(mtm.PayloadWaitLocal) {
 		return self
 	}
-	if n.m != nil && t.gid.Gen < n.gen.Num && n.established {
+	if t.gid.Gen < n.gen.Num && n.established {
 		return t.coord.members.Intersect(n.gen.Members).Union(self)
 	}
 	return t.coord.members

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // The transcripts in testdata: events in, Ready out. Rewrite them with go test ./coordinator -rewrite, and read the
@@ -31,15 +31,15 @@ import (
 //	slotlost node=                recaptured node= [prepared=gid,…] [failed]
 //	status node= | outcome node= gid= | behind node= of=
 //
-// With elections (cluster nodes=3 elections), heartbeats and campaigns are not shown:
+// Heartbeats and campaigns are not shown:
 //
 //	elapse nodes= to=             time passes for these nodes, in steps of 20 ms, and what they say about generations arrives
 //	stream node= [gid= committed|aborted|undecided] [mark=] [end]    the donor's next message to a node that recovers
 //	dropnode node= target=        an operator asks node to have target configured no more
-//	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
-//	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
+//	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 referee)
+//	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
-//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=] [slow=]; up [old])
+//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 groups onetrip [wary=] [carry=] [slow=])
 //	probed node= [usercode]       the latency probe has ended
 //	reader node=                  a client is about to read (applied … noreaders)
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
@@ -48,7 +48,7 @@ func TestTranscripts(t *testing.T) {
 		var s *stage
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "cluster" {
-				cfg := Config{Elections: d.HasArg("elections"), Referee: d.HasArg("referee"), Lull: uint64(argInt(d, "lull", 0))}
+				cfg := Config{Referee: d.HasArg("referee"), Lull: uint64(argInt(d, "lull", 0))}
 				s = newStage(t, argInt(d, "nodes", 3), withShortcuts(cfg, d))
 				s.out.Reset()
 				return "ok\n"
@@ -66,6 +66,7 @@ type stage struct {
 	cfg      Config
 	all      mtm.NodeSet
 	nodes    map[mtm.NodeID]*Node
+	checkers map[mtm.NodeID]*Checker
 	journals map[mtm.NodeID][]mtm.Record
 	lives    map[mtm.NodeID]uint64
 	network  []mtm.Message
@@ -76,7 +77,8 @@ type stage struct {
 
 func newStage(t *testing.T, nodes int, cfg Config) *stage {
 	s := &stage{
-		t: t, nodes: map[mtm.NodeID]*Node{}, journals: map[mtm.NodeID][]mtm.Record{}, lives: map[mtm.NodeID]uint64{},
+		t: t, nodes: map[mtm.NodeID]*Node{}, checkers: map[mtm.NodeID]*Checker{},
+		journals: map[mtm.NodeID][]mtm.Record{}, lives: map[mtm.NodeID]uint64{},
 	}
 	for id := mtm.NodeID(1); id <= mtm.NodeID(nodes); id++ {
 		s.all = s.all.With(id)
@@ -108,14 +110,14 @@ func (s *stage) startWith(id mtm.NodeID, prepared, committed []mtm.GID) {
 		n.Replay(r)
 	}
 	s.lives[id]++
-	s.nodes[id] = n
-	n.Start(prepared, committed...)
+	s.nodes[id], s.checkers[id] = n, new(Checker)
+	n.Start(0, prepared, committed...)
 	s.drain(id)
 }
 
 func (s *stage) linkUp(id mtm.NodeID) {
 	for _, peer := range s.all.Without(id).IDs() {
-		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true, Pledges: true, Outvotes: true})
+		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer]})
 	}
 }
 
@@ -126,6 +128,7 @@ func (s *stage) step(id mtm.NodeID, ev Event) {
 
 // drain does what a loop does: it journals, and puts messages into the network.
 func (s *stage) drain(id mtm.NodeID) {
+	require.NoError(s.t, s.checkers[id].Check(s.nodes[id]), "node %d", id)
 	r := s.nodes[id].Ready()
 	say := func(format string, args ...any) {
 		line := fmt.Sprintf("%d: %s", id, fmt.Sprintf(format, args...))
@@ -147,6 +150,10 @@ func (s *stage) drain(id mtm.NodeID) {
 		s.journals[id] = append(s.journals[id], rec)
 	}
 	for _, m := range r.Send {
+		switch m.Body.(type) {
+		case mtm.LockReport, mtm.LockReply: // package locks has the transcripts of these
+			continue
+		}
 		if aboutGenerations(m.Body) {
 			s.network = append(s.network, m)
 			continue
@@ -269,8 +276,7 @@ func (s *stage) command(d *datadriven.TestData) {
 	case "elapse":
 		s.elapse(strings.Split(argString(d, "nodes"), ","), uint64(argInt(d, "to", 0)))
 	case "up":
-		s.step(id, PeerUp{Node: mtm.NodeID(argInt(d, "peer", 0)), Incarnation: uint64(argInt(d, "incarnation", 1)),
-			Groups: !d.HasArg("old"), OneTrip: !d.HasArg("old"), Pledges: !d.HasArg("old")})
+		s.step(id, PeerUp{Node: mtm.NodeID(argInt(d, "peer", 0)), Incarnation: uint64(argInt(d, "incarnation", 1))})
 	case "numbered":
 		s.step(id, Numbered{GID: gid})
 	case "down":
@@ -299,11 +305,9 @@ func (s *stage) command(d *datadriven.TestData) {
 		st := s.nodes[id].Status()
 		fmt.Fprintf(&s.out, "%s connected=%v in-flight=%d undecided=%d in-doubt=%v\n",
 			st.Status, st.Connected, st.InFlight, st.Undecided, gidsOf(st.InDoubt))
-		if s.cfg.Elections {
-			fmt.Fprintf(&s.out, "%v online=%v lease until %d\n", st.Generation, st.Online, st.LeaseEnd)
-			if st.Dropped {
-				s.out.WriteString("dropped\n")
-			}
+		fmt.Fprintf(&s.out, "%v online=%v lease until %d\n", st.Generation, st.Online, st.LeaseEnd)
+		if st.Dropped {
+			s.out.WriteString("dropped\n")
 		}
 	case "behind":
 		of := s.nodes[mtm.NodeID(argInt(d, "of", 0))]

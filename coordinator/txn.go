@@ -1,6 +1,6 @@
 package coordinator
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // local is what this node's PostgreSQL holds of a transaction.
 type local int

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // followed is what the receiver of a payload was told of it.
@@ -151,15 +151,6 @@ func TestWhatWentAheadMustBeThePayloadOfItsMessage(t *testing.T) {
 	require.Equal(t, p.data, spilled(t, p.b, got))
 	_, err := os.Stat(filepath.Join(p.b.dir, p.got.spill))
 	require.ErrorIs(t, err, os.ErrNotExist)
-}
-
-func TestAnOldPeerIsSentNothingAhead(t *testing.T) {
-	p := startAhead(t, patience)
-	l := p.a.link(2)
-	l.mu.Lock()
-	l.features = 0 // as release 0.1.0 greets
-	l.mu.Unlock()
-	require.Nil(t, p.a.SendAhead(mtm.Nodes(2), "large2"))
 }
 
 func TestAPayloadThatIsProposedAgainGetsAFileOfItsOwn(t *testing.T) {

@@ -11,8 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
-	"mtm/proto"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -121,7 +120,7 @@ type progress struct {
 func (l *link) beginAhead(spill string) *aheadSend {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.up || !l.features.Has(proto.FeatureAhead) || len(l.ahead.open) >= aheadTransfers || l.ahead.open[spill] != nil {
+	if !l.up || len(l.ahead.open) >= aheadTransfers || l.ahead.open[spill] != nil {
 		return nil
 	}
 	s := &aheadSend{

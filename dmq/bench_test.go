@@ -3,7 +3,7 @@ package dmq
 import (
 	"testing"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // echo answers each message, from the sink.

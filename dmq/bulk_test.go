@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

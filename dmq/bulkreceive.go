@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	protobuf "google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 

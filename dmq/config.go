@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Sink takes what the queue brings. Calls about one peer come one at a time, in order; those about different peers may

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/remote"
-	"mtm/internal/base/socket"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/network/socket"
 )
 
 // run keeps the stream to the peer until ctx is done.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/remote"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/testutil/testsize"
 )
 
 // exact checks what a sink was told: messages ascend, without a gap but where the peer was reported down between.

@@ -5,25 +5,25 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/proto"
 )
 
-func TestAPeerIsSentOnlyWhatItUnderstands(t *testing.T) {
-	a, b, _, _ := pair(t, nil)
-	require.Equal(t, proto.Supported(), a.Features(2))
-	a.Send(mtm.Message{To: 2, Body: mtm.LockReply{Seq: 1}})
-	l := a.link(2)
-	l.mu.Lock()
-	l.features = 0 // as release 0.1.0 greets
-	l.mu.Unlock()
-	a.Send(mtm.Message{To: 2, Body: mtm.LockReply{Seq: 2}})
-	a.Send(msg(2, 3))
-	var got []mtm.Body
-	for _, s := range b.sink.waitMessages(t, 2) {
-		if s.message.Body != nil {
-			got = append(got, s.message.Body)
+func TestAPeerThatLacksARequiredFeatureIsRefused(t *testing.T) {
+	dir, n, as := alone(t)
+	cc := as(dir, "node-2")
+	for bit := proto.Features(1); bit < proto.Required; bit <<= 1 {
+		if !proto.Required.Has(bit) {
+			continue
 		}
+		h := hello()
+		h.Features = uint64(proto.Supported &^ bit)
+		_, err := greet(t, cc, h)
+		require.ErrorContains(t, err, "node 2 "+proto.TooOld)
 	}
-	require.Equal(t, []mtm.Body{mtm.LockReply{Seq: 1}, msg(2, 3).Body}, got)
+	require.Equal(t, "node 2 "+proto.TooOld, n.link(2).snapshot().LastError)
+
+	_, err := greet(t, cc, hello())
+	require.NoError(t, err, "it has been upgraded to the previous release")
+	require.Equal(t, proto.Required, n.Features(2))
+	require.NotContains(t, n.link(2).snapshot().LastError, proto.TooOld)
 }

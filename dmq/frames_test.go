@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

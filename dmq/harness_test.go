@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

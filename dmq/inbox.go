@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // event is one call of the sink: a message, or the link going up or down.

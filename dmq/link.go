@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/remote"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -77,6 +77,7 @@ type link struct {
 
 	mark     Mark // the most that the peer said of its journal
 	features proto.Features
+	tooOld   string // why the peer's last greeting was refused for its release; else empty
 
 	answered  time.Time // when the peer last answered a greeting or a heartbeat
 	lastAck   time.Time
@@ -172,6 +173,9 @@ var errTwin = errors.New("another process is already connected as this node: two
 func (l *link) greeted(s *stream, h *mtmpb.Hello) (mine end, received uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if err := l.admitLocked(proto.Features(h.Features)); err != nil {
+		return end{}, 0, err
+	}
 	mark := Mark{h.Member, h.Record}
 	if mark.olderThan(l.mark) {
 		l.logger().Warn("an older copy of this peer is refused", keyRecord, mark.Record, keyWas, l.mark.Record)

@@ -1,6 +1,7 @@
 package dmq
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,9 +14,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	protobuf "google.golang.org/protobuf/proto"
 
-	"mtm"
-	"mtm/internal/base/remote"
-	"mtm/internal/base/socket"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/network/socket"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -180,9 +181,6 @@ func (q *Queue) Send(m mtm.Message) {
 	if up, _ := l.isUp(); !up {
 		return
 	}
-	if need := proto.Needs(m.Body); need != 0 && !q.Features(m.To).Has(need) {
-		return
-	}
 	p := proto.EncodeMessage(m)
 	if _, err := proto.DecodeMessage(p); err != nil {
 		q.cfg.Logger.Error("dropped an invalid outgoing message", keyPeer, int(m.To), keyError, err)
@@ -270,7 +268,7 @@ func (l *link) snapshot() PeerStats {
 		Node: l.node, Connected: l.up, Incarnation: l.theirs.incarnation, Journal: l.mark, RTT: l.rtt,
 		Queued: len(l.queue) + l.large.len(), QueuedBytes: l.bytes,
 		Sent: l.stats.sent, Received: l.stats.received, Connects: l.stats.connects, Downs: l.stats.downs,
-		LastError: l.lastErr,
+		LastError: cmp.Or(l.tooOld, l.lastErr),
 	}
 }
 

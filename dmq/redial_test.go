@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
 
@@ -32,7 +33,7 @@ func TestGreetingEndsADialThatHangs(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { _, err := l.reachAnew(ctx); ended <- err }()
 	require.Eventually(t, func() bool { l.mu.Lock(); defer l.mu.Unlock(); return l.redial != nil }, time.Minute, time.Millisecond)
-	_, _, err = l.greeted(&stream{}, &mtmpb.Hello{End: end{1, 1}.encode()})
+	_, _, err = l.greeted(&stream{}, &mtmpb.Hello{End: end{1, 1}.encode(), Features: uint64(proto.Supported)})
 	require.NoError(t, err)
 	require.ErrorIs(t, <-ended, errStale)
 }

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -57,7 +57,7 @@ func alone(t *testing.T, change ...func(*Config)) (dir string, n *node, as func(
 }
 
 func hello() *mtmpb.Hello {
-	return &mtmpb.Hello{Version: proto.WireVersion, Cluster: "test", From: 2, To: 1,
+	return &mtmpb.Hello{Version: proto.WireVersion, Cluster: "test", From: 2, To: 1, Features: uint64(proto.Required),
 		End: &mtmpb.End{Incarnation: 7, Session: 1}}
 }
 

@@ -88,7 +88,7 @@ func (o *outgoing) greet() error {
 	mark := l.cfg.Mark()
 	err := o.rpc.Send(&mtmpb.LinkFrame{Hello: &mtmpb.Hello{
 		Version: proto.WireVersion, Cluster: l.cfg.Cluster, From: uint32(l.cfg.Node), To: uint32(l.node),
-		End: mine.encode(), First: first, Member: mark.ID, Record: mark.Record, Features: uint64(proto.Supported()),
+		End: mine.encode(), First: first, Member: mark.ID, Record: mark.Record, Features: uint64(proto.Supported),
 	}})
 	if err != nil && !errors.Is(err, io.EOF) { // EOF: Recv knows why
 		return err

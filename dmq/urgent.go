@@ -7,7 +7,7 @@ import (
 
 	protobuf "google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 

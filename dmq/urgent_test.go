@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // A lease must not wait behind data: neither in the queue of the sender, nor in the inbox of the receiver.

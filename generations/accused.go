@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // A node is normally excluded as slow by its latency samples. This file handles two special cases. An accused member is excluded on the report of one
 // member whose commits it holds up. A loaded or busy member gets a higher floor.

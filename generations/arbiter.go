@@ -3,7 +3,7 @@ package generations
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Arbiter is the referee of a two-node cluster: one row, which names the node that may go on alone. It is pure; whoever

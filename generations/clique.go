@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // Clique is the largest set of nodes that all see each other, both ways: links[i] is what node i sees, itself counted
 // or not. Of several the one with the smallest bitmask wins, so that all nodes with the same view agree.

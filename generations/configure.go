@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is about changes of the configured nodes, one at a time: a node asks to be added when it has caught up, or a
 // member asks for another to be dropped. Two generations whose configured nodes differ by at most one have a voter in

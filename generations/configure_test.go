@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // changing is a world in which nodes are dropped and added, and transactions commit: a counter that all members of a

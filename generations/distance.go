@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file adapts leases and deadlines to nodes that are far apart. Each heartbeat asks for a lease that suits the measured round trip, and its
 // acknowledgement grants one.

@@ -18,7 +18,7 @@
 //   - E1: elected is who has the vote of every proposed member, and they are a majority of the configured.
 //   - C1: the configured nodes change one at a time, by a generation that has the votes of a majority of the old and of the
 //     new ones, each of them (but for who is added) online in the generation that the change starts from. See
-//     configure.go, and docs/design-generations.md for why.
+//     configure.go, and docs/contributing/design-generations.md for why.
 //   - C2: a node votes only for generations with the configured nodes of its own generation, or for a change of them.
 //   - C3: a node that goes on alone votes for no change of them while it holds a transaction of the pair in doubt.
 //   - D1: donors are the voters with the highest LastOnline; they hold everything that was ever committed, since every

@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // Tick moves the clock, in milliseconds, never back.
 func (m *Machine) Tick(now uint64) {

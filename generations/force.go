@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file implements the forced quorum. Whether a node is sealed or superseded needs no journal record: it follows from the epochs of the node's
 // last vote and of its generation.

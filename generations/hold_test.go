@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Who is on hold stands for nothing and votes for nothing, also what it was asked before; afterwards it does again.

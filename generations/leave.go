@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is about a node that is being stopped. Its heartbeats say how far it is:
 //

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // three are machines that have heard each other.

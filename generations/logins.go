@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file excludes members whose PostgreSQL takes no login. Such a member serves no new client, and holds up all commits as soon as it needs
 // another apply worker.

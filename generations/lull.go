@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file implements the lull, which precedes a planned change: a node leaves, returns, is added or is dropped. The node that plans the change asks
 // for a lull by an ID in its heartbeats. The members then begin no commit, and each echoes the ID once it is quiet: it has no commit that is still

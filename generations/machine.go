@@ -3,7 +3,7 @@ package generations
 import (
 	"cmp"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Config is what a Machine must be told. Times are milliseconds.
@@ -27,10 +27,9 @@ type Config struct {
 
 // Times that are the same on all nodes, in milliseconds.
 const (
-	Lease      = 140                  // how long an acknowledged heartbeat lets a node answer reads, at least
-	promise    = Lease + Lease/10 + 1 // how long a voter keeps to it: clocks drift
-	patience   = 5 * promise          // what a vote, or a referee's word, is good for without news
-	MaxSilence = patience - 25        // the longest Silence that releases up to 0.3.0 heed
+	Lease    = 140                  // how long an acknowledged heartbeat lets a node answer reads, at least
+	promise  = Lease + Lease/10 + 1 // how long a voter keeps to it: clocks drift
+	patience = 5 * promise          // what a vote, or a referee's word, is good for without news
 )
 
 func (c Config) withDefaults() Config {

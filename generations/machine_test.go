@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // world runs machines under a random network and checks the rules of doc.go after every step. Recovery is played by

@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file keeps a flapping node from disturbing the others again and again. Each member counts a peer's losses: the times that the peer has dropped
 // out of the generation. Its heartbeats tell an excluded peer how long it is kept out, that is, must wait before rejoining. No safety rule depends on

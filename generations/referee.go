@@ -1,6 +1,6 @@
 package generations
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file is what a node of a two-node cluster does about its referee (Arbiter): ask for a grant when it has lost its
 // peer, and clear the grant when both are online again.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // pair is two machines with a referee, which hear each other unless they are cut off, and the referee unless it is down.

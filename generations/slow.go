@@ -3,7 +3,7 @@ package generations
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file detects members that answer, but slowly. Each node's heartbeats carry its pace, with its suspects: the members that it finds slow. When

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"strings"
@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
 )
 

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/apply"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -24,7 +24,7 @@ type soleWorker struct {
 }
 
 func newSoleWorker(p *pair) soleWorker {
-	s, err := executor.OpenSession(p.T.Context(), &p.B.Cfg, 99, pgpool.Foreign.Named("sole worker"), nil)
+	s, err := executor.OpenSession(p.T.Context(), &p.B.Cfg, 99, pgpool.Repair.Named("sole worker"), nil)
 	require.NoError(p.T, err)
 	p.T.Cleanup(s.Close)
 	return soleWorker{p, s}
@@ -72,7 +72,9 @@ func TestSetsCarryEveryType(t *testing.T) {
 	defs, values := typeColumns()
 	var columns, row, sets []string
 	for i, def := range defs {
-		if !strings.HasSuffix(def, " mood[]") && !strings.HasSuffix(def, " pair_t[]") { // these go row by row
+		rowByRow := strings.HasSuffix(def, " mood[]") || strings.HasSuffix(def, " pair_t[]")
+		lossy := strings.Contains(def, " xml") || strings.Contains(def, " tsquery") // beside these, arrays go row by row too
+		if !rowByRow && !lossy {
 			columns, row = append(columns, def), append(row, values[i])
 			sets = append(sets, fmt.Sprintf("c%d = %s", i, values[i]))
 		}
@@ -80,7 +82,7 @@ func TestSetsCarryEveryType(t *testing.T) {
 	w := newSoleWorker(newPair(t, typeSetup, "CREATE TABLE ty (id int PRIMARY KEY, "+strings.Join(columns, ", ")+")",
 		"CREATE TABLE whole (LIKE ty INCLUDING ALL); CREATE TABLE keyless (LIKE ty); CREATE TABLE rows (id int PRIMARY KEY, m mood[], p pair_t[])",
 		"ALTER TABLE whole REPLICA IDENTITY FULL; ALTER TABLE keyless REPLICA IDENTITY FULL",
-		"CREATE TABLE odd (m mood, e email, n posint, v int, PRIMARY KEY (e, n, m))"))
+		"CREATE TABLE odd (m mood, e email, n posint, v int, PRIMARY KEY (e, n, m))", "CREATE TABLE lossy (id int PRIMARY KEY, x xml, q tsquery)"))
 	for _, table := range []string{"ty", "whole", "keyless"} {
 		for _, sql := range []string{
 			"INSERT INTO " + table + " SELECT g, " + strings.Join(row, ", ") + " FROM generate_series(1, 10) g",
@@ -97,6 +99,9 @@ func TestSetsCarryEveryType(t *testing.T) {
 	w.commit("INSERT INTO odd SELECT 'sad', 'A@' || g, g, 0 FROM generate_series(1, 10) g", "UPDATE odd SET v = n")
 	require.Equal(t, 20, w.Same("rows", "odd"))
 	require.Equal(t, 1, w.statements("odd"))
+	w.commit(`INSERT INTO lossy SELECT g, '<?xml version="1.0"?><a/>', 'a & (b & c)' FROM generate_series(1, 10) g`)
+	require.Equal(t, 10, w.Same("lossy"))
+	require.Equal(t, 1, w.statements("lossy"))
 }
 
 // Random statements that change many rows, of tables on which a set could go wrong.

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/apply"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -176,6 +176,9 @@ func TestAClientInTheWayLoses(t *testing.T) {
 		result := make(chan error, 1)
 		if statement != "" {
 			go func() { result <- postgres.Run(context.Background(), client, statement) }()
+			pgtest.Until(t, "it sleeps", func() bool { // else it would be idle, and be terminated
+				return len(p.B.Rows(fmt.Sprint("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND pid = ", client.PID()))) > 0
+			})
 		}
 		p.Commit(fmt.Sprintf("UPDATE t SET v = %d", i+1))
 		pgtest.Until(t, "it is told of", func() bool { return pgtest.Wait(t, p.Sink.Conflicts, "Conflict") == client.PID() }) // the last one maybe twice

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )

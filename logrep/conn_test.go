@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -79,7 +79,7 @@ func TestServersWithoutTLSAreAskedOnce(t *testing.T) {
 			dials++
 			return dial(ctx, network, addr)
 		}
-		conn, err := Own(conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(t.Context(), conf) })
+		conn, err := pgpool.Open(t.Context(), pgpool.Repair, conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(t.Context(), conf) })
 		require.NoError(t, err)
 		postgres.CloseConn(conn)
 	}

@@ -1,15 +1,12 @@
-package postgres
+package logrep
 
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strconv"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Databases manages the replicated databases other than the main database, which Config.DSN names.
@@ -35,7 +32,7 @@ type Databases interface {
 // ErrNoDatabase is wrapped in the error for a connection to a replicated database that was dropped, or is not created yet.
 var ErrNoDatabase = errors.New("no such replicated database")
 
-// In returns a copy of c for the node's database id. WithDefaults must have been applied to c.
+// In returns a copy of c for the node's database id.
 func (c Config) In(id mtm.DatabaseID) Config {
 	c.Database, c.Catalog = id, c.Catalog.In(id)
 	return c
@@ -52,25 +49,6 @@ func (c Config) locate(ctx context.Context, conf *pgconn.Config) error {
 		return ErrNoDatabase
 	}
 	return c.Databases.Locate(ctx, c.Database, conf)
-}
-
-// recoveredPrefix begins the names under which a node that is catching up prepares changes, to commit them atomically across databases.
-const recoveredPrefix = "mtm-recovered-"
-
-// RecoveredName returns the name for PREPARE TRANSACTION that a node uses in database id while it catches up on a batch of missed transactions. at is
-// the position of the batch's last transaction in the stream of those that the node missed.
-func RecoveredName(at uint64, id mtm.DatabaseID) string {
-	return fmt.Sprintf("%s%d-%d", recoveredPrefix, at, id)
-}
-
-// ParseRecoveredName parses the name of a transaction that this node prepared in database id while catching up. at is its batch's position in the
-// stream of missed transactions. ok is false for any other name.
-func ParseRecoveredName(name string) (at uint64, id mtm.DatabaseID, ok bool) {
-	first, second, _ := strings.Cut(strings.TrimPrefix(name, recoveredPrefix), "-")
-	at, _ = strconv.ParseUint(first, 10, 64)
-	number, _ := strconv.ParseUint(second, 10, 64)
-	id = mtm.DatabaseID(number)
-	return at, id, name == RecoveredName(at, id)
 }
 
 // OthersOrigin returns the name of the replication origin that recovery uses outside the main database, in one database at a time.

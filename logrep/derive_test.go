@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -6,10 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/payload"
 )
 
 // derived has a function whose result shows many settings, in a table with a key and in an ordinary role's table without one.
@@ -77,15 +77,15 @@ func TestEachTransactionOfAGroupHasItsSettings(t *testing.T) {
 	testsize.Long(t)
 	p := newPair(t, weakRole, derived)
 	unset := []mtm.Payload{p.Committed("INSERT INTO keyed VALUES (1)").Payload, p.Committed("INSERT INTO keyed VALUES (2)").Payload}
-	require.False(t, payload.Joinable(unset[0]))
+	require.False(t, payload.Joiner{}.Joinable(unset[0]))
 	tenants := func(from int) mtm.Payload {
 		var parts []mtm.Payload
 		for id := from; id < from+3; id++ {
 			c := p.Committed(fmt.Sprintf("SET LOCAL app.tenant = %[1]d; INSERT INTO keyed VALUES (%[1]d)", id))
-			require.True(t, payload.Joinable(c.Payload))
+			require.True(t, payload.Joiner{}.Joinable(c.Payload))
 			parts = append(parts, c.Payload)
 		}
-		return payload.Join(parts)
+		return payload.Joiner{}.Join(parts)
 	}
 	for _, one := range []mtm.Payload{tenants(10), unset[0]} {
 		gid := p.GID()

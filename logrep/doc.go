@@ -1,5 +1,5 @@
-// Package logrep is all of mtm that touches PostgreSQL for replication. It holds what the parts share (Config, Catalog, Spills), and
-// creates the parts, each of which has a Run that blocks:
+// Package logrep configures the parts of mtm that touch PostgreSQL for replication, and opens their sessions, all with the same settings and
+// notation for values. The parts lie below it. Each takes a Config, and has a Run that blocks:
 //
 //   - [mtm/logrep/capture] reads the logical slot, and delivers each transaction that this node prepared as an mtm.Payload.
 //   - [mtm/logrep/apply] runs the payloads of other nodes and prepares them, and finishes prepared transactions.

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -102,6 +102,26 @@ func TestAFeedShowsWhatTheOriginDid(t *testing.T) {
 
 	p.A.Exec(dropFeed)
 	p.B.Exec(dropFeed)
+}
+
+// The payload does not tell whether the unlogged partition was truncated too, so the peer cannot truncate the root.
+func TestATruncateThatAFeedWouldMissIsRefused(t *testing.T) {
+	p := newPair(t, `CREATE TABLE root (id int) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF root FOR VALUES IN (1);
+		CREATE TABLE two PARTITION OF root FOR VALUES IN (2); CREATE UNLOGGED TABLE rest PARTITION OF root DEFAULT;
+		CREATE PUBLICATION feed FOR TABLE root WITH (publish_via_partition_root)`)
+	p.Commit("TRUNCATE root") // nobody reads the publication
+	p.B.Exec(createFeed)
+	defer p.B.Exec(dropFeed)
+	p.Commit("TRUNCATE one") // one server would not send that either
+
+	missed := p.Prepare("TRUNCATE root")
+	refusal := p.Apply(missed)
+	require.NotNil(t, refusal)
+	require.Contains(t, refusal.Msg, "publication feed would miss the TRUNCATE of public.root")
+	p.Finish(missed.GID, false)
+
+	p.B.Exec("ALTER PUBLICATION feed SET (publish_via_partition_root = false)")
+	p.Commit("TRUNCATE root")
 }
 
 func TestOrderIsKeptOnlyWhileThereIsAFeed(t *testing.T) {

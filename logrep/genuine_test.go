@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
 )
 

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -37,7 +37,7 @@ func TestABackendThatMissedItsLockIsWoken(t *testing.T) {
 	dog, params := executor.NewWatchdog(p.B.Cfg), map[string]string{}
 	p.Run(dog.Run)
 	postgres.NoticeWaits(params, time.Millisecond)
-	s, err := executor.NewSession(t.Context(), &p.B.Cfg, pgpool.Foreign.Named("sleeper"), params, func() {})
+	s, err := executor.NewSession(t.Context(), &p.B.Cfg, pgpool.Repair.Named("sleeper"), params, func() {})
 	require.NoError(t, err)
 	defer s.Close()
 	dog.Watch(s, "sleeper", nil)

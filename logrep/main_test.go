@@ -1,11 +1,11 @@
-package logrep
+package logrep_test
 
 import (
 	"testing"
 
+	"mtm/logrep"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/internal/postgres"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -18,7 +18,7 @@ type pair struct {
 
 func newPair(t testing.TB, setup ...string) *pair {
 	p := &pair{}
-	p.Pair = pgtest.NewPair(t, func(cfg postgres.Config, sink *pgtest.Sink) pgtest.Capturer {
+	p.Pair = pgtest.NewPair(t, func(cfg logrep.Config, sink *pgtest.Sink) pgtest.Capturer {
 		p.capture = capture.NewCapture(cfg, sink)
 		return p.capture
 	}, setup...)

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )

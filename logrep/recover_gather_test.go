@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"bytes"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/recovery"
 )

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"context"
@@ -11,13 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
 	"mtm/logrep/recovery"
+	"mtm/logrep/slots"
 )
 
 func ddlNote(text string) string {

@@ -1,4 +1,4 @@
-package postgres
+package logrep
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package logrep
+package logrep_test
 
 import (
 	"fmt"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -35,10 +35,10 @@ var survivors = map[string]string{
 	"json": `E' {"a" :\t1, "a": "\\u0000"}\n' ; E'\n\n1'`, "jsonb": `'[1e40, -0, 1.10, "\n"]' ; 'null'`,
 	"jsonpath": `'$.a + (1 + 2)' ; '(-1).a' ; '($ > 1).type()' ; 'strict $.**{2 to last}."a\u0001"[last]' ; '$ ? (@ like_regex "a\\b" flag "qi")'`,
 	"tsvector": `'' ; array_to_tsvector(ARRAY['a b', 'c\', '''']) ; 'a:16383'::tsvector || 'a:16383A b:5'`,
-	"tsquery":  `'a & (b & c)' ; 'a <-> (b <-> c)' ; '!!a:*AB <0> b' ; tsquery_phrase('a', 'b', 16384) ; ''`,
+	"tsquery":  `'a & (b & c)' ; 'a <-> (b <-> c)' ; '!!a:*AB <0> b' ; '!(a | (b | !!c:*D)) & (''d''''\\\\é'' & (e <300> f <-> g & h))' ; tsquery_phrase('a', 'b', 16384) ; ''`,
 	"xml": `'' ; E'\n' ; E'\n\n' ; E'\n<a/>' ; E'\n\n\n<a b="\\">,;(){}</a>\n' ; E'\r\n\n<a/>' ; E'<?xml version="1.0"?>\n\n<a/>' ; ` +
 		`E'<?xml version="1.0" encoding="LATIN1"?>\n\n\n<a>é</a>' ; E'<?xml version=''1.0'' standalone=''yes''?>\n\n<a/>' ; E'<?xml version="1.1"?>\n\n<a/>' ; ` +
-		`XMLPARSE(DOCUMENT E'\n\n<!DOCTYPE a [<!ENTITY e "x">]><a>&e;</a>') ; E'\n\ntext<a/><b/>' ; 'NULL' ; (xpath('/a/text()', E'<a>\n\nx</a>'))[1]`,
+		`E'<?xml   version = ''1.0''   ?>\n<a/>' ; XMLPARSE(DOCUMENT E'\n\n<!DOCTYPE a [<!ENTITY e "x">]><a>&e;</a>') ; E'\n\ntext<a/><b/>' ; 'NULL' ; (xpath('/a/text()', E'<a>\n\nx</a>'))[1]`,
 	"aclitem": "makeaclitem(0, 10, 'SELECT', false)", "pg_snapshot": "'10:20:10,10,14'", "txid_snapshot": "'10:20:'",
 	"regclass": "0 ; 'pg_class'", "regcollation": `'"C"'`, "regconfig": "'english'", "regdictionary": "'simple'", "regnamespace": "'public'",
 	"regoper": "0 ; '||/'", "regoperator": "'+(int,int)'", "regproc": "0 ; 'now' ; 16000", "regprocedure": "'abs(int)'", "regrole": "10",
@@ -105,6 +105,7 @@ func TestEveryBuiltInTypeSurvives(t *testing.T) {
 	for _, step := range steps {
 		all = append(all, p.Commit(step...))
 		require.Greater(t, p.Same(tables...), len(tables))
+		p.sameUnprinted()
 	}
 
 	p.B.Exec("TRUNCATE " + strings.Join(tables, ", "))
@@ -114,6 +115,47 @@ func TestEveryBuiltInTypeSurvives(t *testing.T) {
 	}
 	sink.Reach(uint64(len(all)))
 	require.Greater(t, p.Same(tables...), len(tables))
+	p.sameUnprinted()
+}
+
+// sameUnprinted compares what the output of xml and tsquery leaves out, in the tables of nestedSQL.
+func (p *pair) sameUnprinted() {
+	p.T.Helper()
+	for typ, stored := range map[string]string{"xml": "v::text", "tsquery": "tsquerysend(v)::text"} {
+		p.sameRows(fmt.Sprintf(`SELECT concat(n, ARRAY(SELECT %s FROM unnest(ARRAY[plain::d_%s, (one).v, (many[4]).a[2], list[0][-3], list[1][-2]]) v)) COLLATE "C"
+			FROM t_%[2]s ORDER BY 1`, stored, typ))
+	}
+}
+
+func (p *pair) sameRows(query string) []string {
+	p.T.Helper()
+	rows := p.A.Rows(query)
+	require.Equal(p.T, rows, p.B.Rows(query))
+	return rows
+}
+
+// Rows that print alike are told apart, and a change that does not show in print arrives.
+func TestWhatIsNotPrintedArrives(t *testing.T) {
+	const declared, long = `'<?xml version="1.0"?>'`, `'<a>' || (SELECT string_agg(md5(g::text), 'é') FROM generate_series(1, 300) g) || '</a>'`
+	setup := `CREATE TABLE keyed (n int PRIMARY KEY, x xml, size int GENERATED ALWAYS AS (length(x::text)) STORED);
+		CREATE TABLE keyless (n int, x xml); ALTER TABLE keyless OWNER TO weak, REPLICA IDENTITY FULL`
+	bothWays(t, []string{weakRole, setup}, func(t *testing.T, p *pair, commit func(...string)) {
+		for _, table := range []string{"keyed", "keyless"} {
+			for _, sql := range []string{
+				"INSERT INTO # (n, x) VALUES (1, (" + declared + " || '<a/>')::xml), (2, (" + declared + " || " + long + ")::xml), (3, (chr(10) || " + long + ")::xml)",
+				"UPDATE # SET n = n + 10",
+				"UPDATE # SET x = concat(x)::xml WHERE n < 13",
+				`UPDATE # SET x = ('<?xml version=''1.0''  standalone="no"?>' || x::text)::xml`,
+				"UPDATE # SET x = NULL WHERE n = 11",
+			} {
+				commit(strings.ReplaceAll(sql, "#", table))
+				require.Len(t, p.sameRows("SELECT concat(t, x::text) FROM "+table+" t ORDER BY n"), 3, sql)
+			}
+		}
+		commit("TRUNCATE keyless", "INSERT INTO keyless VALUES (1, '<a/>'), (1, ("+declared+" || '<a/>')::xml), (1, E'\n<a/>')")
+		commit("DELETE FROM keyless WHERE x::text LIKE '<?%'")
+		require.Equal(t, []string{"|4", "|5"}, p.sameRows("SELECT length(x::text) FROM keyless ORDER BY 1"))
+	})
 }
 
 // refusalOf prepares a transaction on the origin, and returns capture's refusal of it.
@@ -163,7 +205,7 @@ func TestOriginRefusesValuesThatDoNotSurvive(t *testing.T) {
 	require.Equal(t, 2, p.Same("spans", "boxes"))
 }
 
-// The peer's a & b & c is nested otherwise than the origin's, so that "=" does not find it by its text.
+// The text of a & (b & c) is read as another value, so that "=" does not find the row by it.
 func TestKeyThatItsTextDoesNotEqual(t *testing.T) {
 	p := newPair(t, "CREATE TABLE k (q tsquery PRIMARY KEY, v int); INSERT INTO k VALUES ('a & (b & c)', 1), ('a | (b | c)', 1)")
 	p.Commit("UPDATE k SET v = 2", "DELETE FROM k WHERE q = 'a | (b | c)'")

@@ -1,3 +1,3 @@
 // Package operator is the folder of the operator's procedures, which mtmctl runs and mtmd never imports. What both programs need is in
-// [mtm/internal/cluster].
+// [mtm/admin].
 package operator

@@ -1,5 +1,5 @@
 // Package proto maps the vocabulary (package mtm) to bytes and back: messages as nodes send them, records as the
-// journal keeps them. mtm.proto is the definition, package mtmpb what protoc makes of it.
+// journal keeps them. The .proto files are the definition, package mtmpb what protoc makes of them.
 //
 // It owns the two format versions. WireVersion is told once per stream, in Hello and Welcome; RecordVersion is the
 // first byte of every record. A field is only ever added, so that a daemon understands its predecessor; a change
@@ -10,14 +10,12 @@
 // to its input only.
 package proto
 
-//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative mtm.proto operator.proto
-
-// The versions that this daemon writes. It reads MinWireVersion and MinRecordVersion and everything up to its own,
-// and also GroupRecordVersion, DatabaseRecordVersion and CarryRecordVersion.
+// The versions that this daemon writes. It reads MinWireVersion and MinRecordVersion and everything up to its own.
+// Version 2 of a record added groups and offers, 3 other databases than the home, and 4 carried parts and long leases.
 const (
 	WireVersion      = 1
 	MinWireVersion   = 1
-	RecordVersion    = 1
+	RecordVersion    = 4
 	MinRecordVersion = 1
 )
 

@@ -3,7 +3,7 @@ package proto
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 

@@ -6,34 +6,23 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-// What release 0.1.0 understands keeps its version, and what it would misread does not.
-func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
+func TestRecordsOfGroupsAndDatabasesAreReadBack(t *testing.T) {
 	parts := mtm.Parts{First: 3, Mask: 0b11}
-	for version, list := range map[byte][]mtm.Record{
-		RecordVersion: {mtm.RecPrepare{GID: gid, Payload: inline}, mtm.RecDecide{GID: gid}, mtm.RecRecover{GID: gid}, mtm.RecReserve{}},
-		GroupRecordVersion: {
-			mtm.RecVote{GID: gid}, mtm.RecDecide{GID: gid, Parts: parts}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts}},
-			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: parts}}, mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip}},
-		},
-		CarryRecordVersion: {
-			mtm.RecDecide{GID: gid, Parts: mtm.Parts{First: 3, Mask: 1}}, mtm.RecGeneration{LongestLease: 800},
-			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: mtm.Parts{First: 3, Mask: 0b11, Gen: 1}, Database: 1}},
-		},
-		DatabaseRecordVersion: {
-			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Database: 1 << 62}}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts, Database: 1}},
-		},
+	for _, r := range []mtm.Record{
+		mtm.RecVote{GID: gid}, mtm.RecDecide{GID: gid, Parts: parts}, mtm.RecDecide{GID: gid, Parts: mtm.Parts{First: 3, Mask: 1}},
+		mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip}}, mtm.RecGeneration{LongestLease: 800},
+		mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: mtm.Parts{First: 3, Mask: 0b11, Gen: 1}, Database: 1 << 62}},
+		mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts, Database: 1}},
 	} {
-		for _, r := range list {
-			data, err := AppendRecord(nil, r)
-			require.NoError(t, err)
-			require.Equal(t, version, data[0], "%+v", r)
-			back, err := ParseRecord(data)
-			require.NoError(t, err)
-			require.Equal(t, r, back)
-		}
+		data, err := AppendRecord(nil, r)
+		require.NoError(t, err)
+		require.EqualValues(t, RecordVersion, data[0])
+		back, err := ParseRecord(data)
+		require.NoError(t, err)
+		require.Equal(t, r, back)
 	}
 }
 

@@ -5,46 +5,11 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/seqhead"
-	"mtm/internal/base/turns"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
 // This file maps the messages of the lock manager.
-
-// Features is what a daemon understands beyond release 0.1.0. It is told in Hello.
-type Features uint64
-
-// The features. AllFeatures are those of release 0.2.0, and OwnFeatures those of 0.3.0.
-const (
-	FeatureLocks   Features = 1 << iota // LockReport and LockReply
-	FeatureGroups                       // Payload.Parts
-	FeatureOneTrip                      // PayloadOneTrip and Offer
-
-	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
-	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases
-)
-
-// Supported is the features of this daemon.
-func Supported() Features {
-	return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote | turns.Feature | anybytes.Feature | seqhead.Feature
-}
-
-// Has reports whether f includes all of need.
-func (f Features) Has(need Features) bool { return f&need == need }
-
-// Needs is what a peer must have to be sent body. One that lacks it would drop the link.
-func Needs(body mtm.Body) Features {
-	switch body.(type) {
-	case mtm.LockReport, mtm.LockReply:
-		return FeatureLocks
-	case mtm.Offer:
-		return FeatureOneTrip
-	}
-	return 0
-}
 
 func encodeLockReport(r mtm.LockReport) *mtmpb.Message_LockReport {
 	p := &mtmpb.LockReport{Epoch: encodeLockEpoch(r.Epoch), Seq: r.Seq, Full: r.Full, Probe: r.Probe, Dropped: convert[uint64](r.Dropped)}
@@ -58,8 +23,7 @@ func encodeLockReport(r mtm.LockReport) *mtmpb.Message_LockReport {
 	return &mtmpb.Message_LockReport{LockReport: p}
 }
 
-// encodeLockedName puts a row behind the name of its table and a zero byte, which no name has. So a master of release 0.2.0, which knows
-// no rows, keeps a queue for it as for a table of that name.
+// encodeLockedName puts a row behind the name of its table and a zero byte, which no name has.
 func encodeLockedName(k mtm.LockKey) []byte {
 	if k.Row == 0 {
 		return []byte(k.Table.Name)

@@ -3,9 +3,7 @@ package proto
 import (
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -128,18 +126,6 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 		return nil, fmt.Errorf("%T: %w", body, d.err)
 	}
 	return body, nil
-}
-
-// ParseMessage is DecodeMessage of encoded bytes, at most MaxRecord of them.
-func ParseMessage(data []byte) (mtm.Message, error) {
-	if len(data) > MaxRecord {
-		return mtm.Message{}, fmt.Errorf("message is too large (%d bytes, at most %d)", len(data), MaxRecord)
-	}
-	var p mtmpb.Message
-	if err := proto.Unmarshal(data, &p); err != nil {
-		return mtm.Message{}, fmt.Errorf("message: %w", err)
-	}
-	return DecodeMessage(&p)
 }
 
 // decoder keeps the first error, so that a decoding reads as a list of fields.

@@ -1,18 +1,9 @@
 package proto
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
-
-// FeatureCarry is groups of one part, parts of an earlier generation, and mtm.Error.NodeFault.
-const FeatureCarry Features = 1 << 6
-
-// FeatureOutvote is mtm.Error.Unable, and mtm.Pace.Outvoted.
-const FeatureOutvote Features = 1 << 8
-
-// CarryRecordVersion is the version of the records with such parts, or with a LongestLease. An older daemon would overlook both.
-const CarryRecordVersion = 4
 
 func encodePace(p mtm.Pace) *mtmpb.Pace {
 	if p == (mtm.Pace{}) {

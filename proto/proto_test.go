@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -103,12 +103,20 @@ func TestEveryKindIsHere(t *testing.T) {
 	require.Len(t, seen, (&mtmpb.Record{}).ProtoReflect().Descriptor().Oneofs().Get(0).Fields().Len())
 }
 
+func parseMessage(data []byte) (mtm.Message, error) {
+	var p mtmpb.Message
+	if err := proto.Unmarshal(data, &p); err != nil {
+		return mtm.Message{}, err
+	}
+	return DecodeMessage(&p)
+}
+
 func TestMessagesRoundTrip(t *testing.T) {
 	for _, b := range bodies {
 		m := mtm.Message{From: 1, To: 16, Body: b}
 		data, err := proto.Marshal(EncodeMessage(m))
 		require.NoError(t, err)
-		got, err := ParseMessage(data)
+		got, err := parseMessage(data)
 		require.NoError(t, err, "%T", b)
 		require.Equal(t, m, got)
 	}
@@ -164,7 +172,7 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.Error(t, err)
 	data, err := AppendRecord(nil, mtm.RecCheckpointEnd{})
 	require.NoError(t, err)
-	data[0] = CarryRecordVersion + 1
+	data[0] = RecordVersion + 1
 	_, err = ParseRecord(data)
 	require.ErrorContains(t, err, "version 5: this daemon reads 1 to 4")
 	_, err = ParseRecord([]byte{RecordVersion})
@@ -215,7 +223,7 @@ func FuzzParseMessage(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		m, err := ParseMessage(data)
+		m, err := parseMessage(data)
 		if err != nil {
 			return
 		}

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -17,7 +17,7 @@ func AppendRecord(buf []byte, r mtm.Record) ([]byte, error) {
 	if _, err := decodeRecord(p); err != nil {
 		return buf, err
 	}
-	return proto.MarshalOptions{}.MarshalAppend(append(buf, versionOf(r)), p)
+	return proto.MarshalOptions{}.MarshalAppend(append(buf, RecordVersion), p)
 }
 
 func encodeRecord(r mtm.Record) *mtmpb.Record {
@@ -60,8 +60,8 @@ func ParseRecord(data []byte) (mtm.Record, error) {
 	if len(data) == 0 {
 		return nil, errors.New("empty record")
 	}
-	if v := data[0]; v < MinRecordVersion || v > CarryRecordVersion {
-		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, CarryRecordVersion)
+	if v := data[0]; v < MinRecordVersion || v > RecordVersion {
+		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, RecordVersion)
 	}
 	if len(data) > MaxRecord {
 		return nil, fmt.Errorf("record is too large (%d bytes, at most %d)", len(data), MaxRecord)
@@ -103,7 +103,7 @@ func decodeRecord(p *mtmpb.Record) (mtm.Record, error) {
 		rec = d.recovery(p)
 	}
 	if rec == nil {
-		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", CarryRecordVersion)
+		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", RecordVersion)
 	}
 	if d.err != nil {
 		return nil, fmt.Errorf("%T: %w", rec, d.err)
@@ -118,7 +118,7 @@ func AboutRecovery(data []byte) bool {
 		return true // ParseRecord says what is wrong
 	}
 	switch data[1] >> 3 {
-	case 2, 3, 5, 6, 7, 8, 9, 12, 13, 15: // mtm.proto, message Record: promise, accept, reserve, …
+	case 2, 3, 5, 6, 7, 8, 9, 12, 13, 15: // journal.proto, message Record: promise, accept, reserve, …
 		return false
 	}
 	return true

@@ -3,11 +3,9 @@ package proto
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
-
-//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative referee.proto
 
 // EncodeRefereeRequest writes a question to the referee.
 func EncodeRefereeRequest(r mtm.RefereeRequest) *mtmpb.RefereeRequest {

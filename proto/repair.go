@@ -1,11 +1,9 @@
 package proto
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
-
-//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative repair.proto
 
 // EncodePosition encodes what a node in generation gen has finished.
 func EncodePosition(gen uint64, have []mtm.OriginHave) *mtmpb.CommitPosition {

@@ -5,8 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/proto/mtmpb"
+	"mtm/internal/mtm"
 )
 
 func TestQuotedRowsTravelApart(t *testing.T) {
@@ -16,12 +15,9 @@ func TestQuotedRowsTravelApart(t *testing.T) {
 		{Code: "42P01", Detail: "node 2"},
 	} {
 		sent := encodeError(e)
-		require.Equal(t, "node 2", sent.Detail, "an older release shows it")
+		require.Equal(t, "node 2", sent.Detail)
 		got, err := decodeError(sent)
 		require.NoError(t, err)
 		require.Equal(t, e, got)
 	}
-	older, err := decodeError(&mtmpb.Error{Code: "23505", Detail: `node 2, table "s"."t": secret`})
-	require.NoError(t, err)
-	require.Equal(t, &mtm.Error{Code: "23505", Rows: &mtm.QuotedRows{Text: `node 2, table "s"."t": secret`}}, older)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -67,8 +67,8 @@ func encodeError(e *mtm.Error) *mtmpb.Error {
 	var rows *mtmpb.QuotedRows
 	if e.Rows != nil {
 		rows = &mtmpb.QuotedRows{Schema: cut(e.Rows.Schema), Table: cut(e.Rows.Table), Text: cut(e.Rows.Text)}
-	} else if quotesRows(code) {
-		rows = &mtmpb.QuotedRows{}
+	} else {
+		rows = noQuotedRows(code)
 	}
 	return &mtmpb.Error{
 		Rows: rows, Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Public: cut(e.Public),
@@ -88,17 +88,11 @@ func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
 		Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint), Public: cut(p.Public),
 		Winner: winner, NodeFault: p.NodeFault, Unable: p.Unable,
 	}
-	switch {
-	case p.Rows.GetText() != "":
+	if p.Rows.GetText() != "" {
 		e.Rows = &mtm.QuotedRows{Schema: cut(p.Rows.Schema), Table: cut(p.Rows.Table), Text: cut(p.Rows.Text)}
-	case p.Rows == nil && quotesRows(p.Code) && e.Detail != "": // an older release's, of which no part is known to be harmless
-		e.Rows, e.Detail = &mtm.QuotedRows{Text: e.Detail}, ""
 	}
 	return e, err
 }
-
-// quotesRows reports whether PostgreSQL checks a role's rights before it gives it the DETAIL of an error with this valid code.
-func quotesRows(code string) bool { return code[:2] == "23" || code[:2] == "44" }
 
 func validCode(code string) bool {
 	if len(code) != 5 {

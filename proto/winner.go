@@ -3,11 +3,9 @@ package proto
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
-
-//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative winner.proto
 
 // EncodeWinner encodes a winner that is a session's. Each node knows a prepared one by itself, so that does not travel: the result is nil.
 func EncodeWinner(w *mtm.Winner) *mtmpb.Winner {

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/remote"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

@@ -3,7 +3,7 @@ package referee
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

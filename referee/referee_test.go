@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/proto/mtmpb"
 )
 

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/cert"
 	"mtm/generations"
-	"mtm/internal/base/remote"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/network/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -28,7 +28,7 @@ import (
 // Name is the referee's name in certificates.
 const Name = "referee"
 
-// ServerConfig is what a Server must be told. Every field is required, but for Logger.
+// ServerConfig is what a Server must be told. Every field is required, but for Logger and Refused.
 type ServerConfig struct {
 	Cluster  string
 	Dir      string       // where state.db lies
@@ -36,6 +36,7 @@ type ServerConfig struct {
 	TLS      *tls.Config  // must verify clients; package cert makes it
 	Version  string       // of mtmd, for mtmctl
 	Logger   *slog.Logger // nil: slog.Default()
+	Refused  func() error // says why changed certificate files are not in use; may be nil
 }
 
 // The bounds of what callers may cost.
@@ -78,6 +79,8 @@ type Status struct {
 	Holder    int    `json:"holder"` // 0: nobody
 	HolderGen uint64 `json:"holder_gen"`
 	Cleared   uint64 `json:"cleared_gen"` // both nodes were online together in this generation
+
+	RefusedFiles string `json:"refused_files,omitempty"` // certificate files that are not in use, and why
 }
 
 // NewServer opens the referee's file. Run must be called, and closes it.
@@ -244,7 +247,13 @@ func (s *Server) Call(_ context.Context, req *mtmpb.AdminRequest) (*mtmpb.AdminR
 	if req.GetMethod() != "status" {
 		return nil, status.Errorf(codes.Unimplemented, "a referee has no method %q", req.GetMethod())
 	}
-	text, err := json.Marshal(s.Status())
+	st := s.Status()
+	if s.cfg.Refused != nil {
+		if err := s.cfg.Refused(); err != nil {
+			st.RefusedFiles = err.Error()
+		}
+	}
+	text, err := json.Marshal(st)
 	if err != nil {
 		return nil, err
 	}

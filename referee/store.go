@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 var (

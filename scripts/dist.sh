@@ -12,7 +12,7 @@ trap 'wait; rm -rf "$work"' EXIT
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 # A version that is no release number, such as a commit's hash, follows the last release, in the order of the commits.
 VERSION=${VERSION:-devel}
-[[ $VERSION =~ ^v?[0-9]+\.[0-9] ]] || VERSION=0.6.0+git$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$VERSION
+[[ $VERSION =~ ^v?[0-9]+\.[0-9] ]] || VERSION=0.7.0+git$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$VERSION
 VERSION=${VERSION#v}
 # For dpkg and rpm, 1.0~rc1 comes before 1.0, and a hyphen starts the package's own revision.
 PACKAGE_VERSION=$(sed -E 's/-(alpha|beta|rc)/~\1/; s/-/+/g' <<<"$VERSION")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # scripts/test.sh TARGET runs the jobs of that target of make: test, test-ci, test-release, test-long, test-quick, test-race or test-matrix.
-# testcluster/testqueue chooses the jobs, whose commands use the functions below. docs/testing.md explains the tiers.
+# testcluster/testqueue chooses the jobs, whose commands use the functions below. docs/contributing/testing.md explains the tiers.
 # scripts/test.sh verdict sums up the last runs of test and test-ci. It fails if a job failed, a test has no tier, or a selected test did not run.
 #
 #   STEP="NAME..."  only these steps or jobs
@@ -104,7 +104,7 @@ esac
 
 begin "$TEST_TARGET"
 [ "$TEST_TARGET" != test-release ] || new_seeds
-export SEED=${SEED:-$(seed_of ':(glob)*.go' coordinator generations testcluster/sim ':!*_test.go' ':!coordinator/journal')}
+export SEED=${SEED:-$(seed_of internal/mtm coordinator generations testcluster/sim ':!*_test.go' ':!coordinator/journal')}
 export MTM_SEED=${MTM_SEED:-$(seed_of sql/gateway sql/statement)}
 use_memory
 export MTM_INITDB_CACHE=$TEST_TMP/initdb

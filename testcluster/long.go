@@ -3,7 +3,7 @@ package testcluster
 import (
 	"testing"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // Long marks a cluster test that takes minutes, so that go test -short skips it. Call it in the test function itself, not in a subtest or a

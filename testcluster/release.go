@@ -13,20 +13,6 @@ import (
 	"time"
 )
 
-// The commits of the releases whose clusters this version takes over.
-const (
-	FirstRelease = "a5c4038"  // 0.1.0
-	Release020   = "da77b3b"  // 0.2.0
-	Release030   = "e6519b56" // 0.3.0
-	Release040   = "60ebeeb6" // 0.4.0
-	Release050   = "366f822a" // 0.5.0
-)
-
-// LastRelease is the commit of release 0.2.0.
-//
-// Deprecated: Its value cannot follow later releases. Use [Release020], or the constant of a later release.
-const LastRelease = Release020
-
 // BuildRelease builds mtmd and mtmctl of a commit of this repository, and gives their directory. They report the commit as their
 // version: as given if it is a hash, and otherwise, as for a branch, its full hash.
 //

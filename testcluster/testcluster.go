@@ -14,7 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/testpg"
+	"mtm/internal/process/invariants"
+	"mtm/internal/testutil/testpg"
 	"mtm/testcluster/devcluster"
 )
 
@@ -33,6 +34,7 @@ type Cluster struct {
 	c        *devcluster.Cluster
 	excused  *[]string
 	database string // "": the home
+	operator bool   // sessions through a gateway ask to be served as an operator's
 }
 
 // Node is one of its nodes.
@@ -72,7 +74,7 @@ func Start(t testing.TB, o Options) *Cluster {
 		}
 		o.Mtmd = path
 	}
-	o.DieWithParent, o.Aged = true, o.Newborn == "" && o.SpareWAL == 0
+	o.DieWithParent, o.CheckInvariants, o.Aged = true, true, o.Newborn == "" && o.SpareWAL == 0
 	o.QuickRejoin = !o.AsShipped && !strings.Contains(strings.Join(o.MtmdSettings, " "), "rejoin_delay")
 	// Not t.TempDir: the user postgres must be able to enter it, and a path of a socket must stay short.
 	dir, err := os.MkdirTemp(parentDir(o), "mtm-")
@@ -104,6 +106,10 @@ func Start(t testing.TB, o Options) *Cluster {
 			if _, report, found := strings.Cut(string(log), "WARNING: DATA RACE"); found {
 				report, _, _ = strings.Cut(report, "==================")
 				t.Errorf("node %d: data race in mtmd:%s", n.ID, report)
+			}
+			if _, report, found := strings.Cut(string(log), invariants.Broken); found {
+				report, _, _ = strings.Cut(report, "\n")
+				t.Errorf("node %d: %s%s", n.ID, invariants.Broken, report)
 			}
 			if found := troubles(string(log)); t.Failed() && found != "" {
 				t.Logf("the last warnings of node %d:\n%s", n.ID, found)
@@ -144,7 +150,8 @@ func (c *Cluster) ExcuseIncidents(about string) { *c.excused = append(*c.excused
 // isIncident reports whether a log line is an incident, in the current wording or in that of mtmd 0.1.0.
 func isIncident(line string) bool {
 	return strings.Contains(line, "incident: unreplicated write bypassed the gateway") || strings.Contains(line, "incident: the scrub") ||
-		strings.Contains(line, "incident: a write went past the cluster") || strings.Contains(line, "incident: a table must be repaired")
+		strings.Contains(line, "incident: a write went past the cluster") || strings.Contains(line, "incident: a table must be repaired") ||
+		strings.Contains(line, "incident: recovery")
 }
 
 // incidents are those that the nodes logged, of all lives of theirs, but for excused ones: each is what mtm_incidents_total counts.
@@ -168,12 +175,17 @@ func (c *Cluster) Dev() *devcluster.Cluster { return c.c }
 
 // For is the same cluster for a test within the one that started it: failures are that test's, and sessions end with it.
 func (c *Cluster) For(t testing.TB) *Cluster {
-	return &Cluster{t: t, c: c.c, excused: c.excused, database: c.database}
+	return &Cluster{t: t, c: c.c, excused: c.excused, database: c.database, operator: c.operator}
 }
 
 // In is the same cluster, but its sessions and comparisons are in another database.
 func (c *Cluster) In(database string) *Cluster {
-	return &Cluster{t: c.t, c: c.c, excused: c.excused, database: database}
+	return &Cluster{t: c.t, c: c.c, excused: c.excused, database: database, operator: c.operator}
+}
+
+// AsOperator is the same cluster, but its sessions are served by a quarantined node too, if their role is a member of mtm_admin.
+func (c *Cluster) AsOperator() *Cluster {
+	return &Cluster{t: c.t, c: c.c, excused: c.excused, database: c.database, operator: true}
 }
 
 // Node is node id.
@@ -259,7 +271,13 @@ func (n *Node) Info() devcluster.NodeInfo {
 // URL is the way through the gateway.
 func (n *Node) URL() string {
 	url, _ := n.c.c.In(n.c.database).URLs(n.ID)
-	return url
+	switch {
+	case !n.c.operator:
+		return url
+	case strings.Contains(url, "?"):
+		return url + "&application_name=mtm_admin"
+	}
+	return url + "?application_name=mtm_admin"
 }
 
 // PgURL is the way straight to PostgreSQL.

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // File is the name of the state in mtmd's data_dir. It exists only on a node that is backed up.

@@ -14,7 +14,7 @@ var values = []string{`"\""`, `"\\"`, `'\'`, `"#"`, `"'"`, `""`, `"""a""""`, `""
 func TestStringsAndCommentsDoNotCount(t *testing.T) {
 	many := strings.Repeat(marks, maxMarks)
 	for _, quote := range []string{`"`, `'`, `"""`, `'''`} {
-		_, err := Check("a = " + quote + many + quote + " # " + many)
+		_, err := checkStructure("a = " + quote + many + quote + " # " + many)
 		require.NoError(t, err, quote)
 	}
 }
@@ -27,7 +27,7 @@ func FuzzCheck(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value string) {
 		text := "a = [" + value + ", " + strings.Repeat("[", maxMarks) + strings.Repeat("]", maxMarks+1)
 		var document map[string]any
-		if _, err := Check(text); err == nil && toml.Unmarshal([]byte(text), &document) == nil {
+		if _, err := checkStructure(text); err == nil && toml.Unmarshal([]byte(text), &document) == nil {
 			list, _ := document["a"].([]any)
 			depth := 0
 			for ; len(list) > 0; depth++ {

@@ -15,12 +15,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgpool"
 )
 
 //go:embed facts.sql
-var factsSQL string
+var factsTemplate string
+
+var factsSQL = strings.Replace(factsTemplate, ":privileges", PrivilegesSQL("EXISTS (SELECT FROM unnest($1::text[]) o WHERE starts_with(o, 'privileges '))"), 1)
 
 // Fact is one property of an object. Nodes exchange it as JSON.
 type Fact struct {

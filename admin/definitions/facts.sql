@@ -92,6 +92,8 @@ WITH ns AS (
 ), granted (object, part_of, within, owner, acl, columns, target) AS (
     SELECT object, part_of, within, owner, acl, '', granted_on || ' ' || name FROM wanted
     UNION ALL SELECT 'column ' || name, relobject, relobject, relowner, attacl, format(' (%I)', attname), relname FROM col
+    UNION ALL SELECT 'privileges ' || name, NULL, NULL, owner, ARRAY(SELECT a FROM unnest(acl) a WHERE (SELECT bool_and(grantee <> owner) FROM aclexplode(ARRAY[a]))), '', target
+    FROM (:privileges) p WHERE 'privileges ' || name = ANY ($1)
 ), fact (object, part_of, within, facet, rank, value, make, unmake, role, parsed_for) AS (
     SELECT object, part_of, within, 'definition', rank, value,
         -- A member of an extension is made by that alone.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/blocking"
+	"mtm/internal/pg/blocking"
 )
 
 // maxRepeats bounds how often one fact is made, in case later statements keep undoing it.

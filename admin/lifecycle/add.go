@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 )
 
@@ -24,6 +24,8 @@ type AddOptions struct {
 	Progress func(admin.AddProgress)
 
 	OtherDonors bool // if Donor fails during the copy, another node is copied
+	Former      bool // the server has been this node, so a role that the cluster lacks may have been dropped
+	Renewal     bool // the node was a member and has given up its data, so a setting that differs does not keep it out
 }
 
 // order puts the chosen donor first, and the other online nodes after it. It gives none if the chosen one is not among them.
@@ -100,6 +102,9 @@ func PrecheckAddWith(ctx context.Context, fresh admin.Node, nodes []admin.Node, 
 	if err != nil {
 		own.Err = err.Error()
 	}
+	if !o.Renewal {
+		demandRules(own)
+	}
 	all := []admin.NodeChecks{own}
 	unreachable := errors.Is(err, admin.ErrNotReachable)
 	together := admin.NodeChecks{Peer: "the cluster"}
@@ -116,17 +121,13 @@ func PrecheckAddWith(ctx context.Context, fresh admin.Node, nodes []admin.Node, 
 		together.Err = err.Error()
 	} else if theirs.Facts == nil {
 		together.Checks = append(together.Checks, admin.Check{Name: "database", Detail: fmt.Sprintf("node %d does not report its encoding and locale", st.NodeID),
-			Fix: "see its log; if its mtmd is older than this program, install a newer one there"})
+			Fix: "see its log"})
 	}
 	if theirs.Facts != nil && own.Facts != nil {
+		own.Facts.Results.DropRoleSettings() // they are copied
 		facts := map[mtm.NodeID]schema.Facts{mtm.NodeID(st.NodeID): *theirs.Facts, mtm.NodeID(fresh.ID): *own.Facts}
 		together.Checks = append(together.Checks, CheckXIDs(fresh.ID, own.NextXID, theirs.NextXID)...)
-		for _, c := range schema.Compare(facts) {
-			if c.Name == "same_roles" || c.Name == "same_owner" || c.Name == "same_database_settings" { // they are copied
-				continue
-			}
-			together.Checks = append(together.Checks, admin.Check{Name: c.Name, OK: c.OK, Severity: string(c.Severity), Detail: c.Detail, Fix: c.Fix})
-		}
+		together.Checks = append(together.Checks, compareWithCluster(ctx, *donor, facts, o.Renewal)...)
 	}
 	if own.Facts != nil && !slices.Contains(st.Configured, fresh.ID) {
 		target, donors := precheckCopy(ctx, fresh, nodes, says, o.Donor)
@@ -194,10 +195,6 @@ func Add(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOptions
 	if o.Progress == nil {
 		o.Progress = func(admin.AddProgress) {}
 	}
-	watcher, ok := fresh.Admin.(admin.Watcher)
-	if !ok {
-		return errors.New("the connection to the new node does not support progress reports")
-	}
 	FindClients(ctx, &fresh)
 	donors, err := Introduce(ctx, fresh, nodes, o.Donor)
 	if err == nil && hasCopy(ctx, fresh) {
@@ -212,8 +209,8 @@ func Add(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOptions
 		}
 	}
 	if err == nil {
-		in := map[string]any{"cluster": o.Cluster, "node_id": fresh.ID, "conninfo": fresh.Conninfo, "donors": donors, "jobs": o.Jobs}
-		err = watcher.Watch(ctx, "add", in, func(part []byte) error {
+		in := map[string]any{"cluster": o.Cluster, "node_id": fresh.ID, "conninfo": fresh.Conninfo, "donors": donors, "jobs": o.Jobs, "former": o.Former}
+		err = fresh.Admin.Watch(ctx, "add", in, func(part []byte) error {
 			var p admin.AddProgress
 			if err := json.Unmarshal(part, &p); err != nil {
 				return err

@@ -8,7 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/admintest"
 	"mtm/sql/schema"
 )
 
@@ -18,23 +19,24 @@ type member struct {
 	status   string
 	progress []string
 	broken   error
+	copier   copier
 }
 
-func (m *member) Call(ctx context.Context, method string, in, out any) error {
+func (m *member) Call(ctx context.Context, method string, in json.RawMessage, out *json.RawMessage) error {
 	if method == "status" && m.fail[method] == nil {
 		return json.Unmarshal([]byte(m.status), out)
 	}
 	return m.fake.Call(ctx, method, in, out)
 }
 
-func (m *member) Watch(_ context.Context, method string, _ any, each func([]byte) error) error {
-	m.asked = append(m.asked, method)
-	for _, p := range m.progress {
-		if err := each([]byte(p)); err != nil {
-			return err
-		}
+func (m *member) conn() *admin.Conn {
+	node := admintest.New(m.Call)
+	node.Watch = func(method string) ([]string, error) {
+		m.asked = append(m.asked, method)
+		return m.progress, m.broken
 	}
-	return m.broken
+	admin.RegisterOperator(node, &m.copier)
+	return node.Conn()
 }
 
 func threeAndOne() (old []*member, nodes []admin.Node, fresh *member, node admin.Node) {
@@ -44,13 +46,13 @@ func threeAndOne() (old []*member, nodes []admin.Node, fresh *member, node admin
 		m.checks = []admin.Check{{Name: "node", Detail: "this node belongs to a cluster already"}}
 		m.facts = &schema.Facts{SystemIdentifier: "1", Encoding: "UTF8"}
 		old = append(old, m)
-		nodes = append(nodes, admin.Node{ID: id, Peer: "h:1", Admin: m})
+		nodes = append(nodes, admin.Node{ID: id, Peer: "h:1", Admin: m.conn()})
 	}
 	fresh = &member{status: `{"node_id": 4, "status": "disabled"}`, progress: []string{`{"phase": "rows", "bytes": 7}`}}
 	fresh.fail = map[string]error{}
 	fresh.checks = []admin.Check{{Name: "wal_level", OK: true}}
 	fresh.facts = &schema.Facts{SystemIdentifier: "4", Encoding: "UTF8"}
-	return old, nodes, fresh, admin.Node{ID: 4, Peer: "h:4", Admin: fresh}
+	return old, nodes, fresh, admin.Node{ID: 4, Peer: "h:4", Admin: fresh.conn()}
 }
 
 func TestPrecheckOfANewNode(t *testing.T) {

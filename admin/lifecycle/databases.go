@@ -1,4 +1,4 @@
-package runbook
+package lifecycle
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 // LocalDatabase is one that is neither replicated nor excluded, with the node from which it is to be copied.
@@ -69,6 +69,18 @@ func ReplicateAll(ctx context.Context, first admin.Node, plan []LocalDatabase, t
 		if err := d.From.Admin.Call(ctx, "add_database", admin.Addition{Name: d.Name}, nil); err != nil {
 			return fmt.Errorf("database %q: %w", d.Name, err)
 		}
+	}
+	return nil
+}
+
+// CompleteInit makes a cluster that Init has just created replicate all databases. tell is called before each copy.
+func CompleteInit(ctx context.Context, nodes []admin.Node, tell func(database string)) error {
+	plan, err := PlanAll(ctx, nodes)
+	if err == nil {
+		err = ReplicateAll(ctx, nodes[0], plan, tell)
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nThe cluster runs. Remove the cause, and run mtmctl databases add --all", err)
 	}
 	return nil
 }

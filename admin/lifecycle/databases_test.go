@@ -1,11 +1,11 @@
-package runbook
+package lifecycle
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 func TestDatabaseIsCopiedFromWhereItHasObjects(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 func TestTheChosenDonorComesFirst(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 const (

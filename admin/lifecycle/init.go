@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 )
 
@@ -65,6 +65,7 @@ func precheck(ctx context.Context, cluster string, nodes []admin.Node, allDataba
 			all[i] = admin.NodeChecks{NodeID: n.ID, Peer: n.Peer}
 			err := n.Admin.Call(ctx, "precheck", precheckRequest{Request{cluster, n.ID, nodes}, allDatabases}, &all[i])
 			all[i].NodeID, all[i].Peer = n.ID, n.Peer
+			demandRules(all[i])
 			if err != nil {
 				all[i].Err = err.Error()
 			}
@@ -145,15 +146,15 @@ func InitRouted(ctx context.Context, cluster string, nodes []admin.Node, route s
 	var made []admin.Node // by this command: what another one made is not ours to undo
 	for _, n := range nodes {
 		var was struct {
-			Kept  bool         `json:"kept"`  // as an earlier command made it
-			Route schema.Route `json:"route"` // empty: the node is too old to say
+			Kept  bool         `json:"kept"` // as an earlier command made it
+			Route schema.Route `json:"route"`
 		}
 		err := n.Admin.Call(ctx, "init", initRequest{Request{cluster, n.ID, nodes}, route}, &was)
 		if !was.Kept && !errors.Is(err, admin.ErrMember) && !errors.Is(err, admin.ErrAdding) {
 			made = append(made, n)
 		}
 		if err == nil && was.Route.String() != route.String() {
-			err = fmt.Errorf("it has route %s: its mtmd is too old, or an earlier init-cluster had another --route", was.Route.String())
+			err = fmt.Errorf("it has route %s: an earlier init-cluster had another --route", was.Route.String())
 		}
 		if err == nil {
 			continue

@@ -8,7 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/admintest"
 	"mtm/sql/schema"
 )
 
@@ -22,12 +23,13 @@ type fake struct {
 	kept   bool // an earlier command made it a node
 }
 
-func (f *fake) Call(ctx context.Context, method string, in, out any) error {
+func (f *fake) Call(ctx context.Context, method string, in json.RawMessage, out *json.RawMessage) error {
 	f.asked = append(f.asked, method)
-	switch r := in.(type) {
-	case Request:
-		f.told = r.Nodes
-	case initRequest:
+	var r Request
+	if err := json.Unmarshal(in, &r); err != nil {
+		return err
+	}
+	if r.Nodes != nil {
 		f.told = r.Nodes
 	}
 	if err := f.fail[method]; err != nil {
@@ -53,7 +55,7 @@ func three() (fakes []*fake, nodes []admin.Node) {
 	for id := 1; id <= 3; id++ {
 		f := &fake{checks: []admin.Check{{Name: "wal_level", OK: true, Detail: "logical"}}, fail: map[string]error{}}
 		fakes = append(fakes, f)
-		nodes = append(nodes, admin.Node{ID: id, Peer: "h:1", Admin: f})
+		nodes = append(nodes, admin.Node{ID: id, Peer: "h:1", Admin: admintest.New(f.Call).Conn()})
 	}
 	return fakes, nodes
 }
@@ -73,9 +75,9 @@ func TestInitAsksEachNodeOnce(t *testing.T) {
 	}
 }
 
-func TestInitUndoesNodesThatIgnoreTheRoute(t *testing.T) {
+func TestInitUndoesNodesWithAnotherRoute(t *testing.T) {
 	fakes, nodes := three()
-	require.ErrorContains(t, InitRouted(t.Context(), "c", nodes, schema.RouteLeader), "its mtmd is too old")
+	require.ErrorContains(t, InitRouted(t.Context(), "c", nodes, schema.RouteLeader), "had another --route")
 	require.Contains(t, fakes[0].asked, "rollback_init")
 }
 

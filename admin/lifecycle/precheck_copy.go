@@ -2,13 +2,12 @@ package lifecycle
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 	"mtm/logrep/initcopy"
 )
 
@@ -53,12 +52,9 @@ func PrecheckDonors(ctx context.Context, fresh admin.Node, nodes []admin.Node, s
 	return needs, append(cluster, usable)
 }
 
-// askCopy gives a warning for a node that cannot answer, as an older mtmd cannot: the copy may succeed all the same.
-func askCopy(ctx context.Context, n admin.Node, req admin.CopyRequest) (a admin.CopyAnswer) {
-	err := errors.New("the connection does not support this check")
-	if node, ok := n.Admin.(admin.Operator); ok {
-		a, err = node.PrecheckCopy(ctx, req)
-	}
+// askCopy gives a warning for a node that cannot answer: the copy may succeed all the same.
+func askCopy(ctx context.Context, n admin.Node, req admin.CopyRequest) admin.CopyAnswer {
+	a, err := n.Admin.PrecheckCopy(ctx, req)
 	if err != nil {
 		a.Checks = []admin.Check{{Name: "copy", Severity: "warning", Detail: "the node's prerequisites for the copy could not be checked: " + err.Error()}}
 	}

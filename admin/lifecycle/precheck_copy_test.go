@@ -7,13 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/logrep/initcopy"
 )
 
-// copier is a member that implements Operator.
+// copier is the Operator of a member.
 type copier struct {
-	admin.Caller
 	answer admin.CopyAnswer
 	err    error
 	asked  admin.CopyRequest
@@ -25,15 +24,14 @@ func (c *copier) PrecheckCopy(_ context.Context, req admin.CopyRequest) (admin.C
 }
 
 func TestPrecheckOfTheCopy(t *testing.T) {
-	old, nodes, _, fresh := threeAndOne()
+	old, nodes, joining, fresh := threeAndOne()
 	needs := initcopy.Needs{Extensions: []string{"postgis"}}
 	donors := make([]*copier, len(nodes))
 	for i := range nodes {
-		donors[i] = &copier{Caller: nodes[i].Admin, answer: admin.CopyAnswer{Needs: needs}}
-		nodes[i].Admin = donors[i]
+		donors[i] = &old[i].copier
+		donors[i].answer.Needs = needs
 	}
-	target := &copier{Caller: fresh.Admin}
-	fresh.Admin = target
+	target := &joining.copier
 	check := func(donor int) error {
 		_, err := PrecheckAddWith(t.Context(), fresh, nodes, AddOptions{Donor: donor})
 		return err
@@ -44,7 +42,7 @@ func TestPrecheckOfTheCopy(t *testing.T) {
 
 	target.answer.Checks = []admin.Check{{Name: "copy_logins"}}
 	require.ErrorIs(t, check(0), admin.ErrPrecheck)
-	target.err = errors.New("an older mtmd has no such method")
+	target.err = errors.New("it cannot tell")
 	require.NoError(t, check(0))
 
 	donors[0].answer.Checks = []admin.Check{{Name: admin.CheckPgDump}}
@@ -57,10 +55,11 @@ func TestPrecheckOfTheCopy(t *testing.T) {
 	require.ErrorIs(t, check(0), admin.ErrPrecheck)
 }
 
-func TestOlderDaemonGivesAWarning(t *testing.T) {
-	checks := askCopy(t.Context(), admin.Node{Admin: &copier{err: errors.New("its version differs")}}, admin.CopyRequest{NewNode: 4}).Checks
+func TestACheckThatFailsGivesAWarning(t *testing.T) {
+	failing := &member{copier: copier{err: errors.New("it cannot tell")}}
+	checks := askCopy(t.Context(), admin.Node{Admin: failing.conn()}, admin.CopyRequest{NewNode: 4}).Checks
 	require.Len(t, checks, 1)
 	require.False(t, checks[0].OK)
 	require.False(t, checks[0].Fatal())
-	require.Contains(t, checks[0].Detail, "its version differs")
+	require.Contains(t, checks[0].Detail, "it cannot tell")
 }

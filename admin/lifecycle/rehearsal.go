@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 )
 
@@ -21,13 +21,11 @@ const CheckRehearsal = "rehearsal"
 const rehearsalTries = 2
 
 // Rehearse has fresh rehearse a copy of one of nodes, and tries the donors in turn as Add does. The check is only a warning if the rehearsal
-// was incomplete, or a release without rehearsals takes part.
+// was incomplete.
 func Rehearse(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOptions) admin.Check {
 	c := admin.Check{Name: CheckRehearsal, Severity: string(schema.Fatal)}
 	gap, err := rehearse(ctx, fresh, nodes, o)
 	switch {
-	case errors.Is(err, admin.ErrTooOld):
-		c.Severity, c.Detail, c.Fix = string(schema.Warning), "the copy could not be rehearsed: "+err.Error(), "upgrade mtm on all nodes first"
 	case err != nil:
 		c.Detail, c.Fix = "the copy would fail: "+err.Error(), "remove the cause, and run the command again"
 	case gap != "":
@@ -39,10 +37,6 @@ func Rehearse(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOp
 }
 
 func rehearse(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOptions) (gap string, err error) {
-	node, ok := fresh.Admin.(admin.Rehearser)
-	if !ok {
-		return "", admin.ErrTooOld
-	}
 	ctx, uninvite := context.WithCancel(ctx)
 	defer uninvite()
 	donors, err := inviteToDonors(ctx, fresh, nodes, o)
@@ -61,8 +55,8 @@ func rehearse(ctx context.Context, fresh admin.Node, nodes []admin.Node, o AddOp
 	}
 	for try := range max(rehearsalTries, len(donors)) {
 		donor := donors[try%len(donors)]
-		gap, err = node.Rehearse(ctx, admin.RehearseRequest{Donor: mtm.NodeID(donor.ID), Peer: donor.Peer, Jobs: o.Jobs, Locale: admin.LocaleOf(*theirs.Facts)}, tell)
-		if err == nil || ctx.Err() != nil || errors.Is(err, admin.ErrTooOld) {
+		gap, err = fresh.Admin.Rehearse(ctx, admin.RehearseRequest{Donor: mtm.NodeID(donor.ID), Peer: donor.Peer, Jobs: o.Jobs, Locale: admin.LocaleOf(*theirs.Facts)}, tell)
+		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
@@ -85,10 +79,9 @@ func inviteToDonors(ctx context.Context, fresh admin.Node, nodes []admin.Node, o
 	}
 	err = errors.New("no donor node is online")
 	for _, n := range donors {
-		if host, ok := n.Admin.(admin.Rehearser); member { // every release lets a configured node copy it
-			err = nil
-		} else if err = admin.ErrTooOld; ok {
-			err = host.InviteGuest(ctx, mtm.NodeID(fresh.ID))
+		err = nil
+		if !member { // a configured node needs no invitation
+			err = n.Admin.InviteGuest(ctx, mtm.NodeID(fresh.ID))
 		}
 		if err == nil {
 			invited = append(invited, n)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/pg/xidskip"
 	"mtm/sql/schema"
 )
 

@@ -5,7 +5,7 @@ package majority
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Version is what a node has under one key: the hashes of its rows, ascending. A node without such a row has none.

@@ -8,8 +8,11 @@ import (
 	"mtm/sql/gateway/hba"
 )
 
-// TLS says what the gateway has of it.
-type TLS struct{ Certificate, ClientCAs bool }
+// TLS says what the rules can rely on. The gateway itself always offers TLS.
+type TLS struct {
+	OnServer  bool // the server has ssl = on
+	ClientCAs bool // the gateway has authorities for clients' certificates
+}
 
 // OpenRules admit whoever knows a role's password.
 var OpenRules = []string{"host all all all password", "host replication all all password"}
@@ -20,7 +23,6 @@ type Derived struct {
 	Notes []string // what it could not translate
 
 	scramOnly bool // a rule that keeps out MD5 passwords is missing, so the later ones must
-	plainOnly bool // a rule that keeps out clients with TLS is missing, so the later ones must not admit those
 }
 
 // Derive translates the rules for TCP. The result admits no client that they keep out.
@@ -72,18 +74,11 @@ func (d *Derived) translate(r Rule, tls TLS) {
 		d.note(r, "asks for SCRAM, as a line before did that is left out")
 		method = strings.TrimSpace("scram-sha-256 " + options)
 	}
-	switch line := clients + " " + method; {
-	case r.Type == "hostssl" && !tls.Certificate:
-		d.note(r, "left out until the gateway has client_tls_cert and client_tls_key")
-		d.Lines = append(d.Lines, comment("hostssl "+line))
-		d.plainOnly = d.plainOnly || !r.asksForPassword()
-	case r.Type == "hostssl" || r.Type == "hostnossl":
-		d.Lines = append(d.Lines, r.Type+" "+line)
-	case d.plainOnly:
-		d.Lines = append(d.Lines, "hostnossl "+line)
-	default:
-		d.Lines = append(d.Lines, "host "+line)
+	kind := "host" // also for hostnossl on a server without TLS, where that line was for all clients
+	if r.Type == "hostssl" || r.Type == "hostnossl" && tls.OnServer {
+		kind = r.Type
 	}
+	d.Lines = append(d.Lines, kind+" "+clients+" "+method)
 }
 
 // matcherOf gives the fields for database, user and address. One that the gateway cannot express is "all", and then it is not exact.

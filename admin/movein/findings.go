@@ -31,7 +31,7 @@ func (s Server) Findings(g Gateway) (found []schema.CheckResult) {
 	}
 	if why := s.KeepsOut(g); why != "" {
 		add(CheckRules, "hba_file is not set, so the gateway admits clients that PostgreSQL keeps out: "+why,
-			"Run mtmctl setup on that machine, which derives the gateway's rules. To admit all, use the rule \""+OpenRules[0]+"\".")
+			"Run mtmctl setup on that machine, which derives the gateway's rules, name their file in hba_file, and reload mtmd. To admit all, use the rule \""+OpenRules[0]+"\".")
 	}
 	var locked []string
 	for _, role := range s.MD5Roles {
@@ -45,7 +45,7 @@ func (s Server) Findings(g Gateway) (found []schema.CheckResult) {
 	}
 	if len(s.Databases) > 0 {
 		add(CheckDatabases, "these databases are not replicated: "+schema.ListNames(s.Databases),
-			"What clients write to them stays on one node, also through a gateway. Run mtmctl databases add, or init-cluster with --all-databases. "+
+			"What clients write to them stays on one node, also through a gateway. Run mtmctl databases add, or init-cluster without --all-databases=false. "+
 				"If it is intended, run mtmctl databases exclude.")
 	}
 	return found
@@ -96,7 +96,7 @@ func (s Server) restricts(clients netip.Prefix) string {
 		if !r.asksForPassword() || asksMore {
 			return fmt.Sprintf("%s, line %d has the method %s", r.File, r.Line, r.Method)
 		}
-		if !strings.HasSuffix(r.Type, "ssl") && r.Type != "hostgssenc" && r.Covers("all", anybody) && r.contains(clients) {
+		if !strings.HasSuffix(r.Type, "ssl") && r.Type != "hostgssenc" && r.Covers("all", beforeClosing) && r.contains(clients) {
 			return ""
 		}
 	}

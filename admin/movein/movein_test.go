@@ -38,10 +38,10 @@ func TestRulesAreTranslated(t *testing.T) {
 	}
 	want := []string{`host all +staff,"a#b" 10.0.0.0/8 md5`, "host shop app 127.0.0.1/32 password", "host all dba all reject", "host all all 10.1.1.0/24 reject"}
 
-	plain := Derive(rules, TLS{})
+	plain := Derive(rules, TLS{OnServer: true})
 	require.NotContains(t, strings.Join(plain.Lines, ""), "secret")
-	require.Len(t, plain.Notes, 6)
-	require.Equal(t, append(want, "hostnossl all all all scram-sha-256"), effective(plain))
+	require.Len(t, plain.Notes, 5)
+	require.Equal(t, append(want, "hostssl all all all reject", "host all all all scram-sha-256"), effective(plain))
 	require.Equal(t, append(want, "hostssl all all all cert clientcert=verify-full", "host all all all scram-sha-256"), effective(Derive(rules, TLS{true, true})))
 	require.Equal(t, []string{"host all all all reject"}, Derive(rules[:1], TLS{}).Lines)
 }
@@ -84,16 +84,19 @@ func TestGatewayAdmitsNobodyWhomPostgresKeptOut(t *testing.T) {
 				pick("all", "10.0.0.0/8", "10.1.1.0/24", "ten.example"), pick("md5", "trust", "reject", "ldap", "ident map=m"),
 			}, " "))
 		}
-		rules, tls := rulesOf(lines...), TLS{Certificate: r.IntN(2) == 0}
+		rules, tls := rulesOf(lines...), TLS{OnServer: r.IntN(2) == 0}
+		if !tls.OnServer { // as Read leaves them out
+			rules = slices.DeleteFunc(rules, func(r Rule) bool { return r.Type == "hostssl" })
+		}
 		derived := Derive(rules, tls)
 		gateway, err := hba.Parse(strings.Join(derived.Lines, "\n"))
 		require.NoError(t, err, lines)
 		open := Server{Rules: append(rulesOf("local all all md5"), rules...)}.KeepsOut(Gateway{Listen: "10.0.0.1:5433"}) == ""
 		for range 20 {
-			// With TLS also where the gateway has no certificate: it may get one later.
 			c := hba.Connection{Addr: netip.MustParseAddr(pick("10.1.1.1", "10.2.2.2", "192.0.2.1")), TLS: r.IntN(2) == 0, User: pick("x", "y"), Database: pick("a", "b")}
 			rule, err := gateway.Match(c)
 			require.NoError(t, err)
+			c.TLS = c.TLS && tls.OnServer // the same client had none at such a server
 			got, want := rule != nil && rule.Method != hba.Reject, postgresAdmits(rules, c)
 			require.True(t, got == want || want && len(derived.Notes) > 0, "%q\n%q\n%+v", lines, derived.Lines, c)
 			require.True(t, want || !open, "no warning for %q", lines)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/hidden"
+	"mtm/internal/pg/hidden"
 )
 
 // Server is what a superuser's session finds.
@@ -18,6 +18,7 @@ type Server struct {
 	MD5Roles  []Role     // that can log in, and have an MD5 password
 	Databases []string   // that users made, but for the replicated one
 	HasRoles  bool       // users have made some, beside mtmd's
+	TLS       TLS        // as the gateway takes it over
 
 	database string
 }
@@ -35,7 +36,8 @@ const (
 	serverSQL = `SELECT coalesce(pg_catalog.host(pg_catalog.inet_client_addr()), ''),
 		ARRAY(SELECT datname::text FROM pg_catalog.pg_database
 			WHERE datname <> ALL (ARRAY[$1, 'postgres', 'template0', 'template1', 'mtm_filling', 'mtm_before']) AND datname !~ $4 ORDER BY 1 LIMIT $3),
-		EXISTS (SELECT FROM pg_catalog.pg_authid WHERE oid >= 16384 AND rolname <> ALL (ARRAY[$2, 'mtm_admin']))`
+		EXISTS (SELECT FROM pg_catalog.pg_authid WHERE oid >= 16384 AND rolname <> ALL (ARRAY[$2, 'mtm_admin', 'mtm_direct'])),
+		ssl, ssl AND pg_catalog.current_setting('ssl_ca_file') <> '' FROM (SELECT pg_catalog.current_setting('ssl') = 'on') s (ssl)`
 
 	md5RolesSQL = `SELECT r.rolname::text, ARRAY(WITH RECURSIVE groups (id) AS (
 			SELECT r.oid UNION SELECT roleid FROM pg_catalog.pg_auth_members, groups WHERE member = id) SELECT pg_catalog.pg_get_userbyid(id)::text FROM groups)
@@ -46,7 +48,8 @@ const (
 func Read(ctx context.Context, conn *pgx.Conn, database, user string) (s Server, err error) {
 	s.database = database
 	var from string
-	if err = conn.QueryRow(ctx, serverSQL, database, user, maxListed, hidden.Pattern).Scan(&from, &s.Databases, &s.HasRoles); err == nil {
+	err = conn.QueryRow(ctx, serverSQL, database, user, maxListed, hidden.Pattern).Scan(&from, &s.Databases, &s.HasRoles, &s.TLS.OnServer, &s.TLS.ClientCAs)
+	if err == nil {
 		s.From, _ = netip.ParseAddr(from)
 		rows, _ := conn.Query(ctx, md5RolesSQL, maxListed)
 		s.MD5Roles, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Role])

@@ -7,7 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/proto"
 )
 
 // doubtCritical is the age, in seconds, from which a transaction in doubt is critical: a majority decides one within moments.
@@ -19,6 +20,9 @@ func (c *cluster) warnings(o Overview) []Warning {
 		all = append(all, c.whyNoWrites(o))
 	}
 	for _, s := range c.nodes {
+		if c.isOlder(s) {
+			all = append(all, olderNode.About(s.ID, "it "+proto.TooOld, ""))
+		}
 		if s.report == nil {
 			all = append(all, c.whySilent(s))
 		} else {
@@ -160,14 +164,6 @@ func (c *cluster) aboutNode(r *report) (all []Warning) {
 			all = append(all, c.explainHang(w, r.Hang))
 		}
 	}
-	if r.Postgres == nil { // an older release, which has no Problems
-		if r.Detail != "" {
-			add(olderNode, r.Detail, "")
-		}
-		for _, text := range r.Warnings {
-			add(KindConfiguration, text, "")
-		}
-	}
 	switch {
 	case r.stopped() || r.online() && !c.foreign(r.ID):
 	case c.absence(r.ID) != nil: // it follows a donor meanwhile, but that is not what it waits for
@@ -202,7 +198,7 @@ func (c *cluster) aboutLinks() (all []Warning) {
 		for _, b := range c.nodes[i+1:] {
 			there, whyThere := a.lacksLink(b.ID)
 			back, whyBack := b.lacksLink(a.ID)
-			if !able(a) || !able(b) || !there && !back {
+			if !able(a) || !able(b) || !there && !back || strings.Contains(whyThere+whyBack, proto.TooOld) { // olderNode tells of that
 				continue
 			}
 			w := linkDown.New(fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID), "Check the network and the firewalls between them. mtmctl crosscheck shows which direction fails.")

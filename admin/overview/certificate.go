@@ -16,6 +16,8 @@ type Certificate struct {
 	What string    // such as "its certificate"
 	End  time.Time // zero: there is none
 	Hint string    // how to renew it
+
+	Refused error // why its files, as they are now, are not in use; nil if they are
 }
 
 // RenewalHint says how to renew the certificate of an mtmd, given the name in it: "node-1", or "referee".
@@ -28,8 +30,23 @@ func RenewalHint(name string) string {
 		"mtmd needs no restart.", flag, name)
 }
 
-// Warnings has one if the certificate expires soon.
+// Warnings has one if the certificate expires soon, and one if its files were refused.
 func (c Certificate) Warnings(now time.Time) []Warning {
+	all := c.expiry(now)
+	if c.Refused != nil {
+		all = append(all, certificateRefused.New(fmt.Sprintf("cannot load %s: %v", c.What, c.Refused), c.Hint))
+	}
+	return all
+}
+
+var certificateRefused = DeclareCause(Declaration{
+	Cause: "certificate_not_loaded", Page: "credentials.md#files-that-are-not-loaded",
+	Excerpt: `"cannot load"`,
+	Meaning: "A file with a certificate, a key or a revocation list is unusable. What was loaded before stays in use, until the next restart.",
+	Remedy:  "Replace the named file. It is then loaded without a restart.",
+})
+
+func (c Certificate) expiry(now time.Time) []Warning {
 	left := c.End.Sub(now)
 	if c.End.IsZero() || left >= certificateWarn {
 		return nil

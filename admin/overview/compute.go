@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // source is a node or referee, with what it said.
@@ -77,7 +77,7 @@ func newCluster(answers []Answer, now time.Time) *cluster {
 	}
 	if c.current != nil {
 		for _, id := range c.current.Configured {
-			c.add(source{Target: Target{ID: id, Discovered: true}}) // an older release names no addresses
+			c.add(source{Target: Target{ID: id, Discovered: true}}) // its address may not be known
 		}
 	}
 	c.nodes = slices.DeleteFunc(c.nodes, func(s source) bool { return s.Discovered && c.foreign(s.ID) })

@@ -20,7 +20,7 @@ func address(id int) string { return fmt.Sprintf("db%d:7433", id) }
 // says is the answer of a node that is online with nodes 1 to 3, but for the JSON members in changes.
 func says(id int, changes string) Answer {
 	text := fmt.Sprintf(`{"node_id": %d, "cluster": "shop", "status": "online", "gen_num": 4, "gen_members": [1,2,3], "gen_members_online": [1,2,3],
-		"gen_configured": [1,2,3], "connected": [1,2,3], "postgres": {"up": true}`, id)
+		"gen_configured": [1,2,3], "connected": [1,2,3], "postgres": {"up": true}, "public_errors": true`, id)
 	if changes != "" {
 		text += "," + changes
 	}
@@ -87,7 +87,6 @@ func TestWarningsNameTheCause(t *testing.T) {
 			[]Answer{says(1, shared("mtm", "a")), says(2, shared("mtm", "b")), says(3, shared("mtm", "a"))}, Warn, []Code{CodeDrift}, "roles: nodes 1,3 against node 2",
 		},
 		"no drift is known": {[]Answer{says(1, shared("mtm", "a")), says(2, ""), says(3, shared("postgres", "b"))}, OK, nil, ""},
-		"older release":     {[]Answer{says(1, `"postgres": null, "warnings": ["text"]`), says(2, ""), says(3, "")}, Warn, []Code{CodeConfiguration}, "node 1: text"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := Compute(c.answers, time.Now())

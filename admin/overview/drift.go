@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/pgconf"
+	"mtm/internal/pg/pgconf"
 )
 
 // Shared is what a node has of the things that should be the same on all.
@@ -14,7 +14,7 @@ type Shared struct {
 	User    string            `json:"user"`    // mtmd's role, which the digest of the roles leaves out
 	Digests map[string]string `json:"digests"` // by the name of the thing
 
-	Settings     pgconf.Results      `json:"settings,omitzero"`      // of the server; nil from an older release
+	Settings     pgconf.Results      `json:"settings,omitzero"`      // of the server
 	Surroundings pgconf.Surroundings `json:"surroundings,omitempty"` // of the home
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // A node that delays commits may know why. This file makes the warnings about the delay point to that cause, instead of guessing one.

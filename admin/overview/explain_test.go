@@ -11,7 +11,7 @@ import (
 
 func TestDelaysPointToTheCauseThatTheNodeKnows(t *testing.T) {
 	answer := func(id int, details string) Answer {
-		return Answer{Status: json.RawMessage(fmt.Sprintf(`{"node_id": %d, "status": "online", "gen_num": 1, "gen_members": [1, 2],
+		return Answer{Status: json.RawMessage(fmt.Sprintf(`{"node_id": %d, "status": "online", "public_errors": true, "gen_num": 1, "gen_members": [1, 2],
 			"gen_configured": [1, 2], "connected": [1, 2], "postgres": {"up": true}, %s}`, id, details))}
 	}
 	waiting := answer(1, `"hang": {"waits_for": [2]}, "slow": [{"node": 2, "symptom": "journal"}],

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // discoveredWait bounds the wait for a target that the caller did not name: it may have no route there.
@@ -99,8 +99,8 @@ func (a Answer) report() (*report, error) {
 	if err := json.Unmarshal(a.Status, &r); err != nil {
 		return nil, err
 	}
-	if r.Postgres == nil && r.Status == string(mtm.StatusDisabled) && r.Gen == 0 && r.Detail != "" { // an mtmd that runs no member, and says why in words only
-		r.Problems, r.Detail = []Warning{KindNotServing.New(r.Detail, "")}, ""
+	if r.standsBy() && r.Problems == nil {
+		r.Problems = []Warning{KindNotServing.New(r.Detail, "")}
 	}
 	return &r, nil
 }

@@ -100,7 +100,7 @@ var (
 		Remedy:  "Wait, for example with `mtmctl wait online`. `LAG` in `mtmctl status` shows how much is left.",
 	})
 	commitsHang = Declare(Declaration{
-		Section: OfCommits, Code: CodeCommitsHang, Page: "alerts.md#slow-commits",
+		Section: OfCommits, Code: CodeCommitsHang, Page: "troubleshooting.md#slow-commits",
 		Grading: "warning; critical when small commits have waited a minute",
 		Meaning: "A commit has waited for the named nodes for over 1 s (DDL and large transactions: 5 s).",
 		Remedy:  "Look for blocking locks in `mtm.locks`, and check those nodes' disks and load. DDL or a large transaction may simply need that long.",
@@ -109,7 +109,7 @@ var (
 		Section: OfConfiguration, Code: CodeCertificate, Page: "credentials.md#renewing-a-certificate",
 		Grading: "warning with under 30 days left; critical with under 7",
 		Meaning: "A TLS certificate expires soon or has expired: that of a node, the referee, the operator or their authorities, or one in " +
-			"`client_tls_cert` or `client_tls_ca`.",
+			"`client_tls_cert`, `client_tls_ca`, or PostgreSQL's `ssl_cert_file` or `ssl_ca_file`.",
 		Remedy: "Renew the named certificate, or [replace the authority](credentials.md#replacing-the-certificate-authority).",
 	})
 	drift = Declare(Declaration{
@@ -126,7 +126,7 @@ var (
 	})
 	olderNode = Declare(Declaration{
 		Section: OfConfiguration, Code: CodeOlderNode, Page: "upgrade.md",
-		Meaning: "A node of an older release, which sends no codes, reports a problem.",
-		Remedy:  "Read the message and that node's log. An upgraded node sends codes.",
+		Meaning: "A node runs a release that is too old to work beside this one.",
+		Remedy:  "Stop `mtmd` on all nodes and upgrade them together, or go through the release that the message names.",
 	})
 )

@@ -3,10 +3,10 @@ package overview
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-// Details is the part of a node's status that release 0.1.0 lacks.
+// Details is the part of a node's status that the node reports and the overview reads in one type.
 type Details struct {
 	Host     string    `json:"host,omitempty"` // the machine's name
 	Postgres *Postgres `json:"postgres,omitempty"`
@@ -83,33 +83,23 @@ type Doubt struct {
 	Parts    []string `json:"parts,omitempty"` // of a group: the GIDs that its clients know
 }
 
-// report is what is read of the status of a node or referee, of any release.
+// report is what is read of the status of a node or referee.
 type report struct {
+	outline
 	Details
-	ID           int      `json:"node_id"` // 0: a referee
-	Cluster      string   `json:"cluster"`
-	Version      string   `json:"version"`
-	Status       string   `json:"status"`
-	Gen          uint64   `json:"gen_num"`
-	Members      []int    `json:"gen_members"`
-	Online       []int    `json:"gen_members_online"`
-	Configured   []int    `json:"gen_configured"`
-	Connected    []int    `json:"connected"`
-	Paused       bool     `json:"paused"`
-	Drain        string   `json:"drain"`
-	Detail       string   `json:"detail"`
-	Warnings     []string `json:"warnings"`
-	Doubts       []Doubt  `json:"in_doubt_list"`
-	InDoubt      int      `json:"in_doubt"`
-	Joining      bool     `json:"joining"`
-	Donor        int      `json:"donor"`
-	Behind       uint64   `json:"bytes_behind"`
-	Rows         uint64   `json:"rows_behind"`
-	Rate         uint64   `json:"bytes_per_second"`
-	Left         float64  `json:"seconds_left"`
-	ClusterLocks *bool    `json:"cluster_locks"`
-	Leader       int      `json:"leader"`
-	Holder       int      `json:"holder"` // of a referee
+	Paused       bool    `json:"paused"`
+	Drain        string  `json:"drain"`
+	Doubts       []Doubt `json:"in_doubt_list"`
+	InDoubt      int     `json:"in_doubt"`
+	Joining      bool    `json:"joining"`
+	Donor        int     `json:"donor"`
+	Behind       uint64  `json:"bytes_behind"`
+	Rows         uint64  `json:"rows_behind"`
+	Rate         uint64  `json:"bytes_per_second"`
+	Left         float64 `json:"seconds_left"`
+	ClusterLocks *bool   `json:"cluster_locks"`
+	Leader       int     `json:"leader"`
+	Holder       int     `json:"holder"` // of a referee
 	Referee      *struct {
 		Address   string `json:"address"`
 		Reachable bool   `json:"reachable"`

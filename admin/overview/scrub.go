@@ -52,6 +52,3 @@ func (s *Scrub) warnings() []Warning {
 	return []Warning{scrubSkipped.New("the scrub could not vouch for "+strings.Join(s.Skipped, ", "),
 		"Run mtmctl repair, which checks that and mends it, or names the cause. mtmctl scrub start tries again.")}
 }
-
-// ShellWord quotes a user's text for a command that an operator may paste into a shell.
-func ShellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/pgconf"
+	"mtm/internal/pg/pgconf"
 )
 
-// aboutSettings names each setting that changes results and differs. It takes that out of things, where one is for older releases.
+// aboutSettings names each setting that changes results and differs. It takes that out of things, which may have a digest of it too.
 func aboutSettings(telling []*report, things map[string]string) (all []Warning) {
 	var ids []int
 	var servers []pgconf.Results

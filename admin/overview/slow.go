@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // hangCritical is the wait, in seconds, from which small commits that hang are critical.

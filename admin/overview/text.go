@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode"
 
-	"mtm/internal/base/terminal"
+	"mtm/internal/text/terminal"
 )
 
 // Printable makes text safe for one line of a terminal. White space becomes a blank, and control characters, including those

@@ -24,7 +24,7 @@ func (s Severity) rank() int {
 // Code names a kind of warning, for scripts and alerts. docs/warnings.md explains each.
 type Code string
 
-// The codes that are released as Go names, or that code compares. Any other is only in its Declaration.
+// The codes that code or tests compare. Any other is only in its Declaration.
 const (
 	CodeAlone         Code = "alone"
 	CodeCertificate   Code = "certificate_expiry"
@@ -68,7 +68,7 @@ type CauseName string
 type Warning struct {
 	Severity Severity  `json:"severity"`
 	Code     Code      `json:"code"`
-	Cause    CauseName `json:"cause,omitempty"` // empty with other codes, and from a node of an older release
+	Cause    CauseName `json:"cause,omitempty"` // empty with other codes
 	Node     int       `json:"node,omitempty"`  // 0: about the cluster or the referee
 	Message  string    `json:"message"`         // without the node's number
 	Hint     string    `json:"hint,omitempty"`  // what to do
@@ -85,7 +85,7 @@ func (w Warning) StopsNode() bool {
 
 // order puts a cause before what follows from it.
 func (c Code) order() int {
-	if c.explains() {
+	if c.explains() || c == CodeOlderNode {
 		return -1
 	}
 	if c == CodeRecovering || c == CodeAlone || c == CodeKeptOut || c == CodeCommitsHang {

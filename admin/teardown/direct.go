@@ -6,8 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/ownport"
+	"mtm/internal/pg/fulldisk"
 	"mtm/sql/schema"
 )
 
@@ -90,6 +91,9 @@ func (d Direct) RemoveInstallation(ctx context.Context, r schema.Removal) error 
 		if err != nil {
 			return err
 		}
-		return schema.Remove(ctx, conn, r)
+		if err := schema.Remove(ctx, conn, r); err != nil {
+			return err
+		}
+		return ownport.Open(ctx, conn)
 	})
 }

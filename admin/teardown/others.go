@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/hidden"
+	"mtm/internal/pg/hidden"
 	"mtm/sql/schema"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/variables"
+	"mtm/admin/variables"
 )
 
 func warnings(environ ...string) string {
@@ -43,8 +43,8 @@ func TestServicesOfKubernetesAreTolerated(t *testing.T) {
 
 func TestVariablesOfScriptsAndImagesAreKnown(t *testing.T) {
 	variable := regexp.MustCompile(`\bMTM_\w+`)
-	for _, pattern := range []string{"Makefile", "scripts/*.sh", "packaging/container/*", "docs/testing*.md", "docs/containers.md"} {
-		files, _ := filepath.Glob("../../../" + pattern)
+	for _, pattern := range []string{"Makefile", "scripts/*.sh", "packaging/container/*", "docs/contributing/testing*.md", "docs/containers.md"} {
+		files, _ := filepath.Glob("../../" + pattern)
 		require.NotEmpty(t, files, pattern)
 		for _, file := range files {
 			text, err := os.ReadFile(file)

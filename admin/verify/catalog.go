@@ -5,17 +5,25 @@ import (
 	"crypto/sha256"
 	_ "embed"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/globals"
+	"mtm/admin/definitions"
+	"mtm/internal/pg/globals"
 )
 
 //go:embed catalog.sql
 var catalogSQL string
+
+//go:embed objects.sql
+var objectsTemplate string
+
+var objectsSQL = strings.NewReplacer(":facts", globals.PublicFactsSQL, ":merged", globals.Merged("facts"), ":granted", globals.HasGrantor,
+	":privileges", definitions.PrivilegesSQL("false")).Replace(objectsTemplate)
 
 // maxDefinitions bounds what is listed of definitions, and the memory that following them needs.
 const maxDefinitions = 10000
@@ -26,7 +34,7 @@ const maxShown = 64 << 10
 // boundedCatalogSQL has the server replace a definition of over 4 MB by its beginning and its hash. A comment alone may have a gigabyte.
 var boundedCatalogSQL = `SELECT kind, name, CASE WHEN octet_length(body) <= 4 << 20 THEN body
 	ELSE left(body, 200) || '... (SHA-256 ' || encode(sha256(textsend(body)), 'hex') || ')' END
-	FROM (` + strings.Replace(catalogSQL, ":globals", globals.Merged("("+globals.PublicFactsSQL+")"), 1) + ` OFFSET 0) AS d (kind, name, body)`
+	FROM (` + objectsSQL + catalogSQL + ` OFFSET 0) AS d (kind, name, body)`
 
 // definitions compares the definitions of all objects.
 func (v *verifier) definitions(ctx context.Context) error {
@@ -68,9 +76,16 @@ func (v *verifier) definitions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var decided []Difference
 	for _, w := range different {
-		v.result.Definitions = append(v.result.Definitions, definition(w, false))
+		decided = append(decided, definition(w, false))
 	}
+	// Where a node lacks the membership or the privilege itself, another difference says so.
+	decided = slices.DeleteFunc(decided, func(d Difference) bool { return d.OfGrantors() && slices.Contains(d.On, "") })
+	if err := v.readAccess(ctx, decided, exact); err != nil {
+		return fmt.Errorf("read the privileges: %w", err)
+	}
+	v.result.Definitions = append(v.result.Definitions, decided...)
 	for _, w := range undecided {
 		v.result.Definitions = append(v.result.Definitions, definition(w, true))
 	}

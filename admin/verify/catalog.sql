@@ -1,19 +1,11 @@
--- The definitions of all objects of a database: kind, name, definition. $1: servers are of one major version, so what they
+-- The definitions of all objects of a database: kind, name, definition. It continues objects.sql.
+-- $1: servers are of one major version, so what they
 -- print of an expression can be compared. $2: all have the same version of schema mtm, so its event triggers can be compared.
-WITH ns AS (
-    SELECT oid, nspname FROM pg_namespace WHERE nspname NOT IN ('information_schema', 'mtm') AND nspname NOT LIKE 'pg\_%'
-), rel AS (
-    SELECT c.*, format('%I.%I', n.nspname, c.relname) AS name
-    FROM pg_class c JOIN ns n ON n.oid = c.relnamespace WHERE c.relpersistence <> 't'
-), globals AS (
-    SELECT *, CASE role WHEN '' THEN 'PUBLIC' ELSE quote_ident(role) END AS whom FROM (:globals) g
-)
 SELECT 'schema', format('%I', n.nspname), concat_ws(' ', pg_get_userbyid(nspowner),
     (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(nspacl, acldefault('n', nspowner))) a))
 FROM pg_namespace n JOIN ns USING (oid)
 UNION ALL
-SELECT CASE relkind WHEN 'v' THEN 'view' WHEN 'm' THEN 'materialized view' WHEN 'c' THEN 'composite type'
-        WHEN 'f' THEN 'foreign table' ELSE 'table' END, name,
+SELECT kind, name,
     concat_ws(' ', relkind, relpersistence, relreplident, relrowsecurity, relforcerowsecurity, relispopulated,
         pg_get_userbyid(relowner), (SELECT string_agg(a, ',' ORDER BY a) FROM
             (SELECT CASE WHEN $1 THEN x::text ELSE regexp_replace(x::text, 'm\*?([a-zA-Z*]*/[^/]*)$', '\1') END a
@@ -54,11 +46,10 @@ SELECT 'sequence', rel.name, concat_ws(' ', format_type(seqtypid, NULL), CASE WH
     pg_get_userbyid(relowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(relacl, acldefault('s', relowner))) a))
 FROM pg_sequence JOIN rel ON rel.oid = seqrelid
 UNION ALL
-SELECT CASE prokind WHEN 'p' THEN 'procedure' WHEN 'a' THEN 'aggregate' ELSE 'function' END,
-    format('%I.%I(%s)', n.nspname, proname, pg_get_function_identity_arguments(p.oid)),
+SELECT kind, name,
     concat_ws(' ', pg_get_userbyid(proowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(proacl, acldefault('f', proowner))) a),
         CASE WHEN $1 AND prokind <> 'a' THEN pg_get_functiondef(p.oid) END)
-FROM pg_proc p JOIN ns n ON n.oid = pronamespace
+FROM routine p
 UNION ALL
 SELECT 'type', format('%I.%I', n.nspname, typname), concat_ws(' ', typtype, pg_get_userbyid(typowner), typnotnull,
     CASE WHEN typtype = 'd' THEN format_type(typbasetype, typtypmod) END, CASE WHEN $1 THEN typdefault END,
@@ -72,10 +63,7 @@ UNION ALL
 SELECT 'rule', format('%s.%I', rel.name, rulename), concat_ws(' ', ev_enabled, CASE WHEN $1 THEN pg_get_ruledef(r.oid) END)
 FROM pg_rewrite r JOIN rel ON rel.oid = ev_class WHERE rulename <> '_RETURN'
 UNION ALL
-SELECT 'policy', format('%s.%I', rel.name, polname), concat_ws(' ', polcmd, polpermissive,
-    (SELECT string_agg(role, ',' ORDER BY role) FROM unnest(polroles) r, concat(CASE r WHEN 0 THEN 'public' ELSE pg_get_userbyid(r) END) role),
-    CASE WHEN $1 THEN pg_get_expr(polqual, polrelid) END, CASE WHEN $1 THEN pg_get_expr(polwithcheck, polrelid) END)
-FROM pg_policy JOIN rel ON rel.oid = polrelid
+SELECT 'policy', format('%s.%I', relname, polname), definition FROM policy
 UNION ALL
 SELECT 'statistics', format('%I.%I', n.nspname, stxname), CASE WHEN $1 THEN pg_get_statisticsobjdef(s.oid) ELSE '' END
 FROM pg_statistic_ext s JOIN ns n ON n.oid = stxnamespace
@@ -105,10 +93,14 @@ SELECT i.type, i.identity, '' FROM (
     UNION ALL SELECT 'pg_language'::regclass, oid FROM pg_language UNION ALL SELECT 'pg_am'::regclass, oid FROM pg_am
     UNION ALL SELECT 'pg_foreign_data_wrapper'::regclass, oid FROM pg_foreign_data_wrapper
     UNION ALL SELECT 'pg_foreign_server'::regclass, oid FROM pg_foreign_server
-    UNION ALL SELECT 'pg_default_acl'::regclass, oid FROM pg_default_acl
+    UNION ALL SELECT 'pg_default_acl'::regclass, oid FROM pg_default_acl WHERE NOT $2
     UNION ALL SELECT 'pg_transform'::regclass, oid FROM pg_transform
 ) AS o, pg_identify_object(class, oid, 0) i WHERE oid >= 16384 AND i.identity IS NOT NULL
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
+UNION ALL -- Beside a node of an older release, no repair could mend these, or the grantors.
+SELECT kind, name, string_agg(one, ', ' ORDER BY one COLLATE "C") FROM changed_acls, concat(CASE WHEN level < 0 THEN 'no ' END, entry) one WHERE $2 GROUP BY 1, 2
+UNION ALL
+SELECT 'grantors', name, string_agg(given, ', ' ORDER BY given COLLATE "C") FROM grantors WHERE $2 GROUP BY name
 UNION ALL
 SELECT 'database', 'owner', role FROM globals WHERE kind = 'owner'
 UNION ALL SELECT 'database', 'comment', value FROM globals WHERE (kind, class) = ('comment', 'DATABASE')

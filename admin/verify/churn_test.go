@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/testutil/testsize"
 )
 
 // TestTablesThatChangeUnderway runs DDL on all nodes just before a table's rows are read.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/testutil/testsize"
 )
 
 func TestDatabaseItself(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/testutil/testsize"
 )
 
 // findings gives one line for each, with the nodes that it is on.

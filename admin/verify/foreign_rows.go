@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/damage"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/damage"
+	"mtm/internal/compare/rowdigest"
 )
 
 // This file reads a table of a foreign key on all nodes, and finds the version of each row that a repair would leave. A node abstains if it

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/base/damage"
-	"mtm/internal/base/indexprobe"
-	"mtm/internal/base/units"
+	"mtm/internal/compare/damage"
+	"mtm/internal/compare/indexprobe"
+	"mtm/internal/text/units"
 )
 
 const moveRows = "Through a gateway, copy the rows to a new table with INSERT ... SELECT ... ON CONFLICT DO NOTHING, which keeps one row of each key, and replace the old table."

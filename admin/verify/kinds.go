@@ -5,10 +5,11 @@ import (
 	"strings"
 )
 
-// The values of Difference.Kind that decide something. catalog.sql gives all but the last two, and many others. The field is a released string.
+// The values of Difference.Kind that decide something. catalog.sql gives all but the last two, and many others.
 const (
 	KindRole            = "role"
 	kindMembership      = "role membership"
+	kindGrantors        = "grantors"
 	kindRoleSetting     = "role setting"
 	kindDatabase        = "database"
 	kindDatabaseSetting = "database setting"
@@ -21,11 +22,14 @@ const (
 	LargeObjects = "large objects"
 )
 
-// OfRoles reports whether d is about a role.
+// OfRoles reports whether d is about a role, or is repaired with the roles.
 func (d Difference) OfRoles() bool {
-	return slices.Contains([]string{KindRole, kindMembership, kindRoleSetting, kindPassword}, d.Kind) ||
+	return slices.Contains([]string{KindRole, kindMembership, kindRoleSetting, kindPassword, kindGrantors}, d.Kind) ||
 		d.Kind == kindDatabaseSetting && strings.Contains(d.Name, " of role ") || d.isRoleComment()
 }
+
+// OfGrantors reports whether d is about who has granted a membership, or a privilege on the database or a parameter, that all nodes have.
+func (d Difference) OfGrantors() bool { return d.Kind == kindGrantors }
 
 func (d Difference) isRoleComment() bool {
 	return d.Kind == kindComment && strings.HasPrefix(d.Name, "on role ")
@@ -38,5 +42,5 @@ func (d Difference) OfServer() bool {
 
 // IsWatched reports whether the nodes compare the subject of d all the time, and warn of it for as long as it differs.
 func (d Difference) IsWatched() bool {
-	return d.OfRoles() && !d.isRoleComment() || d.OfServer() || d.Kind == kindDatabaseSetting
+	return d.OfRoles() && !d.isRoleComment() && !d.OfGrantors() || d.OfServer() || d.Kind == kindDatabaseSetting
 }

@@ -2,9 +2,13 @@ package verify
 
 import (
 	"context"
+	"regexp"
 	"slices"
+	"strings"
 
-	"mtm/internal/base/rowdigest"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"mtm/internal/compare/rowdigest"
 )
 
 // largeSQL tells whether the node has large objects, whether the session may read their contents, and about how many rows each table has.
@@ -52,4 +56,46 @@ func unreadable(readable []bool) Difference {
 		}
 	}
 	return d
+}
+
+// Privileges returns the rows of t that have owners and ACLs, with what Gives needs. Only the table of large objects has such rows.
+func (t Table) Privileges() (all []Difference) {
+	if t.Name != rowdigest.ObjectsTable {
+		return nil
+	}
+	for _, d := range t.Rows {
+		for _, row := range d.On {
+			d.access = append(d.access, access{levels: largeObjectRights(row), void: row == ""})
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+// aclItem matches the text of an aclitem of a large object: grantee, privileges and grantor.
+var aclItem = regexp.MustCompile(`^(?s)((?:"[^"]*"|[^"=])*)=((?:[rw]\*?)*)/(.*)$`)
+
+// largeObjectRights reads a row of rowdigest.ObjectColumns. If that was cut short, its whole text counts as a right.
+func largeObjectRights(row string) map[string]float64 {
+	types := pgtype.NewMap()
+	var fields, acl []string
+	for scanner := pgtype.NewCompositeTextScanner(types, []byte(row)); len(fields) < 3 && scanner.Next(); {
+		fields = append(fields, string(scanner.Bytes()))
+	}
+	if len(fields) < 3 || fields[2] != "" && types.Scan(pgtype.TextArrayOID, pgtype.TextFormatCode, []byte(fields[2]), &acl) != nil {
+		return map[string]float64{row: 1}
+	}
+	levels := map[string]float64{"owner " + fields[1]: 1}
+	for _, item := range acl {
+		parts := aclItem.FindStringSubmatch(item)
+		if parts == nil {
+			return map[string]float64{row: 1}
+		}
+		for _, right := range []string{"r", "w", "r*", "w*"} {
+			if parts[1] != parts[3] && strings.Contains(parts[2], right) { // an owner may grant itself anything
+				levels[parts[1]+"="+right+"/"+parts[3]] = 1
+			}
+		}
+	}
+	return levels
 }

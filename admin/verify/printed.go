@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 )
 
 // PostgreSQL prints some expressions differently once it has read its own text of them, as it does in a fresh copy of a node.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/printed"
 )
 
 // Even the plan for a table evaluates what its owner wrote. So a superuser reads it through mtm.read_as, with the rights of the role that

@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 	"mtm/sql/schema"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/seqcolumn"
+	"mtm/internal/contract/seqcolumn"
+	"mtm/internal/mtm"
 )
 
 // A sequence that is behind its column may be the application's doing, by ids of its own, and is then only worth a warning. It is damage if the

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"mtm/internal/pgconf"
+	"mtm/internal/pg/pgconf"
 )
 
 // ServerSetting is the kind of a Finding about a setting that changes results, and differs between the servers.

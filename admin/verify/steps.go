@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/indexprobe"
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/indexprobe"
+	"mtm/internal/compare/printed"
 )
 
 // This file makes the checks of Run in small steps, so that a comparison can rest between two steps, and go on in other sessions.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/testutil/testsize"
 )
 
 // stepped goes through one stage, and gives a line for each thing that it reports. between is called after each step.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/base/indexprobe"
+	"mtm/internal/compare/indexprobe"
 )
 
 const (

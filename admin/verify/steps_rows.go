@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // compareTable takes a step over a table. It leaves out of the result what it has reported of the table before.

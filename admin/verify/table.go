@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/pg/pgpool"
 )
 
 // table is a replicated table that all nodes have, with the same columns.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/damage"
+	"mtm/internal/compare/damage"
 )
 
 // RunRepair is the advice for all that mtmctl repair mends.

@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/printed"
-	"mtm/internal/base/remote"
+	"mtm/internal/compare/printed"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/contain"
 	"mtm/logrep/conninfo"
 )
 
@@ -58,6 +58,8 @@ type Difference struct {
 	// Of RunAll, for a database beside the home.
 	Database   string         `json:"database,omitempty"`
 	DatabaseID mtm.DatabaseID `json:"-"`
+
+	access []access // like On; nil unless it is a definition, and decided
 }
 
 // Table is a table with rows that differ.

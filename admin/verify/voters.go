@@ -3,8 +3,8 @@ package verify
 import (
 	"slices"
 
-	"mtm"
-	"mtm/internal/cluster/majority"
+	"mtm/admin/majority"
+	"mtm/internal/mtm"
 )
 
 // Voters tells which nodes of a cluster a Result speaks against.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
 )
 
 func TestAMajorityCountsAllConfiguredNodes(t *testing.T) {

@@ -1,7 +1,7 @@
 // Command mtm-referee is mtmd --referee without the code of a node, and so needs less memory.
 package main
 
-import "mtm/internal/node/program"
+import "mtm/daemon/program"
 
 // version is set at link time.
 var version = "devel"

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/mtm"
 )
 
 // addResult is what add-node prints.

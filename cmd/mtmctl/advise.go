@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/advise"
 	"mtm/logrep/conninfo"
+	"mtm/operator/advise"
 )
 
 // adviseConnectWait applies unless the connection string has a connect_timeout.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 )
 
 const replaceAuthority = `Replace the authority: see "Replacing the certificate authority" in the manual`

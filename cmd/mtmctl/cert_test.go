@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/network/cert"
 )
 
 func TestARenewalKeepsTheHosts(t *testing.T) {

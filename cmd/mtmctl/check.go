@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/base/terminal"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/text/terminal"
 )
 
 // pluginState is the result of a Nagios plugin, and its exit code.

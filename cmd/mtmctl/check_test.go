@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/terminal"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/text/terminal"
 )
 
 // absentCluster makes MTM_NODES a node that refuses connections.
@@ -44,7 +44,7 @@ func TestCheckIsCriticalWithoutAnAnswer(t *testing.T) {
 }
 
 func TestStatusAndCheckPrintTheCodeOfEachWarning(t *testing.T) {
-	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "postgres": {"up": true}, "problems": [
+	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "public_errors": true, "postgres": {"up": true}, "problems": [
 		{"severity": "critical", "code": "disk_space", "message": "full", "hint": "Free some."},
 		{"severity": "warning", "code": "configuration", "cause": "md5_passwords", "message": "old"}]}`)}}
 	var status, check bytes.Buffer
@@ -69,7 +69,7 @@ func TestExitCodesOfWaitEventsAndCrosscheck(t *testing.T) {
 }
 
 func TestTextOfUsersDoesNotControlTheTerminal(t *testing.T) {
-	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "cluster": "a\u001b[2J", "host": "b\r\tc", "postgres": {"up": true},
+	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "public_errors": true, "cluster": "a\u001b[2J", "host": "b\r\tc", "postgres": {"up": true},
 		"problems": [{"severity": "critical", "message": "table \"x|y\u001b\nMTM OK\"", "hint": "\u0007"}]}`)}}
 	var status, check, events bytes.Buffer
 	statusText(terminal.Lines(&status), all)

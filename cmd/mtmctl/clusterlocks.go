@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 // changeWait bounds one node's attempt at a change of the whole cluster.
@@ -21,11 +21,10 @@ func newClusterLocks() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cluster-locks [on|off]", Short: "Show or change whether locks and SERIALIZABLE hold across nodes",
 		Long: `cluster-locks shows or changes the setting cluster_locks. While it is on, advisory locks, SELECT ... FOR UPDATE
-and SERIALIZABLE hold across nodes. While it is off, they hold within each node, as in release 0.1.0.
+and SERIALIZABLE hold across nodes. While it is off, they hold within each node.
 
-It is on in a new cluster, and off in one that was upgraded from 0.1.0. It cannot be turned on until every node
-is upgraded. One reachable node is enough: the change is replicated, and survives restarts. Locks that sessions
-already hold keep their scope.`,
+It is on in a new cluster, and an upgrade leaves it as it is. One reachable node is enough: the change is
+replicated, and survives restarts. Locks that sessions already hold keep their scope.`,
 		Example: "  mtmctl cluster-locks on --cert-dir certs --node 1=db1:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 || len(args) == 1 && args[0] != "on" && args[0] != "off" {
@@ -57,32 +56,17 @@ already hold keep their scope.`,
 	return withExitCodes(cmd, exitNotReachable)
 }
 
-// dryRunClusterLocks checks that a node answers and, for on, that none of those specified is too old.
+// dryRunClusterLocks checks that a node answers.
 func (t *target) dryRunClusterLocks(cmd *cobra.Command, on bool) error {
-	nodes, err := t.open()
+	var is bool
+	err := t.firstToSucceed(cmd.Context(), func(ctx context.Context, node *admin.Conn) (err error) {
+		is, err = node.ClusterLocks(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	defer t.close()
-	var failed error
-	now := ""
-	for _, n := range nodes {
-		ctx, cancel := context.WithTimeout(cmd.Context(), changeWait)
-		is, err := n.Admin.(*admin.Conn).ClusterLocks(ctx) // open makes no other kind
-		cancel()
-		switch {
-		case err == nil:
-			now = onOff(is)
-		case on && errors.Is(err, admin.ErrTooOld):
-			return err
-		default:
-			failed = errors.Join(failed, fmt.Errorf("%s: %w", n.Peer, err))
-		}
-	}
-	if now == "" {
-		return failed
-	}
-	return showDryRun(cmd, fmt.Sprintf("turn cluster_locks %s; it is %s", onOff(on), now))
+	return showDryRun(cmd, fmt.Sprintf("turn cluster_locks %s; it is %s", onOff(on), onOff(is)))
 }
 
 func onOff(on bool) string {
@@ -102,7 +86,7 @@ func (t *target) firstToSucceed(ctx context.Context, call func(context.Context, 
 	var failed error
 	for _, n := range nodes {
 		limited, cancel := context.WithTimeout(ctx, changeWait)
-		err := call(limited, n.Admin.(*admin.Conn)) // open makes no other kind
+		err := call(limited, n.Admin)
 		cancel()
 		if err == nil {
 			return nil

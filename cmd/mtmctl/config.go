@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/pgconf"
+	"mtm/internal/pg/pgconf"
 	"mtm/proto/mtmpb"
 )
 

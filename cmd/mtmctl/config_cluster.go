@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/proto/mtmpb"
 )
 

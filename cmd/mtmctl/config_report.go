@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/proto/mtmpb"
 )
 

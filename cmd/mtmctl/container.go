@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/internal/container"
-	"mtm/internal/cluster/variables"
+	"mtm/admin/variables"
+	"mtm/operator/container"
 )
 
 // newContainer is the entry point of the image. As in the official image of PostgreSQL, its arguments are the server's options, or another
@@ -22,6 +22,9 @@ func newContainer() *cobra.Command {
 	return &cobra.Command{
 		Use: "container [postgres] [OPTION...]", Short: "Run PostgreSQL and mtmd in a container", Hidden: true, DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := container.ForbidCoreFiles(); err != nil {
+				return err
+			}
 			if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 				args = slices.Insert(args, 0, "postgres")
 			}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
 )
 
 // crosscheck is who reaches whom.

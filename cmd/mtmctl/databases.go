@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 )
 
 // listedDatabase is a database, and the nodes whose servers have it.

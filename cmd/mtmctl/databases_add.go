@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 )
 
 func newAddDatabase() *cobra.Command {
@@ -49,7 +49,7 @@ With --all, add does that for each database that is not excluded, and CREATE DAT
 }
 
 func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error {
-	plan, err := runbook.PlanAll(cmd.Context(), nodes)
+	plan, err := lifecycle.PlanAll(cmd.Context(), nodes)
 	if err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
 	}
@@ -63,7 +63,7 @@ func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error 
 		}
 		return showDryRun(cmd, fmt.Sprintf("replicate the databases %q, and all new ones", names))
 	}
-	if err := replicateAll(cmd, nodes, plan); err != nil {
+	if err := lifecycle.ReplicateAll(cmd.Context(), nodes[0], plan, reportAddition(cmd)); err != nil {
 		return err
 	}
 	return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
@@ -75,8 +75,8 @@ func warnOfAddition(cmd *cobra.Command, warning string) {
 	}
 }
 
-func replicateAll(cmd *cobra.Command, nodes []admin.Node, plan []runbook.LocalDatabase) error {
-	return runbook.ReplicateAll(cmd.Context(), nodes[0], plan, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
+func reportAddition(cmd *cobra.Command) func(database string) {
+	return func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) }
 }
 
 func addDatabase(cmd *cobra.Command, nodes []admin.Node, a admin.Addition) error {

@@ -41,12 +41,14 @@ func progress(cmd *cobra.Command) func(string, ...any) {
 }
 
 func newDevStart() *cobra.Command {
-	var o devcluster.Options
+	o := devcluster.Options{ClosedPort: true}
 	var flags change
 	cmd := &cobra.Command{
 		Use: "start", Short: "Create and start a cluster, or restart a stopped one", Args: noArgs,
 		Long: `start creates the nodes in --dir, which must be empty or absent, waits until all are online, prints their
-addresses, and leaves them running. If --dir contains a stopped cluster ("stop --all"), start restarts it.`,
+addresses, and leaves them running. If --dir contains a stopped cluster ("stop --all"), start restarts it.
+
+PostgreSQL's own port admits only superusers and roles with REPLICATION, and those for which --hba has a line.`,
 		Example: "  mtmctl devcluster start --dir /tmp/dc --nodes 3 --set shared_buffers=64MB\n" +
 			"  psql \"$(mtmctl devcluster url --dir /tmp/dc --node 1)\"",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -73,18 +75,18 @@ addresses, and leaves them running. If --dir contains a stopped cluster ("stop -
 	f.IntVar(&o.Nodes, "nodes", 3, "number of nodes, 1 to 16")
 	f.BoolVar(&o.Referee, "referee", false, "add a referee; requires --nodes 2")
 	f.StringArrayVar(&o.PgBins, "pg-bin", nil, "PostgreSQL bin directory; repeatable, one per node; the last applies to the remaining nodes")
-	f.StringVar(&o.Database, "database", "postgres", "the replicated database; created if missing")
+	f.StringVar(&o.Database, "database", "postgres", "the main database; created if missing")
 	f.StringVar(&o.Locale, "locale", "C", "locale of the databases")
 	f.StringArrayVar(&o.Settings, "set", nil, "key=value for postgresql.conf; repeatable")
 	f.StringVar(&o.Mtmd, "mtmd", "", "path of mtmd (default: $MTM_MTMD, beside mtmctl, in PATH, or built from source)")
 	f.StringArrayVar(&o.MtmdSettings, "mtmd-set", nil, "key=value for mtmd.toml; repeatable")
-	f.StringArrayVar(&o.HBA, "hba", nil, "line to prepend to pg_hba.conf; repeatable (other loopback connections use trust)")
+	f.StringArrayVar(&o.HBA, "hba", nil, "line to prepend to pg_hba.conf; repeatable (other logins use trust)")
 	f.BoolVar(&o.PostgresOnly, "postgres-only", false, "start PostgreSQL only")
 	f.Var(&o.Route, "route", routeUsage)
-	f.BoolVar(&o.AllDatabases, "all-databases", false, "replicate every database, also those that are created later")
+	f.BoolVar(&o.AllDatabases, "all-databases", true, allDatabasesUsage)
 	f.BoolVar(&o.Aged, "aged", false, "give the nodes a history: different OIDs, epochs and timelines, another time zone and date style; the last node is a copy")
 	f.BoolVar(&o.NoInit, "no-init", false, "start mtmd, but do not run init-cluster")
-	f.BoolVar(&o.Socket, "socket", false, "connect mtmd to PostgreSQL through a Unix socket in the node's directory")
+	f.BoolVar(&o.Socket, "socket", false, "apply only the \"local\" lines of --hba to the gateway, which uses a Unix socket in the node's directory")
 	f.BoolVar(&o.OwnCPUs, "own-cpus", false, "for benchmarks: pin nodes to separate CPUs, if there are enough, and keep their processes from preempting each other")
 	f.BoolVar(&o.EqualCPU, "equal-cpu", false, "for benchmarks: give each node an equal share of CPU time (root only)")
 	f.IntVar(&o.SpareWAL, "spare-wal", 0, "for benchmarks: 16 MiB WAL segments to preallocate per node, 0 to 254 (creating one stalls commits)")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 )
 
@@ -128,8 +128,8 @@ func connOf(ctx context.Context, nodes []admin.Node, id int) (*admin.Conn, error
 		if n.ID == 0 {
 			_ = n.Admin.Call(ctx, "status", nil, &says) // another one may be the node
 		}
-		if conn, ok := n.Admin.(*admin.Conn); ok && says.ID == id {
-			return conn, nil
+		if says.ID == id {
+			return n.Admin, nil
 		}
 	}
 	return nil, usageError{fmt.Errorf("node %d is not among the specified nodes: add --node %d=host:port", id, id)}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/operator/runbook"
 )
 
 func newDropNode() *cobra.Command {

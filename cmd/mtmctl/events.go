@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
 )
 
 // eventFilter is the flags of events.

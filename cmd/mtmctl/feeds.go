@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 )
 

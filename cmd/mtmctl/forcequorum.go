@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/operator/runbook"
 )
 
 type forceQuorum struct {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/runbook"
+	"mtm/internal/mtm"
+	"mtm/operator/runbook"
 )
 
 // quorumReport is what force-quorum prints.
@@ -83,7 +83,7 @@ func newQuorumReport(p runbook.QuorumPlan) quorumReport {
 	return r
 }
 
-// partsOf names the transactions of a group. A node of an older release does not tell them.
+// partsOf names the transactions of a group.
 func partsOf(group mtm.GID, kept []coordinator.Survivor) (names []string) {
 	for _, s := range kept {
 		if at := slices.IndexFunc(s.Held, func(h coordinator.HeldTxn) bool { return h.GID == group }); at >= 0 && names == nil {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/operator/runbook"
+	"mtm/internal/mtm"
+	"mtm/operator/runbook"
 )
 
 func TestForceQuorumRefusesBadFlags(t *testing.T) {

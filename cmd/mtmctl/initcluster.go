@@ -6,9 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 	"mtm/sql/schema"
 )
 
@@ -19,6 +18,8 @@ type initResult struct {
 	DryRun  bool               `json:"dry_run"`
 	Nodes   []admin.NodeChecks `json:"nodes"`
 }
+
+const allDatabasesUsage = "replicate every database, also those that are created later; with =false, only the main database"
 
 func newInitCluster() *cobra.Command {
 	t := target{needsEachNode: true}
@@ -32,7 +33,10 @@ prerequisites are checked on every node first; if one is not met, nothing is cha
 all nodes are rolled back. If init-cluster was killed, run the same command again.
 
 The databases must be empty, unless only one node is specified. That node may contain data: it becomes a
-one-node cluster, and add-node adds the others while it serves clients.`,
+one-node cluster, and add-node adds the others while it serves clients.
+
+Every database is replicated, unless you pass --all-databases=false. Direct connections to a replicated database
+are ended. On a server that mtmctl setup has prepared, PostgreSQL's own port is closed to ordinary roles.`,
 		Example: "  mtmctl init-cluster --cluster shop --cert-dir certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			nodes, err := t.open()
@@ -49,13 +53,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = lifecycle.InitRouted(cmd.Context(), r.Cluster, nodes, route)
 				if r.Done = err == nil; r.Done && allDatabases {
-					var plan []runbook.LocalDatabase
-					if plan, err = runbook.PlanAll(cmd.Context(), nodes); err == nil {
-						err = replicateAll(cmd, nodes, plan)
-					}
-					if err != nil {
-						err = fmt.Errorf("%w\nThe cluster runs. Remove the cause, and run mtmctl databases add --all", err)
-					}
+					err = lifecycle.CompleteInit(cmd.Context(), nodes, reportAddition(cmd))
 				}
 			}
 			if e := show(cmd, r, r.text); e != nil {
@@ -70,7 +68,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 	t.addFlags(cmd)
 	cmd.Flags().StringVar(&r.Cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
-	cmd.Flags().BoolVar(&allDatabases, "all-databases", false, "replicate every database, also those that are created later")
+	cmd.Flags().BoolVar(&allDatabases, "all-databases", true, allDatabasesUsage)
 	cmd.Flags().Var(&route, "route", routeUsage)
 	return withExitCodes(cmd, exitNotReachable, exitPrecheck)
 }

@@ -13,12 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/advise"
-	"mtm/internal/base/terminal"
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/variables"
-	"mtm/internal/cluster/verify"
+	"mtm/admin"
+	"mtm/admin/variables"
+	"mtm/admin/verify"
+	"mtm/internal/text/terminal"
+	"mtm/internal/text/units"
+	"mtm/operator/advise"
 )
 
 // The exit codes; they are part of the interface.

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -11,7 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/admintest"
 )
 
 func mtmctl(t *testing.T, args ...string) (code int, out, errOut string) {
@@ -86,9 +88,9 @@ func TestExitCodes(t *testing.T) {
 }
 
 // caller is a node that answers to each method in one way.
-type caller func(context.Context) error
-
-func (c caller) Call(ctx context.Context, _ string, _, _ any) error { return c(ctx) }
+func caller(answer func(context.Context) error) *admin.Conn {
+	return admintest.New(func(ctx context.Context, _ string, _ json.RawMessage, _ *json.RawMessage) error { return answer(ctx) }).Conn()
+}
 
 // TestResumeDoesNotWaitForTheSilent: a node that does not answer keeps no other from going on.
 func TestResumeDoesNotWaitForTheSilent(t *testing.T) {
@@ -123,10 +125,11 @@ func TestPercent(t *testing.T) {
 func TestStatusSaysWhy(t *testing.T) {
 	var out bytes.Buffer
 	statusText(&out, []nodeStatus{
-		{Raw: []byte(`{"node_id": 1, "status": "online", "detail": "it goes on alone", "referee": {"address": "db3:7433"}}`)},
+		{Raw: []byte(`{"node_id": 1, "status": "online", "public_errors": true, "referee": {"address": "db3:7433"},
+			"problems": [{"severity": "warning", "code": "alone", "message": "it goes on alone"}]}`)},
 		{Raw: []byte(`{"status": "granted"}`)},
 	})
-	require.Regexp(t, `(?s)1 +online.*referee +granted.*node 1: it goes on alone \[older_node\]\nnode 1: the referee at db3:7433 does not answer`, out.String())
+	require.Regexp(t, `(?s)1 +online.*referee +granted.*node 1: the referee at db3:7433 does not answer.*node 1: it goes on alone`, out.String())
 }
 
 // TestOnlyWhatIsWrongIsPrinted of the prerequisites, with the way to mend it.

@@ -12,9 +12,9 @@ import (
 	t "github.com/pganalyze/pg_query_go/v6"
 	"github.com/spf13/cobra"
 
-	"mtm/internal/base/remote"
-	"mtm/internal/base/sqltoken"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
+	"mtm/internal/network/remote"
+	"mtm/internal/pg/sqltoken"
 	"mtm/logrep/conninfo"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/operator/runbook"
 )
 
 // moveResult is what move-node prints.
@@ -41,7 +41,7 @@ A host name whose IP address changes needs no command.`,
 			if err != nil {
 				return err
 			}
-			plan, err := runbook.PlanMove(cmd.Context(), moved, func(a runbook.Address) (admin.Caller, error) { return t.dial(a.Peer, a.ID) })
+			plan, err := runbook.PlanMove(cmd.Context(), moved, func(a runbook.Address) (*admin.Conn, error) { return t.dial(a.Peer, a.ID) })
 			if err == nil && !c.dryRun {
 				err = plan.Apply(cmd.Context())
 			}

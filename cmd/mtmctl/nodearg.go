@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // parseNodeID reads a node's ID from the command line.

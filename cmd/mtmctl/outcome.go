@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 )
 
 // outcomeResult is what outcome prints.

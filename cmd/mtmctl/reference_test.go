@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testdoc"
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testdoc"
+	"mtm/internal/testutil/testsize"
 )
 
 // TestCommandReference fails when docs/commands.md differs from the help of mtmctl and mtmd.
@@ -113,7 +113,7 @@ func paragraphs(help string) (blocks []string) {
 func flagRows(flags *pflag.FlagSet) (rows []string) {
 	escape := strings.NewReplacer("|", `\|`, "$", `\$`)
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
+		if f.Hidden || f.Name == "help" {
 			return
 		}
 		kind, usage := pflag.UnquoteUsage(f)

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/operator/runbook"
 )
 
 const reinitHelp = `reinit replaces the database and the journal of node NODE by a fresh copy of another node, while the others
@@ -115,8 +115,8 @@ func (c *reinit) run(cmd *cobra.Command, id int) error {
 		err = c.carryOut(ctx, cmd, node, r)
 		r.Done = err == nil
 	}
-	if conn, ok := node.Admin.(*admin.Conn); ok && r.Done {
-		_ = conn.RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort
+	if r.Done {
+		_ = node.Admin.RecordEvent(ctx, overview.EventReinit, fmt.Sprintf("node %d has a fresh copy", id)) // the history is best effort
 	}
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errTimedOut) && !errors.Is(err, errDeclined) {
 		err = fmt.Errorf("%w: %s", cause, err.Error()) // the cause alone decides the exit code

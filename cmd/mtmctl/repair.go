@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/repairer"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/operator/repairer"
 )
 
 const repairHelp = `repair compares the nodes as verify does, and mends what is wrong while clients keep writing. It shows its plan, and asks.
@@ -22,8 +22,9 @@ the gateway. On each node that was wrong in a table, it rebuilds that table's in
 As a last resort, it gives a node that is still wrong, or cannot catch up, a fresh copy, as reinit does. If the nodes
 are equal in the end, it clears their incidents, which ends a quarantine.
 
-It refuses to change a row on which no majority agrees, or on which only damaged nodes agree, and to break a foreign
-key. It then names the node that --trust should name, if it can tell. It can be repeated after any failure.
+It refuses to change a row on which no majority agrees, or on which only damaged nodes agree, to break a foreign key,
+and to give a node a role or a privilege that it lacks. It then names the node that --trust should name, if it can
+tell. It can be repeated after any failure.
 
 It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other libpq variables apply.
 
@@ -46,7 +47,7 @@ func newRepair() *cobra.Command {
 	}
 	f.addComparing(cmd)
 	f.fix.addDestructiveFlags(cmd)
-	cmd.Flags().IntVar(&f.fix.trust, "trust", 0, "ID of the node that decides what no majority decides, or what would break a foreign key, in the tables in which it shows no damage")
+	cmd.Flags().IntVar(&f.fix.trust, "trust", 0, "ID of the node that decides what no majority decides, which privileges roles have, or what would break a foreign key, in the tables in which it shows no damage")
 	cmd.Flags().BoolVar(&f.fix.discardData, "discard-local-data", false, "let a fresh copy destroy data that is not replicated, such as the rows of unlogged tables")
 	return cmd
 }

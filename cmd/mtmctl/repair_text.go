@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/internal/cluster/verify"
-	"mtm/internal/operator/repairer"
+	"mtm/admin/verify"
+	"mtm/operator/repairer"
 )
 
 // repairText begins with what was done, or with the plan. A dry run ends with the comparison, which may be long.
@@ -39,7 +39,7 @@ func repairText(w io.Writer, r repairer.Report) {
 	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, stray):
 		line("roles were changed to match node %d. A role that it lacks stays: drop that on a direct connection, or repair from its node with --force", r.RolesFrom)
 	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, verify.Difference.OfRoles):
-		line("roles were changed to match node %d, but mtmd's role keeps its attributes, and a node of release 0.6.0 its comments: change those on a direct connection to template1", r.RolesFrom)
+		line("roles were changed to match node %d, but mtmd's role keeps its attributes: change them on a direct connection to template1", r.RolesFrom)
 	case r.RolesRepaired:
 		line("roles were changed to match node %d", r.RolesFrom)
 	}

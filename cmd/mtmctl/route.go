@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/sql/schema"
 )
 
@@ -24,8 +24,8 @@ func newRoute() *cobra.Command {
 them all, new sequences are dense, and transaction IDs do not go back when the leader changes. With local, each node
 serves the sessions that dial it.
 
-One reachable node is enough, but all must be running and upgraded for leader. Open sessions stay where they are, and
-existing sequences keep their mode: only the leader can use a dense one.`,
+One reachable node is enough. Open sessions stay where they are, and existing sequences keep their mode:
+only the leader can use a dense one.`,
 		Example: "  mtmctl route leader --cert-dir certs --node 1=db1:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 || len(args) == 1 && route.Set(args[0]) != nil {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/proto/mtmpb"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/setup"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/operator/setup"
 	"mtm/testcluster/devcluster"
 )
 
@@ -34,6 +34,7 @@ func newSetup() *cobra.Command {
 		Long: `setup prepares the machine on which it runs, as root, from the bundle that "mtmctl cert bundle" made for it.
 It installs the certificate and writes mtmd's configuration. For a node, it makes PostgreSQL's settings, mtmd's
 role, the database and a line in pg_hba.conf, and restarts PostgreSQL if the settings need it. Then it starts mtmd.
+It closes PostgreSQL's own port to ordinary roles, or has it closed when a server that is in use joins a cluster.
 On a server that is in use, it derives the gateway's rules from pg_hba.conf, and lists what will behave differently.
 
 It shows each change first, and asks before it changes pg_hba.conf or restarts PostgreSQL. It keeps what is set in

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/pg/xidskip"
 	"mtm/testcluster/devcluster"
 )
 

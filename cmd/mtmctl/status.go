@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
 )
 
 const askWait = 10 * time.Second

@@ -9,10 +9,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"mtm/internal/base/terminal"
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/text/terminal"
+	"mtm/internal/text/units"
 )
 
 // textTable aligns columns. It escapes each cell first, so that a cell's width is known and a tab in it begins no column.

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"mtm/cert"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/network/cert"
 	"mtm/referee"
 )
 
@@ -72,7 +73,7 @@ func (s survey) statuses(ctx context.Context, limit time.Duration) (all []nodeSt
 // certificates are those of which no node tells: the referee's, and with the first answer the operator's own. One that cannot be read has no
 // end; the calls that need it fail, and say why.
 func (s survey) certificates(ctx context.Context, a overview.Answer, first bool) (all []overview.Certificate) {
-	if first {
+	if name, _, _ := s.files.Owner(); first && !strings.HasPrefix(name, "node-") { // a node reports its own
 		end, _ := s.files.End()
 		hint := "Run mtmctl cert issue --name admin in the directory of ca.key."
 		if authorities, err := os.ReadFile(s.files.CA); err == nil && !cert.AuthoritiesEnd(authorities).After(end) {
@@ -82,7 +83,12 @@ func (s survey) certificates(ctx context.Context, a overview.Answer, first bool)
 	}
 	if a.Referee && a.Err == nil {
 		end, _ := s.files.EndAt(ctx, a.Address, referee.Name)
-		all = append(all, overview.Certificate{What: "the referee's certificate", End: end, Hint: overview.RenewalHint(referee.Name)})
+		shown := overview.Certificate{What: "the referee's certificate", End: end, Hint: overview.RenewalHint(referee.Name)}
+		var status referee.Status
+		if json.Unmarshal(a.Status, &status) == nil && status.RefusedFiles != "" {
+			shown.Refused = errors.New(status.RefusedFiles)
+		}
+		all = append(all, shown)
 	}
 	return all
 }

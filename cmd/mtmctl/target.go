@@ -9,8 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mtm/cert"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/testcluster/devcluster"
 )
 
@@ -108,13 +109,32 @@ func (t *target) files() (cert.Files, error) {
 	if dir == "" && (t.ca == "" || t.crt == "" || t.key == "") {
 		return cert.Files{}, usageError{errors.New("no admin certificate specified: use --cert-dir, or --ca, --admin-cert and --admin-key")}
 	}
-	files := cert.In(dir, cert.AdminName)
+	files := cert.In(dir, identityIn(dir))
 	for _, one := range []struct{ flag, path *string }{{&t.ca, &files.CA}, {&t.crt, &files.Cert}, {&t.key, &files.Key}} {
 		if *one.flag != "" {
 			*one.path = *one.flag
 		}
 	}
 	return files, nil
+}
+
+// identityIn names the certificate that mtmctl shows from dir: the operator's, or the node's in a directory that has only one node's key. So
+// a node's container needs no operator's key for the calls that nodes may make themselves.
+func identityIn(dir string) string {
+	var names []string
+	has := func(name string) bool {
+		_, err := os.Lstat(cert.In(dir, name).Key)
+		return err == nil
+	}
+	for id := 1; id <= mtm.MaxNodes; id++ {
+		if name := cert.NodeName(id); has(name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) != 1 || has(cert.AdminName) {
+		return cert.AdminName
+	}
+	return names[0]
 }
 
 // parse reads --node, or asks the dev cluster.

@@ -1,6 +1,9 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -22,4 +25,16 @@ func TestNodeListsTakeCommasAndSpaces(t *testing.T) {
 	code, _, errOut := mtmctl(t, "status", "--node", ",")
 	require.Equal(t, exitUsage, code)
 	require.Contains(t, errOut, "id=host:port")
+}
+
+func TestANodesOnlyKeyStandsInForTheOperators(t *testing.T) {
+	for keys, want := range map[string]string{"node-2": "node-2", "node-2 admin": "admin", "node-1 node-2": "admin", "referee": "admin", "": "admin"} {
+		to := target{certDir: t.TempDir()}
+		for name := range strings.FieldsSeq(keys) {
+			require.NoError(t, os.WriteFile(filepath.Join(to.certDir, name+".key"), nil, 0o600))
+		}
+		files, err := to.files()
+		require.NoError(t, err)
+		require.Equal(t, filepath.Join(to.certDir, want+".key"), files.Key, keys)
+	}
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/uninstall"
+	"mtm/admin"
+	"mtm/operator/uninstall"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )
@@ -27,6 +27,7 @@ type removalCommand struct {
 	urls     []string
 	only     int // the one node of a dev cluster; 0: all
 	opts     uninstall.Options
+	partial  bool // finish-restore accepts a server that may lack acknowledged commits
 	question string
 	next     string // what the operator does afterwards
 }
@@ -77,6 +78,10 @@ A commit that was in progress at the recovery target comes back as a prepared tr
 point, and it may be the very change that the restore undoes, so it is rolled back. A transaction that an application
 prepared itself ends as the application had ordered by then; if it had not, name it in --commit or --rollback.
 
+A node that is not online lacks the other nodes' commits. The command therefore refuses a recovery target, or an end of the archive,
+at which this server's node was not online, and names the times before it that are whole. Restore again to one of those, or from
+the archive of another node.
+
 The server then leaves its old cluster, as by uninstall. The next init-cluster on it restores the sequences' modes,
 the local tables and the cluster's settings.
 
@@ -87,6 +92,7 @@ Name the server with --url, or with --node if its mtmd runs with an empty data_d
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
 	c.addRemovalFlags(cmd)
+	cmd.Flags().BoolVar(&c.partial, "accept-missing-commits", false, "go on although the server may lack commits that were acknowledged before its recovery target")
 	return cmd
 }
 
@@ -151,6 +157,7 @@ func (c *removalCommand) plan(cmd *cobra.Command) (*uninstall.Plan, error) {
 	if restore && len(servers) != 1 {
 		return nil, usageError{errors.New("name the one server that was restored: with --url, with --node, or with --dev and --only")}
 	}
+	c.opts.Whole = restore && !c.partial
 	c.opts.Progress = func(line string) { reportProgress(cmd, line) }
 	plan, err := uninstall.NewPlan(cmd.Context(), servers, c.opts)
 	if err == nil && restore && plan.Servers[0].Membership != admin.MemberNone {
@@ -174,8 +181,8 @@ func (c *removalCommand) servers(ctx context.Context) (servers []uninstall.Serve
 	if err != nil {
 		return nil, err
 	}
-	for i, n := range nodes {
-		servers = append(servers, uninstall.Server{Name: n.Peer, Uninstaller: c.connections[i].Uninstaller()})
+	for _, n := range nodes {
+		servers = append(servers, uninstall.Server{Name: n.Peer, Uninstaller: n.Admin.Uninstaller()})
 	}
 	if c.dev == "" {
 		return servers, nil

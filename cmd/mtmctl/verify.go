@@ -13,11 +13,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/operator/repairer"
+	"mtm/admin"
+	"mtm/admin/verify"
+	"mtm/internal/text/units"
 	"mtm/logrep/conninfo"
+	"mtm/operator/repairer"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )

@@ -11,35 +11,36 @@ import (
 	sd "github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/cert"
 	"mtm/coordinator/journal"
+	"mtm/daemon/admission"
+	"mtm/daemon/config"
+	"mtm/daemon/disks"
+	"mtm/daemon/engine"
+	"mtm/daemon/events"
+	"mtm/daemon/health/pgmonitor"
+	"mtm/daemon/health/repair"
+	"mtm/daemon/health/reporting"
+	"mtm/daemon/health/scrub"
+	"mtm/daemon/jobs/databases"
+	"mtm/daemon/jobs/feeds"
+	"mtm/daemon/large"
+	"mtm/daemon/localpg"
+	"mtm/daemon/locking/lockwatch"
+	"mtm/daemon/locking/solelock"
+	"mtm/daemon/members/drain"
+	"mtm/daemon/members/forcequorum"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/members/reinit"
+	"mtm/daemon/members/routing"
+	"mtm/daemon/metrics"
+	"mtm/daemon/serverconf"
+	"mtm/daemon/settings"
+	"mtm/daemon/store"
 	"mtm/dmq"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/logkey"
-	"mtm/internal/health/pgmonitor"
-	"mtm/internal/health/repair"
-	"mtm/internal/health/reporting"
-	"mtm/internal/health/scrub"
-	"mtm/internal/jobs/databases"
-	"mtm/internal/jobs/feeds"
-	"mtm/internal/locking/lockwatch"
-	"mtm/internal/locking/solelock"
-	"mtm/internal/members/drain"
-	"mtm/internal/members/membership"
-	"mtm/internal/members/quorum"
-	"mtm/internal/members/reinit"
-	"mtm/internal/members/routing"
-	"mtm/internal/node/config"
-	"mtm/internal/node/disks"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/events"
-	"mtm/internal/node/large"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/metrics"
-	"mtm/internal/node/serverconf"
-	"mtm/internal/node/settings"
-	"mtm/internal/node/store"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/logkey"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )
@@ -61,7 +62,7 @@ type daemon struct {
 	locks      *lockwatch.Watcher
 	monitor    *pgmonitor.Monitor
 	members    *membership.Manager
-	quorum     *quorum.Service
+	quorum     *forcequorum.Service
 	ahead      *large.Ahead
 	incidents  *repair.Incidents
 	quarantine *repair.Quarantine
@@ -78,10 +79,13 @@ type daemon struct {
 	home       *served
 	others     *others
 
-	gateway *gateway.Server // set by serve
+	certificate *cert.Watch
+	admission   *admission.Keeper
+
+	gateway *gateway.Server                // set by serve
+	serving atomic.Pointer[gateway.Server] // the same, for a shutdown that may come before
 	tokens  *tokens
-	access  atomic.Pointer[gateway.Access] // from the last reload; nil: that of cfg
-	revival logrep.Revival                 // of PostgreSQL
+	revival logrep.Revival // of PostgreSQL
 }
 
 func (d *daemon) close() {
@@ -105,10 +109,19 @@ func (d *daemon) outlive(ctx context.Context) context.Context {
 		defer cancel(engine.ErrStopping)
 		if !errors.Is(context.Cause(ctx), reinit.ErrOrdered) { // else no transaction can commit, and a drain could outlast uninstall's hold
 			d.drain.BeforeStop(inner, d.cfg.DrainOnStop)
+			d.endDraws(inner)
 		}
 		d.engine.Depart()
 	})
 	return inner
+}
+
+// clientProcesses lists the PostgreSQL processes of the gateway's sessions.
+func (d *daemon) clientProcesses() (pids []int32) {
+	for _, s := range d.gateway.Sessions() {
+		pids = append(pids, s.PID)
+	}
+	return pids
 }
 
 func (d *daemon) serve(ctx context.Context) error {
@@ -120,22 +133,20 @@ func (d *daemon) serve(ctx context.Context) error {
 	if d.gateway, err = d.newGateway(); err != nil {
 		return err
 	}
+	d.serving.Store(d.gateway)
+	d.members.SetClients(d.clientProcesses)
 	if cluster != nil {
 		if err := d.drain.Restore(); err != nil {
 			return err
 		}
 	}
-	watch, err := cert.NewWatch(d.cfg.CertFiles(), d.log)
-	if err != nil {
-		return err
-	}
-	d.metrics.Registry.MustRegister(metrics.ExpiryGauge(watch))
+	d.metrics.Registry.MustRegister(metrics.ExpiryGauge(d.certificate))
 	g, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { d.engine.Refuse(engine.ErrStopping) })()
-	g.Go(func() error { return watch.Run(ctx) })
+	g.Go(func() error { return d.certificate.Run(ctx) })
 	g.Go(func() error { return d.guard.Job("the watch on disks", d.disks.Run)(ctx) })
 	g.Go(func() error { return d.disks.RunCheckpoints(ctx) })
-	history := d.guard.Job("the watch on warnings", func(ctx context.Context) error { return d.reporter.Watch(ctx, watch) })
+	history := d.guard.Job("the watch on warnings", func(ctx context.Context) error { return d.reporter.Watch(ctx, d.certificate) })
 	g.Go(func() error { return history(ctx) })
 	if d.cfg.HTTPListen != "" {
 		l, err := net.Listen("tcp", d.cfg.HTTPListen)

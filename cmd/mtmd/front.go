@@ -8,28 +8,41 @@ import (
 	"net"
 	"path/filepath"
 	"strconv"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/movein"
-	"mtm/internal/cluster/overview"
-	"mtm/logrep"
+	"mtm/admin/movein"
+	"mtm/daemon/admission"
+	"mtm/daemon/config"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/conninfo"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
+	"mtm/sql/gateway/hba"
 )
 
 // newGateway makes the server that clients connect to. It stands before the PostgreSQL of setting postgres.
 func (d *daemon) newGateway() (*gateway.Server, error) {
 	pg, err := pgconn.ParseConfig(d.cfg.Postgres)
 	if err != nil {
-		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
+		return nil, fmt.Errorf("setting postgres: %w", conninfo.Hide(err))
 	}
-	cfg := d.frontConfig(d.home)
-	cfg.Listen, cfg.Backend, cfg.Database = []string{d.cfg.Listen}, backendAddress(pg), pg.Database
+	onDemand := anyTLS(pg)
+	cfg := gateway.Config{
+		Listen: []string{d.cfg.Listen}, Backend: backendAddress(pg), Database: pgpool.DatabaseOf(pg), DatabaseConfig: d.frontConfig(d.home),
+		Databases: d.others, Excluded: d.settings.Excluded, Founder: d.home.admin, Node: d.cfg.NodeID,
+		Access: func() hba.Access {
+			access := d.admission.Access()
+			access.BackendTLS = onDemand
+			return access
+		},
+		TrustRemote: d.cfg.TrustRemote, Defaults: d.sessionDefaults, Router: d.router, Feeds: d.feeds.Admit,
+		RetryAutocommit: d.cfg.RetryAuto, AwaitWinner: d.locks.ObserveWinners(d.home.admin.AwaitWinner), Readers: d.engine.Readers(), Pacer: d.engine.Pacer,
+		ClusterLocks: d.settings.ClusterLocks, WatchSettings: d.pgConfig.Watch, Token: d.tokens.give, Cancel: d.engine.CancelSession, Ending: d.pg.End,
+		Previous: gateway.Previous{Deals: d.engine.KnowHeads},
+	}
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" uses it only where pg_hba.conf demands it
 		cfg.BackendTLS = pg.TLSConfig
 	}
@@ -41,60 +54,40 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", addresses, err)
 	}
-	home := d.engine.In(mtm.HomeDatabase)
-	g.SetFounder(d.home.admin)
-	g.SetReaders(d.engine.Readers())
-	g.SetPacers(d.engine.Pacer)
-	g.SetAudit(home.Audit)
-	g.SetLargeObjects(home)
-	g.SetDatabases(d.others)
-	g.SetFeeds(d.feeds.Admit)
-	g.SetExcluded(d.settings.Excluded)
-	onDemand := anyTLS(pg)
-	g.SetAccess(func() gateway.Access {
-		access := d.currentAccess()
-		access.BackendTLS = onDemand
-		return access
-	})
 	return g, nil
 }
 
 // frontConfig connects the sessions of a database to the rest of the daemon.
-func (d *daemon) frontConfig(s *served) gateway.Config {
+func (d *daemon) frontConfig(s *served) gateway.DatabaseConfig {
 	core := d.engine.In(s.id)
-	cfg := gateway.Config{
-		Commits: core.Commits(), TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: s.publisher.Asked, Token: d.tokens.give,
-		Channels: s.relay, Indexes: s.indexes, Numbers: s.blocks, Log: d.log,
-		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes() }, Ending: d.pg.End,
-		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
-		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
-		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID, CatalogLog: d.engine.CatalogLog(),
-		Writer: d.router.Writer, Defaults: d.sessionDefaults,
-		Router: d.router, AwaitWinner: s.admin.AwaitWinner, StorageError: func(err error) {
+	cfg := gateway.DatabaseConfig{
+		Commits: core.Commits(), Audit: core.Audit, LargeObjects: core, Asked: s.publisher.Asked, Channels: s.relay,
+		Catalog: core.CatalogState, CatalogLog: d.engine.CatalogLog(),
+		Locks: core.Locks(), Reserve: s.reserve.Begin, OldestUser: d.locks.OldestUser(s.id), Rows: core.Rows(), SoleLocker: d.soleLock, Certifier: core.Certifier(),
+		Indexes: s.indexes, Reindex: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes() }, Analyze: s.statistics.OnOthers,
+		Writer: d.router.Writer, Numbers: s.blocks, Teller: s.teller, Heads: s.heads, Log: d.log,
+		StorageError: func(err error) {
 			d.disks.Suspect(err)
-			d.storage.Suspect(s.connect, s.repair.IndexIsCorrupt, err)
+			d.storage.Suspect(s.id, s.connect, s.repair.IndexIsCorrupt, err)
 		},
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
+		Quarantined: func(routed bool) *mtm.Error { return d.quarantine.Refusal(s.id, routed) },
+		Connect:     func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
-	cfg.OldestUser = d.locks.OldestUser(s.id)
 	d.locks.Observe(&cfg, s.id)
 	return cfg
 }
 
-func (d *daemon) sessionDefaults() gateway.ClusterDefaults {
+func (d *daemon) sessionDefaults() api.ClusterDefaults {
 	now := d.settings.Current()
-	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode()}
+	return api.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode()}
 }
 
-func (d *daemon) currentAccess() gateway.Access {
-	if reloaded := d.access.Load(); reloaded != nil {
-		return *reloaded
-	}
-	return d.cfg.Access
+func admissionSettings(cfg config.Config) admission.Settings {
+	return admission.Settings{Access: cfg.Access, Files: cfg.ClientTLS}
 }
 
 func (d *daemon) gatewayConfig() movein.Gateway {
-	rules := d.currentAccess().Rules
+	rules := d.admission.Settings().Access.Rules
 	return movein.Gateway{Listen: d.cfg.Listen, HasRules: rules != nil, Open: rules.AdmitsAll()}
 }
 
@@ -114,16 +107,4 @@ func anyTLS(pg *pgconn.Config) *tls.Config {
 		}
 	}
 	return pg.TLSConfig
-}
-
-// clientCertificates warns before the certificates for clients' connections expire.
-func (d *daemon) clientCertificates() []overview.Warning {
-	const hint = "Replace the file, and send mtmd SIGHUP."
-	access, now := d.currentAccess(), time.Now()
-	shown := overview.Certificate{What: "the certificate in client_tls_cert", Hint: hint}
-	if access.Certificate != nil {
-		shown.End = cert.ChainEnd(access.Certificate, nil)
-	}
-	authority := overview.Certificate{What: "the last authority in client_tls_ca", End: access.ClientCAsEnd, Hint: hint}
-	return append(shown.Warnings(now), authority.Warnings(now)...)
 }

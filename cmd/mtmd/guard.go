@@ -3,9 +3,9 @@ package main
 import (
 	"context"
 
-	"mtm"
-	"mtm/internal/base/channel"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 )
 
 var kindJobEnded = overview.Declare(overview.Declaration{

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm/internal/base/logkey"
-	"mtm/internal/health/reporting"
+	"mtm/daemon/health/reporting"
+	"mtm/internal/process/logkey"
 )
 
 // serveHealth answers on health_listen until stop is called. That outlasts each daemon: the process also lives while it reads its journal,

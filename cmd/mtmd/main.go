@@ -11,10 +11,10 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
-	"mtm/internal/base/logkey"
-	"mtm/internal/members/reinit"
-	"mtm/internal/node/config"
-	"mtm/internal/node/program"
+	"mtm/daemon/config"
+	"mtm/daemon/members/reinit"
+	"mtm/daemon/program"
+	"mtm/internal/process/logkey"
 )
 
 // version is set at link time.
@@ -26,8 +26,8 @@ func main() {
 		Short: "Makes the PostgreSQL beside it a node of a synchronous multimaster cluster",
 		Long: "mtmd makes the PostgreSQL beside it a node of a synchronous multimaster cluster.\n\n" +
 			"Every setting is a key of the TOML file, a flag, or MTM_NAME in the environment; flags override the\n" +
-			"environment, which overrides the file. SIGHUP reloads log_level, peers, and the rules, certificates and limits\n" +
-			"for clients; SIGTERM stops mtmd.",
+			"environment, which overrides the file. SIGHUP reloads log_level, peers, and the settings\n" +
+			"for clients; certificate files are followed without it. SIGTERM stops mtmd.",
 	}.Main()
 }
 
@@ -79,7 +79,7 @@ func run(cfg config.Config, reload func() (config.Config, error)) error {
 }
 
 // reload takes over what may change while mtmd runs: the log level, the addresses of peers and the access of clients. Certificates
-// between nodes are read again by themselves when their files change.
+// are read again by themselves when their files change.
 func (d *daemon) reload(read func() (config.Config, error), level *slog.LevelVar) {
 	cfg, err := read()
 	if err == nil {
@@ -87,7 +87,7 @@ func (d *daemon) reload(read func() (config.Config, error), level *slog.LevelVar
 			level.Set(l)
 		}
 		d.members.SetPeers(cfg.Peers)
-		d.access.Store(&cfg.Access)
+		d.admission.Set(admissionSettings(cfg))
 	}
 	if err != nil {
 		d.log.Error("configuration not reloaded: keeping the previous settings", logkey.Error, err)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testdoc"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/testutil/testdoc"
 )
 
 // TestMetricsReference fails when docs/metrics.md differs from the declarations. It is here because mtmd links all of them.
@@ -39,7 +39,7 @@ func TestEveryMetricIsDeclared(t *testing.T) {
 			return err
 		case d.IsDir() && d.Name() != ".." && strings.HasPrefix(d.Name(), "."):
 			return filepath.SkipDir
-		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "../../internal/node/metrics/declare.go":
+		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "../../daemon/metrics/declare.go":
 			return nil
 		}
 		text, err := os.ReadFile(path)

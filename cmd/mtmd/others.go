@@ -8,11 +8,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/health/pgmonitor"
-	"mtm/internal/jobs/databases"
-	"mtm/internal/node/demand"
+	"mtm/daemon/demand"
+	"mtm/daemon/health/pgmonitor"
+	"mtm/daemon/jobs/databases"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway"
 )
 
@@ -45,7 +45,11 @@ func (o *others) of(id mtm.DatabaseID) *served {
 		return s
 	}
 	s, core := o.d.newServed(id), o.d.engine.In(id)
-	s.front = gateway.NewDatabase(o.d.frontConfig(s), core.Audit, core)
+	front, err := gateway.NewDatabase(o.d.frontConfig(s))
+	if err != nil {
+		panic(err) // the gateway has accepted the same fields for the main database
+	}
+	s.front = front
 	s.sweeping = o.sweeps.Add(func(int) func(context.Context) {
 		return func(ctx context.Context) { _ = s.indexes.Run(ctx) } // only ctx ends any of these
 	})

@@ -13,40 +13,44 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/admin/overview"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/daemon/admission"
+	"mtm/daemon/config"
+	"mtm/daemon/disks"
+	"mtm/daemon/engine"
+	"mtm/daemon/events"
+	"mtm/daemon/fault"
+	"mtm/daemon/health/pgmonitor"
+	"mtm/daemon/health/repair"
+	"mtm/daemon/health/reporting"
+	"mtm/daemon/health/scrub"
+	"mtm/daemon/jobs/databases"
+	"mtm/daemon/jobs/feeds"
+	"mtm/daemon/large"
+	"mtm/daemon/localpg"
+	"mtm/daemon/locking/lockwatch"
+	"mtm/daemon/locking/solelock"
+	"mtm/daemon/members/drain"
+	"mtm/daemon/members/forcequorum"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/members/reinit"
+	"mtm/daemon/members/routing"
+	"mtm/daemon/metrics"
+	"mtm/daemon/serverconf"
+	"mtm/daemon/settings"
+	"mtm/daemon/store"
 	"mtm/dmq"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/health/pgmonitor"
-	"mtm/internal/health/repair"
-	"mtm/internal/health/reporting"
-	"mtm/internal/health/scrub"
-	"mtm/internal/jobs/databases"
-	"mtm/internal/jobs/feeds"
-	"mtm/internal/locking/lockwatch"
-	"mtm/internal/locking/solelock"
-	"mtm/internal/members/drain"
-	"mtm/internal/members/membership"
-	"mtm/internal/members/quorum"
-	"mtm/internal/members/reinit"
-	"mtm/internal/members/routing"
-	"mtm/internal/node/config"
-	"mtm/internal/node/disks"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/events"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/large"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/metrics"
-	"mtm/internal/node/serverconf"
-	"mtm/internal/node/settings"
-	"mtm/internal/node/store"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/logrep"
+	"mtm/logrep/capture"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
 	"mtm/sql/gateway"
@@ -57,6 +61,10 @@ import (
 func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Supervisor) (*daemon, error) {
 	retries := retry.NewBoard(time.Now)
 	log = retries.Logger(log)
+	certificate, err := cert.NewWatch(cfg.CertFiles(), log)
+	if err != nil {
+		return nil, err
+	}
 	before, synced := fault.Disk()
 	j, err := journal.Open(cfg.DataDir, journal.Options{
 		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: disks.ForJournal(cfg.DataDir, before), Synced: synced,
@@ -68,6 +76,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	history := events.Open(cfg.DataDir, cfg.NodeID, log)
 	log = retries.Logger(history.Logger())
 	d := &daemon{cfg: cfg, log: log, guard: contain.New(log), events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
+	d.certificate, d.admission = certificate, admission.New(admissionSettings(cfg), certificate.Certificate)
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.room = large.NewGuard(j.Spills(), log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
@@ -81,15 +90,16 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, ReadersWait: cfg.ReadersWait,
 		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin, OutageGrace: cfg.OutageGrace,
-		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Reserve: d.disks, Log: log,
+		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.RecordBypass, Reserve: d.disks, Log: log,
 		LoginsHang: func() bool { return d.monitor.LoginsHang() },
 		AwaitNote:  func(ctx context.Context, record uint64) error { return d.monitor.AwaitNote(ctx, record) },
 	})
 	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
-		NodeID: cfg.NodeID, Silence: cfg.HeartbeatRecv, Undone: d.engine.Undone,
-		Ends:          func(ctx context.Context) ([]mtm.Ended, error) { return logrep.PeekEnds(ctx, d.logrepConfig()) },
+		FollowTLS: d.admission.Follow,
+		NodeID:    cfg.NodeID, Silence: cfg.HeartbeatRecv, Undone: d.engine.Undone,
+		Ends:          func(ctx context.Context) ([]mtm.Ended, error) { return capture.PeekEnds(ctx, d.logrepConfig()) },
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
 		Peek:          func(ctx context.Context, query func(*pgx.Conn) error) error { return d.settings.Peek(ctx, query) },
@@ -113,7 +123,7 @@ func (d *daemon) makeMembership() {
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Gateway: d.gatewayConfig, Log: log,
 		CheckReplaceable: func(ctx context.Context, name string) error { return d.databases.CheckReplaceable(ctx, name) },
-		Subscriptions:    d.subscriptions, Rehearser: supervisor.Rehearser(),
+		Subscriptions:    d.subscriptions, Rehearser: supervisor.Rehearser(), Deals: d.engine.KnowHeads,
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
@@ -125,8 +135,8 @@ func (d *daemon) makeMembership() {
 	})
 	d.engine.OnHandover(d.soleLock.HandOver)
 	d.settings = settings.New(settings.Config{
-		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
-		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,
+		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(),
+		Connect: d.pg.Connect, Log: log, RefuseNewRoute: d.monitor.RefuseNewRoute,
 	})
 	d.pgConfig = serverconf.New(serverconf.Config{
 		NodeID: cfg.NodeID, Workers: cfg.MaxWorkers, Journal: j, Status: d.engine.Status, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
@@ -150,25 +160,26 @@ func (d *daemon) makeServices(retries *retry.Board) {
 	d.storage = reporting.NewStorageErrors()
 	d.quarantine = repair.NewQuarantine(repair.QuarantineConfig{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Dial: d.members.Dial,
-		Damaged: func() bool { return d.incidents.Damaged() || d.storage.Damaged() },
+		Damaged: func() []mtm.DatabaseID { return append(d.incidents.Damaged(), d.storage.Damaged()...) }, News: d.incidents.News(),
+		Enforce: func() { d.gateway.EndQuarantined() },
 		Full:    func() bool { return d.disks.Full() != nil || d.storage.Full() },
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes, Full: d.quarantine.FullNodes,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes, Full: d.quarantine.FullNodes, EndDraws: d.endDenseDraws,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
 		Dial: d.members.Dial, NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
 	})
-	d.quorum = quorum.New(quorum.Config{
+	d.quorum = forcequorum.New(forcequorum.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,
 	})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
-		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
+		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Silence: cfg.HeartbeatRecv, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.disks.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
+		Checks: []func() []overview.Warning{d.monitor.Logins, d.monitor.Standbys, d.quorum.Problems, d.disks.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.admission.Problems, d.storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems, d.endedJobs},
 		Shared: d.monitor.Shared,
 		Scrub:  d.scrub.Describe,
 		Damage: d.quarantine.Own, Full: d.quarantine.FullNodes,
@@ -205,8 +216,10 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 	if err != nil {
 		return err
 	}
+	replication := d.logrepConfig()
+	replication.Catalog = nodestate.NewCatalog()
 	restored, err := d.engine.Restore(ctx, engine.Startup{
-		Nodes: cluster.Members(), Incarnation: incarnation, MaxPrepared: pg.MaxPrepared, MaxSenders: pg.MaxSenders, Logrep: d.logrepConfig(),
+		Nodes: cluster.Members(), Incarnation: incarnation, MaxPrepared: pg.MaxPrepared, MaxSenders: pg.MaxSenders, Logrep: replication,
 		FindPrepared: d.databases.FindPrepared,
 	})
 	if err != nil {
@@ -303,16 +316,20 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
-		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Proves: d.tokens.proves, Ending: d.pg.End,
+		MaxWorkers: d.cfg.MaxWorkers, Proves: d.tokens.proves, Ending: d.pg.End,
 		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once, Databases: d.databases,
 		Stamps: d.monitor,
+		Diverged: func(database mtm.DatabaseID, text string) {
+			d.metrics.Incident.Inc()
+			d.incidents.RecordReplay(database, text)
+		},
 	}
 }
 
 // logrepSpills gives the journal's spill files the shape that logrep declares.
 type logrepSpills struct{ *journal.Spills }
 
-func (s logrepSpills) Create() (logrep.SpillWriter, error) { return s.Spills.Create() }
+func (s logrepSpills) Create() (payload.SpillWriter, error) { return s.Spills.Create() }
 
 func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 	tls, err := cert.ClientConfig(d.cfg.CertFiles(), referee.Name)

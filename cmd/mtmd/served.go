@@ -3,21 +3,23 @@ package main
 import (
 	"context"
 
-	"mtm"
-	"mtm/internal/adminserver"
-	"mtm/internal/callpb"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/health/repair"
-	"mtm/internal/health/reporting"
-	"mtm/internal/jobs/databases"
-	"mtm/internal/jobs/indexbuild"
-	"mtm/internal/jobs/notifyrelay"
-	"mtm/internal/jobs/seqalloc"
-	"mtm/internal/locking/reserve"
-	"mtm/internal/node/demand"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"google.golang.org/grpc"
+
+	ctl "mtm/admin"
+	"mtm/daemon/adminserver"
+	"mtm/daemon/demand"
+	"mtm/daemon/health/repair"
+	"mtm/daemon/health/reporting"
+	"mtm/daemon/jobs/databases"
+	"mtm/daemon/jobs/indexbuild"
+	"mtm/daemon/jobs/notifyrelay"
+	"mtm/daemon/jobs/seqalloc"
+	"mtm/daemon/localpg"
+	"mtm/daemon/locking/reserve"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 	"mtm/logrep"
+	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
 
@@ -27,6 +29,8 @@ type served struct {
 	connect    localpg.ConnectFunc
 	relay      notifyrelay.Relay
 	blocks     *seqalloc.Blocks
+	heads      *seqalloc.Heads
+	teller     *seqalloc.Teller
 	reserve    *reserve.Service
 	indexes    *indexbuild.Service
 	repair     *repair.Service
@@ -54,20 +58,25 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	}
 	s := &served{id: id, connect: connect, services: databases.Services{}}
 	s.relay = notifyrelay.New(notifyrelay.Config{
-		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log, AnyBytes: d.engine.AnyBytes,
+		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log,
+		EndListeners: func(channels []string) int { return d.gateway.EndListeners(s.front, channels) },
 	})
 	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log, OnDemand: id != mtm.HomeDatabase})
+	s.heads = &seqalloc.Heads{Blocks: s.blocks, Status: core.Status, Fresh: core.Fresh, Dial: dial}
+	s.teller = seqalloc.NewTeller(s.blocks, func() bool { return d.router.Writer().Leads })
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})
 	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Database: id, Core: core, Dial: dial, Connect: connect, Log: log})
 	s.repair = repair.New(repair.Config{
 		NodeID: cfg.NodeID, DataDir: cfg.DataDir, Core: core, Dial: dial, Logrep: inDatabase, Connect: connect, Incidents: d.incidents, Quarantine: d.quarantine,
 		Counted: d.metrics.Incident.Inc, Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
+		ChangingCatalog: core.ChangingCatalog,
 	})
 	s.statistics = &adminserver.Statistics{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
 	s.admin = adminserver.New(adminserver.Config{
 		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
 		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
 		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log, Guard: d.guard,
+		ServerConfig: func(s grpc.ServiceRegistrar) { d.pgConfig.Register(s) },
 	})
 	sessions := func() []gateway.OpenSession { return d.gateway.Sessions() }
 	cluster := func() *store.Cluster {
@@ -83,14 +92,17 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.indexes.Register(s.services)
 	s.repair.Register(guarded)
 	s.statistics.Register(guarded)
-	callpb.RegisterCallsServer(guarded, calls{s.repair.Definitions()})
+	mtmpb.RegisterCallsServer(guarded, calls{s.repair.Definitions(), s.heads})
 	return s
 }
 
 // parts are what sessions need, apart from the sweep of indexes.
 func (s *served) parts() []func(context.Context) error {
-	return []func(context.Context) error{s.publisher.Run, s.relay.Run, s.blocks.Run, s.admin.Run}
+	return []func(context.Context) error{s.publisher.Run, s.relay.Run, s.blocks.Run, s.teller.Run, s.admin.Run}
 }
 
 // calls is the gRPC service Calls. Each part that answers some of its methods is a field.
-type calls struct{ repair.Definitions }
+type calls struct {
+	repair.Definitions
+	*seqalloc.Heads
+}

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 )
 
 // This file lets the daemon's Go code run on one thread for as long as one is enough.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // tokens are what the gateway proves to capture by that a message in the stream of changes is its own. They live as long as the process:

@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 func TestEachWarningIsDeclaredOnceAndInFull(t *testing.T) {
@@ -61,7 +61,7 @@ func filesOfWarnings(t *testing.T, files *token.FileSet) (all []*ast.File) {
 		all = append(all, file)
 		return err
 	}
-	for _, root := range []string{"../../cmd", "../../internal"} {
+	for _, root := range []string{"../../admin", "../../cmd", "../../daemon", "../../operator"} {
 		require.NoError(t, filepath.WalkDir(root, visit))
 	}
 	return all

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"mtm/internal/base/testdoc"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/testutil/testdoc"
 )
 
 // The page is generated here, because mtmd links every package that declares a warning.
@@ -44,8 +44,7 @@ var warningSections = [...]string{
 		"The *consumers* of these slots are your subscribers, [change data capture tools](change-feeds.md) and standbys.\n\n" + codesHead,
 	overview.OfConfiguration: "## Configuration and certificates\n\n" + codesHead,
 	overview.OfCauses: "### Causes of the warning `configuration`\n\n" +
-		"The cause follows the code, as in `[configuration: md5_passwords]`. In JSON, it is the field `cause`. " +
-		"Nodes of older releases send only the message.\n\n" + causesHead,
+		"The cause follows the code, as in `[configuration: md5_passwords]`. In JSON, it is the field `cause`.\n\n" + causesHead,
 }
 
 // glossaryTerms are the terms that the declarations use in the glossary's sense.

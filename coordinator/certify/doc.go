@@ -14,7 +14,7 @@
 // remote transaction counts as visible only when the local ones that were committing beside it are too. Then each path that enters a node
 // from transaction R leaves it from one that was decided after R, and no cycle passes through two nodes.
 //
-// Transactions that write nothing are not replicated. Package internal/node/reports checks them.
+// Transactions that write nothing are not replicated. Package coordinator/reports checks them.
 //
 // # Terms
 //

@@ -3,7 +3,7 @@ package certify
 import (
 	"math"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Mark is a logical clock that advances when a SERIALIZABLE transaction's commit becomes visible on this node. A session reads it before taking a

@@ -1,6 +1,6 @@
 package certify
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // A transaction that a user prepares with PREPARE TRANSACTION is checked for serialization conflicts at that point, but becomes visible much later.
 // Its tables are not remembered that long, so every SERIALIZABLE transaction for which it is pending is aborted. There are two exemptions: the

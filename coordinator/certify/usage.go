@@ -1,6 +1,6 @@
 package certify
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // maxTables bounds how many tables the check for serialization conflicts remembers by name, each with the last transaction that read it, or that
 // wrote it. Beyond that number, the latest transaction is assumed to have used every table, which can only cause more serialization failures.

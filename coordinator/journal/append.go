@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 

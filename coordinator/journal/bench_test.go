@@ -8,13 +8,10 @@ import (
 
 	"os"
 
-	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
-	raftwal "github.com/hashicorp/raft-wal"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // The choice of the log. Each operation makes one record of about 200 bytes durable.
@@ -42,16 +39,6 @@ func BenchmarkOneRecord(b *testing.B) {
 		for b.Loop() {
 			_, err := j.Append(recs, true)
 			require.NoError(b, err)
-		}
-	})
-	b.Run("raft-wal", func(b *testing.B) {
-		w, err := raftwal.Open(b.TempDir(), raftwal.WithLogger(hclog.NewNullLogger()))
-		require.NoError(b, err)
-		defer w.Close()
-		index := uint64(0)
-		for b.Loop() {
-			index++
-			require.NoError(b, w.StoreLog(&raft.Log{Index: index, Data: payload}))
 		}
 	})
 	b.Run("bbolt", func(b *testing.B) {

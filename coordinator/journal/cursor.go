@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 

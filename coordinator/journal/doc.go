@@ -45,12 +45,11 @@
 //
 //	write and fdatasync alone   113 µs
 //	this journal                113 µs
-//	hashicorp/raft-wal          110 µs
 //	bbolt                       256 µs
 //	this journal, without sync    0.9 µs
 //
 // On the same disk fallocate did as well as files filled with zeros (105 to 125 µs each, four runs), so segments are
-// only fallocated. raft-wal is as fast. It was not taken because each of its appends syncs, because it reads records without
+// only fallocated. hashicorp/raft-wal 0.4.0 is as fast. It was not taken because each of its appends syncs, because it reads records without
 // comparing a checksum, and because it cuts its tail back to the last whole batch without telling damage to synced
 // records from a torn write.
 package journal

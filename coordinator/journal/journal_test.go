@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 

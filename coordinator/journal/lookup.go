@@ -3,7 +3,7 @@ package journal
 import (
 	"errors"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Outcome is what the journal knows of a transaction.

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 

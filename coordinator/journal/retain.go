@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Retention is how much of the log that a restart no longer needs is kept, for nodes that have to recover. The oldest

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // stream is the answer to one request (coordinator/DESIGN.md, last section). One goroutine sends what has a place in

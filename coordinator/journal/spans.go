@@ -1,6 +1,6 @@
 package journal
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // spanSets are the numbers of transactions, per origin.
 type spanSets map[mtm.NodeID]mtm.Spans

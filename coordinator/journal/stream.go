@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 )
 
 var taskStream = retry.Task{

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // BenchmarkStream: what a donor's journal gives to a node that lacks all of it, and to one that lacks nothing but the last

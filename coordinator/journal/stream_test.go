@@ -17,9 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 // small is a journal with segments of 8 KiB, and blocks of five records.

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // MaxClaims bounds the claims of one node, so that a full report fits in a message. An advisory lock counts as one, and a table lock as one more for

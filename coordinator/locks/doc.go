@@ -23,5 +23,5 @@
 //   - K6: a try is denied only after the nodes in its way have reported again. So it does not fail for a lock whose release a client
 //     has already seen, unless K5 still delays it.
 //
-// docs/design-locks.md says how the gateway and the appliers use it.
+// docs/contributing/design-locks.md says how the gateway and the appliers use it.
 package locks

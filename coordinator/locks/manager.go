@@ -3,7 +3,7 @@ package locks
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Config configures a Manager. Times are in milliseconds, on the clock that is passed to Tick.
@@ -56,13 +56,12 @@ type Ready struct {
 
 // Manager is one node's part of the lock manager. It is not safe for concurrent use.
 type Manager struct {
-	cfg     Config
-	gen     mtm.Generation
-	capable mtm.NodeSet // capable are the connected peers that have a lock manager.
-	older   mtm.NodeSet // older are the connected peers that run a release without a lock manager.
-	own     claims
-	link    masterLink
-	master  *master // master is the lock master's state, or nil if this node is not the lock master.
+	cfg    Config
+	gen    mtm.Generation
+	up     mtm.NodeSet // up are the connected peers.
+	own    claims
+	link   masterLink
+	master *master // master is the lock master's state, or nil if this node is not the lock master.
 	// local queues the reports and replies that this node sends to itself when it is the master, since it also has sessions of its own.
 	local []mtm.Body
 	ready Ready
@@ -109,15 +108,9 @@ func (m *Manager) Settling() bool { return !m.link.settled && m.gen.Members.Has(
 // finished, so that a lock's next holder sees them (K3).
 func (m *Manager) Settle() { m.link.settled, m.link.due = true, reportFull }
 
-// PeerUp records that a peer is connected. capable says whether the peer has a lock manager; if not, it is sent no messages.
-func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
-	m.PeerDown(id)
-	if !capable {
-		m.older = m.older.With(id)
-		m.refuseWaiting()
-		return
-	}
-	m.capable = m.capable.With(id)
+// PeerUp records that a peer is connected.
+func (m *Manager) PeerUp(id mtm.NodeID) {
+	m.up = m.up.With(id)
 	if id == m.masterID() {
 		m.link.due = reportFull
 	}
@@ -128,7 +121,7 @@ func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
 
 // PeerDown records that the link to a peer is lost, so that it is sent no messages. Its claims stay until it is excluded, or reports anew.
 func (m *Manager) PeerDown(id mtm.NodeID) {
-	m.capable, m.older = m.capable.Without(id), m.older.Without(id)
+	m.up = m.up.Without(id)
 }
 
 // Tick advances the clock, and repeats what has not been answered in time: this node's report and, on the master, its requests for reports.
@@ -175,7 +168,7 @@ func (m *Manager) send(to mtm.NodeID, body mtm.Body) {
 	switch {
 	case to == m.cfg.ID:
 		m.local = append(m.local, body)
-	case m.capable.Has(to):
+	case m.up.Has(to):
 		m.ready.Send = append(m.ready.Send, mtm.Message{From: m.cfg.ID, To: to, Body: body})
 	}
 }
@@ -184,12 +177,6 @@ func (m *Manager) send(to mtm.NodeID, body mtm.Body) {
 func (m *Manager) unavailable() *mtm.Error {
 	if !m.gen.Members.Has(m.cfg.ID) {
 		return mtm.NotOnline(mtm.StatusDisabled, fmt.Sprintf("It is not a member of %v, so it cannot take a cluster-wide lock.", m.gen))
-	}
-	if older := m.older.Intersect(m.gen.Members); older != 0 {
-		return &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: "cluster-wide locks are not available",
-			Detail: fmt.Sprintf("Nodes %v run a release of mtmd that has no lock manager.", older), Hint: "Upgrade mtmd on these nodes.",
-		}
 	}
 	return nil
 }

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // master is the master's state during one generation. It knows only the claims that the members report.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // This file is a member's side of the lock manager: its sessions' requests, and its reports to the master.

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // entry is the master's record of one claim.

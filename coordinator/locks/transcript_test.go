@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // The transcripts in testdata: calls in, Ready out. Rewrite them with go test ./coordinator/locks -rewrite, and read the difference.
@@ -21,7 +21,7 @@ import (
 //	lock node= turn [mode=]          unlock node= turn [after=]    the node's turn; its recall shows as a denial
 //	withdraw node= ticket=           finish node= seq=
 //	enter nodes= gen= members= donors= [unsettled]    settle node=
-//	restart node= [unsettled]        older node= peer=    tick nodes=
+//	restart node= [unsettled]        tick nodes=
 //	waits                            what the master lists
 //	deliver [to=]                    drop                 what waits in the network
 //
@@ -77,7 +77,7 @@ func (s *stage) start(id mtm.NodeID, incarnation uint64, gen mtm.Generation) *Ma
 	m := New(Config{ID: id, Incarnation: incarnation, Retransmit: 100, Finished: func(gid mtm.GID) bool { return !s.unfinished[gid] }})
 	m.Enter(gen, true)
 	for _, peer := range everyone.Without(id).IDs() {
-		m.PeerUp(peer, true)
+		m.PeerUp(peer)
 	}
 	s.nodes[id] = m
 	return m
@@ -146,8 +146,6 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 		m.Enter(mtm.Generation{Num: uint64(number(t, d, "gen")), Members: nodeSet(t, d, "members"), Configured: everyone}, nodeSet(t, d, "donors").Has(id))
 	case "restart":
 		m = s.start(id, m.cfg.Incarnation+1, m.gen)
-	case "older":
-		m.PeerUp(mtm.NodeID(number(t, d, "peer")), false)
 	case "tick":
 		s.now += m.cfg.Retransmit
 		m.Tick(s.now)

@@ -1,8 +1,8 @@
 package locks
 
 import (
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // MaxBlockers bounds how many blockers Manager.Waits lists for one waiting request.

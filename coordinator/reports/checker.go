@@ -3,7 +3,7 @@ package reports
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Time counts the events of one Checker.

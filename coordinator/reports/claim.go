@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Claim names the transactions of a writer's node that it may precede: those from From on, and those with the numbers Also.
@@ -14,7 +14,7 @@ type Claim struct {
 	Also []uint64
 }
 
-// A Claim travels among a writer's reads, as the name of a table without a schema. To an older release that is a table which nobody writes.
+// A Claim travels among a writer's reads, as the name of a table without a schema.
 func (c Claim) String() string {
 	text := c.From.String()
 	for _, seq := range c.Also {
@@ -23,7 +23,7 @@ func (c Claim) String() string {
 	return text
 }
 
-// Split takes the claim out of access. It is nil for a writer of an older release.
+// Split takes the claim out of access. It is nil if the payload has none, as in a journal of an older release.
 func Split(access mtm.Access) (mtm.Access, *Claim) {
 	for i, table := range access.Reads {
 		words := strings.Fields(table.Name)

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Ready is the output of a Machine, in the order in which it is due.
@@ -191,7 +191,7 @@ func (m *Machine) Lost(now Time) {
 	m.advance(now)
 }
 
-// SetAvailable tells whether the lock master recalls turns.
+// SetAvailable tells whether there is a lock manager to ask for turns.
 func (m *Machine) SetAvailable(now Time, available bool) {
 	if m.available = available; !available {
 		m.dismiss(func(*txn) bool { return true }, Unavailable)

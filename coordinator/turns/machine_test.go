@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 const ms = turns.Millisecond
@@ -41,6 +41,7 @@ func holding(t *testing.T, r turns.Request) *node {
 func (n *node) expect(want turns.Ready) {
 	n.t.Helper()
 	require.Equal(n.t, want, n.Ready())
+	require.NoError(n.t, n.Check())
 }
 
 func (n *node) enter(pid uint32) turns.Standing { return n.Enter(n.now, turns.Request{PID: pid}) }
@@ -216,7 +217,7 @@ func TestALostTurnIsRequestedAnew(t *testing.T) {
 	n.expect(turns.Ready{Answers: []turns.Answer{{2, turns.Unavailable}}})
 }
 
-func TestNobodyWaitsForAMasterThatRecallsNothing(t *testing.T) {
+func TestNobodyWaitsWithoutALockManager(t *testing.T) {
 	n := newNode(t)
 	n.enter(1)
 	n.Ready()

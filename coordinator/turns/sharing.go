@@ -1,6 +1,6 @@
 package turns
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // This file decides whether the node shares the turn. Two transactions meet if they are of different nodes, and write one row at about the same
 // time. A run is a series of transactions without a meeting. The demand is the number of nodes that would write at a time if none had to wait.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // load is what each of three nodes does in a round: one transaction of 10 ms, which writes one of so many rows.

@@ -1,5 +1,5 @@
 // Package turns decides when the writers of one database may run on this node, so that they wait for those of other nodes instead of conflicting
-// with them. It does no I/O, and has no clock. docs/design-turns.md has the design, and the rules T1 to T4.
+// with them. It does no I/O, and has no clock. docs/contributing/design-turns.md has the design, and the rules T1 to T4.
 //
 // The turn is a key of the lock manager, which a node claims for all its sessions. A transaction is admitted while it counts as using the turn,
 // and lapses when it stops counting before its end. The master recalls the key when another node waits for it. Nodes that share the turn all
@@ -12,11 +12,8 @@ import (
 	"math"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
-
-// Feature is the bit of proto.Features of a daemon that, as lock master, recalls turns.
-const Feature = 1 << 9
 
 // Owner is the process ID under which a node claims turns. No process has it.
 const Owner uint32 = math.MaxInt32

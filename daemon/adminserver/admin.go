@@ -12,14 +12,14 @@ import (
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/members/membership"
-	"mtm/internal/node/store"
+	ctl "mtm/admin"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/initcopy"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 	"mtm/sql/notify"
 )
 
@@ -115,7 +115,7 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 			out, err = s.svc.cfg.Notify(ctx, m)
 		}
 	case "reindex":
-		var o gateway.Reindex
+		var o api.Reindex
 		if err = anybytes.Unmarshal(req.GetJson(), &o); err == nil {
 			out, err = s.svc.reindex(ctx, o)
 		}

@@ -10,14 +10,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	ctl "mtm/admin"
 	"mtm/coordinator/journal"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/members/membership"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // TestInitThatWasCutOffIsCompleted by another one of the same nodes. Until then the node says what to do; afterwards it cannot be undone.
@@ -65,5 +65,5 @@ func TestNobodyWaitsForAnExcludedNode(t *testing.T) {
 	core.excluded.Store(true)
 	<-ctx.Done()
 	require.ErrorIs(t, context.Cause(ctx), errExcluded)
-	require.Equal(t, errExcluded.Error(), svc.reindexOn(t.Context(), 2, gateway.Reindex{}).Detail)
+	require.Equal(t, errExcluded.Error(), svc.reindexOn(t.Context(), 2, api.Reindex{}).Detail)
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 	"mtm/sql/statement"
 )
 
@@ -35,8 +35,8 @@ type Statistics struct {
 // Register adds the service to s.
 func (svc *Statistics) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterStatisticsServer(s, svc) }
 
-// OnOthers implements gateway.Config.Analyze. It waits for each node until that has answered, or is no member.
-func (svc *Statistics) OnOthers(ctx context.Context, job gateway.Analyze) []*mtm.Error {
+// OnOthers implements gateway.DatabaseConfig.Analyze. It waits for each node until that has answered, or is no member.
+func (svc *Statistics) OnOthers(ctx context.Context, job api.Analyze) []*mtm.Error {
 	st := svc.Status()
 	if st == nil {
 		return nil
@@ -58,15 +58,8 @@ func (svc *Statistics) OnOthers(ctx context.Context, job gateway.Analyze) []*mtm
 	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
 }
 
-var errAbsent = errors.New("the node is not online")
-
 func (svc *Statistics) call(ctx context.Context, id mtm.NodeID, req *mtmpb.AnalyzeRequest) (answer *mtmpb.AnalyzeResponse, err error) {
-	present := func() error {
-		if st := svc.Status(); st == nil || !st.Generation.Members.Has(id) || !st.Connected.Has(id) {
-			return errAbsent
-		}
-		return nil
-	}
+	present := func() error { return admin.Present(svc.Status(), id) }
 	err = svc.Dial.CallWhile(ctx, id, present, func(ctx context.Context, conn *admin.Conn) (err error) {
 		answer, err = conn.Analyze(ctx, req)
 		return err

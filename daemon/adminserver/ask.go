@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	ctl "mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/logkey"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/sql/channel"
 )
 
 // This file is about what sessions and operators ask the daemon: what became of a transaction.
@@ -107,6 +107,8 @@ func (svc *Service) Answer(ctx context.Context, r channel.Request) (any, *mtm.Er
 		return nil, withArgument(r, func(_ int32, n channel.Reservation) *mtm.Error { return svc.cfg.Reserve(ctx, n.Sequence, n.Count) })
 	case channel.Outcome:
 		return svc.answerOutcome(ctx, r)
+	case channel.Route:
+		return string(svc.cfg.Settings.Current().Route()), nil
 	case channel.LastGID:
 		if gid := svc.cfg.LastGID(r.PID); !gid.IsZero() {
 			return gid.String(), nil

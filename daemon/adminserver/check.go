@@ -14,14 +14,14 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/rowdigest"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/localpg"
+	ctl "mtm/admin"
+	"mtm/daemon/engine"
+	"mtm/daemon/localpg"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/contain"
+	"mtm/internal/text/anybytes"
 	"mtm/sql/statement"
 )
 

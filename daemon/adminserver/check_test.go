@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/channel"
+	"mtm/sql/channel"
 )
 
 func TestOnlyQueriesAreCompared(t *testing.T) {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/node/store"
+	ctl "mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 )
 
-// This file is mtm.init_cluster(): mtmctl init-cluster, by this node. It implements gateway.Founder.
+// This file is mtm.init_cluster(): mtmctl init-cluster, by this node. It implements api.Founder.
 
 // Clusterless reports whether this node does not run as a member.
 func (svc *Service) Clusterless() bool { return svc.cfg.Core.Status() == nil }
@@ -35,14 +35,19 @@ func (svc *Service) InitCluster(ctx context.Context, self string, peers []string
 		}
 		conns, nodes[i].Admin = append(conns, conn), conn
 	}
-	checks, err := lifecycle.Precheck(ctx, svc.cfg.Cluster, nodes)
+	checks, err := lifecycle.PrecheckAll(ctx, svc.cfg.Cluster, nodes)
 	if err == nil {
 		err = lifecycle.Init(ctx, svc.cfg.Cluster, nodes)
+	}
+	problem := "could not create the cluster: "
+	if err == nil {
+		problem = "could not replicate all databases: "
+		err = lifecycle.CompleteInit(ctx, nodes, func(string) {})
 	}
 	if err == nil {
 		return nil
 	}
-	failure = &mtm.Error{Code: "55000", Msg: "could not create the cluster: " + err.Error(), Detail: failedChecks(checks), Err: err}
+	failure = &mtm.Error{Code: "55000", Msg: problem + err.Error(), Detail: failedChecks(checks), Err: err}
 	if ctx.Err() != nil {
 		failure.Code = mtm.CodeQueryCanceled
 	}

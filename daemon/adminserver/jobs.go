@@ -9,16 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/status"
-
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/contain"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/node/store"
-	"mtm/proto/mtmpb"
+	ctl "mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
+	"mtm/sql/channel"
 )
 
 // This file does what administrators ask for in SQL: mtm.add_node(), mtm.drop_node() and mtm.check_query(). A session begins a job, and follows it by further
@@ -173,7 +169,7 @@ func (j *jobs) beginDrop(pid int32, id int) *mtm.Error {
 func (j *jobs) beginAdd(pid int32, text string) *mtm.Error {
 	fresh, err := ctl.ParseNode(text, true)
 	if err != nil {
-		return &mtm.Error{Code: "22023", Msg: fmt.Sprintf("node %.100q: %v", text, err)}
+		return &mtm.Error{Code: "22023", Msg: "invalid node: " + err.Error()} // without text, which may be a connection string with a password
 	}
 	return j.begin(pid, func(ctx context.Context, tell func(string)) (string, error) {
 		return strconv.Itoa(fresh.ID), j.svc.addNode(ctx, fresh, tell)
@@ -236,7 +232,7 @@ func (svc *Service) adminNodes() (nodes []ctl.Node, done func(), err error) {
 		}
 	}
 	state := r.Cluster()
-	nodes = append(nodes, ctl.Node{ID: int(svc.cfg.NodeID), Peer: svc.cfg.PeerAdvertise, Admin: self{svc}})
+	nodes = append(nodes, ctl.Node{ID: int(svc.cfg.NodeID), Peer: svc.cfg.PeerAdvertise, Admin: svc.self()})
 	for _, n := range state.Nodes {
 		s := svc.cfg.Core.Status()
 		if n.ID == svc.cfg.NodeID || n.Gone() || s != nil && !s.Generation.Configured.Has(n.ID) {
@@ -253,31 +249,10 @@ func (svc *Service) adminNodes() (nodes []ctl.Node, done func(), err error) {
 	return nodes, done, nil
 }
 
-// self calls this node's own admin service.
-type self struct{ svc *Service }
-
-// Call implements ctl.Caller.
-func (s self) Call(ctx context.Context, method string, in, out any) error {
-	if in == nil {
-		in = struct{}{}
-	}
-	body, err := anybytes.MarshalForPeer(in)
-	if err != nil {
-		return err
-	}
-	answer, err := (&adminServer{svc: s.svc}).Call(ctx, &mtmpb.AdminRequest{Method: method, Json: body})
-	if err != nil {
-		return errors.New(status.Convert(err).Message())
-	}
-	if out == nil {
-		return nil
-	}
-	return anybytes.Unmarshal(answer.GetJson(), out)
-}
-
-var _ ctl.Operator = self{}
-
-// PrecheckCopy implements ctl.Operator.
-func (s self) PrecheckCopy(ctx context.Context, req ctl.CopyRequest) (ctl.CopyAnswer, error) {
-	return s.svc.cfg.Members.PrecheckCopy(ctx, req)
+// self calls this node's own services.
+func (svc *Service) self() *ctl.Conn {
+	services := ctl.Local{}
+	svc.Register(services)
+	svc.cfg.ServerConfig(services)
+	return ctl.Over(svc.cfg.PeerAdvertise, services)
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 )
 
 func startJobs(t *testing.T) *jobs {

@@ -12,13 +12,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/sql/gateway"
+	ctl "mtm/admin"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
+	"mtm/sql/gateway/api"
 	"mtm/sql/statement"
 )
 
@@ -32,7 +32,7 @@ type reindexed struct {
 }
 
 // ReindexOthers has the other nodes run what this node has run, all at once.
-func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) []*mtm.Error {
+func (svc *Service) ReindexOthers(ctx context.Context, o api.Reindex) []*mtm.Error {
 	go svc.TidyIndexes()
 	r, err := svc.cfg.Members.Roster()
 	if err != nil {
@@ -42,7 +42,7 @@ func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) []*mtm
 	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
 }
 
-func (svc *Service) reindexOn(ctx context.Context, id mtm.NodeID, o gateway.Reindex) *mtm.Error {
+func (svc *Service) reindexOn(ctx context.Context, id mtm.NodeID, o api.Reindex) *mtm.Error {
 	var a reindexed
 	err := svc.callMember(ctx, id, func(ctx context.Context, conn *ctl.Conn) error {
 		return ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
@@ -68,7 +68,7 @@ const invalidIndexes = `SELECT indexrelid::regclass::text FROM pg_index i JOIN p
 	AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.datname = current_database() AND p.relid = i.indrelid)`
 
 // reindex runs it here, as the user who ran it elsewhere. What is not there is somebody's temporary table.
-func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, error) {
+func (svc *Service) reindex(ctx context.Context, o api.Reindex) (reindexed, error) {
 	stmts, ok := statement.Split(o.Text)
 	if !ok || len(stmts) != 1 || !stmts[0].Has(statement.Everywhere) {
 		return reindexed{}, fmt.Errorf("%.100q is not a REINDEX CONCURRENTLY statement", o.Text)

@@ -5,15 +5,17 @@ import (
 	"log/slog"
 	"time"
 
-	"mtm"
-	"mtm/cert"
+	"google.golang.org/grpc"
+
 	"mtm/coordinator"
-	"mtm/internal/base/contain"
-	"mtm/internal/health/reporting"
-	"mtm/internal/jobs/databases"
-	"mtm/internal/members/membership"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/settings"
+	"mtm/daemon/health/reporting"
+	"mtm/daemon/jobs/databases"
+	"mtm/daemon/localpg"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/contain"
 	"mtm/sql/notify"
 )
 
@@ -40,6 +42,7 @@ type Config struct {
 	Members       *membership.Manager
 	Report        func() reporting.Report
 	Settings      *settings.Cluster
+	ServerConfig  func(grpc.ServiceRegistrar) // registers the service of that name
 	Notify        func(context.Context, notify.Message) (notify.Answer, error)
 	Reserve       func(ctx context.Context, seq uint32, n int64) *mtm.Error // allocates a sequence range
 	LastGID       func(pid int32) mtm.GID                                   // of a client's session

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	ctl "mtm/internal/cluster/admin"
+	ctl "mtm/admin"
+	"mtm/internal/mtm"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

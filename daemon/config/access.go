@@ -2,8 +2,6 @@ package config
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -11,18 +9,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/viper"
-
-	"mtm/cert"
+	"mtm/admin/conffile"
+	"mtm/internal/network/cert"
 	"mtm/sql/gateway/hba"
 )
 
-// readAccess reads the settings for clients, and the files that they name. So a file with a mistake fails the whole configuration, and a
+// readAccess reads the settings for clients, and the rules in hba_file. So a file with a mistake fails the whole configuration, and a
 // reload never takes over a part of it.
-func readAccess(v *viper.Viper) (a hba.Access, err error) {
+func readAccess(v *conffile.Values) (a hba.Access, err error) {
 	a = hba.Access{
-		MaxClients: v.GetInt("max_client_connections"), MaxPending: v.GetInt("max_pending_connections"),
-		StartupTimeout: v.GetDuration("authentication_timeout"), ChannelBinding: v.GetBool("client_tls_channel_binding"),
+		MaxClients: v.Int("max_client_connections"), MaxPending: v.Int("max_pending_connections"),
+		StartupTimeout: v.Duration("authentication_timeout"), ChannelBinding: v.Bool("client_tls_channel_binding"),
 	}
 	switch {
 	case a.MaxClients < 0:
@@ -32,35 +29,20 @@ func readAccess(v *viper.Viper) (a hba.Access, err error) {
 	case a.StartupTimeout < time.Second || a.StartupTimeout > 10*time.Minute: // as in PostgreSQL
 		return a, fmt.Errorf("setting authentication_timeout is %v: it must be 1s to 10min", a.StartupTimeout)
 	}
-	if a.Proxies, err = parseNetworks(v.GetStringSlice("proxy_from")); err != nil {
+	if a.Proxies, err = parseNetworks(v.Text("proxy_from")); err != nil {
 		return a, fmt.Errorf("setting proxy_from: %w", err)
 	}
-	if file := v.GetString("client_tls_cert"); file != "" {
-		pair, err := tls.LoadX509KeyPair(file, v.GetString("client_tls_key"))
-		if err != nil {
-			return a, fmt.Errorf("settings client_tls_cert and client_tls_key: %w", err)
-		}
-		a.Certificate = &pair
-	}
-	if file := v.GetString("client_tls_ca"); file != "" {
-		if a.Certificate == nil {
-			return a, errors.New("setting client_tls_ca needs client_tls_cert and client_tls_key")
-		}
-		if a.ClientCAs, a.ClientCAsEnd, err = readAuthorities(file); err != nil {
-			return a, fmt.Errorf("setting client_tls_ca: %w", err)
-		}
-	}
-	if file := v.GetString("hba_file"); file != "" {
-		if a.Rules, err = readRules(file, a); err != nil {
+	if file := v.Text("hba_file"); file != "" {
+		if a.Rules, err = readRules(file); err != nil {
 			return a, fmt.Errorf("setting hba_file: %w", err)
 		}
 	}
 	return a, nil
 }
 
-// parseNetworks reads lists with commas. An address is a network of its own.
-func parseNetworks(lists []string) (networks []netip.Prefix, _ error) {
-	for _, word := range strings.Fields(strings.ReplaceAll(strings.Join(lists, " "), ",", " ")) {
+// parseNetworks reads a list with commas. An address is a network of its own.
+func parseNetworks(list string) (networks []netip.Prefix, _ error) {
+	for _, word := range strings.Fields(strings.ReplaceAll(list, ",", " ")) {
 		network, err := netip.ParsePrefix(word)
 		if addr, other := netip.ParseAddr(word); other == nil {
 			network = netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())
@@ -72,20 +54,22 @@ func parseNetworks(lists []string) (networks []netip.Prefix, _ error) {
 	return networks, nil
 }
 
-func readAuthorities(file string) (_ *x509.CertPool, end time.Time, _ error) {
-	text, err := readBounded(file)
-	if err != nil {
-		return nil, end, err
+// checkClientFiles refuses files that the gateway could not load. It loads them itself, and again when they change.
+func checkClientFiles(f cert.Files) error {
+	if f.Cert != "" {
+		if _, err := new(cert.Renewable[tls.Certificate]).Renew(cert.ReadFile, cert.LoadPair, f.Cert, f.Key); err != nil {
+			return fmt.Errorf("settings client_tls_cert and client_tls_key: %w", err)
+		}
 	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, end, fmt.Errorf("%s contains no certificate in PEM format", file)
+	if f.CA != "" {
+		if _, err := new(cert.Renewable[cert.Authorities]).Renew(cert.ReadFile, cert.LoadAuthorities, f.CA); err != nil {
+			return fmt.Errorf("setting client_tls_ca: %w", err)
+		}
 	}
-	return pool, cert.AuthoritiesEnd(text), nil
+	return nil
 }
 
-// readRules also refuses rules that could never admit anybody with the certificates of a.
-func readRules(file string, a hba.Access) (hba.Rules, error) {
+func readRules(file string) (hba.Rules, error) {
 	text, err := readBounded(file)
 	if err != nil {
 		return nil, err
@@ -93,14 +77,6 @@ func readRules(file string, a hba.Access) (hba.Rules, error) {
 	rules, err := hba.Parse(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	for _, r := range rules {
-		switch {
-		case r.NeedsTLS() && a.Certificate == nil:
-			return nil, fmt.Errorf("%s: line %d: hostssl needs client_tls_cert and client_tls_key", file, r.Line)
-		case r.Cert != hba.NoCert && a.ClientCAs == nil:
-			return nil, fmt.Errorf("%s: line %d: client certificates need client_tls_ca", file, r.Line)
-		}
 	}
 	return rules, nil
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
-	"mtm/sql/gateway"
+	"mtm/internal/network/cert"
+	"mtm/sql/gateway/hba"
 )
 
 func TestAccessIsReadWithItsFiles(t *testing.T) {
@@ -25,29 +25,28 @@ func TestAccessIsReadWithItsFiles(t *testing.T) {
 
 	c, err := load(t, file)
 	require.NoError(t, err)
-	require.Equal(t, gateway.Access{StartupTimeout: time.Minute}, c.Access)
+	require.Equal(t, hba.Access{StartupTimeout: time.Minute, ChannelBinding: true}, c.Access)
 	c, err = load(t, file, slices.Concat(rules("hostssl all all all cert"), secure, []string{"--client-tls-ca=" + server.CA, "--max-client-connections=7"})...)
 	require.NoError(t, err)
 	require.Len(t, c.Access.Rules, 1)
-	require.NotNil(t, c.Access.ClientCAs)
+	require.Equal(t, server, c.ClientTLS)
 	require.Equal(t, 7, c.Access.MaxClients)
+	_, err = load(t, file, rules("hostssl all all all cert")...)
+	require.NoError(t, err, "the certificate and the authorities may be PostgreSQL's")
 	c, err = load(t, file, "--proxy-from=10.0.0.5, 10.1.0.0/16,::1")
 	require.NoError(t, err)
 	require.Equal(t, "[10.0.0.5/32 10.1.0.0/16 ::1/128]", fmt.Sprint(c.Access.Proxies))
 
 	for want, args := range map[string][]string{
-		"hba.conf: line 2: the connection type local":     rules("local all all peer"),
-		"hba.conf: the file has no rules":                 rules(""),
-		"hba.conf: line 2: hostssl needs client_tls_cert": rules("hostssl all all all md5"),
-		"line 2: client certificates need client_tls_ca":  slices.Concat(rules("hostssl all all all cert"), secure),
-		"setting hba_file: open /not/there":               {"--hba-file=/not/there"},
-		`setting proxy_from: "lb" is neither`:             {"--proxy-from=lb"},
-		"is a directory":                                  {"--hba-file=" + t.TempDir()},
-		"client_tls_ca needs client_tls_cert":             {"--client-tls-ca=" + server.CA},
-		"contains no certificate":                         slices.Concat(secure, []string{"--client-tls-ca=" + server.Key}),
-		"setting max_client_connections is -1":            {"--max-client-connections=-1"},
-		"setting max_pending_connections is -1":           {"--max-pending-connections=-1"},
-		"setting authentication_timeout is 0s":            {"--authentication-timeout=0s"},
+		"hba.conf: line 2: the connection type local": rules("local all all peer"),
+		"hba.conf: the file has no rules":             rules(""),
+		"setting hba_file: open /not/there":           {"--hba-file=/not/there"},
+		`setting proxy_from: "lb" is neither`:         {"--proxy-from=lb"},
+		"is a directory":                              {"--hba-file=" + t.TempDir()},
+		"contains no certificate":                     slices.Concat(secure, []string{"--client-tls-ca=" + server.Key}),
+		"setting max_client_connections is -1":        {"--max-client-connections=-1"},
+		"setting max_pending_connections is -1":       {"--max-pending-connections=-1"},
+		"setting authentication_timeout is 0s":        {"--authentication-timeout=0s"},
 	} {
 		_, err := load(t, file, args...)
 		require.ErrorContains(t, err, want)

@@ -7,20 +7,17 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"sort"
-	"strconv"
-	"strings"
+	"regexp"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/pflag"
-	"github.com/spf13/viper"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/admin/conffile"
 	"mtm/generations"
-	"mtm/internal/base/markdown"
-	"mtm/internal/base/units"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/gateway/hba"
@@ -42,13 +39,12 @@ type Config struct {
 	TLSCA         string
 	TLSCert       string
 	TLSKey        string
-	ClientTLSCert string
-	ClientTLSKey  string
+	ClientTLS     cert.Files // each may be empty
 	LogLevel      string
 	LogFormat     string
 	Peers         map[mtm.NodeID]string // addresses to dial instead of the advertised ones
 	TrustRemote   bool
-	Referee       string // host:port of it; beReferee: this mtmd is one
+	Referee       string // host:port of it; conffile.BeReferee: this mtmd is one
 	Conninfo      string // where clients find this node, as far as it can tell
 
 	HeartbeatSend time.Duration
@@ -62,7 +58,7 @@ type Config struct {
 
 	Commits
 	Slow   SlowNodes
-	Access hba.Access // the rules, certificates and limits for clients, with their files read
+	Access hba.Access // the rules and limits for clients
 }
 
 // Commits are the settings for this node's own commits.
@@ -76,141 +72,83 @@ type Commits struct {
 }
 
 // AddFlags declares a flag for each setting.
-func AddFlags(fs *pflag.FlagSet) {
-	for _, s := range settings {
-		name, help := strings.ReplaceAll(s.key, "_", "-"), markdown.Plain(s.help)
-		switch def := s.def.(type) {
-		case int:
-			fs.Int(name, def, help)
-		case bool:
-			fs.Bool(name, def, help)
-		case time.Duration:
-			fs.Duration(name, def, help)
-		case string:
-			fs.String(name, def, help)
-		}
-	}
-	fs.Lookup("referee").NoOptDefVal = beReferee
-	units.ExtendFlags(fs)
-}
+func AddFlags(fs *pflag.FlagSet) { conffile.AddFlags(fs) }
 
 // Load reads file (may be empty), the environment and the flags, and checks the whole.
 func Load(file string, fs *pflag.FlagSet) (Config, error) {
-	v := viper.New()
-	v.SetConfigType("toml")
-	v.SetEnvPrefix("MTM")
-	v.AutomaticEnv()
-	for _, s := range settings {
-		v.SetDefault(s.key, s.def)
-		if f := fs.Lookup(strings.ReplaceAll(s.key, "_", "-")); f != nil {
-			if err := v.BindPFlag(s.key, f); err != nil {
-				return Config{}, err
-			}
-		}
-	}
-	var source configFile
-	if file != "" {
-		var err error
-		if source, err = readFile(v, file); err != nil {
-			return Config{}, err
-		}
-		if err := checkKeys(v, source); err != nil {
-			return Config{}, err
-		}
+	v, err := conffile.Load(file, fs)
+	if err != nil {
+		return Config{}, err
 	}
 	c, err := readConfig(v)
 	if err != nil {
-		return c, withSource(err, source, fs)
+		return c, withSource(err, v)
 	}
 	return c, nil
 }
 
-// checkKeys refuses misspelt settings: a setting that is silently ignored is worse than none.
-func checkKeys(v *viper.Viper, file configFile) error {
-	known := map[string]bool{}
-	for _, s := range settings {
-		known[s.key] = true
+// blamedSetting matches how every error about a single setting begins.
+var blamedSetting = regexp.MustCompile(`^setting (\w+)`)
+
+// withSource adds to an error about a setting where its value came from.
+func withSource(err error, v *conffile.Values) error {
+	if m := blamedSetting.FindStringSubmatch(err.Error()); m != nil {
+		return v.Locate(m[1], err)
 	}
-	var bad []string
-	for _, k := range v.AllKeys() {
-		if !known[k] && !strings.HasPrefix(k, peersTable.key+".") {
-			bad = append(bad, k)
-		}
-	}
-	if len(bad) > 0 {
-		sort.Strings(bad)
-		return file.errorAt(file.lines[bad[0]], fmt.Errorf("unknown setting %s (mtmd --help lists them)", strings.Join(bad, ", ")))
-	}
-	return nil
+	return err
 }
 
-func readConfig(v *viper.Viper) (Config, error) {
-	if err := parseValues(v); err != nil {
-		return Config{}, err
-	}
+func readConfig(v *conffile.Values) (Config, error) {
 	c := Config{
-		NodeID: mtm.NodeID(v.GetInt("node_id")), Cluster: v.GetString("cluster"), DataDir: v.GetString("data_dir"),
-		Postgres: v.GetString("postgres"), Listen: v.GetString("listen"), PeerListen: v.GetString("peer_listen"),
-		PeerAdvertise: v.GetString("peer_advertise"), HTTPListen: v.GetString("http_listen"), TLSCA: v.GetString("tls_ca"),
-		TLSCert: v.GetString("tls_cert"), TLSKey: v.GetString("tls_key"), ClientTLSCert: v.GetString("client_tls_cert"),
-		ClientTLSKey: v.GetString("client_tls_key"), LogLevel: v.GetString("log_level"), LogFormat: v.GetString("log_format"),
-		TrustRemote: v.GetBool("trust_remote"), HeartbeatSend: v.GetDuration("heartbeat_send_timeout"),
-		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"), OutageGrace: v.GetDuration("outage_grace"),
+		NodeID: mtm.NodeID(v.Int("node_id")), Cluster: v.Text("cluster"), DataDir: v.Text("data_dir"),
+		Postgres: v.Text("postgres"), Listen: v.Text("listen"), PeerListen: v.Text("peer_listen"),
+		PeerAdvertise: v.Text("peer_advertise"), HTTPListen: v.Text("http_listen"), TLSCA: v.Text("tls_ca"),
+		TLSCert: v.Text("tls_cert"), TLSKey: v.Text("tls_key"),
+		ClientTLS: cert.Files{CA: v.Text("client_tls_ca"), Cert: v.Text("client_tls_cert"), Key: v.Text("client_tls_key")},
+		LogLevel:  v.Text("log_level"), LogFormat: v.Text("log_format"),
+		TrustRemote: v.Bool("trust_remote"), HeartbeatSend: v.Duration("heartbeat_send_timeout"),
+		HeartbeatRecv: v.Duration("heartbeat_recv_timeout"), MaxWorkers: v.Int("max_workers"), OutageGrace: v.Duration("outage_grace"),
 		Commits: Commits{
-			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
-			ReadersWait:  v.GetBool("readers_wait"),
-			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
+			PermitTimeout: v.Duration("permit_timeout"), ResolveTimeout: v.Duration("resolve_timeout"),
+			ReadersWait:  v.Bool("readers_wait"),
+			LogMinCommit: v.Duration("log_min_commit_duration"), OneRoundTrip: v.Bool("one_round_trip"), ApplyAhead: v.Duration("apply_ahead_timeout"),
 		},
-		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"), LeaderListen: v.GetString("leader_listen"),
-		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
+		DrainOnStop: v.Duration("drain_on_stop"), HealthListen: v.Text("health_listen"), LeaderListen: v.Text("leader_listen"),
+		RetryAuto: v.Int("retry_autocommit"), Referee: v.Text("referee"), Peers: v.Peers(),
 	}
 	slow, slowErr := readSlowNodes(v)
 	if c.Slow = slow; slowErr != nil {
 		return Config{}, slowErr
 	}
-	if c.Referee == "false" {
-		c.Referee = ""
-	}
-	var err error
-	if c.RetentionSize, err = units.ParseSize(v.GetString("journal_retention")); err != nil {
-		return c, fmt.Errorf("setting journal_retention is %q: %w", v.GetString("journal_retention"), err)
-	}
-	c.RetentionTime = v.GetDuration("journal_retention_time")
+	c.RetentionSize, c.RetentionTime = v.Size("journal_retention"), v.Duration("journal_retention_time")
 	if c.PeerAdvertise == "" {
 		c.PeerAdvertise = c.PeerListen
-	}
-	for key, addr := range v.GetStringMapString(peersTable.key) {
-		id, err := strconv.Atoi(key)
-		if err != nil || !mtm.NodeID(id).Valid() {
-			return c, fmt.Errorf("setting peers: %q is not a node number (1 to %d)", key, mtm.MaxNodes)
-		}
-		c.Peers[mtm.NodeID(id)] = addr
 	}
 	if err := c.check(); err != nil {
 		return c, err
 	}
 	c.Conninfo = c.clientAddress()
-	if !c.IsReferee() {
-		c.Access, err = readAccess(v)
+	if c.IsReferee() {
+		return c, nil
 	}
-	return c, err
+	var err error
+	if c.Access, err = readAccess(v); err != nil {
+		return c, err
+	}
+	return c, checkClientFiles(c.ClientTLS)
 }
 
 // clientAddress is the gateway's, on the host that the other nodes dial if it listens on all. Empty: that is not known either.
 func (c Config) clientAddress() string {
-	everywhere := func(host string) bool {
-		ip := net.ParseIP(host)
-		return host == "" || ip != nil && ip.IsUnspecified()
-	}
 	host, port, err := net.SplitHostPort(c.Listen)
-	if err == nil && everywhere(host) {
+	if err == nil && conffile.IsWildcard(host) {
 		host, _, err = net.SplitHostPort(c.PeerAdvertise)
 	}
 	pg, pgErr := pgconn.ParseConfig(c.Postgres)
-	if err != nil || pgErr != nil || c.IsReferee() || everywhere(host) {
+	if err != nil || pgErr != nil || c.IsReferee() || conffile.IsWildcard(host) {
 		return ""
 	}
-	return (&url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, port), Path: "/" + pg.Database}).String()
+	return (&url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, port), Path: "/" + pgpool.DatabaseOf(pg)}).String()
 }
 
 // check names the first thing that is wrong, and how to mend it.
@@ -229,18 +167,10 @@ func (c Config) check() error {
 			return fmt.Errorf("setting %s is empty: it is required (mtmd --help says what it means)", key)
 		}
 	}
-	addrs := map[string]string{"listen": c.Listen, "peer_listen": c.PeerListen, "peer_advertise": c.PeerAdvertise, "http_listen": c.HTTPListen}
-	addrs["health_listen"], addrs["leader_listen"] = c.HealthListen, c.LeaderListen
-	if c.Referee != "" {
-		addrs["referee"] = c.Referee
-	}
-	for id, a := range c.Peers {
-		addrs[fmt.Sprintf("peers.%d", id)] = a
-	}
-	for key, a := range addrs {
-		if _, _, err := net.SplitHostPort(a); err != nil && a != "" {
-			return fmt.Errorf("setting %s is %q: it must be host:port (%v)", key, a, err)
-		}
+	if err := checkListeners([]listener{
+		{"listen", c.Listen}, {"leader_listen", c.LeaderListen}, {"peer_listen", c.PeerListen}, {"http_listen", c.HTTPListen}, {"health_listen", c.HealthListen},
+	}); err != nil {
+		return err
 	}
 	if err := c.checkCertificate(cert.NodeName(int(c.NodeID))); err != nil {
 		return err
@@ -248,7 +178,7 @@ func (c Config) check() error {
 	if _, err := pgconn.ParseConfig(c.Postgres); err != nil {
 		return fmt.Errorf("setting postgres: %w", conninfo.Hide(err))
 	}
-	if (c.ClientTLSCert == "") != (c.ClientTLSKey == "") {
+	if (c.ClientTLS.Cert == "") != (c.ClientTLS.Key == "") {
 		return fmt.Errorf("settings client_tls_cert and client_tls_key: set both, or neither")
 	}
 	if c.HeartbeatSend <= 0 || uint64(c.HeartbeatSend.Milliseconds()) > generations.Lease/2 {
@@ -320,11 +250,8 @@ func (c Config) Level() (slog.Level, error) {
 	return l, nil
 }
 
-// beReferee is the value of the setting referee that makes this mtmd one.
-const beReferee = "true"
-
 // IsReferee reports whether this mtmd runs as a referee.
-func (c Config) IsReferee() bool { return c.Referee == beReferee }
+func (c Config) IsReferee() bool { return c.Referee == conffile.BeReferee }
 
 // checkReferee names the first thing that is wrong with the settings of a referee; the others do not matter.
 func (c Config) checkReferee() error {
@@ -336,10 +263,8 @@ func (c Config) checkReferee() error {
 			return fmt.Errorf("setting %s is empty: a referee needs it (mtmd --help says what it means)", s.key)
 		}
 	}
-	for _, s := range []struct{ key, addr string }{{"peer_listen", c.PeerListen}, {"http_listen", c.HTTPListen}} {
-		if _, _, err := net.SplitHostPort(s.addr); err != nil && s.addr != "" {
-			return fmt.Errorf("setting %s is %q: it must be host:port (%v)", s.key, s.addr, err)
-		}
+	if err := checkListeners([]listener{{"peer_listen", c.PeerListen}, {"http_listen", c.HTTPListen}}); err != nil {
+		return err
 	}
 	if err := c.checkCertificate(referee.Name); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 )
 
 const goodConfig = `
@@ -82,6 +82,8 @@ func TestWrongConfigurationIsNamed(t *testing.T) {
 	for _, c := range []struct{ more, want string }{
 		{"lisen = \"x:1\"", "unknown setting lisen"},
 		{"listen = \"nowhere\"", "setting listen"},
+		{"health_listen = \":5433\"", `line 1: setting health_listen is ":5433", and listen is "127.0.0.1:5433"`},
+		{"peer_listen = \"db1:0\"", "line 1: setting peer_listen"},
 		{"log_level = \"loud\"", "setting log_level"},
 		{"heartbeat_recv_timeout = \"60ms\"", "setting heartbeat_recv_timeout"},
 		{"heartbeat_send_timeout = \"80ms\"", "at most 70 ms"},
@@ -144,7 +146,7 @@ func TestCertificateMustBeThisNodes(t *testing.T) {
 }
 
 func TestExampleConfigurationIsValid(t *testing.T) {
-	text, err := os.ReadFile("../../../packaging/mtmd.toml")
+	text, err := os.ReadFile("../../packaging/mtmd.toml")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "mtmd.toml")
 	require.NoError(t, os.WriteFile(file, text, 0o600))

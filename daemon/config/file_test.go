@@ -4,14 +4,14 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 	"unicode/utf16"
 
-	"github.com/spf13/viper"
 	"github.com/stretchr/testify/require"
+
+	"mtm/admin/conffile"
 )
 
 func TestValuesAsPeopleTypeThem(t *testing.T) {
@@ -83,7 +83,7 @@ func TestLargeFilesGetAShortRefusal(t *testing.T) {
 		"a = " + many("{a="):                   "line 1: " + structure,
 		many("a.") + "a = 1":                   "line 1: " + structure,
 		many("a = on\n"):                       "line 501: " + structure,
-		strings.Repeat("[[a]]\nb = on\n", 100): fmt.Sprintf("line %d: ", 2*len(settings)+2),
+		strings.Repeat("[[a]]\nb = on\n", 100): fmt.Sprintf("line %d: ", 2*len(conffile.Settings)+2),
 		many("[[a]]\n"):                        "line 251: " + structure,
 		`"` + many("a.") + `" = 1`:             "line 1: unknown setting a.a.",
 		"log_level = '" + many("[") + "'":      "line 1: setting log_level is",
@@ -91,22 +91,7 @@ func TestLargeFilesGetAShortRefusal(t *testing.T) {
 	} {
 		_, err := load(t, writeConfig(t, text))
 		require.Error(t, err, want)
-		require.Less(t, len(err.Error()), 2*maxMessage, want)
+		require.Less(t, len(err.Error()), 2000, want)
 		require.ErrorContains(t, err, want)
 	}
-}
-
-func FuzzReadFile(f *testing.F) {
-	for _, seed := range []string{"a = on\n[b]\nc = 1d # x", "a=1\na=2", "\xff\xfea\x00", "a = [\n", "[[a]]\n\"\" = {b = 1}"} {
-		f.Add([]byte(seed))
-	}
-	path := filepath.Join(f.TempDir(), "mtmd.toml")
-	f.Fuzz(func(t *testing.T, text []byte) {
-		require.NoError(t, os.WriteFile(path, text, 0o600))
-		v := viper.New()
-		v.SetConfigType("toml")
-		if _, err := readFile(v, path); err != nil {
-			require.ErrorContains(t, err, path)
-		}
-	})
 }

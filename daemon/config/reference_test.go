@@ -1,44 +1,38 @@
 package config
 
 import (
-	"fmt"
 	"strings"
 	"testing"
-	"time"
 
-	"mtm/internal/base/testdoc"
+	"mtm/admin/conffile"
+	"mtm/internal/testutil/testdoc"
 )
 
 // TestSettingsReference fails when the table in docs/configuration.md differs from the declarations of the settings.
 func TestSettingsReference(t *testing.T) {
 	file := writeConfig(t, "")
 	var rows [][]string
-	for _, s := range settings {
-		rows = append(rows, []string{testdoc.Code(s.key), shownDefault(t, file, s), s.meaning()})
+	for _, s := range conffile.Settings {
+		rows = append(rows, []string{testdoc.Code(s.Key), shownDefault(t, file, s), meaning(s)})
 	}
-	rows = append(rows, []string{testdoc.Code("[" + peersTable.key + "]"), "none", peersTable.meaning()})
-	testdoc.Check(t, "../../../docs/configuration.md", testdoc.Regions{"settings": testdoc.Table([]string{"key", "default", "meaning"}, rows)})
+	rows = append(rows, []string{testdoc.Code("[" + conffile.Peers.Key + "]"), "none", meaning(conffile.Peers)})
+	testdoc.Check(t, "../../docs/configuration.md", testdoc.Regions{"settings": testdoc.Table([]string{"key", "default", "meaning"}, rows)})
 }
 
-func (s setting) meaning() string {
-	return strings.TrimSpace(strings.ToUpper(s.help[:1]) + s.help[1:] + ". " + s.more)
+func meaning(s conffile.Setting) string {
+	return strings.TrimSpace(strings.ToUpper(s.Help[:1]) + s.Help[1:] + ". " + s.More)
 }
 
 // shownDefault calls a setting required if its zero default makes the valid configuration in file invalid.
-func shownDefault(t *testing.T, file string, s setting) string {
-	text := fmt.Sprint(s.def)
-	if s.def == "" || s.def == 0 {
-		if _, err := load(t, file, "--"+strings.ReplaceAll(s.key, "_", "-")+"="+text); err != nil {
+func shownDefault(t *testing.T, file string, s conffile.Setting) string {
+	text := s.Default
+	if text == "" || text == "0" {
+		if _, err := load(t, file, "--"+strings.ReplaceAll(s.Key, "_", "-")+"="+text); err != nil {
 			return "required"
 		}
 	}
-	switch d, isDuration := s.def.(time.Duration); {
-	case text == "":
+	if text == "" {
 		return "none"
-	case isDuration && d >= time.Hour && d%time.Hour == 0:
-		text = fmt.Sprintf("%dh", d/time.Hour)
-	case isDuration && d%time.Second == 0:
-		text = fmt.Sprintf("%ds", d/time.Second)
 	}
 	return testdoc.Code(text)
 }

@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spf13/viper"
-
+	"mtm/admin/conffile"
 	"mtm/generations"
 )
 
@@ -23,15 +22,15 @@ var slowPolicies = map[string]generations.SlowPolicy{
 // minThreshold is above the pauses between two ticks of a healthy node.
 const minThreshold = 20 * time.Millisecond
 
-func readSlowNodes(v *viper.Viper) (SlowNodes, error) {
-	word := v.GetString("exclude_slow_nodes")
+func readSlowNodes(v *conffile.Values) (SlowNodes, error) {
+	word := v.Text("exclude_slow_nodes")
 	policy, known := slowPolicies[word]
-	s := SlowNodes{Exclude: policy, Threshold: v.GetDuration("slow_node_threshold"), Rejoin: v.GetDuration("rejoin_delay")}
+	s := SlowNodes{Exclude: policy, Threshold: v.Duration("slow_node_threshold"), Rejoin: v.Duration("rejoin_delay")}
 	switch {
 	case !known:
 		return s, fmt.Errorf("setting exclude_slow_nodes is %q: it must be majority, always or never", word)
 	case s.Threshold < minThreshold:
-		return s, fmt.Errorf("setting slow_node_threshold is %v: it must be at least %v; to keep slow nodes, set exclude_slow_nodes = never", s.Threshold, minThreshold)
+		return s, fmt.Errorf("setting slow_node_threshold is %v: it must be at least %v; to keep slow nodes, set exclude_slow_nodes = 'never'", s.Threshold, minThreshold)
 	case s.Rejoin < 0:
 		return s, fmt.Errorf("setting rejoin_delay is %v: it must be 0s or more", s.Rejoin)
 	}

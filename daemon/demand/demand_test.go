@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/node/demand"
+	"mtm/daemon/demand"
 )
 
 // probe is a part that says which seat it runs on; 0: it does not run.

@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/durable"
-	"mtm/internal/base/fulldisk"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/process/durable"
 )
 
 const (
@@ -30,6 +30,7 @@ type disk struct {
 	names  []string // of its directories, see Space
 	device uint64
 	shelf  shelf
+	local  bool // shelf is a localShelf, which needs no PostgreSQL
 	// blind is set if mtmd may not look at path. Such a disk always has a reserve, and is measured only if pieces have gone or space has run out.
 	blind   *fulldisk.Shelf
 	probed  time.Time
@@ -42,8 +43,11 @@ type disk struct {
 // findDisks gives one disk for each file system. pg is nil while PostgreSQL is not known.
 func findDisks(dataDir string, pg *server) []*disk {
 	var all []*disk
-	add := func(r role, name, path string, s shelf, visible bool) *disk {
-		d := &disk{usage: usage{role: r}, path: path, names: []string{name}, shelf: s}
+	add := func(r role, name, path string, inServer *fulldisk.Shelf, visible bool) *disk {
+		d := &disk{usage: usage{role: r}, path: path, names: []string{name}, shelf: localShelf(path), local: inServer == nil}
+		if inServer != nil {
+			d.shelf = *inServer
+		}
 		if info, err := os.Stat(path); err == nil && visible {
 			if stat, is := info.Sys().(*syscall.Stat_t); is {
 				d.device = stat.Dev
@@ -55,18 +59,18 @@ func findDisks(dataDir string, pg *server) []*disk {
 				}
 				return all[i]
 			}
-		} else if s, is := s.(fulldisk.Shelf); is {
-			d.blind = &s
+		} else {
+			d.blind = inServer
 		}
 		all = append(all, d)
 		return d
 	}
-	add(holdsJournal, "data_dir", dataDir, localShelf(dataDir), true)
+	add(holdsJournal, "data_dir", dataDir, nil, true)
 	if pg != nil {
-		data := add(holdsData, "postgres", pg.dir, pg.shelf(fulldisk.InData), pg.local)
+		data := add(holdsData, "postgres", pg.dir, new(pg.shelf(fulldisk.InData)), pg.local)
 		if pg.walWithData {
 			data.role, data.names = data.role|holdsWAL, append(data.names, "wal")
-		} else if add(holdsWAL, "wal", pg.wal(), pg.shelf(fulldisk.InWAL), pg.local); data.blind != nil {
+		} else if add(holdsWAL, "wal", pg.wal(), new(pg.shelf(fulldisk.InWAL)), pg.local); data.blind != nil {
 			data.role |= holdsWAL // as it does unless pg_wal is a link
 		}
 	}
@@ -105,17 +109,16 @@ func (d *disk) tend(ctx context.Context, now occasion) error {
 
 // measure updates the usage, and reports whether there is anything to decide.
 func (d *disk) measure(ctx context.Context, now occasion) (measured bool, err error) {
-	_, local := d.shelf.(localShelf)
 	if d.blind == nil {
 		if d.free, d.size, err = durable.Space(d.path); err != nil || d.size == 0 || d.free >= lowBytes {
 			d.lacking = 0
 			return false, err
 		}
 	}
-	if !local && now.pg == nil {
+	if !d.local && now.pg == nil {
 		return false, nil
 	}
-	if local || now.alarm || time.Since(d.listed) >= listEvery { // the journal, PostgreSQL and operators remove pieces too
+	if d.local || now.alarm || time.Since(d.listed) >= listEvery { // the journal, PostgreSQL and operators remove pieces too
 		had := d.count()
 		if d.held, err = d.shelf.Sizes(ctx); err != nil {
 			return false, err

@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/durable"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/base/testpg"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/process/durable"
+	"mtm/internal/testutil/testpg"
 )
 
 // serverWith starts a PostgreSQL that has one directory on a small disk.

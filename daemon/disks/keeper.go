@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 )
 
 const (

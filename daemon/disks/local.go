@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // shelf is where the pieces of one disk lie. fulldisk.Shelf explains the methods.

@@ -3,10 +3,10 @@ package disks
 import (
 	"fmt"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	ctl "mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
 )
 
 var kindDiskSpace = overview.Declare(overview.Declaration{

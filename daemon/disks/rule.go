@@ -1,6 +1,6 @@
 package disks
 
-import "mtm/internal/base/fulldisk"
+import "mtm/internal/pg/fulldisk"
 
 const (
 	// A disk is low with less than lowBytes free. It then gets its reserve, and a warning if that is also under 1/lowShare of its size.

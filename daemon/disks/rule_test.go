@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 const mib = 1 << 20

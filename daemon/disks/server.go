@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/durable"
-	"mtm/internal/base/fulldisk"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/process/durable"
 )
 
 const (

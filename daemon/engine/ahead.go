@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/apply"
 )
 

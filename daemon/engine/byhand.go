@@ -6,13 +6,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep/capture"
 )
 
 // The engine detects that somebody has committed or rolled back one of mtm's prepared transactions by hand, on a direct connection.
@@ -29,22 +29,27 @@ import (
 const usersWait = 2 * time.Second
 
 // incident logs, counts and records a change to this node's PostgreSQL that bypassed replication.
-func (e *Engine) incident(text string) {
+func (e *Engine) incident(database mtm.DatabaseID, text string) {
 	e.cfg.Metrics.Incident.Inc()
 	e.cfg.Log.Error("incident: unreplicated write bypassed the gateway", events.Key, overview.EventIncident, "what", text)
-	e.cfg.Incident(text)
+	e.cfg.Incident(database, text)
+}
+
+func (e *Engine) incidentsIn(database mtm.DatabaseID) func(text string) {
+	return func(text string) { e.incident(database, text) }
 }
 
 // checkEnds finds the prepared transactions that somebody committed or rolled back directly in PostgreSQL while no mtmd ran. It returns those that
 // the state machine must treat as prepared when it starts. They include undecided ones that were ended by hand, so that such a command on one node
 // does not decide the outcome for the whole cluster.
 func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, err error) {
-	ends, err := logrep.PeekEnds(ctx, r.from.Logrep)
+	ends, err := capture.PeekEnds(ctx, r.from.Logrep)
 	if err != nil {
 		e.cfg.Log.Warn("could not check whether prepared transactions were ended on a direct connection while mtmd was down; if any was, run mtmctl verify",
 			logkey.Error, err)
 	}
-	r.ledger, r.users = NewLedger(e.cfg.Journal, e.incident, e.cfg.Log), &Users{Incident: e.incident}
+	r.ledger = NewLedger(e.cfg.Journal, e.incidentsIn(mtm.EveryDatabase), e.cfg.Log) // it knows transactions only by their GIDs
+	r.users = &Users{Incident: e.incidentsIn(mtm.HomeDatabase)}
 	held, r.presumed, err = r.ledger.Start(e.cfg.NodeID, r.node, r.prepared, ends)
 	if err != nil {
 		return nil, err
@@ -62,8 +67,8 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 
 // UsersCheck returns a function that reports an incident for each transaction that a user prepared through mtm, and that was then committed or
 // rolled back directly in PostgreSQL. Each replicated database needs its own such function; the home database has Restored.CheckUsers.
-func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
-	return (&Users{Incident: e.incident}).Check
+func (d Database) UsersCheck() func(context.Context, *pgx.Conn) error {
+	return (&Users{Incident: d.incidentsIn(d.id)}).Check
 }
 
 // ConfirmPresumed asks the other nodes about the transactions that startup took for committed because they were no longer prepared, and had no

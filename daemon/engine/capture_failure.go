@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/fault"
+	"mtm/daemon/fault"
+	"mtm/internal/mtm"
 )
 
 // This file carries out the state machine's output (coordinator.Ready): it writes the journal records, and then releases the messages, actions
@@ -158,11 +158,14 @@ func (l *loop) release(r *coordinator.Ready) {
 		fault.Point("after-send")
 	}
 	for _, a := range r.Do {
-		if a, ok := a.(interface{ tell() }); ok {
-			a.tell()
-			continue
+		switch a := a.(type) {
+		case outcomeAnswer:
+			a.to <- a
+		case surveyAnswer:
+			a.to <- a
+		default:
+			l.hands.act(a)
 		}
-		l.hands.act(a)
 	}
 	if len(r.Do) > 0 {
 		fault.Point("after-do")

@@ -3,13 +3,17 @@ package engine
 import (
 	"context"
 
-	"mtm"
-	"mtm/sql/gateway"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
-// CatalogLog returns the log from which the gateway learns of changes to PostgreSQL's system catalogs (gateway.Config.CatalogLog). The same
+// CatalogLog returns the log from which the gateway learns of changes to PostgreSQL's system catalogs (gateway.DatabaseConfig.CatalogLog). The same
 // log serves every database.
-func (e *Engine) CatalogLog() gateway.CatalogLog { return catalogLog{e} }
+func (e *Engine) CatalogLog() api.CatalogLog { return catalogLog{e} }
+
+// ChangingCatalog precedes the commit of DDL that is not replicated. Its result must be called afterwards, and discards the definitions that
+// the node has cached.
+func (e *Engine) ChangingCatalog() (ended func()) { return e.gate.holds.catalog.Load().Ending() }
 
 type catalogLog struct{ e *Engine }
 

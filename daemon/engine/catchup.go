@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // catchUp tells how a recovery gets on: by how fast it did lately, and by how large rows were.

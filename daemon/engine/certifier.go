@@ -7,14 +7,14 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/certify"
-	"mtm/internal/node/reports"
+	"mtm/coordinator/reports"
+	"mtm/internal/mtm"
 )
 
 // certifier detects read-write conflicts between SERIALIZABLE transactions of different nodes. It shares one certify.History among the sessions, the
-// apply workers and the event loop, and implements gateway.Certifier.
+// apply workers and the event loop, and implements api.Certifier.
 type certifier struct {
 	post func(coordinator.Event)
 	// now caches the logical timestamp of the commits that are visible here (history.Mark). Sessions read it without the lock before each
@@ -35,7 +35,7 @@ func newCertifier(post func(coordinator.Event)) *certifier {
 	return &certifier{post: post, ages: map[mtm.GID]uint64{}, ddl: map[mtm.GID]bool{}}
 }
 
-// sessionCertifier checks the SERIALIZABLE transactions of one database's sessions for conflicts with those of other nodes (gateway.Certifier). It
+// sessionCertifier checks the SERIALIZABLE transactions of one database's sessions for conflicts with those of other nodes (api.Certifier). It
 // gets each transaction's age, which decides who wins, from the commit gate.
 type sessionCertifier struct {
 	gate     *gate

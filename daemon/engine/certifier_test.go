@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/certify"
+	"mtm/internal/mtm"
 )
 
 // What was prepared before a restart conflicts with every SERIALIZABLE transaction, but only until it has ended, in whichever way.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // confirmRounds is how often, at most, the other nodes are asked to confirm a commit that startup has only inferred, from the transaction being no

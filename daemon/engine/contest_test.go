@@ -6,22 +6,23 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/logrep"
+	"mtm/internal/mtm"
+	"mtm/logrep/apply"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 func TestWhoWinsAgainstAnApplier(t *testing.T) {
 	const now, ms = uint64(1_800_000_000_000_000), time.Millisecond
 	ago := func(d time.Duration) uint64 { return now - uint64(d.Microseconds()) }
-	ran := func(d time.Duration) logrep.Contest { return logrep.Contest{Began: 1, Elapsed: d, Worked: d} }
-	with := func(c logrep.Contest, change func(*logrep.Contest)) logrep.Contest { change(&c); return c }
-	table := func(c *logrep.Contest) { c.TableLock = true }
-	advisory := func(c *logrep.Contest) { c.Advisory = true }
-	busy := func(c *logrep.Contest) { c.Busy = c.Elapsed }
-	waits := func(c *logrep.Contest) { c.Waits = true }
+	ran := func(d time.Duration) apply.Contest { return apply.Contest{Began: 1, Elapsed: d, Worked: d} }
+	with := func(c apply.Contest, change func(*apply.Contest)) apply.Contest { change(&c); return c }
+	table := func(c *apply.Contest) { c.TableLock = true }
+	advisory := func(c *apply.Contest) { c.Advisory = true }
+	busy := func(c *apply.Contest) { c.Busy = c.Elapsed }
+	waits := func(c *apply.Contest) { c.Waits = true }
 	for name, c := range map[string]struct {
-		contest logrep.Contest
+		contest apply.Contest
 		remote  uint64
 		holder  gateway.Standing
 		want    string
@@ -30,7 +31,7 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"long":                          {contest: ran(100 * ms), remote: now, want: "is older"},
 		"long, but younger":             {contest: ran(100 * ms), remote: ago(200 * ms), want: "loses"},
 		"long, and first tried earlier": {ran(100 * ms), ago(200 * ms), gateway.Standing{FirstTry: ago(300 * ms)}, "is older"},
-		"long only by its lock wait":    {contest: logrep.Contest{Began: 1, Elapsed: time.Second, Worked: ms, Busy: time.Second, Waits: true}, remote: now, want: "loses"},
+		"long only by its lock wait":    {contest: apply.Contest{Began: 1, Elapsed: time.Second, Worked: ms, Busy: time.Second, Waits: true}, remote: now, want: "loses"},
 		"long, against younger DDL":     {contest: ran(100 * ms), remote: now - mtm.HeadStart, want: "is older"},
 		"long, and its commit is stuck": {with(ran(time.Second), waits), now, gateway.Standing{Committing: true}, "loses"},
 		"long, but aborted meanwhile":   {ran(101 * ms), now, gateway.Standing{Aborted: true}, "loses"},
@@ -47,10 +48,10 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"hidden advisory lock":          {contest: with(ran(ms), advisory), remote: now, want: "loses"},
 		"session's advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true}, "advisory lock"},
 		"ungranted advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true, Ungranted: time.Now()}, "waits"},
-		"idle, with an advisory lock":   {contest: logrep.Contest{Advisory: true}, remote: now, want: "advisory lock"},
+		"idle, with an advisory lock":   {contest: apply.Contest{Advisory: true}, remote: now, want: "advisory lock"},
 	} {
-		verdict := func(title gateway.RowTitle) string {
-			r := rules{node: 1, now: now, longAfter: 100 * ms, title: func(int32, mtm.GID, time.Time) gateway.RowTitle { return title }}
+		verdict := func(title api.RowTitle) string {
+			r := rules{node: 1, now: now, longAfter: 100 * ms, title: func(int32, mtm.GID, time.Time) api.RowTitle { return title }}
 			switch v := r.judge(c.contest, c.remote, c.holder); {
 			case v.Wait:
 				return "waits"
@@ -59,10 +60,10 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 			}
 			return "loses"
 		}
-		require.Contains(t, verdict(gateway.RowsEntitled), c.want, name)
+		require.Contains(t, verdict(api.RowsEntitled), c.want, name)
 		if wins := c.want != "loses" && c.want != "waits"; wins && !c.contest.Advisory {
-			require.Equal(t, "waits", verdict(gateway.RowsUndecided), name)
-			require.Equal(t, "loses", verdict(gateway.RowsIntruding), name)
+			require.Equal(t, "waits", verdict(api.RowsUndecided), name)
+			require.Equal(t, "loses", verdict(api.RowsIntruding), name)
 		}
 	}
 }

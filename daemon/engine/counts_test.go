@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
 )
 
 // drop-node waits by CountsOn, so that must be current although no node comes or goes.
@@ -23,7 +23,7 @@ func TestStatusFollowsUnfinishedTransactions(t *testing.T) {
 	defer func() { require.NoError(t, j.Close()) }()
 	all := mtm.Nodes(1, 2, 3)
 	node, mail := coordinator.New(coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}}), newMailbox()
-	node.Start(nil)
+	node.Start(0, nil)
 	h := hands{send: func(mtm.Message) {}, act: func(coordinator.Action) {}, reply: func(coordinator.Reply) {}, mark: func(mtm.GID, string) {}}
 	l := newLoop(node, mail, j, h, metrics.New(), slog.New(slog.DiscardHandler), newClock())
 	var latest atomic.Pointer[coordinator.Status]

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm"
-	"mtm/coordinator"
-	"mtm/internal/base/seqhead"
-	"mtm/internal/node/demand"
+	"mtm/daemon/demand"
+	"mtm/internal/mtm"
 	"mtm/logrep"
 	"mtm/logrep/apply"
-	"mtm/proto"
+	"mtm/logrep/capture"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // Database gives the sessions of one replicated database access to cluster-wide commits and locks. It is the node's Engine, scoped to that database.
@@ -29,14 +28,14 @@ var errNoSeat = &mtm.Error{
 }
 
 // useCapture starts logical decoding of the database if needed, and keeps it running until release is called. Any error is an *mtm.Error.
-func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Capture, release func(), err error) {
+func (d Database) useCapture(ctx context.Context) (m *Member, capture *capture.Capture, release func(), err error) {
 	return d.takeCapture(ctx, (*demand.Part).Use)
 }
 
 // use is demand.Part.Use or demand.Part.Borrow.
 type use func(*demand.Part, context.Context) (release func(), err error)
 
-func (d Database) takeCapture(ctx context.Context, how use) (m *Member, capture *logrep.Capture, release func(), err error) {
+func (d Database) takeCapture(ctx context.Context, how use) (m *Member, capture *capture.Capture, release func(), err error) {
 	if m = d.current.Load(); m == nil {
 		return nil, nil, nil, errNotReady
 	}
@@ -86,7 +85,7 @@ func (c commitsIn) permit(ctx context.Context, age uint64, order *mtm.Order) (mt
 	return gid, nil
 }
 
-// Warm implements gateway.Warmer.
+// Warm implements gateway.Commits.
 func (c commitsIn) Warm(ctx context.Context) {
 	if _, p, err := c.connectDrivers(ctx); err == nil {
 		p.release()
@@ -121,7 +120,7 @@ func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, erro
 }
 
 // Locks returns the cluster-wide lock manager, with its keys scoped to this database.
-func (d Database) Locks() gateway.Locks { return locksIn{d.locks, d.id} }
+func (d Database) Locks() api.Locks { return locksIn{d.locks, d.id} }
 
 type locksIn struct {
 	*lockClient
@@ -139,7 +138,7 @@ func (l locksIn) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mt
 }
 
 // Certifier returns the interface through which the database's sessions check SERIALIZABLE transactions against those of other nodes.
-func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate, d.id} }
+func (d Database) Certifier() api.Certifier { return sessionCertifier{d.gate, d.id} }
 
 // Reserve starts a reservation, which holds table locks on this node for owner, a session of another node, while its transaction is still open. The
 // transaction, such as DDL, is later applied here under those locks.
@@ -208,38 +207,16 @@ func (d Database) Decoded() mtm.LSN {
 	return 0
 }
 
-// KnowHeads tells the gateway whether all nodes can leave the first values of a new sequence to one of them.
-func (g *gate) KnowHeads() bool { return g.allHad(seqhead.Feature) }
-
-// allHad reports whether each configured node supported feature when it was last connected.
-func (e *Engine) allHad(feature proto.Features) bool {
-	m, status := e.current.Load(), e.Status()
-	return m != nil && status != nil && m.abilities.firstWithout(feature, status) == 0
-}
-
-// firstWithout returns a configured peer that is not known to support feature, or 0. No node is downgraded, so one that is away counts as it was.
-func (a *abilities) firstWithout(feature proto.Features, status *coordinator.Status) mtm.NodeID {
-	for _, id := range status.Generation.Configured.Without(status.ID).IDs() {
-		if !a.of(id).Has(feature) {
-			return id
-		}
-	}
-	return 0
-}
-
-// AllHave returns an error unless all configured nodes are connected members that support feature. On success it returns the number of the
-// generation for which it checked that.
-func (e *Engine) AllHave(feature proto.Features) (generation uint64, _ error) {
-	m, status := e.current.Load(), e.Status()
-	if m == nil || status == nil || status.Status != mtm.StatusOnline {
+// AllOnline returns an error unless all configured nodes are connected members. On success it returns the number of the generation for which it
+// checked that.
+func (e *Engine) AllOnline() (generation uint64, _ error) {
+	status := e.Status()
+	if status == nil || status.Status != mtm.StatusOnline {
 		return 0, errNotReady
 	}
 	for _, id := range status.Generation.Configured.Without(e.cfg.NodeID).IDs() {
 		if !status.Generation.Members.Intersect(status.Connected).Has(id) {
 			return 0, &mtm.Error{Code: mtm.CodeCannotConnect, Msg: fmt.Sprintf("node %d is not online: start it, or drop it", id)}
-		}
-		if !m.Queue.Features(id).Has(feature) {
-			return 0, fmt.Errorf("node %d runs an older release of mtm: upgrade mtmd on all nodes", id)
 		}
 	}
 	return status.Generation.Num, nil

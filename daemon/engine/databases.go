@@ -6,12 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/demand"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/demand"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/logrep"
+	"mtm/logrep/apply"
+	"mtm/logrep/capture"
 )
 
 // Each replicated database other than the home database has its own Capture (logical decoding) and Finisher (COMMIT and ROLLBACK PREPARED). They
@@ -50,9 +52,9 @@ type others struct {
 // drivers holds one database's logical decoding (Capture) and its runner of COMMIT and ROLLBACK PREPARED (Finisher), with the handles that
 // start and stop them on demand.
 type drivers struct {
-	capture *logrep.Capture
+	capture *capture.Capture
 	// finisher runs COMMIT and ROLLBACK PREPARED in this database. It is replaced each time that it is started on demand.
-	finisher             atomic.Pointer[logrep.Finisher]
+	finisher             atomic.Pointer[apply.Finisher]
 	capturing, finishing *demand.Part
 }
 
@@ -83,12 +85,12 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 	if d := o.drivers[id]; d != nil {
 		return d
 	}
-	d := &drivers{capture: logrep.NewFollower(o.home.Capture, id, followerSink{o.sink, id})}
+	d := &drivers{capture: o.home.Capture.Follower(id, followerSink{o.sink, id})}
 	d.capturing = o.captures.Add(func(int) func(context.Context) { return d.follow() })
 	d.finishing = o.finishers.Add(func(seat int) func(context.Context) {
 		cfg := o.logrep
 		cfg.Database, cfg.FinishSeat, cfg.Elsewhere = id, seat, o.elsewhere
-		f := logrep.NewFinisher(cfg, o.sink)
+		f := apply.NewFinisher(cfg, o.sink)
 		d.finisher.Store(f)
 		return func(ctx context.Context) {
 			_ = f.Run(ctx) // Ignore the error: Run returns only when ctx ends.
@@ -167,14 +169,14 @@ func (o *others) driversOf(gid mtm.GID) *drivers {
 	return o.placed[gid].drivers
 }
 
-func (o *others) captureOf(gid mtm.GID) *logrep.Capture {
+func (o *others) captureOf(gid mtm.GID) *capture.Capture {
 	if d := o.driversOf(gid); d != nil {
 		return d.capture
 	}
 	return o.home.Capture
 }
 
-func (o *others) captureIn(id mtm.DatabaseID) *logrep.Capture {
+func (o *others) captureIn(id mtm.DatabaseID) *capture.Capture {
 	if id == mtm.HomeDatabase {
 		return o.home.Capture
 	}
@@ -284,4 +286,6 @@ func (s followerSink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
 	s.refused(gid, lsn, s.database, err)
 }
 
-func (s followerSink) Incident(text string) { s.incident(text + ", in " + s.describe(s.database)) }
+func (s followerSink) Incident(text string) {
+	s.incident(s.database, text+", in "+s.describe(s.database))
+}

@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/daemon/metrics"
 	"mtm/generations"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
 	"mtm/referee"
 	"mtm/sql/gateway"
 )
@@ -42,8 +42,8 @@ type Config struct {
 	Reserve        fulldisk.Reserve // may be nil
 	// LoginsHang reports whether PostgreSQL leaves logins unanswered. It must not block, and may be nil.
 	LoginsHang func() bool
-	// Incident records, for the operator, a write that bypassed replication, after which the nodes' data may differ.
-	Incident func(text string)
+	// Incident records, for the operator, a write that bypassed replication, after which the nodes' data in a database may differ.
+	Incident func(database mtm.DatabaseID, text string)
 	// AwaitNote returns when PostgreSQL records that the journal has reached record, or with the error of ctx.
 	AwaitNote func(ctx context.Context, record uint64) error
 	Log       *slog.Logger
@@ -76,7 +76,6 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
-	e.gate.allHad = e.allHad
 	e.gate.grace, e.gate.hang, e.gate.reserve = cfg.OutageGrace, cfg.LoginsHang, cmp.Or(cfg.Reserve, e.gate.reserve)
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
 	// Block clients' requests until the journal is replayed. Other nodes may have acknowledged commits that are only prepared here, trusting the
@@ -144,10 +143,10 @@ func (e *Engine) Stirred() <-chan struct{} {
 	}
 }
 
-// CatalogState implements gateway.Config.Catalog.
+// CatalogState implements gateway.DatabaseConfig.Catalog.
 func (e *Engine) CatalogState() any { return e.gate.holds.catalog.Load().State() }
 
-// Pacer returns the function that throttles a large transaction while logical decoding is behind, for gateway.Server.SetPacers.
+// Pacer returns the function that throttles a large transaction while logical decoding is behind, for gateway.Config.Pacer.
 func (e *Engine) Pacer(hurried func() bool) gateway.Pacer {
 	return e.gate.holds.catalog.Load().Pacer(hurried)
 }

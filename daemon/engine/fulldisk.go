@@ -3,8 +3,8 @@ package engine
 import (
 	"context"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
 )
 
 var _ fulldisk.Gate = (*gate)(nil)

@@ -8,13 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/metrics"
-	"mtm/proto"
-	"mtm/sql/gateway"
+	"mtm/daemon/fault"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/sql/gateway/api"
 )
 
 // gate stands between client sessions and the brain: it numbers transactions while the brain lets it, bounds how many
@@ -29,7 +28,6 @@ type gate struct {
 	slow    time.Duration // a commit that takes so long is logged; 0: none is
 	grace   time.Duration // see OutageGrace
 	hang    func() bool   // Config.LoginsHang
-	allHad  func(proto.Features) bool
 
 	expect     atomic.Pointer[func(mtm.GID)] // tells capture that gid is due; nil before the node serves
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open
@@ -102,7 +100,7 @@ func newGate(id mtm.NodeID, post func(coordinator.Event), m *metrics.Metrics, l 
 	}
 	g.holds.ending, g.holds.xids, g.holds.overdue = map[mtm.GID]bool{}, map[mtm.GID]uint64{}, make(chan goneTxn)
 	g.holds.since = map[mtm.GID]time.Time{}
-	g.holds.obey, g.holds.more = map[mtm.GID]func(gateway.Order){}, make(chan struct{}, 1)
+	g.holds.obey, g.holds.more = map[mtm.GID]func(api.Order){}, make(chan struct{}, 1)
 	return g
 }
 
@@ -350,9 +348,6 @@ func (g *gate) tellSlow(gid mtm.GID, c *commit) {
 	}
 	g.log.Info("slow commit", attrs...)
 }
-
-// Yield implements gateway.Commits. The gateway does not call it.
-func (g *gate) Yield(context.Context, mtm.GID, time.Duration, time.Duration) bool { return true }
 
 // Cancel implements gateway.Commits.
 func (g *gate) Cancel(gid mtm.GID) { g.post(coordinator.Cancelled{GID: gid}) }

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
 )
 
 func testGate(t *testing.T) (*gate, *[]coordinator.Event) {

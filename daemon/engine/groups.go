@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file holds the commit gate's support for groups, which commit several clients' transactions as one: their GIDs and their metrics.

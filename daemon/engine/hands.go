@@ -6,44 +6,46 @@ import (
 	"log/slog"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
-	"mtm/internal/base/logkey"
-	"mtm/logrep"
-	"mtm/proto"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/logrep/apply"
+	"mtm/logrep/capture"
+	"mtm/logrep/recovery"
 	"mtm/sql/gateway"
 )
 
 // sink turns what the drivers report into events for the brain.
 type sink struct {
-	node      mtm.NodeID
-	large     *largeTransactions
-	mail      *mailbox
-	readers   *readers
-	turns     *allTurns
-	status    func() *coordinator.Status
-	streams   *journal.Streamer
-	gateway   *gateway.Server
-	ages      *ages
-	serial    *certifier
-	peerUp    func(mtm.NodeID)
-	peerDown  func()
-	features  func(mtm.NodeID) proto.Features
-	abilities *abilities
-	finishes  *finishes
-	ledger    *Ledger
-	incident  func(text string)
-	others    *others
-	describe  func(mtm.DatabaseID) string
-	log       *slog.Logger
+	node     mtm.NodeID
+	large    *largeTransactions
+	mail     *mailbox
+	readers  *readers
+	turns    *allTurns
+	status   func() *coordinator.Status
+	streams  *journal.Streamer
+	gateway  *gateway.Server
+	ages     *ages
+	serial   *certifier
+	peerUp   func(mtm.NodeID)
+	peerDown func()
+	greeted  func(mtm.NodeID) // notes the features of a peer that has connected
+	finishes *finishes
+	ledger   *Ledger
+	incident func(database mtm.DatabaseID, text string)
+	others   *others
+	describe func(mtm.DatabaseID) string
+	log      *slog.Logger
 }
 
 var (
-	_ logrep.Sink        = (*sink)(nil)
-	_ logrep.RecoverSink = (*sink)(nil)
-	_ dmq.Sink           = (*sink)(nil)
+	_ capture.CaptureSink  = (*sink)(nil)
+	_ apply.ApplySink      = (*sink)(nil)
+	_ apply.FinishSink     = (*sink)(nil)
+	_ recovery.RecoverSink = (*sink)(nil)
+	_ dmq.Sink             = (*sink)(nil)
 )
 
 func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
@@ -54,7 +56,7 @@ func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 	s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: p})
 }
 
-// Refused implements logrep.CaptureSink. What is captured then finds it aborted, and is only acknowledged.
+// Refused implements capture.CaptureSink. What is captured then finds it aborted, and is only acknowledged.
 func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
 	s.refused(gid, lsn, mtm.HomeDatabase, err)
 }
@@ -66,7 +68,7 @@ func (s *sink) refused(gid mtm.GID, lsn mtm.LSN, database mtm.DatabaseID, err *m
 	}
 }
 
-func (s *sink) Incident(text string) { s.incident(text) }
+func (s *sink) Incident(text string) { s.incident(mtm.HomeDatabase, text) }
 
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
 	if err != nil {
@@ -129,10 +131,8 @@ func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Messag
 func (s *sink) Urgent(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
 
 func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
-	features := s.features(id)
-	s.mail.post(peerUp(id, incarnation, features))
-	s.abilities.note(id, features)
-	s.followMaster()
+	s.mail.post(coordinator.PeerUp{Node: id, Incarnation: incarnation})
+	s.greeted(id)
 	s.peerUp(id)
 }
 
@@ -146,9 +146,9 @@ func (s *sink) PeerDown(id mtm.NodeID) {
 type actor struct {
 	others    *others
 	recovers  func(mtm.DatabaseID)
-	applier   *logrep.Applier
+	applier   *apply.Applier
 	finishes  *finishes
-	recoverer *logrep.Recoverer
+	recoverer *recovery.Recoverer
 	gate      *gate
 	locks     *lockClient
 	gateway   *gateway.Server

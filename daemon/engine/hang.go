@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // finishes passes on what ends prepared transactions, and can hold it back for a moment, in which PostgreSQL has exactly what the
@@ -26,7 +26,7 @@ type finishes struct {
 	fewer   chan struct{}   // closed when less is under way; nil: nobody waits for it
 }
 
-// finisher ends prepared transactions (logrep.Finisher).
+// finisher ends prepared transactions (apply.Finisher).
 type finisher interface {
 	Finish(gid mtm.GID, commit bool)
 }

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // lease says whether this node may answer reads now. While it may, that is one number compared with the clock; a

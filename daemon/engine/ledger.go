@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 var gid = mtm.GID{Origin: 2, Gen: 1, Seq: 7}

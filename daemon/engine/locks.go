@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
-	"mtm/internal/node/metrics"
-	"mtm/sql/gateway"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
-// lockClient stands between client sessions and the lock manager of the state machine. It implements gateway.Locks.
+// lockClient stands between client sessions and the lock manager of the state machine. It implements api.Locks.
 type lockClient struct {
 	post    func(coordinator.Event)
 	lease   *lease
@@ -51,9 +51,9 @@ func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lo
 }
 
 // Locks returns the cluster-wide lock manager.
-func (e *Engine) Locks() gateway.Locks { return e.locks }
+func (e *Engine) Locks() api.Locks { return e.locks }
 
-// Acquire implements gateway.Locks. If the node has lost the majority's permission to serve clients (its lease), the wait for the lock ends with
+// Acquire implements api.Locks. If the node has lost the majority's permission to serve clients (its lease), the wait for the lock ends with
 // the same error as any statement then gets, after permit_timeout at most.
 func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error) {
 	if !mode.Valid() || key.Advisory.ObjSubID > 2 {
@@ -182,7 +182,7 @@ func (c *lockClient) answered(a locks.Answer) {
 	w.answer <- a
 }
 
-// Release implements gateway.Locks.
+// Release implements api.Locks.
 func (c *lockClient) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,7 +193,7 @@ func (c *lockClient) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, afte
 	c.post(coordinator.ReleaseLock{PID: uint32(pid), Key: key, Mode: mode, After: after})
 }
 
-// ReleaseAll implements gateway.Locks.
+// ReleaseAll implements api.Locks.
 func (c *lockClient) ReleaseAll(pid int32, after mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
+	"mtm/internal/mtm"
 )
 
 // askForMany asks for the most rows that a transaction may hold, of a manager that grants the even ones. After it has answered so many

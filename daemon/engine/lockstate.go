@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
+	"mtm/internal/mtm"
 )
 
 // This file lets the daemon inspect the lock manager, and cancel a session's wait for a lock.

@@ -9,13 +9,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/fault"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 )
 
 // hands are the drivers, as the loop sees them. None of the calls may block for long.
@@ -37,6 +37,7 @@ type loop struct {
 	metrics  *metrics.Metrics
 	log      *slog.Logger
 	clock    clock
+	checks   checks
 	readers  *readers
 	lease    func(end uint64)                            // told after each batch of events: Status.LeaseEnd
 	status   func(coordinator.Status)                    // told when it changed
@@ -150,6 +151,7 @@ func (l *loop) think(ctx context.Context) error {
 			period = wanted
 			ticker.Reset(retry.Until(period))
 		}
+		l.checks.afterBatch(l.node)
 		l.tellCaught()
 		l.readers.follow(l.node, now)
 		l.lease(l.node.LeaseEnd())
@@ -351,8 +353,8 @@ func generationsOf(r coordinator.Ready) (n int64) {
 	return n
 }
 
-// leavingBeats counts the heartbeats of r that say that this node leaves. No later one may overtake them: a peer of release 0.1.0 would
-// end the lease that it has given the node since its return.
+// leavingBeats counts the heartbeats of r that say that this node leaves. No later one may overtake them: a peer would believe the
+// stale one, and campaign against a node that has returned.
 func leavingBeats(r coordinator.Ready) (n int64) {
 	for _, m := range r.Send {
 		if b, ok := m.Body.(mtm.Heartbeat); ok && (b.Leave == mtm.Leaving || b.Leave == mtm.Left) {

@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
 )
 
 // What the brain learns in the batch of events that brings a checkpoint about must survive it: a payload that was voted
@@ -26,7 +26,7 @@ func TestCheckpointForgetsNothingOfItsBatch(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	cfg := coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}}
 	node := coordinator.New(cfg)
-	node.Start(nil)
+	node.Start(0, nil)
 	mail := newMailbox()
 	applied := make(chan mtm.GID, 1)
 	h := hands{send: func(mtm.Message) {}, reply: func(coordinator.Reply) {}, mark: func(mtm.GID, string) {}, heard: func(mtm.GID, mtm.NodeID) {}}
@@ -57,7 +57,7 @@ func TestCheckpointForgetsNothingOfItsBatch(t *testing.T) {
 	again := coordinator.New(cfg)
 	require.NoError(t, j.Replay(0, func(_ uint64, r mtm.Record) error { again.Replay(r); return nil }))
 	require.Equal(t, "in progress", again.Outcome(gid), "what was voted for must be known after a restart")
-	again.Start([]mtm.GID{gid})
+	again.Start(0, []mtm.GID{gid})
 	for _, a := range again.Ready().Do {
 		require.NotEqual(t, coordinator.Finish{GID: gid}, a, "a transaction that this node voted for is rolled back")
 	}
@@ -82,7 +82,7 @@ func TestCheckpointIsDueByVolume(t *testing.T) {
 	defer j.Close()
 	all := mtm.Nodes(1, 2, 3)
 	node := coordinator.New(coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}})
-	node.Start(nil)
+	node.Start(0, nil)
 	h := hands{send: func(mtm.Message) {}, reply: func(coordinator.Reply) {}, mark: func(mtm.GID, string) {}, heard: func(mtm.GID, mtm.NodeID) {}, act: func(coordinator.Action) {}}
 	l := newLoop(node, newMailbox(), j, h, metrics.New(), slog.New(slog.DiscardHandler), newClock())
 	var notes atomic.Int32
@@ -113,8 +113,8 @@ func TestTimeComesFirstAndTheLeaseBeforeAnythingIsSent(t *testing.T) {
 	require.NoError(t, err)
 	defer j.Close()
 	all := mtm.Nodes(1, 2, 3)
-	node := coordinator.New(coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 1})
-	node.Start(nil)
+	node := coordinator.New(coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Incarnation: 1})
+	node.Start(0, nil)
 	mail := newMailbox()
 	var told, tooEarly atomic.Bool
 	sent := make(chan mtm.Message, 100)
@@ -159,7 +159,7 @@ func TestOutcomeIsToldWhenItIsDurable(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	cfg := coordinator.Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}}
 	node := coordinator.New(cfg)
-	node.Start(nil)
+	node.Start(0, nil)
 	h := hands{send: func(mtm.Message) {}, reply: func(coordinator.Reply) {}, mark: func(mtm.GID, string) {}, heard: func(mtm.GID, mtm.NodeID) {}, act: func(coordinator.Action) {}}
 	l := newLoop(node, newMailbox(), j, h, metrics.New(), slog.New(slog.DiscardHandler), newClock())
 	gid := mtm.GID{Origin: 2, Gen: 1, Seq: 1}

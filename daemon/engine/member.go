@@ -5,11 +5,14 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
-	"mtm/logrep"
+	"mtm/internal/mtm"
+	"mtm/logrep/apply"
+	"mtm/logrep/capture"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/recovery"
 	"mtm/sql/gateway"
 )
 
@@ -35,11 +38,11 @@ type Links struct {
 // the WAL, and apply and finish transactions.
 type Member struct {
 	Queue    *dmq.Queue
-	Capture  *logrep.Capture
-	Finisher *logrep.Finisher
+	Capture  *capture.Capture
+	Finisher *apply.Finisher
 
 	gateway  *gateway.Server
-	applier  *logrep.Applier
+	applier  *apply.Applier
 	others   *others
 	finishes *finishes
 	catchUp  *catchUp
@@ -52,7 +55,7 @@ type Member struct {
 	older    chan struct{} // older is closed when this node turns out to have been restored from an older copy of itself.
 	parts    []func(context.Context) error
 
-	abilities *abilities
+	peerFeatures *peerFeatures
 }
 
 // Attach connects the restored state machine to the drivers that do its I/O: peer messages, logical decoding, and applying and finishing
@@ -61,11 +64,13 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
 	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
 	sink.turns, sink.status = e.locks.turns, e.Status
+	sink.turns.open()
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err
 	}
-	sink.features, sink.readers, sink.abilities = queue.Features, e.readers, r.abilities
+	sink.readers = e.readers
+	sink.greeted = func(id mtm.NodeID) { r.peerFeatures.note(id, queue.Features(id)) }
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
 	renew := &renewer{post: e.mail.post, endAll: links.Gateway.EndAll, log: log, wants: make(chan struct{}, 1)}
 	renew.noSlot.Store(r.node.Status().NoSlot)
@@ -74,9 +79,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = renew.slotLost
-	m := &Member{Queue: queue, abilities: r.abilities, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
+	m := &Member{Queue: queue, peerFeatures: r.peerFeatures, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
-	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
+	m.Capture, m.applier = capture.NewCapture(lr, sink), apply.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
 	m.others = newOthers(lr, sink, m, r.from)
@@ -84,10 +89,10 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	for gid, id := range r.elsewhere {
 		m.others.placeRemote(gid, id)
 	}
-	m.Finisher = logrep.NewFinisher(lr, sink)
-	recoverer := logrep.NewRecoverer(lr, sink)
+	m.Finisher = apply.NewFinisher(lr, sink)
+	recoverer := recovery.NewRecoverer(lr, sink)
 	e.gate.attach(m.others.captureOf, lr.Catalog)
-	fates := &fates{gate: e.gate, log: log, ask: func(ctx context.Context, xid uint64) (bool, error) { return logrep.Committed(ctx, lr, xid) }}
+	fates := &fates{gate: e.gate, log: log, ask: func(ctx context.Context, xid uint64) (bool, error) { return capture.Committed(ctx, lr, xid) }}
 	if m.referee, err = e.newJudge(); err != nil {
 		return nil, err
 	}
@@ -130,7 +135,6 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		}
 		renew.follow(s.NoSlot)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
-		sink.followMaster()
 		links.Status(s)
 		if c := e.stirred.Swap(nil); c != nil {
 			close(*c)
@@ -150,7 +154,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 
 // attach gives the commit gate, which admits the sessions' commits, its callbacks into logical decoding (package logrep). They tell
 // decoding which transactions to expect.
-func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
+func (g *gate) attach(captureOf func(mtm.GID) *capture.Capture, catalog *nodestate.Catalog) {
 	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
 	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }
 	announce := func(gid mtm.GID, does bool) {

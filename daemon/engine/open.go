@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
-	"mtm/sql/gateway"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
+	"mtm/logrep/nodestate"
+	"mtm/sql/gateway/api"
 )
 
 var taskOutcome = retry.Task{
@@ -27,14 +27,14 @@ var taskOutcome = retry.Task{
 // holds knows which sessions hold what.
 type holds struct {
 	mu      sync.Mutex
-	obey    map[mtm.GID]func(gateway.Order)
+	obey    map[mtm.GID]func(api.Order)
 	gone    []goneTxn             // whose sessions were lost: PostgreSQL is to be asked
 	more    chan struct{}         // gone is not empty
 	ending  map[mtm.GID]bool      // their sessions were told to end them
 	xids    map[mtm.GID]uint64    // of those in obey
 	overdue chan goneTxn          // whose COMMIT is to be cancelled
 	since   map[mtm.GID]time.Time // when it was first found to be
-	catalog atomic.Pointer[logrep.Catalog]
+	catalog atomic.Pointer[nodestate.Catalog]
 
 	finished func(mtm.GID) // one of ending has ended, and the brain was told
 }
@@ -58,16 +58,16 @@ func (g *gate) end(x coordinator.Finish) bool {
 		return false
 	case x.Commit:
 		fault.Point("open-commit")
-		obey(gateway.OrderCommit)
+		obey(api.OrderCommit)
 		g.limitOpenCommit(x.GID)
 	default:
-		obey(gateway.OrderAbort)
+		obey(api.OrderAbort)
 	}
 	return true
 }
 
 // Held implements gateway.Commits.
-func (g *gate) Held(gid mtm.GID, xid uint64, obey func(gateway.Order)) {
+func (g *gate) Held(gid mtm.GID, xid uint64, obey func(api.Order)) {
 	h := &g.holds
 	h.mu.Lock()
 	h.obey[gid], h.xids[gid] = obey, xid
@@ -92,13 +92,13 @@ func (g *gate) confirm(gid mtm.GID) {
 	obey := g.holds.obey[gid]
 	g.holds.mu.Unlock()
 	if obey != nil {
-		obey(gateway.OrderConfirm)
+		obey(api.OrderConfirm)
 	}
 }
 
 // Obeyed implements gateway.Commits.
-func (g *gate) Obeyed(gid mtm.GID, done gateway.Order) {
-	if done == gateway.OrderConfirm {
+func (g *gate) Obeyed(gid mtm.GID, done api.Order) {
+	if done == api.OrderConfirm {
 		fault.Point("open-confirmed")
 		g.post(coordinator.Confirmed{GID: gid})
 		return

@@ -3,8 +3,7 @@ package engine
 import (
 	"context"
 
-	"mtm"
-	"mtm/sql/gateway"
+	"mtm/internal/mtm"
 )
 
 // This file handles commits on a node whose replication slot is missing, so that it cannot decode its clients' writes. Such a node permits only
@@ -14,17 +13,12 @@ import (
 var errNoSlot = mtm.NotOnline(mtm.StatusRecovery, "It has no replication slot, and takes no writes until PostgreSQL has made one. "+
 	"That requires all open and prepared transactions to end; COMMIT PREPARED and ROLLBACK PREPARED work.")
 
-var (
-	_ gateway.Orders = (*gate)(nil)
-	_ gateway.Orders = commitsIn{}
-)
-
-// PermitOrder implements gateway.Orders.
+// PermitOrder implements gateway.Commits.
 func (g *gate) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error) {
 	return g.permitIn(ctx, mtm.HomeDatabase, age, &o)
 }
 
-// PermitOrder implements gateway.Orders.
+// PermitOrder implements gateway.Commits.
 func (c commitsIn) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error) {
 	return c.permit(ctx, age, &o)
 }

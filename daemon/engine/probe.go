@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/mtm"
 	"mtm/sql/notify"
 )
 
@@ -32,8 +32,6 @@ type outcomeAnswer struct {
 func (q outcomeQuestion) ask(n *coordinator.Node) outcomeAnswer {
 	return outcomeAnswer{to: q.answer, outcome: n.Outcome(q.gid), inJournal: n.InJournal(q.gid), byNumber: n.KnowsOnlyNumber(q.gid)}
 }
-
-func (a outcomeAnswer) tell() { a.to <- a }
 
 // OutcomeHere returns the outcome of transaction gid as far as this node knows it, without asking other nodes. The values are those of the SQL
 // function mtm.outcome(), with "" for NULL.

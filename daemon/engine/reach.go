@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"mtm/coordinator"
-	"mtm/internal/base/remote"
+	"mtm/internal/network/remote"
 )
 
 // CallLimit returns the timeout for a call to another node: near, the timeout for a local network, extended by the latency to the

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 	"mtm/logrep/apply"
 	"mtm/sql/gateway"
 )

@@ -3,7 +3,7 @@ package engine
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/referee"
 )
 

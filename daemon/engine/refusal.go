@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/node/store"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 // ErrStopping is what clients are told during a shutdown.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // TestClientsWaitDuringASwitch: who was elected and has not yet written down that it is a donor lets them wait; who recovers does not.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 )
 
 var taskSlot = retry.Task{

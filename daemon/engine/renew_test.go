@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // The state machine repeats a renewal that fails, and needs the prepared transactions to roll back those that are in the way.

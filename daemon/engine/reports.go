@@ -3,9 +3,9 @@ package engine
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator/certify"
-	"mtm/internal/node/reports"
+	"mtm/coordinator/reports"
+	"mtm/internal/mtm"
 )
 
 // These methods implement the gateway's check of SERIALIZABLE transactions that only read. Package reports has the terms.

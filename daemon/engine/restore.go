@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/logrep"
+	"mtm/logrep/capture"
+	"mtm/logrep/payload"
+	"mtm/logrep/recovery"
 )
 
 // recoverAfter is how long a node that is catching up waits for the peer that sends it the missed commits (its donor) before it asks another.
@@ -29,11 +32,11 @@ type Startup struct {
 // Restored is the protocol's state machine as rebuilt at startup from the journal and from PostgreSQL. Attach then connects it to the peers and
 // to PostgreSQL.
 type Restored struct {
-	node      *coordinator.Node
-	prepared  []mtm.GID // prepared lists mtm's transactions that PostgreSQL held prepared at startup.
-	ledger    *Ledger
-	users     *Users
-	abilities *abilities
+	node         *coordinator.Node
+	prepared     []mtm.GID // prepared lists mtm's transactions that PostgreSQL held prepared at startup.
+	ledger       *Ledger
+	users        *Users
+	peerFeatures *peerFeatures
 	// presumed lists the transactions that startup treats as committed although the journal has no decision for them: they are no longer prepared,
 	// and an abort would have been journaled before the rollback.
 	presumed []mtm.GID
@@ -45,7 +48,7 @@ type Restored struct {
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
 func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
-	estate, err := logrep.Inherit(ctx, from.Logrep)
+	estate, err := recovery.Inherit(ctx, from.Logrep)
 	if err != nil {
 		return nil, err
 	}
@@ -54,27 +57,24 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	} else if estate.SlotMade {
 		e.cfg.Log.Warn("recreated the missing replication slot")
 	}
-	able, err := loadAbilities(e.cfg.Journal, e.cfg.Log)
+	features, err := loadPeerFeatures(e.cfg.Journal, e.cfg.Log)
 	if err != nil {
 		return nil, err
 	}
 	gen := mtm.Generation{Num: 1, Members: from.Nodes, Configured: from.Nodes}
 	node := coordinator.New(coordinator.Config{
 		ID: e.cfg.NodeID, Generation: gen, MaxPrepared: from.MaxPrepared * 9 / 10,
-		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
+		Lull: e.lull(), Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
 		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
-		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: aloneAfterConflict, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
+		OneTrip: e.cfg.OneRoundTrip, Joiner: payload.Joiner{}, Wary: aloneAfterConflict, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
 		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin),
 	})
-	for _, peer := range able.known() {
-		node.Remember(peer)
-	}
 	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
 		return nil, err
 	}
 	var committed []mtm.GID // committed lists the held-open (unprepared) transactions of an earlier mtmd process that PostgreSQL has committed.
 	for _, o := range node.Open() {
-		if done, err := logrep.Committed(ctx, from.Logrep, o.XID); err != nil {
+		if done, err := capture.Committed(ctx, from.Logrep, o.XID); err != nil {
 			return nil, fmt.Errorf("transaction %v: %w", o.GID, err)
 		} else if done {
 			committed = append(committed, o.GID)
@@ -82,15 +82,12 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			from.Logrep.Catalog.UnknownNames(o.GID)
 		}
 	}
-	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere, abilities: able}
+	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere, peerFeatures: features}
 	held, err := e.checkEnds(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	// Set the clock before Start: a restarted node votes on no membership until the read leases that it may have granted to peers have expired, and
-	// that wait counts from now.
-	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()})
-	node.Start(held, committed...)
+	node.Start(e.gate.lease.clock.now(), held, committed...)
 	paused, err := e.holds()
 	if err != nil {
 		return nil, err

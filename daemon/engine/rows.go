@@ -3,18 +3,18 @@ package engine
 import (
 	"context"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
-	"mtm/sql/gateway"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
 // Rows returns the interface through which the database's sessions take cluster-wide row locks.
-func (d Database) Rows() gateway.Rows { return rowsIn{d} }
+func (d Database) Rows() api.Rows { return rowsIn{d} }
 
 type rowsIn struct{ d Database }
 
-// Locked implements gateway.Rows.
+// Locked implements api.Rows.
 func (r rowsIn) Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
 	_, capture, release, err := r.d.useCapture(ctx)
 	if err != nil {
@@ -28,7 +28,7 @@ func (r rowsIn) Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.Taken
 	return rows, whole, err
 }
 
-// Search implements gateway.Rows.
+// Search implements api.Rows.
 func (r rowsIn) Search(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
 	_, capture, release, err := r.d.useCapture(ctx)
 	if err != nil {
@@ -38,7 +38,7 @@ func (r rowsIn) Search(ctx context.Context, near mtm.LockedRow, pages uint32, id
 	return capture.SearchRows(ctx, near, pages, ids)
 }
 
-// Occupy implements gateway.Rows.
+// Occupy implements api.Rows.
 func (r rowsIn) Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
 	_, capture, release, err := r.d.useCapture(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func (r rowsIn) Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (le
 	}, nil
 }
 
-// Try implements gateway.Rows.
+// Try implements api.Rows.
 func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error) {
 	requests := make([]locks.Request, len(rows))
 	for i, row := range rows {
@@ -76,13 +76,13 @@ func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (grant
 	return granted, denied, e
 }
 
-// Await implements gateway.Rows.
+// Await implements api.Rows.
 func (r rowsIn) Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error {
 	_, e := r.d.locks.Acquire(ctx, pid, row.Key, row.Mode, false)
 	return e
 }
 
-// Release implements gateway.Rows.
+// Release implements api.Rows.
 func (r rowsIn) Release(pid int32, rows []mtm.LockedRow, after mtm.GID) {
 	batch := make(coordinator.LockBatch, len(rows))
 	for i, row := range rows {

@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"time"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
 )
 
 // slowLingers is how long the event log still treats a member as slow after the status last listed it as slow. A generation switch clears that list,

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // Journal tells how mtmd's own log says that each prepared transaction ended, and which are presumed committed without a record. Ledger.Start compares

@@ -6,18 +6,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
 )
 
 func TestNoHeartbeatOvertakesTheAnnouncementOfALeave(t *testing.T) {
 	all := mtm.Nodes(1, 2, 3)
 	node := coordinator.New(coordinator.Config{
-		ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 1,
+		ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Incarnation: 1,
 	})
-	node.Start(nil)
+	node.Start(0, nil)
 	node.Step(coordinator.PeerUp{Node: 2, Incarnation: 1})
 	node.Ready()
 	j, err := journal.Open(t.TempDir(), journal.Options{})

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/mtm"
 )
 
 // SealedDetail is the error detail for a node on which mtmctl force-quorum was started, but has not finished.
@@ -40,8 +40,6 @@ func (q surveyQuestion) ask(n *coordinator.Node) surveyAnswer {
 	}
 	return a
 }
-
-func (a surveyAnswer) tell() { a.to <- a }
 
 // Survey returns the node's durable state for planning a forced quorum, with what it knows of the outcomes of gids. The result reflects all
 // events that were posted before the call.

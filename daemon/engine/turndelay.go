@@ -3,7 +3,7 @@ package engine
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file tells the operator of turns that come slowly, as they do over distant links.

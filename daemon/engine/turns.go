@@ -1,15 +1,17 @@
 package engine
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
-	"mtm/internal/base/turns"
-	"mtm/internal/node/metrics"
+	"mtm/coordinator/turns"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/process/invariants"
 )
 
 // This file drives the turns.Machine of each database in which a session of this node has written.
@@ -73,17 +75,13 @@ func (a *allTurns) with(database mtm.DatabaseID, give func(*turnDriver, turns.Ti
 	}
 }
 
-// setAvailable asks whether the lock master recalls turns. It does so under the mutex, so that the latest answer counts.
-func (a *allTurns) setAvailable(recalls func() bool) {
+// open lets the sessions take turns, once the node has a lock manager.
+func (a *allTurns) open() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	available := recalls()
-	if a.available == available {
-		return
-	}
-	a.available = available
+	a.available = true
 	for _, d := range a.drivers {
-		d.input(func(now turns.Time) { d.machine.SetAvailable(now, available) })
+		d.input(func(now turns.Time) { d.machine.SetAvailable(now, true) })
 	}
 }
 
@@ -143,6 +141,9 @@ func (d *turnDriver) input(give func(now turns.Time)) {
 	defer d.mu.Unlock()
 	now := turns.Time(time.Since(d.all.zero).Microseconds() + 1)
 	give(now)
+	if invariants.Enabled {
+		invariants.Hold(d.machine.Check())
+	}
 	r, client, key := d.machine.Ready(), d.all.locks, turns.Key(d.database)
 	var batch coordinator.LockBatch
 	if r.Withdraw {
@@ -258,6 +259,9 @@ type homeCommits struct {
 	turns *allTurns
 }
 
+// Warm implements gateway.Commits. The main database always has its sessions.
+func (homeCommits) Warm(context.Context) {}
+
 // Turns gives the gateway the turn of the database.
 func (c homeCommits) Turns() turns.Taker { return c.turns.in(mtm.HomeDatabase) }
 
@@ -270,17 +274,5 @@ func (s *sink) Writes(gid mtm.GID, p mtm.Payload, rows []uint64) {
 		if d.machine.Saw(now, gid.Origin, max(p.Parts.Len(), 1), rows); gid.Origin != s.node && len(d.waits) > 0 {
 			d.delays.writer, d.delays.wroteAt = gid.Origin, time.Now()
 		}
-	})
-}
-
-// followMaster lets the sessions take turns while the lock master, which is the lowest member, recalls them.
-func (s *sink) followMaster() {
-	s.turns.setAvailable(func() bool {
-		status := s.status()
-		if status == nil || status.Generation.Members == 0 {
-			return false
-		}
-		master := status.Generation.Members.IDs()[0]
-		return master == s.node || s.abilities.of(master).Has(turns.Feature)
 	})
 }

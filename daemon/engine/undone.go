@@ -3,7 +3,7 @@ package engine
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Undone reports whether a PostgreSQL that holds prepared, and has recovered up to that position, lacks a commit that this process has seen

@@ -7,16 +7,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 	"mtm/logrep"
+	"mtm/logrep/recovery"
 )
 
 func TestNoClientIsServedUntilTheSchemaIsUpgraded(t *testing.T) {
 	var u upgrading
 	u.on.Store(true)
 	online := coordinator.Status{Status: mtm.StatusOnline, LeaseEnd: 100}
-	recoverer, log := logrep.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
+	recoverer, log := recovery.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, u.run(ended, context.Context.Err, recoverer, log), context.Canceled)

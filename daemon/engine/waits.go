@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 )
 
 // nextStepByPhase describes what a commit waits for, keyed by the last phase that the commit has completed.
@@ -29,7 +29,7 @@ func (g *gate) waitsFor(c *commit) string {
 
 // openCommitLimit is how long the COMMIT of a transaction that cannot be prepared, and so stays open in its session while the cluster decides it,
 // may keep this node's other commits waiting. They wait because they may have seen its rows, and must be decided after it. That COMMIT can be slow,
-// since it runs the queries of WITH HOLD cursors.
+// since it waits for the foreign servers that the transaction has read from.
 const openCommitLimit = 5 * time.Second
 
 // limitOpenCommit watches the COMMIT of gid, a transaction that cannot be prepared and so stayed open in its session while the cluster decided it.

@@ -10,9 +10,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm/internal/base/durable"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/process/durable"
+	"mtm/internal/text/public"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/text/public"
 )
 
 // Logger returns a logger that writes to the one given to Open, and also records each message that has the attribute Key.

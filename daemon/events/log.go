@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 )
 
 var taskStore = retry.Task{

@@ -7,10 +7,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/daemon/metrics"
 	"mtm/dmq"
-	"mtm/internal/node/metrics"
+	"mtm/internal/mtm"
 	"mtm/logrep/apply"
 )
 

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mtm/admin/overview"
+	"mtm/daemon/events"
 	"mtm/dmq"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/public"
 )
 
 const (

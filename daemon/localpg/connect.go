@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgpool"
-	"mtm/logrep"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/conninfo"
 )
 
 // Retry is the pause between two attempts at something that needs PostgreSQL.
@@ -48,7 +48,7 @@ func (s *Server) Connect(ctx context.Context, use pgpool.Use) (*pgx.Conn, error)
 func (s *Server) ConnectAt(ctx context.Context, use pgpool.Use, locate func(*pgconn.Config) error) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(s.dsn)
 	if err != nil {
-		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
+		return nil, fmt.Errorf("setting postgres: %w", conninfo.Hide(err))
 	}
 	pgpool.Unpin(cfg.RuntimeParams)
 	if err := locate(&cfg.Config); err != nil {

@@ -3,7 +3,7 @@ package metrics
 import (
 	"sync"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Outcomes counts the commits that began on this node.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm/internal/base/markdown"
+	"mtm/internal/text/markdown"
 )
 
 // Type is a metric's type in Prometheus.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 // latencyWindow is how often a Latency forgets: it covers between one and two of these.

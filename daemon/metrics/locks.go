@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
 )
 
 // LockWait is what a session waits for in the cluster.

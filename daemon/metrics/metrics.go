@@ -6,14 +6,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/public"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/text/public"
 )
 
 var (
 	commitPhases = DeclareHistogram("mtm_commit_phase_seconds",
-		"The time that this node's commits spend in each [phase](alerts.md#slow-commits), and in `total`. The phase `apply` times its work "+
+		"The time that this node's commits spend in each [phase](troubleshooting.md#slow-commits), and in `total`. The phase `apply` times its work "+
 			"on peers' transactions, and `journal` the syncs of its [journal](glossary.md#journal).", "phase")
 	commits = DeclareCounter("mtm_commits_total",
 		"Commits that began on this node, by the SQLSTATE that the client received: `00000` for success, and `other` for all that PostgreSQL "+

@@ -12,9 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mtm/internal/base/terminal"
-	"mtm/internal/cluster/variables"
-	"mtm/internal/node/config"
+	"mtm/admin/variables"
+	"mtm/daemon/config"
+	"mtm/internal/text/terminal"
+	"mtm/internal/text/units"
 )
 
 // Program describes one of the two programs.
@@ -92,6 +93,7 @@ func (p Program) command() *cobra.Command {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = !slices.Contains(refereeFlags, f.Name) })
 		_ = cmd.Flags().Set("referee", "true")
 	}
+	units.ExtendCommand(cmd)
 	return cmd
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/variables"
-	"mtm/internal/node/config"
+	"mtm/admin/variables"
+	"mtm/daemon/config"
 )
 
 func TestEverySettingIsAKnownVariable(t *testing.T) {

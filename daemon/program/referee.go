@@ -17,9 +17,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/cert"
-	"mtm/internal/node/config"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/config"
+	"mtm/daemon/metrics"
+	"mtm/internal/network/cert"
 	"mtm/referee"
 )
 
@@ -40,11 +40,11 @@ func runReferee(cfg config.Config, version string) error {
 		return errUsage{err}
 	}
 	log := NewLogger(cfg, level)
-	tls, err := cert.ServerConfig(cfg.CertFiles())
+	watch, err := cert.NewWatch(cfg.CertFiles(), log)
 	if err != nil {
 		return err
 	}
-	watch, err := cert.NewWatch(cfg.CertFiles(), log)
+	tls, err := cert.ServerConfig(cfg.CertFiles())
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func runReferee(cfg config.Config, version string) error {
 		return fmt.Errorf("setting peer_listen: %w", err)
 	}
 	srv, err := referee.NewServer(referee.ServerConfig{
-		Cluster: cfg.Cluster, Dir: cfg.DataDir, Listener: l, TLS: tls, Version: version, Logger: log,
+		Cluster: cfg.Cluster, Dir: cfg.DataDir, Listener: l, TLS: tls, Version: version, Logger: log, Refused: watch.Refused,
 	})
 	if err != nil {
 		return errors.Join(err, l.Close())

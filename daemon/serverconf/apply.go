@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
-	"mtm/internal/pgconf"
+	"mtm/admin/overview"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

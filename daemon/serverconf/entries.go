@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
 	"mtm/proto/mtmpb"
 )
 

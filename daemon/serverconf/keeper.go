@@ -18,13 +18,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 )
 
@@ -129,7 +129,7 @@ func (k *Keeper) spread(ctx context.Context, told map[mtm.NodeID]exchange) {
 		if !status.Connected.Has(id) || met && slices.Equal(last.entries, now.entries) && (last.generation == now.generation || len(now.entries) == 0) {
 			continue
 		}
-		if err := k.exchangeWith(ctx, id); err == nil || errors.Is(err, admin.ErrTooOld) { // that one asks when it is upgraded
+		if err := k.exchangeWith(ctx, id); err == nil {
 			told[id] = now
 		} else if ctx.Err() == nil && !errors.Is(err, admin.ErrNotReachable) { // status names a lost link already
 			taskExchange.Failed(k.cfg.Log, fmt.Errorf("node %d: %w", id, err))

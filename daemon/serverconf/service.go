@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/internal/pgconf"
+	"mtm/admin"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/pgpool"
 	"mtm/proto/mtmpb"
 )
 

@@ -10,12 +10,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 	"mtm/sql/schema"
 )
 
@@ -39,12 +38,12 @@ type Commits interface {
 type Config struct {
 	NodeID  mtm.NodeID
 	Status  func() *coordinator.Status
-	Catalog func() any // as gateway.Config.Catalog
+	Catalog func() any // as gateway.DatabaseConfig.Catalog
 	Commits Commits
-	Adding  func() mtm.NodeSet // nodes that add-node may be adding
-	Dial    admin.Dialer
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
+
+	RefuseNewRoute func(context.Context) error // why the cluster's route must not change now
 }
 
 // Cluster is this node's access to the settings. It is safe for concurrent use.
@@ -84,14 +83,8 @@ func New(cfg Config) *Cluster {
 }
 
 // ClusterLocks implements gateway.Config.ClusterLocks. While the setting cannot be read it counts as on, so that no lock is taken on one
-// node only, unless the cluster was last seen without settings: then some nodes may be too old for cluster-wide locks.
-func (c *Cluster) ClusterLocks() bool {
-	values := c.Current()
-	if c.failing.Load() && (len(values.Settings) > 0 || c.last.Load().catalog == nil) {
-		return true
-	}
-	return values.ClusterLocks()
-}
+// node only.
+func (c *Cluster) ClusterLocks() bool { return c.Current().ClusterLocks() || c.failing.Load() }
 
 // Current gives the committed values. It reads them only after DDL, for readLimit at most. If that fails it gives the previous ones, at
 // once, until Run has read them.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/schema"
 )
 
@@ -18,9 +18,9 @@ func TestUnreadableSettingsFailClosedAndStallOnlyOnce(t *testing.T) {
 		last reading
 		want bool
 	}{
-		"never read":       {reading{}, true},
-		"off before":       {reading{Values{Settings: schema.Settings{schema.SettingClusterLocks: "off"}}, 1}, true},
-		"nodes may be old": {reading{Values{Settings: schema.Settings{}}, 1}, false},
+		"never read":  {reading{}, true},
+		"off before":  {reading{Values{Settings: schema.Settings{schema.SettingClusterLocks: "off"}}, 1}, true},
+		"no settings": {reading{Values{Settings: schema.Settings{}}, 1}, true},
 	} {
 		attempts := 0
 		c := New(Config{

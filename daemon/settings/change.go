@@ -3,24 +3,22 @@ package settings
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/localpg"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/schema"
 )
 
 const (
-	changeLimit = 20 * time.Second // for a change, with its checks
-	askLimit    = 3 * time.Second  // for the answer of one node
+	changeLimit = 20 * time.Second // for a change
+	cancelLimit = 3 * time.Second  // for the outcome of a change that was canceled
 )
 
 // ErrChanged means that another change of the setting came first.
@@ -32,11 +30,6 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 	defer cancel()
 	if refusal := c.cfg.Commits.Refused(); refusal != nil {
 		return refusal
-	}
-	if len(seen) == 0 {
-		if err := c.checkNodes(ctx, true, hasSettings); err != nil {
-			return err
-		}
 	}
 	err := c.Everywhere(ctx, func(tx pgx.Tx) error {
 		changed, err := schema.ChangeSetting(ctx, tx, seen, name, value)
@@ -144,37 +137,10 @@ func (c *Cluster) await(ctx context.Context, gid mtm.GID) error {
 	defer giveUp()
 	defer context.AfterFunc(ctx, func() {
 		c.cfg.Commits.Cancel(gid)
-		time.AfterFunc(askLimit, giveUp)
+		time.AfterFunc(cancelLimit, giveUp)
 	})()
 	if failure := c.cfg.Commits.Wait(outcome, gid); failure != nil {
 		return failure
 	}
 	return nil
-}
-
-// question is a call that older releases lack.
-type question func(context.Context, *admin.Conn) error
-
-func hasSettings(ctx context.Context, conn *admin.Conn) error {
-	_, err := conn.ClusterLocks(ctx)
-	return err
-}
-
-// checkNodes fails if a node is too old for q, also one that is being added. With all it also fails for a configured node that
-// cannot tell.
-func (c *Cluster) checkNodes(ctx context.Context, all bool, q question) error {
-	status := c.cfg.Status()
-	if status == nil {
-		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
-	}
-	configured := status.Generation.Configured
-	return errors.Join(admin.Each(configured.Union(c.cfg.Adding()).Without(c.cfg.NodeID), func(id mtm.NodeID) error {
-		switch err := c.cfg.Dial.Call(ctx, id, askLimit, q); {
-		case errors.Is(err, admin.ErrTooOld):
-			return fmt.Errorf("node %d: %w", id, err)
-		case err != nil && all && configured.Has(id):
-			return fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
-		}
-		return nil
-	})...)
 }

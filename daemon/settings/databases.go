@@ -8,10 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/hidden"
-	"mtm/internal/base/pgname"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/pg/hidden"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/text/anybytes"
 	"mtm/sql/schema"
 )
 

@@ -3,7 +3,7 @@ package settings
 import (
 	"context"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -27,11 +27,8 @@ func (s writers) SetRoute(ctx context.Context, req *mtmpb.Route) (*mtmpb.Route, 
 	if req.GetLeader() {
 		route = schema.RouteLeader
 	}
-	if err == nil && route == schema.RouteLeader && seen.Route() != route { // an older node would lead without passing the IDs of the others
-		err = s.c.checkNodes(ctx, true, func(ctx context.Context, conn *admin.Conn) error {
-			_, err := conn.Route(ctx)
-			return err
-		})
+	if err == nil && seen.Route() != route {
+		err = s.c.cfg.RefuseNewRoute(ctx)
 	}
 	if err == nil {
 		err = s.c.Change(ctx, seen, schema.SettingRoute, string(route))

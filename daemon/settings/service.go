@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -39,16 +39,12 @@ func (s service) SetClusterLocks(ctx context.Context, req *mtmpb.SetClusterLocks
 // setClusterLocks commits even a value that this node has already: its copy may be behind.
 func (c *Cluster) setClusterLocks(ctx context.Context, on bool) error {
 	seen, err := c.read()
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case on:
-		if err := c.checkNodes(ctx, false, hasSettings); err != nil {
-			return err
-		}
-		return c.Change(ctx, seen, schema.SettingClusterLocks, "on")
-	case len(seen) == 0 && c.cfg.Commits.Refused() == nil:
-		return nil // off is the default, also of nodes that are too old for a change
 	}
-	return c.Change(ctx, seen, schema.SettingClusterLocks, "off")
+	value := "off"
+	if on {
+		value = "on"
+	}
+	return c.Change(ctx, seen, schema.SettingClusterLocks, value)
 }

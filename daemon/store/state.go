@@ -6,8 +6,8 @@ import (
 	"net"
 	"strconv"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"time"
 
-	"mtm"
 	"mtm/coordinator/journal"
+	"mtm/internal/mtm"
 )
 
 // Config says whose state a Store keeps, and where.

@@ -18,82 +18,58 @@ import (
 
 // The import rules of CONTRIBUTING.md, as a failing test.
 
-// layers names the folders of the module and their layer; the longest prefix counts. Two folders of layer 3 may
-// import each other only if they have the same owner. Within layer 4, mayImport decides.
-var layers = []struct {
-	dir   string
-	layer int
-	owner string
-}{
-	{"", 0, "mtm"},
-	{"generations", 1, "generations"},
-	{"proto", 1, "proto"},
-	{"internal/callpb", 1, "proto"},
-	{"internal/base/turns", 0, "turns"},
-	{"internal/base/anybytes", 0, "anybytes"},
-	{"internal/base/seqhead", 0, "seqhead"},
-	{"coordinator", 2, "coordinator"},
-	{"cert", 2, "cert"},
-	{"internal/base", 2, "base"},
-	{"internal/pgconf", 2, "base"}, // outside internal/base, because released fields have its types, whose import path must stay
-	{"coordinator/journal", 3, "journal"},
-	{"dmq", 3, "dmq"},
-	{"logrep", 3, "logrep"},
-	{"sql", 3, "sql"},
-	{"referee", 3, "referee"},
-	{"internal/cluster", 4, "cluster"},
-	{"internal/operator", 4, "operator"},
-	{"internal/node", 4, "node"},
-	{"internal/locking", 4, "locking"},
-	{"internal/health", 4, "health"},
-	{"internal/members", 4, "members"},
-	{"internal/jobs", 4, "jobs"},
-	{"internal/adminserver", 4, "admin"},
-	{"internal/conventions", 4, "conventions"},
-	{"cmd/mtmd", 4, "mtmd"},
-	{"cmd/mtmctl", 4, "mtmctl"},
-	{"testcluster", 4, "testcluster"},
+// parts lists what each part of the module may import, from the bottom up. A part is a folder, without the other parts in it.
+var parts = map[string]string{
+	"internal":    "",
+	"generations": "internal",
+	"proto":       "internal",
+	"coordinator": deciders,
+
+	// The drivers never import each other.
+	"coordinator/journal": deciders,
+	"dmq":                 deciders,
+	"logrep":              deciders,
+	"referee":             deciders,
+	"sql":                 deciders,
+
+	"admin":    drivers,
+	"operator": drivers + " admin",
+
+	"daemon":             drivers + " admin",
+	"daemon/locking":     daemon,
+	"daemon/health":      daemon,
+	"daemon/members":     daemon + " daemon/health",
+	"daemon/jobs":        daemon + " daemon/members",
+	"daemon/adminserver": daemon + " daemon/health daemon/members daemon/jobs",
+
+	"testcluster":     drivers + " admin operator",
+	"cmd/mtmctl":      drivers + " admin operator testcluster",
+	"cmd/mtmd":        daemon + " daemon/locking daemon/health daemon/members daemon/jobs daemon/adminserver",
+	"cmd/mtm-referee": daemon,
 }
 
+const (
+	deciders = "internal proto generations coordinator"
+	drivers  = deciders + " coordinator/journal dmq logrep referee sql"
+	daemon   = drivers + " admin daemon"
+)
+
+const vocabulary = "internal/mtm"
+
 // pure are the folders that decide: no clock, no socket, no goroutine's tools, no chance, no log.
-var pure = []string{"", "generations", "coordinator", "coordinator/certify", "coordinator/locks", "internal/base/turns"}
+var pure = []string{vocabulary, "generations", "coordinator", "coordinator/certify", "coordinator/locks", "coordinator/reports", "coordinator/turns"}
 
 var impure = []string{"time", "net", "os", "sync", "log", "math/rand", "io/ioutil", "syscall", "runtime", "context"}
 
 const module = "mtm"
 
-// mayImport lists, by owner, which other folders of layer 4 each one may import.
-var mayImport = map[string][]string{
-	"cluster":     {},
-	"operator":    {"cluster"},
-	"node":        {"cluster"},
-	"locking":     {"cluster", "node"},
-	"health":      {"cluster", "node"},
-	"members":     {"cluster", "node", "health"},
-	"jobs":        {"cluster", "node", "members"},
-	"admin":       {"cluster", "node", "health", "members", "jobs"},
-	"mtmd":        {"cluster", "node", "locking", "health", "members", "jobs", "admin"},
-	"mtmctl":      {"cluster", "operator", "testcluster"},
-	"testcluster": {"cluster", "operator", "mtmctl"},
-}
-
 func TestImportsFollowTheLayers(t *testing.T) {
 	for dir, imports := range importsOfModule(t) {
-		layer, owner := layerOf(t, dir)
+		part := partOf(t, dir)
+		allowed := strings.Fields(parts[part])
 		for _, imp := range imports {
-			to, inside := insideModule(imp)
-			if !inside || to == dir {
-				continue
-			}
-			toLayer, toOwner := layerOf(t, to)
-			switch {
-			case toOwner == owner: // one part, several folders
-			case toLayer > layer:
-				t.Errorf("%s (layer %d) imports %s (layer %d)", module+"/"+dir, layer, imp, toLayer)
-			case layer == 3 && toLayer == 3:
-				t.Errorf("%s imports %s: packages of layer 3 never import each other", module+"/"+dir, imp)
-			case layer == 4 && toLayer == 4 && !slices.Contains(mayImport[owner], toOwner):
-				t.Errorf("%s imports %s: of layer 4, %s may import only %v", module+"/"+dir, imp, owner, mayImport[owner])
+			if to, inside := insideModule(imp); inside && !slices.Contains(append(allowed, part), partOf(t, to)) {
+				t.Errorf("%s imports %s, but %s may import only %v", dir, to, part, allowed)
 			}
 		}
 	}
@@ -102,11 +78,12 @@ func TestImportsFollowTheLayers(t *testing.T) {
 // levels orders the parts inside logrep. A part imports only parts of a lower level.
 var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0,
-	"logrep/internal/payload": 1, "logrep/internal/textform": 1, "logrep/internal/nodestate": 2, "logrep/internal/postgres": 3,
-	"logrep/internal/slots": 4, "logrep/internal/readback": 4, "logrep/internal/ddltext": 4, "logrep/internal/executor": 5,
-	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5, "logrep/internal/rowclaim": 5,
-	"logrep/internal/largeobj": 6, "logrep/capture": 7, "logrep/apply": 7, "logrep/recovery": 7, "logrep/rowsync": 7,
-	"logrep": 8, "logrep/initcopy": 9, "logrep/internal/pgtest": 9,
+	"logrep/payload": 1, "logrep/internal/textform": 1, "logrep/nodestate": 2, "logrep/internal/postgres": 3, "logrep": 4,
+	"logrep/slots": 5, "logrep/internal/readback": 5, "logrep/internal/ddltext": 5, "logrep/internal/lockwait": 5, "logrep/internal/wal": 5,
+	"logrep/internal/executor": 6, "logrep/internal/rowkeys": 6, "logrep/internal/audit": 6, "logrep/internal/rowclaim": 6,
+	"logrep/internal/largeobj": 7,
+	"logrep/capture":           8, "logrep/apply": 8, "logrep/recovery": 8, "logrep/rowsync": 8, "logrep/initcopy": 8,
+	"logrep/internal/pgtest": 9,
 }
 
 func TestPartsOfLogrepImportOnlyLowerLevels(t *testing.T) {
@@ -126,8 +103,8 @@ func TestPartsOfLogrepImportOnlyLowerLevels(t *testing.T) {
 func TestProgramsLinkOnlyWhatIsTheirs(t *testing.T) {
 	all := importsOfModule(t)
 	for program, foreign := range map[string][]string{
-		"cmd/mtmd":             {"cmd/mtmctl", "internal/operator"},
-		"cmd/mtmd/mtm-referee": {"internal/node/engine", "internal/operator"},
+		"cmd/mtmd":        {"cmd/mtmctl", "operator"},
+		"cmd/mtm-referee": {"daemon/engine", "operator"},
 	} {
 		for _, dir := range foreign {
 			require.Contains(t, all, dir)
@@ -143,13 +120,14 @@ func TestProgramsLinkOnlyWhatIsTheirs(t *testing.T) {
 				}
 			}
 		}
-		require.Contains(t, linked, "internal/cluster/overview")
+		require.Contains(t, linked, "admin/overview")
 	}
 }
 
 func TestDecidingCodeIsPure(t *testing.T) {
 	all := importsOfModule(t)
 	for _, dir := range pure {
+		require.Contains(t, all, dir)
 		for _, imp := range all[dir] {
 			for _, bad := range impure {
 				if imp == bad || strings.HasPrefix(imp, bad+"/") {
@@ -178,7 +156,7 @@ func TestGatewayDecidesWithoutEffects(t *testing.T) {
 }
 
 func TestVocabularyImportsStandardLibraryOnly(t *testing.T) {
-	for _, imp := range importsOfModule(t)[""] {
+	for _, imp := range importsOfModule(t)[vocabulary] {
 		require.NotContains(t, imp, ".", "package mtm imports %s", imp)
 		_, inside := insideModule(imp)
 		require.False(t, inside, "package mtm imports %s", imp)
@@ -188,27 +166,17 @@ func TestVocabularyImportsStandardLibraryOnly(t *testing.T) {
 // within reports whether dir is parent or below it.
 func within(dir, parent string) bool { return dir == parent || strings.HasPrefix(dir, parent+"/") }
 
-func insideModule(imp string) (dir string, inside bool) {
-	if imp == module {
-		return "", true
-	}
-	return strings.CutPrefix(imp, module+"/")
-}
+func insideModule(imp string) (dir string, inside bool) { return strings.CutPrefix(imp, module+"/") }
 
-func layerOf(t *testing.T, dir string) (int, string) {
+func partOf(t *testing.T, dir string) string {
 	t.Helper()
-	best := -1
-	for i, l := range layers {
-		if dir == l.dir || l.dir != "" && strings.HasPrefix(dir, l.dir+"/") {
-			if best < 0 || len(l.dir) > len(layers[best].dir) {
-				best = i
-			}
+	for part := dir; part != "."; part = path.Dir(part) {
+		if _, ok := parts[part]; ok {
+			return part
 		}
 	}
-	if best < 0 {
-		t.Fatalf("%s has no layer: name it in arch_test.go", dir)
-	}
-	return layers[best].layer, layers[best].owner
+	t.Fatalf("the Go files in %q belong to no part: move them, or name the part in arch_test.go", dir)
+	return ""
 }
 
 // importsOfModule lists, per folder, what its files import; tests and files with the build tag deps left out.
@@ -236,9 +204,6 @@ func importsOfModule(t *testing.T) map[string][]string {
 			return err
 		}
 		dir := filepath.ToSlash(filepath.Dir(name))
-		if dir == "." {
-			dir = ""
-		}
 		if all[dir] == nil {
 			all[dir] = []string{} // a package without imports is listed too
 		}

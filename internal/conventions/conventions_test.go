@@ -33,23 +33,23 @@ func forbid(t *testing.T, pattern, owner, instead string) {
 }
 
 func TestRetriedErrorsReachTheStatus(t *testing.T) {
-	forbid(t, `; (retrying|reconnecting)[^"\n]*",`, "internal/base/retry", "report the failure to a retry.Task, so that operators see it")
+	forbid(t, `; (retrying|reconnecting)[^"\n]*",`, "internal/process/retry", "report the failure to a retry.Task, so that operators see it")
 }
 
 func TestCallsBetweenMachinesNoticeSilence(t *testing.T) {
-	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/base/remote", "use package remote, whose connections notice a silent peer")
+	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/network/remote", "use package remote, whose connections notice a silent peer")
 }
 
 func TestOnePackageReadsSQLTokens(t *testing.T) {
-	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/base/sqltoken", "use sqltoken.Scan")
+	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/pg/sqltoken", "use sqltoken.Scan")
 }
 
 func TestOnePackageReadsNames(t *testing.T) {
-	forbid(t, "ReplaceAll\\([^\\n]*, `\"\"`, `\"`\\)|\\w += 63\\b", "internal/base/pgname", "use package pgname")
+	forbid(t, "ReplaceAll\\([^\\n]*, `\"\"`, `\"`\\)|\\w += 63\\b", "internal/pg/pgname", "use package pgname")
 }
 
 func TestOnePackageHashesRows(t *testing.T) {
-	forbid(t, `hashtextextended\(`, "internal/base/rowdigest", "use package rowdigest, whose values are the same in all releases")
+	forbid(t, `hashtextextended\(`, "internal/compare/rowdigest", "use package rowdigest, whose values are the same in all releases")
 }
 
 // An operator that SQL implies is looked up on the client's search_path, where another role may have put its own.
@@ -76,19 +76,20 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 		mended   = "mtm.run_all runs it as the object's owner, and as a superuser only if no ordinary role controls the object"
 	)
 	readers := map[string]string{
-		"cmd/mtmctl/advise/catalog.sql":          compared,
-		"internal/base/indexprobe/probe.go":      typed,
-		"internal/base/indexprobe/subjects.sql":  typed,
-		"internal/base/seqcolumn/seqcolumn.go":   compared,
-		"internal/cluster/definitions/facts.sql": mended,
-		"internal/cluster/verify/catalog.sql":    compared,
-		"logrep/internal/executor/apply_fill.go": compared,
-		"sql/schema/derive.sql":                  compared,
-		"sql/schema/describe.sql":                replayed,
-		"sql/schema/index.sql":                   replayed,
-		"sql/schema/replay.sql":                  compared,
-		"sql/schema/replay_values.sql":           replayed,
-		"sql/schema/snapshot.sql":                compared,
+		"operator/advise/catalog.sql":              compared,
+		"internal/compare/indexprobe/probe.go":     typed,
+		"internal/compare/indexprobe/subjects.sql": typed,
+		"internal/contract/seqcolumn/seqcolumn.go": compared,
+		"admin/definitions/facts.sql":              mended,
+		"admin/verify/catalog.sql":                 compared,
+		"admin/verify/objects.sql":                 compared,
+		"logrep/internal/executor/apply_fill.go":   compared,
+		"sql/schema/derive.sql":                    compared,
+		"sql/schema/describe.sql":                  replayed,
+		"sql/schema/index.sql":                     replayed,
+		"sql/schema/replay.sql":                    compared,
+		"sql/schema/replay_values.sql":             replayed,
+		"sql/schema/snapshot.sql":                  compared,
 	}
 	prints := regexp.MustCompile(`pg_get_(expr|\w+def\w*|function_\w+)\(`)
 	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
@@ -106,7 +107,7 @@ func TestPrintedDefinitionsHaveAKnownReader(t *testing.T) {
 }
 
 func TestGoroutinesOfTheScrubPassTheirPanicsOn(t *testing.T) {
-	for _, dir := range []string{"internal/health/scrub", "internal/cluster/verify"} {
+	for _, dir := range []string{"daemon/health/scrub", "admin/verify"} {
 		t.Run(dir, func(t *testing.T) {
 			t.Chdir(dir)
 			forbid(t, `errgroup\.|sync\.WaitGroup`, "", "use contain.Group")

@@ -1,17 +1,10 @@
 package conventions
 
 import (
-	"encoding/json"
 	"go/ast"
-	"go/importer"
-	"go/parser"
 	"go/token"
 	"go/types"
-	"io"
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,25 +15,24 @@ import (
 // recursions has each cycle of calls in the programs, named by the first of its functions in the alphabet, and what bounds its depth.
 // A stack overflow ends a Go process, and recover does not catch it, so no input may choose a depth.
 var recursions = map[string]string{
-	"cmd/mtmctl/internal/container: resolved": "the directories of one path",
-	"cmd/mtmctl: helpToMarkdown":              "the tree of commands",
-	"cmd/mtmctl: commands":                    "one level, when the command runs",
-	"internal/base/units: ExtendCommand":      "the tree of commands",
-	"internal/base/public: Text":              "how often the code has wrapped one error",
-	"internal/base/anybytes: changeTexts":     "the 10,000 levels that encoding/json and protobuf decode",
-	"internal/health/reporting: publicTexts":  "the 10,000 levels that encoding/json decodes",
+	"operator/container: resolved":        "the directories of one path",
+	"cmd/mtmctl: helpToMarkdown":          "the tree of commands",
+	"cmd/mtmctl: commands":                "one level, when the command runs",
+	"internal/text/units: ExtendCommand":  "the tree of commands",
+	"internal/text/public: Text":          "how often the code has wrapped one error",
+	"internal/text/anybytes: changeTexts": "the 10,000 levels that encoding/json and protobuf decode",
 
-	"coordinator/journal: cursor.frame":            "segSparse records",
-	"coordinator: Node.abort":                      "the transactions under way",
-	"coordinator: Node.depsFirst.place":            "the undecided transactions",
-	"coordinator: Node.tellLocks":                  "one level: a batch holds no batch",
-	"generations: Machine.beat":                    "a node's vote for itself, once a campaign",
-	"generations: grow":                            "mtm.MaxNodes",
-	"internal/locking/lockwatch: components.visit": "the sessions that wait",
-	"internal/node/engine: certifier.observe":      "one level: a group holds no group",
-	"internal/node/engine: loop.carry":             "one level: the first part needs no sync",
-	"logrep/internal/executor: Session.endCall":    "one level: it first takes the collected statements",
-	"logrep/internal/textform: Part.at":            "the nesting of a value's type, which PostgreSQL has printed recursively",
+	"coordinator/journal: cursor.frame":          "segSparse records",
+	"coordinator: Node.abort":                    "the transactions under way",
+	"coordinator: Node.depsFirst.place":          "the undecided transactions",
+	"coordinator: Node.tellLocks":                "one level: a batch holds no batch",
+	"generations: Machine.beat":                  "a node's vote for itself, once a campaign",
+	"generations: grow":                          "mtm.MaxNodes",
+	"daemon/locking/lockwatch: components.visit": "the sessions that wait",
+	"daemon/engine: certifier.observe":           "one level: a group holds no group",
+	"daemon/engine: loop.carry":                  "one level: the first part needs no sync",
+	"logrep/internal/executor: Session.endCall":  "one level: it first takes the collected statements",
+	"logrep/internal/textform: Part.at":          "the nesting of a value's type, which PostgreSQL has printed recursively",
 
 	"logrep/rowsync: Snapshot.unreadable":            "63 levels: each halves a range of 64-bit numbers",
 	"logrep/internal/ddltext: WithoutRows":           "one level: the rest does not begin with EXPLAIN",
@@ -55,9 +47,9 @@ var recursions = map[string]string{
 	"sql/statement: words.allWords":                  "its argument, at most maxNesting",
 	"sql/statement: words.fromItems":                 "maxJoinDepth",
 
-	"internal/base/socket: side.expireIfDue":                      byTimer,
-	"internal/node/engine: actor.hurry":                           byTimer,
-	"internal/node/engine: gate.limitOpenCommit":                  byTimer,
+	"internal/network/socket: side.expireIfDue":                   byTimer,
+	"daemon/engine: actor.hurry":                                  byTimer,
+	"daemon/engine: gate.limitOpenCommit":                         byTimer,
 	"sql/gateway/internal/feature/advisory: Feature.releaseEnded": byTimer,
 	"sql/gateway: driver.watchHangUp.look":                        byTimer,
 
@@ -86,9 +78,9 @@ const (
 // The test follows functions, methods and local variables that hold a function. It does not follow interfaces or fields.
 func TestEveryRecursionHasABound(t *testing.T) {
 	var found []string
-	for path, calls := range callsOfPrograms(t) {
-		for _, cycle := range calls.cycles() {
-			name := strings.TrimPrefix(path, "mtm/") + ": " + cycle[0]
+	for _, p := range product(t) {
+		for _, cycle := range callsOf(p.types.Path(), p.sources, p.info).cycles() {
+			name := p.dir + ": " + cycle[0]
 			found = append(found, name)
 			if recursions[name] == "" {
 				t.Errorf("%s is recursive, through %v: write a loop, or bound the depth and add it to recursions", name, cycle)
@@ -122,36 +114,6 @@ func (g callGraph) cycles() (cycles [][]string) {
 		}
 	}
 	return cycles
-}
-
-// callsOfPrograms returns the graph of each package of this module that a program links.
-func callsOfPrograms(t *testing.T) map[string]callGraph {
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles", "./cmd/...").Output()
-	require.NoError(t, err)
-	files, exports, graphs := token.NewFileSet(), map[string]string{}, map[string]callGraph{}
-	config := types.Config{Importer: importer.ForCompiler(files, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })}
-	for listed := json.NewDecoder(strings.NewReader(string(out))); listed.More(); { // a package follows those that it imports
-		var p struct {
-			ImportPath, Dir, Export string
-			GoFiles                 []string
-		}
-		require.NoError(t, listed.Decode(&p))
-		exports[p.ImportPath] = p.Export
-		if dir, inside := insideModule(p.ImportPath); !inside || within(dir, "testcluster") {
-			continue
-		}
-		var sources []*ast.File
-		for _, name := range p.GoFiles {
-			source, err := parser.ParseFile(files, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
-			require.NoError(t, err)
-			sources = append(sources, source)
-		}
-		info := &types.Info{Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{}}
-		_, err := config.Check(p.ImportPath, files, sources, info)
-		require.NoError(t, err)
-		graphs[p.ImportPath] = callsOf(p.ImportPath, sources, info)
-	}
-	return graphs
 }
 
 func callsOf(path string, sources []*ast.File, info *types.Info) callGraph {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// These tests compare docs/schema.md with the text of sql/schema/*.sql. They do not see names that a script computes.
+// These tests compare docs/contributing/schema.md with the text of sql/schema/*.sql. They do not see names that a script computes.
 var (
 	sqlComment = regexp.MustCompile(`(?m)(^|\s)--.*$`)
 	sqlRoutine = regexp.MustCompile(`CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) mtm\.(\w+)`)
@@ -33,7 +33,7 @@ func TestSchemaMapListsRoutines(t *testing.T) {
 		}
 	}
 	defined = append(defined, "daemon_rows", "node_rows", "peer_rows", "in_doubt_rows") // a loop in status.sql makes these
-	require.ElementsMatch(t, sortedSet(defined), sortedSet(listed), "list A is the SQL, list B docs/schema.md")
+	require.ElementsMatch(t, sortedSet(defined), sortedSet(listed), "list A is the SQL, list B docs/contributing/schema.md")
 }
 
 func TestSchemaMapListsEventTriggersInOrder(t *testing.T) {
@@ -50,7 +50,7 @@ func TestSchemaMapListsEventTriggersInOrder(t *testing.T) {
 			defined[match[2]] = sortedSet(append(defined[match[2]], match[1])) // PostgreSQL fires them by name
 		}
 	}
-	require.Equal(t, defined, listed, "expected is the SQL, actual docs/schema.md")
+	require.Equal(t, defined, listed, "expected is the SQL, actual docs/contributing/schema.md")
 }
 
 func TestSchemaMapListsCatalogWrites(t *testing.T) {
@@ -72,7 +72,7 @@ func TestSchemaMapListsCatalogWrites(t *testing.T) {
 			written = append(written, writer+" writes "+text[at[2]:at[3]])
 		}
 	}
-	require.ElementsMatch(t, sortedSet(written), listed, "list A is the SQL, list B docs/schema.md")
+	require.ElementsMatch(t, sortedSet(written), listed, "list A is the SQL, list B docs/contributing/schema.md")
 }
 
 // schemaScripts maps the name of each script to its text without comments.
@@ -90,8 +90,8 @@ func schemaScripts(t *testing.T) map[string]string {
 // schemaMapRows gives the quoted names in each cell, for the table rows of a section that have three cells or more.
 func schemaMapRows(t *testing.T, heading string) (rows [][][]string) {
 	t.Helper()
-	_, section, found := strings.Cut(readDoc(t, "docs/schema.md"), "\n## "+heading+"\n")
-	require.True(t, found, "docs/schema.md has no section %q", heading)
+	_, section, found := strings.Cut(readDoc(t, "docs/contributing/schema.md"), "\n## "+heading+"\n")
+	require.True(t, found, "docs/contributing/schema.md has no section %q", heading)
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.Lines(section) {
 		cells := strings.Split(line, "|")
@@ -117,7 +117,7 @@ func sortedSet(names []string) []string {
 func TestScriptsAreASCII(t *testing.T) {
 	names, err := filepath.Glob("sql/schema/*.sql")
 	require.NoError(t, err)
-	for _, name := range append(names, "internal/cluster/verify/catalog.sql") {
+	for _, name := range append(names, "admin/verify/catalog.sql") {
 		require.Empty(t, regexp.MustCompile(`.*[^[:ascii:]].*`).FindString(readDoc(t, name)), name)
 	}
 }

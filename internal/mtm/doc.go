@@ -3,5 +3,5 @@
 // remember (Record), and how failure is told (Error).
 //
 // It is layer 0: it imports the standard library only, and never time, net, os, sync, log or math/rand, so that
-// the deciding code above it stays pure. The theory is in docs/design.md and in coordinator/doc.go.
+// the deciding code above it stays pure. The theory is in docs/contributing/design.md and in coordinator/doc.go.
 package mtm

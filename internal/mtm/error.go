@@ -124,7 +124,11 @@ type Winner struct {
 
 // LostTo is the error of a transaction that node refuses for winner. why completes a sentence about the winner: "holds a table lock".
 func LostTo(node NodeID, winner Winner, why string) *Error {
-	e := Conflict(fmt.Sprintf("On node %d it is blocked by %v, which %s.", node, winner.LockOwner, why))
+	where := ""
+	if node != winner.Node {
+		where = fmt.Sprintf(" on node %d", node)
+	}
+	e := Conflict(fmt.Sprintf("It conflicts%s with the transaction of %v, which %s.", where, winner.LockOwner, why))
 	e.Winner = &winner
 	return e
 }

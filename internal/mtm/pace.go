@@ -48,13 +48,13 @@ func (s Symptom) String() string {
 
 // Pace is what a heartbeat says of its sender's last seconds. Times are in milliseconds.
 type Pace struct {
-	Measured bool    // false: the sender is of an older release, or has just become a member
+	Measured bool    // false: the sender has just become a member
 	Usual    uint64  // its own delay was at least this for 40 % of the time
 	Peak     uint64  // … and this for 15 %
 	Symptom  Symptom // of Usual
 	Loaded   bool    // DDL, a large transaction or much WAL may explain its delays
 	Blocked  bool    // other nodes' transactions have waited for locks there
-	UserCode bool    // they have spent time in users' code there; Blocked is set too, for older releases
+	UserCode bool    // they have spent time in users' code there; Blocked is set too
 	Busy     bool    // its clients keep it working, while no other node commits
 	NoSlot   bool    // it has no replication slot, so it should not lead
 	NoLogin  bool    // its PostgreSQL takes no login

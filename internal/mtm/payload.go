@@ -24,6 +24,9 @@ type DatabaseID uint64
 // HomeDatabase is the one that mtmd is configured with. It has the cluster's own state, and lists the others.
 const HomeDatabase DatabaseID = 0
 
+// EveryDatabase stands for all replicated databases, where it is not known which of them a fault concerns. No database has this ID.
+const EveryDatabase = ^DatabaseID(0)
+
 // PayloadFlags say what the deciding code must know of the content.
 type PayloadFlags uint32
 
@@ -47,8 +50,8 @@ type Order struct {
 }
 
 // OpenPrefix is the prefix of the logical message with which a session says that it has done all that a transaction does
-// and holds it open: its gid and its transaction id follow, in decimal, then blanks up to OpenPad bytes. So much makes
-// PostgreSQL decode a transaction that is in progress.
+// and holds it open: its gid and its transaction id follow, in decimal, then any reason for which its COMMIT may fail, and blanks up to
+// OpenPad bytes. So much makes PostgreSQL decode a transaction that is in progress.
 const (
 	OpenPrefix = "mtm.open"
 	OpenPad    = 256 << 10
@@ -113,7 +116,7 @@ type Follower interface {
 const FootprintPrefix = "mtm.footprint"
 
 // Footprint is what a transaction locked or read without changing it. A transaction may emit several, which add up. Other nodes take
-// the locks before they prepare it. Recovery and nodes of release 0.1.0 skip them.
+// the locks before they prepare it. Recovery skips them.
 type Footprint struct {
 	Advisory []AdvisoryLock `json:"advisory,omitempty"`
 	Tables   []TableLock    `json:"tables,omitempty"`

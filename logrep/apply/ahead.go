@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/nodestate"
+	"mtm/logrep/nodestate"
 )
 
 // An early start applies the rows of a large transaction while that transaction is still running on another node, which streams them into a file here

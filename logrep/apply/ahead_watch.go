@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/base/logkey"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/postgres"
 )
 
 const (
@@ -67,7 +67,7 @@ func (w *aheadWatcher) round(ctx context.Context) bool {
 	if closed || ctx.Err() != nil { // PostgreSQL may have closed the idle connection. The next round opens a new one.
 		return true
 	}
-	w.cfg.Log.Log(ctx, postgres.Severity(err), "could not read the lock waits of running transactions", logkey.Err, err)
+	w.cfg.Log.Log(ctx, logrep.Severity(err), "could not read the lock waits of running transactions", logkey.Err, err)
 	for _, e := range running {
 		e.giveUp(AheadFailed)
 	}

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/base/logkey"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 const (

@@ -9,18 +9,18 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 )
 
 // Applier runs payloads in this node's PostgreSQL. Make it with NewApplier, run it with Run; Apply and Cancel may be
 // called at any time, from any goroutine, and do not block.
 type Applier struct {
-	cfg     postgres.Config
+	cfg     logrep.Config
 	sink    ApplySink
 	arbiter func(Contest) Verdict // see SetArbiter
 	more    chan struct{}         // another worker is wanted
@@ -96,9 +96,9 @@ type applyWorker struct {
 }
 
 // NewApplier makes an Applier; nothing happens before Run.
-func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
-	if w, watches := sink.(nodestate.Watcher); watches && cfg.Catalog != nil {
-		cfg.Catalog.Rivals.Watch(w)
+func NewApplier(cfg logrep.Config, sink ApplySink) *Applier {
+	if cfg.Catalog != nil {
+		cfg.Catalog.Rivals.Watch(sink)
 	}
 	return &Applier{
 		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),

@@ -6,9 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -32,7 +33,7 @@ func (a *Applier) abandon(ctx context.Context, job *applyJob, frozen *executor.F
 func (a *Applier) reap(ctx context.Context, database mtm.DatabaseID, gid mtm.GID, frozen *executor.FrozenError) {
 	for n := 1; ; n++ {
 		err := a.rollBackAbandoned(ctx, database, gid, frozen.PID)
-		if err == nil || errors.Is(err, postgres.ErrNoDatabase) {
+		if err == nil || errors.Is(err, logrep.ErrNoDatabase) {
 			break
 		}
 		if ctx.Err() != nil {

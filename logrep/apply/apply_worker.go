@@ -9,9 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -85,7 +86,7 @@ func (a *Applier) report(ctx context.Context, job *applyJob, err error) *mtm.Err
 	case errors.Is(err, executor.ErrCancelled):
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}
-	if errors.Is(err, postgres.ErrNoDatabase) {
+	if errors.Is(err, logrep.ErrNoDatabase) {
 		return mtm.Conflict(fmt.Sprintf("node %d: the database was dropped", a.cfg.Node))
 	}
 	a.cfg.Log.Debug("apply failed", logkey.GID, job.GID.String(), logkey.Err, err)
@@ -120,7 +121,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		}
 		if s == nil {
 			var err error
-			if s, err = a.connect(ctx, w, connectPatience); err != nil && (!repeat || ctx.Err() != nil || errors.Is(err, postgres.ErrNoDatabase)) {
+			if s, err = a.connect(ctx, w, connectPatience); err != nil && (!repeat || ctx.Err() != nil || errors.Is(err, logrep.ErrNoDatabase)) {
 				return nil, err
 			}
 			if err != nil {
@@ -211,7 +212,7 @@ func (a *Applier) finishable(ctx context.Context, job *applyJob) error {
 	ctx, cancel := context.WithTimeout(ctx, finishPatience)
 	defer cancel()
 	err := a.cfg.Finishable(ctx, job.Payload.Database)
-	if err != nil && !errors.Is(err, postgres.ErrNoDatabase) {
+	if err != nil && !errors.Is(err, logrep.ErrNoDatabase) {
 		return errNoFinisher
 	}
 	return err
@@ -262,7 +263,7 @@ func (a *Applier) settle(ctx context.Context, pid uint32, job *applyJob) (bool, 
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
 	defer cancel()
 	conn, err := a.cfg.In(job.Payload.Database).Connect(ctx, pgpool.Settle, nil)
-	if errors.Is(err, postgres.ErrNoDatabase) {
+	if errors.Is(err, logrep.ErrNoDatabase) {
 		return false, nil
 	} else if err != nil {
 		return false, err
@@ -292,7 +293,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 			return s, nil
 		}
 		var connect *pgconn.ConnectError
-		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, postgres.ErrNoDatabase) {
+		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, logrep.ErrNoDatabase) {
 			if errors.As(err, &connect) {
 				return nil, fmt.Errorf("could not connect to PostgreSQL: %w", err)
 			}

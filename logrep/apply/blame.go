@@ -9,13 +9,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/selfcheck"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/selfcheck"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/postgres"
 )
 
 // This file keeps a user's code from getting this node excluded, whether that code fails or takes long.
@@ -63,7 +63,7 @@ func (a *Applier) confirm(ctx context.Context, database mtm.DatabaseID, s selfch
 		}
 		a.cfg.Log.Debug("checked this node after a failed apply", logkey.Err, c.fault)
 	}
-	return c.fault != nil && !errors.Is(c.fault, postgres.ErrNoDatabase)
+	return c.fault != nil && !errors.Is(c.fault, logrep.ErrNoDatabase)
 }
 
 // longInUserCode reports whether a running job may have spent noticeable time in a user's code. DDL has an allowance of its own. The caller holds a.mu.

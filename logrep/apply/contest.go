@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/lockwait"
 )

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/payload"
+	"mtm/logrep/payload"
 )
 
 // One worker pool serves all databases, so that Config.MaxWorkers bounds their total and the lock monitor knows every worker. A worker stays in its

@@ -1,4 +1,4 @@
-// Package apply runs the transactions of other nodes in this node's PostgreSQL. Create its parts through [mtm/logrep].
+// Package apply runs the transactions of other nodes in this node's PostgreSQL. The SQL that writes their rows is in logrep/internal/executor.
 //
 //   - Applier runs payloads in a pool of workers, and prepares each under its GID. Its lock monitor finds the sessions that block a worker.
 //   - Applier.Ahead begins to apply a large payload before it is complete. The Apply call for that payload adopts the work (ahead.go).

@@ -10,9 +10,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
@@ -21,7 +22,7 @@ import (
 // Finisher ends prepared transactions. Make it with NewFinisher, run it with Run; Finish may be called at any time,
 // from any goroutine, and does not block.
 type Finisher struct {
-	cfg  postgres.Config
+	cfg  logrep.Config
 	sink FinishSink
 	dog  *executor.Watchdog
 
@@ -66,7 +67,7 @@ const originsPerSeat = 1000
 const finishBatch = 32
 
 // NewFinisher makes a Finisher; nothing happens before Run.
-func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
+func NewFinisher(cfg logrep.Config, sink FinishSink) *Finisher {
 	f := &Finisher{cfg: cfg.WithDefaults(), sink: sink, busy: make(chan struct{})}
 	f.dog = executor.NewWatchdog(f.cfg)
 	return f
@@ -79,7 +80,7 @@ func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, 
 // Stamp leaves a stamp in the WAL for a transaction that another session is going to commit, and then calls done, which must not block.
 func (f *Finisher) Stamp(done func()) { f.put(finishJob{stamped: done}) }
 
-// Connected returns when a worker has a session, with postgres.ErrNoDatabase when one finds that the database does not exist, or with the error
+// Connected returns when a worker has a session, with logrep.ErrNoDatabase when one finds that the database does not exist, or with the error
 // of ctx.
 func (f *Finisher) Connected(ctx context.Context) error {
 	before, connected := f.absences.Load(), false
@@ -88,7 +89,7 @@ func (f *Finisher) Connected(ctx context.Context) error {
 		return connected || f.absences.Load() != before
 	})
 	if err == nil && !connected {
-		return postgres.ErrNoDatabase
+		return logrep.ErrNoDatabase
 	}
 	return err
 }
@@ -281,10 +282,10 @@ func (w *finishWorker) connect(ctx context.Context) error {
 	if postgres.OriginTaken(err) { // by a frozen session of an earlier Finisher
 		w.origin += w.cfg.FinishConns
 	}
-	if errors.Is(err, postgres.ErrNoDatabase) {
+	if errors.Is(err, logrep.ErrNoDatabase) {
 		w.absences.Add(1)
 	}
-	if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
+	if errors.Is(err, logrep.ErrNoDatabase) && w.cfg.Elsewhere != nil {
 		w.mu.Lock()
 		jobs := w.queue
 		w.queue = nil

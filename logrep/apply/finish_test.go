@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 )
 
 // A worker can keep a session of a dropped database. Its vote must not wait for a finisher, or the others exclude the node and commit without it.
@@ -19,11 +19,11 @@ func TestADroppedDatabaseIsRefusedWithoutAWaitForItsFinisher(t *testing.T) {
 	defer running.Wait()
 	defer cancel()
 	const dropped = 7
-	cfg := postgres.Config{DSN: fullServer(t), Database: dropped, Log: slog.New(slog.DiscardHandler)}
+	cfg := logrep.Config{DSN: fullServer(t), Database: dropped, Log: slog.New(slog.DiscardHandler)}
 	f := NewFinisher(cfg, nil)
 	running.Go(func() { _ = f.Run(ctx) })
 	cfg.Finishable = func(ctx context.Context, _ mtm.DatabaseID) error { return f.Connected(ctx) }
-	a, job := NewApplier(cfg, nil), &applyJob{}
+	a, job := NewApplier(cfg, discard{}), &applyJob{}
 	job.Payload.Database = dropped
 
 	require.Equal(t, mtm.Conflict("node 0: the database was dropped"), a.report(ctx, job, a.finishable(ctx, job)))

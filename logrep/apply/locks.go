@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"

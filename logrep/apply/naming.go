@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/nodestate"
+	"mtm/logrep/nodestate"
 )
 
 const namingPoll = 20 * time.Millisecond

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/postgres"
 )
 
 func connectedWorker(f *Finisher) *finishWorker {
@@ -18,7 +18,7 @@ func connectedWorker(f *Finisher) *finishWorker {
 }
 
 func TestABurstOfFinishesTakesOneWritePerConnection(t *testing.T) {
-	f := NewFinisher(postgres.Config{FinishConns: 4}, nil)
+	f := NewFinisher(logrep.Config{FinishConns: 4}, nil)
 	workers := []*finishWorker{connectedWorker(f), connectedWorker(f), connectedWorker(f), connectedWorker(f)}
 	for range 2 { // the second burst must not count the first
 		for seq := range uint64(16) {
@@ -35,7 +35,7 @@ func TestABurstOfFinishesTakesOneWritePerConnection(t *testing.T) {
 }
 
 func TestALoneFinishGoesToTheConnectionUsedLast(t *testing.T) {
-	f := NewFinisher(postgres.Config{FinishConns: 2}, nil)
+	f := NewFinisher(logrep.Config{FinishConns: 2}, nil)
 	idle := func() int {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -55,7 +55,7 @@ func TestALoneFinishGoesToTheConnectionUsedLast(t *testing.T) {
 }
 
 func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
-	a := NewApplier(postgres.Config{}, nil)
+	a := NewApplier(logrep.Config{}, discard{})
 	m, w := &lockMonitor{Applier: a}, &applyWorker{}
 	runJob := func() (woke bool) {
 		a.queue = []*applyJob{{}}
@@ -75,7 +75,7 @@ func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
 }
 
 func TestTheWorkersWithTheWarmestSessionsStay(t *testing.T) {
-	a := NewApplier(postgres.Config{HotWorkers: 2}, nil)
+	a := NewApplier(logrep.Config{HotWorkers: 2}, discard{})
 	var workers []*applyWorker
 	for _, jobs := range []int{9, 1, 5, 2} {
 		w := &applyWorker{jobs: make(chan *applyJob, 1)}
@@ -95,9 +95,10 @@ func TestTheWorkersWithTheWarmestSessionsStay(t *testing.T) {
 type discard struct{ ApplySink }
 
 func (discard) Applied(mtm.GID, *mtm.Error) {}
+func (discard) Idle() bool                  { return false }
 
 func TestNobodyGivesWayWhileAWorkerIsBetweenJobs(t *testing.T) {
-	a := NewApplier(postgres.Config{MaxWorkers: 3}.WithDefaults(), discard{})
+	a := NewApplier(logrep.Config{MaxWorkers: 3}.WithDefaults(), discard{})
 	long, workers := time.Now().Add(-2*starveAfter), []*applyWorker{{}, {}, {}}
 	for i, w := range workers {
 		a.running[w] = &applyJob{age: uint64(i), started: long}
@@ -114,7 +115,7 @@ func TestNobodyGivesWayWhileAWorkerIsBetweenJobs(t *testing.T) {
 }
 
 func TestAGroupTakesTheReservationOfItsPartAndNoEarlyStart(t *testing.T) {
-	a := NewApplier(postgres.Config{}, nil)
+	a := NewApplier(logrep.Config{}, discard{})
 	a.reserved = []*Reservation{{gid: mtm.GID{Origin: 2, Gen: 1, Seq: 5}, worker: &applyWorker{}}}
 	job := &applyJob{Job: executor.Job{GID: mtm.GID{Origin: 2, Gen: 1, Seq: 6}, Payload: mtm.Payload{Parts: mtm.Parts{First: 5, Mask: 1}}}}
 	early := &earlyStart{Growing: Growing{Origin: 2, Gen: 1}, applier: a}

@@ -1,11 +1,11 @@
 package apply
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/executor"
 )
 
-// ReaderSink is an ApplySink that is also told if nobody was connected directly to PostgreSQL when a remote transaction was prepared. If no client
+// ReaderSink is the part of an ApplySink that is told if nobody was connected directly to PostgreSQL when a remote transaction was prepared. If no client
 // can see stale data here, the commit need not wait for this node's COMMIT PREPARED.
 type ReaderSink interface {
 	// Idle reports whether no client is reading through mtm's proxy (the gateway). A commit need not wait for COMMIT PREPARED on a node without
@@ -19,15 +19,14 @@ type ReaderSink interface {
 }
 
 // readersOf returns the detector of direct connections to the database of the remote changes p. If no client can see stale data here, the commit need
-// not wait for this node's COMMIT PREPARED. The result is nil if it waits anyway: p has DDL, clients are reading through mtm's proxy, or a.sink is no
-// ReaderSink. The caller holds a.mu.
+// not wait for this node's COMMIT PREPARED. The result is nil if it waits anyway: p has DDL, or clients are reading through mtm's proxy.
+// The caller holds a.mu.
 func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
-	sink, wants := a.sink.(ReaderSink)
-	if !wants || p.Has(mtm.PayloadDDL) || !sink.Idle() {
+	if p.Has(mtm.PayloadDDL) || !a.sink.Idle() {
 		return nil
 	}
 	if a.readers[p.Database] == nil {
-		a.readers[p.Database] = &executor.DirectReaders{Proxied: sink.Proxied}
+		a.readers[p.Database] = &executor.DirectReaders{Proxied: a.sink.Proxied}
 	}
 	return a.readers[p.Database]
 }
@@ -35,8 +34,8 @@ func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 // tellApplied reports whether a remote transaction was prepared. If nobody could be reading the database on a direct connection to PostgreSQL, it
 // calls AppliedUnread instead of Applied, so that the committing client may be answered without waiting for this node's COMMIT PREPARED.
 func (a *Applier) tellApplied(job *applyJob, err *mtm.Error) {
-	if sink, wants := a.sink.(ReaderSink); wants && err == nil && job.Unread {
-		sink.AppliedUnread(job.GID)
+	if err == nil && job.Unread {
+		a.sink.AppliedUnread(job.GID)
 	} else {
 		a.sink.Applied(job.GID, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 )

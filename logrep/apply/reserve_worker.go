@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -70,7 +71,7 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
 	}
 	if err != nil && ctx.Err() == nil {
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not hold table locks for "+r.owner.String(), logkey.Err, err)
+		a.cfg.Log.Log(ctx, logrep.Severity(err), "could not hold table locks for "+r.owner.String(), logkey.Err, err)
 	}
 	if err != nil && s != nil {
 		s.Close()

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 )
 
 // fullServer refuses every login as a PostgreSQL at max_connections does.
@@ -30,7 +30,7 @@ func fullServer(t *testing.T) (dsn string) {
 }
 
 func TestWithoutAConnectionAnotherDatabaseGetsAWorkerOfTheHome(t *testing.T) {
-	a := NewApplier(postgres.Config{DSN: fullServer(t), HotWorkers: 8}, nil)
+	a := NewApplier(logrep.Config{DSN: fullServer(t), HotWorkers: 8}, discard{})
 	a.Begin(nil)
 	first, second := &applyWorker{pid: 1}, &applyWorker{pid: 2}
 	a.running[first], a.running[second] = &applyJob{}, &applyJob{}

@@ -1,6 +1,9 @@
 package apply
 
-import "mtm"
+import (
+	"mtm/internal/mtm"
+	"mtm/logrep/nodestate"
+)
 
 // ApplySink receives the results and lock conflicts of Applier.Apply. Its methods are called from several goroutines, and must not block for long.
 type ApplySink interface {
@@ -13,6 +16,9 @@ type ApplySink interface {
 	// true if the session belongs to the gateway, which then aborts the session's transaction, and may call cancel before returning to cancel its
 	// statement. After false, the lock monitor cancels or terminates the session. The call is repeated while the wait lasts.
 	Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool
+
+	ReaderSink
+	nodestate.Watcher
 }
 
 // FinishSink receives the results of Finisher.Finish. Finished must not block for long.

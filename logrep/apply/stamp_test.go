@@ -13,13 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
-	"mtm/internal/base/testsize"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
+	"mtm/internal/testutil/testsize"
+	"mtm/logrep"
 )
 
-// stamper implements postgres.Stamps and FinishSink.
+// stamper implements logrep.Stamps and FinishSink.
 type stamper struct {
 	admitted          atomic.Bool
 	refusals, waivers atomic.Int32
@@ -53,7 +53,7 @@ func TestEveryEndHasAStampOrAWaiver(t *testing.T) {
 		require.NoError(t, err)
 	}
 	s := &stamper{done: make(chan mtm.GID, 1)}
-	f := NewFinisher(postgres.Config{
+	f := NewFinisher(logrep.Config{
 		DSN: dsn, FinishConns: 1, Stamps: s, Log: slog.New(slog.DiscardHandler), Missing: func(mtm.GID, mtm.LSN) {},
 	}, s)
 	running.Go(func() { _ = f.Run(ctx) })

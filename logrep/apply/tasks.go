@@ -1,7 +1,7 @@
 package apply
 
 import (
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 )
 
 // These tasks give the log message and hint for each operation that this package retries until it succeeds.

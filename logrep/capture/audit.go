@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/wal"
 )
@@ -122,6 +122,8 @@ func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict
 	if err == nil {
 		entries, err = s.catalogLog(xid)
 	}
+	txn := s.log.Transaction(xid)
+	emits := txn != nil && txn.Emits()
 	s.logMu.Unlock()
 	if err != nil {
 		return verdict, nil, err
@@ -132,6 +134,7 @@ func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict
 		}
 	}
 	verdict, err = a.auditor.Check(ctx, a.conn, xid, entries)
+	verdict.Sends = verdict.Sends || emits
 	return verdict, pageWriters, err
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/base/socket"
+	"mtm/internal/network/socket"
+	"mtm/internal/process/retry"
 	"mtm/logrep/internal/await"
 )
 

@@ -7,14 +7,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
 
 func TestNoLongPauseDelaysACommitOrAWalsender(t *testing.T) {
-	c := NewCapture(postgres.Config{}, pgtest.NewSink())
+	c := NewCapture(logrep.Config{}, pgtest.NewSink())
 	s := &captureStream{Capture: c, streams: map[uint32]*capturedTxn{}}
 	next := func(messages uint64) pause {
 		c.batch.follow(s)
@@ -36,7 +37,7 @@ func TestNoLongPauseDelaysACommitOrAWalsender(t *testing.T) {
 }
 
 func TestWhatIsNotDecodedWakesTheWriterOfStatusUpdates(t *testing.T) {
-	c := NewCapture(postgres.Config{}, pgtest.NewSink())
+	c := NewCapture(logrep.Config{}, pgtest.NewSink())
 	pgtest.Wait(t, c.kick, "the timer's first run")
 	c.Expect(mtm.GID{Origin: 1, Gen: 1, Seq: 1})
 	pgtest.Wait(t, c.kick, "a status update")

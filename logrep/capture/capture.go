@@ -13,8 +13,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/rowclaim"
@@ -24,7 +25,7 @@ import (
 // Capture delivers what was prepared here. Make it with NewCapture, run it with Run; Ack and Expect may be called at
 // any time, from any goroutine.
 type Capture struct {
-	cfg      postgres.Config
+	cfg      logrep.Config
 	sink     CaptureSink
 	kick     chan struct{}     // a status update is wanted now
 	push     chan struct{}     // WAL is to be flushed now
@@ -108,7 +109,7 @@ const (
 )
 
 // NewCapture makes a Capture; nothing happens before Run.
-func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
+func NewCapture(cfg logrep.Config, sink CaptureSink) *Capture {
 	cfg = cfg.WithDefaults()
 	c := &Capture{
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),

@@ -7,12 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
 	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
+	"mtm/logrep/slots"
 )
 
 // This file tracks where in the WAL transactions end, and how mtm's prepared transactions have ended.
@@ -59,7 +60,7 @@ const peekLimit = 3 * time.Second
 
 // PeekEnds lists the commits and rollbacks of mtm's prepared transactions after the slot's confirmed position, oldest first. That includes all
 // that happened while no Capture ran. It does not advance the slot, and fails after a few seconds.
-func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
+func PeekEnds(ctx context.Context, cfg logrep.Config) ([]mtm.Ended, error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {

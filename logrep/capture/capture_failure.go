@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/postgres"

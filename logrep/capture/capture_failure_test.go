@@ -9,12 +9,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
+	"mtm/logrep"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/slots"
 )
 
 // origin is a node with its capture alone, under short limits.
@@ -143,7 +144,7 @@ func TestWhatCannotBeDecodedIsRefusedAndNothingElse(t *testing.T) {
 }
 
 func TestATooLargeValueIsNamed(t *testing.T) {
-	c := NewCapture(postgres.Config{}, pgtest.NewSink())
+	c := NewCapture(logrep.Config{}, pgtest.NewSink())
 	for _, pg := range []*pgconn.PgError{
 		{Code: "XX000", Message: "invalid memory alloc request size 1080000003"}, {Code: "54000", Message: "out of memory"},
 	} {
@@ -257,7 +258,7 @@ func TestWhatANodeAppliesIsNotDecoded(t *testing.T) {
 
 func TestWhatWaitsForAStreamThatStandsStillIsRefused(t *testing.T) {
 	sink := pgtest.NewSink()
-	m := &captureMonitor{Capture: NewCapture(postgres.Config{}, sink)}
+	m := &captureMonitor{Capture: NewCapture(logrep.Config{}, sink)}
 	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
 	m.limits.tick, m.limits.stall = time.Hour, 3*time.Hour
 	m.Expect(gid)

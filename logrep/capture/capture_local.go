@@ -8,10 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

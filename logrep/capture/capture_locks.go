@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/lockwait"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 func TestDDLThatIsRolledBackAndRepeatedInAStreamedTransaction(t *testing.T) {

@@ -4,12 +4,13 @@ import (
 	"context"
 	"strings"
 
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
 )
 
 // ownOrigin reports whether the replication origin name belongs to one of this node's sessions that apply other nodes' transactions. A client
 // may set an origin of its own, as loaders and change-capture appliers do, and its writes are replicated like any others.
-func ownOrigin(c *postgres.Config, name string) bool {
+func ownOrigin(c *logrep.Config, name string) bool {
 	for _, app := range []string{postgres.AppApply, postgres.AppFinish} {
 		if n, is := strings.CutPrefix(name, postgres.OriginPrefix(app)); is && n != "" && strings.Trim(n, "0123456789") == "" {
 			return true

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // startReplication asks for the slot's changes from where it was confirmed, or from resume if that is later.

@@ -12,14 +12,14 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
 
 func TestExpectWakesTheWalsender(t *testing.T) {
-	c := NewCapture(postgres.Config{DSN: "unused"}, pgtest.NewSink())
+	c := NewCapture(logrep.Config{DSN: "unused"}, pgtest.NewSink())
 	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
 	start := time.Now()
 	require.Equal(t, start.Add(time.Second), c.due(start), "nothing expected: the usual interval")
@@ -82,7 +82,7 @@ func TestMalformedStreamMessagesAreErrors(t *testing.T) {
 }
 
 func TestTheSlotKeepsATransactionThatWaitsForItsKeys(t *testing.T) {
-	c := NewCapture(postgres.Config{DSN: "unused"}, pgtest.NewSink())
+	c := NewCapture(logrep.Config{DSN: "unused"}, pgtest.NewSink())
 	c.others.passed(1000)
 	s := &captureStream{Capture: c, unread: make(chan unreadTxn, 1)}
 	s.readKeysLater(unreadTxn{gid: mtm.GID{Origin: 1, Gen: 1, Seq: 1}, lsn: 200}, 100)

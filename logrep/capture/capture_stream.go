@@ -11,13 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/audit"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -159,8 +158,6 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	switch kind {
 	case 'I', 'U', 'D':
 		return s.row(ctx, subxid, kind, body)
-	case 'Y':
-		return nil // names find everything on the other side
 	}
 	m, err := s.parser.Parse(kind, body)
 	if err != nil {
@@ -169,6 +166,9 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	switch m := m.(type) {
 	case pgoutput.Relation:
 		return s.relation(ctx, subxid, body, m)
+	case pgoutput.Type: // it is not sent: names find everything on the other side
+		s.types.describe(m)
+		return nil
 	case *pgoutput.Truncate:
 		return s.truncate(subxid, body, m)
 	case *pgoutput.Logical:
@@ -294,20 +294,8 @@ func (s *captureStream) writerFor(gid string) *payload.Writer {
 	return s.newWriter()
 }
 
-// encodingSink is an optional interface of a CaptureSink, which is asked in a database in SQL_ASCII.
-type encodingSink interface {
-	// RequiresUTF8 returns, cheaply, the refusal of text that is not UTF-8 while some node cannot store it, and otherwise nil.
-	RequiresUTF8() *mtm.Error
-}
-
 func (s *captureStream) newWriter() *payload.Writer {
-	w := payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
-	if peers, ok := s.sink.(encodingSink); ok && pgpool.AnyBytes(s.conn) {
-		if refusal := peers.RequiresUTF8(); refusal != nil {
-			w.RequireUTF8(refusal)
-		}
-	}
-	return w
+	return payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
 }
 
 func (s *captureStream) streamAbort(m pgoutput.StreamAbort) error {

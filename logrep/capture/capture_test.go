@@ -10,8 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
+	"mtm/logrep"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -286,7 +287,7 @@ func TestWhatIsNotDecodedGivesWay(t *testing.T) {
 	testsize.Long(t)
 	t.Parallel()
 	sink := pgtest.NewSink()
-	c := NewCapture(postgres.Config{}, sink)
+	c := NewCapture(logrep.Config{}, sink)
 	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
 	c.Expect(gid)
 	require.NoError(t, c.Attend(func() error {

@@ -1,18 +1,20 @@
 package capture
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/contract/note"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/largeobj"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/readback"
 	"mtm/logrep/internal/rowkeys"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -29,26 +31,35 @@ type relation struct {
 	subxid     uint32 // the subtransaction that a streamed one came with
 }
 
+// heldDeal is a message with payload.PrefixDeal. It follows its DDL statement, which messages about further sequences may yet overtake.
+type heldDeal struct {
+	subxid uint32
+	body   []byte
+}
+
 // capturedTxn is one transaction on its way out of the slot.
 type capturedTxn struct {
 	out     *payload.Writer // nil: only counted, nobody wants the content
 	rels    map[uint32]*relation
 	wrote   map[uint32]*relation // which relation message the payload holds last
 	changes map[uint32]int       // what is replicated in it, by sub-transaction (0 if it is not streamed)
+	draws   map[uint32]int       // how many of those only move sequences, which no rollback undoes
 	rows    int                  // that the walsender has sent of it
 	aborted []uint32
 	flags   mtm.PayloadFlags
-	origin  bool    // this node applied it for another
-	table   string  // the first replicated table it changed
-	ddl     []byte  // a DDL statement whose end has not come yet
-	ddlXID  uint32  // … and its sub-transaction
-	before  bool    // what changes now comes before it: event triggers do it
-	open    mtm.GID // a session says that it holds it open, and that this is all
-	xid     uint64  // … and its transaction id
-	openAt  mtm.LSN // … and where it says so
-	told    bool    // … and it was delivered
-	late    bool    // … and it changed something all the same
-	claims  bool    // … or so it says: that cannot be verified of an earlier life
+	origin  bool        // this node applied it for another
+	table   string      // the first replicated table it changed
+	ddl     []byte      // a DDL statement whose end has not come yet
+	ddlXID  uint32      // … and its sub-transaction
+	deals   []heldDeal  // … and its deals
+	before  bool        // what changes now comes before it: event triggers do it
+	open    mtm.GID     // a session says that it holds it open, and that this is all
+	xid     uint64      // … and its transaction id
+	openAt  mtm.LSN     // … and where it says so
+	hazard  note.Hazard // … and why its COMMIT may fail
+	told    bool        // … and it was delivered
+	late    bool        // … and it changed something all the same
+	claims  bool        // … or so it says: that cannot be verified of an earlier life
 
 	imported   bool   // its session has a replication origin, ours or a client's
 	emitted    bool   // it holds a logical message of its client's
@@ -75,6 +86,7 @@ type capturedTxn struct {
 func newCapturedTxn(out *payload.Writer) *capturedTxn {
 	return &capturedTxn{
 		out: out, rels: map[uint32]*relation{}, wrote: map[uint32]*relation{}, changes: map[uint32]int{}, orders: map[uint32]int{},
+		draws: map[uint32]int{},
 	}
 }
 
@@ -86,6 +98,16 @@ func (t *capturedTxn) replicated() bool {
 		}
 	}
 	return false
+}
+
+// onlyDraws reports whether the other nodes would get nothing of it that a rollback undoes.
+func (t *capturedTxn) onlyDraws() bool {
+	for subxid, n := range t.changes {
+		if n > t.draws[subxid] {
+			return false
+		}
+	}
+	return !t.emitted && t.ddl == nil
 }
 
 // change adds a row change or truncate of rels, writing their relation messages first where the payload lacks them.
@@ -136,7 +158,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		t.before, t.beforeXID = m.Prefix == payload.PrefixDDLBefore, subxid
 		return nil
 	case payload.PrefixDDLEnd:
-		if scope := string(m.Content); t.ddl != nil && (scope == payload.ScopeTemporary || scope == payload.ScopeNothing) {
+		if scope := string(m.Content); t.ddl != nil && t.deals == nil && (scope == payload.ScopeTemporary || scope == payload.ScopeNothing) {
 			t.ddl = nil // it is about this session's own objects, or IF EXISTS found none
 			return nil
 		}
@@ -153,10 +175,14 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-	case payload.PrefixHead: // it overtakes the DDL statement that is running, whose replay depends on it
+	case payload.PrefixHead, payload.PrefixDeal: // the first overtakes the DDL statement that is running, whose replay depends on it
 		t.defines(0)
 		t.changes[subxid]++
 		t.late = t.late || t.told
+		if m.Prefix == payload.PrefixDeal && t.ddl != nil {
+			t.deals = append(t.deals, heldDeal{subxid, logicalBody(m)})
+			return nil
+		}
 	case payload.PrefixSetting, payload.PrefixDatabase:
 		t.defines(mtm.PayloadBound) // caches of the settings are read again
 		fallthrough
@@ -165,6 +191,9 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 			return err
 		}
 		t.changes[subxid]++
+		if m.Prefix == payload.PrefixSetval || m.Prefix == mtm.DrawnPrefix {
+			t.draws[subxid]++
+		}
 		t.late = t.late || t.told
 	case mtm.FootprintPrefix:
 		return t.footprint(subxid, m)
@@ -192,20 +221,20 @@ func logicalBody(m *pgoutput.Logical) []byte { return pgoutput.Append(nil, m, fa
 // sayOpen reads a message with prefix mtm.OpenPrefix.
 func (t *capturedTxn) sayOpen(text string) {
 	words := strings.Fields(text[:min(len(text), 128)])
-	if len(words) != 2 {
+	if len(words) < 2 {
 		return
 	}
 	gid, ours := mtm.ParseGID(words[0])
 	xid, err := strconv.ParseUint(words[1], 10, 64)
 	if ours && err == nil {
-		t.open, t.xid = gid, xid
+		t.open, t.xid, t.hazard = gid, xid, note.Hazard(strings.Join(words[2:], " "))
 	}
 }
 
 // sendDDL adds the DDL statement whose end has not come yet, now that it is to be sent.
 func (t *capturedTxn) sendDDL() error {
-	body := t.ddl
-	if t.ddl = nil; body == nil {
+	body, deals := t.ddl, t.deals
+	if t.ddl, t.deals = nil, nil; body == nil {
 		return nil
 	}
 	t.defines(0)
@@ -218,12 +247,16 @@ func (t *capturedTxn) sendDDL() error {
 	if t.out == nil {
 		return nil
 	}
-	return t.out.Frame(t.ddlXID, 'M', body)
+	err := t.out.Frame(t.ddlXID, 'M', body)
+	for _, deal := range deals {
+		err = errors.Join(err, t.out.Frame(deal.subxid, 'M', deal.body))
+	}
+	return err
 }
 
 // noteFlags reads the words of a note: wait=off (or false, 0, no), isolation=serializable.
-func noteFlags(note string) (flags mtm.PayloadFlags) {
-	words := strings.FieldsFunc(note, func(r rune) bool { return strings.ContainsRune(" \t\r\n,;", r) })
+func noteFlags(text string) (flags mtm.PayloadFlags) {
+	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\r\n,;", r) })
 	for _, w := range words {
 		name, value, _ := strings.Cut(w, "=")
 		switch pgname.Fold(value) {
@@ -244,7 +277,7 @@ func noteFlags(note string) (flags mtm.PayloadFlags) {
 func (t *capturedTxn) rollbackTo(subxid uint32) {
 	maps.DeleteFunc(t.rels, func(_ uint32, rel *relation) bool { return rel.subxid == subxid }) // PostgreSQL describes them again
 	if t.ddlXID == subxid {
-		t.ddl = nil
+		t.ddl, t.deals = nil, nil
 	}
 	t.before = t.before && t.beforeXID != subxid
 	t.discard(subxid)
@@ -253,6 +286,7 @@ func (t *capturedTxn) rollbackTo(subxid uint32) {
 // discard takes back the changes of an aborted sub-transaction, at any time before finish.
 func (t *capturedTxn) discard(subxid uint32) {
 	delete(t.changes, subxid)
+	delete(t.draws, subxid)
 	delete(t.orders, subxid)
 	delete(t.subxacts.open, subxid)
 	t.messages.abort(subxid)

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

@@ -1,7 +1,7 @@
 package capture
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/internal/wal"
 )

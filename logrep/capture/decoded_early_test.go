@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )

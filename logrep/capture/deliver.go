@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/pgoutput"
 )
 
@@ -104,6 +104,9 @@ func (s *captureStream) heldOpen(ctx context.Context, t *capturedTxn) error {
 		refusal = errRolledBackEarly
 	} else if err := s.addUndecoded(ctx, t, t.open, uint32(t.xid), t.openAt); err != nil && !errors.As(err, &refusal) {
 		return err
+	}
+	if refusal == nil && !t.onlyDraws() {
+		refusal = t.hazard.Refusal()
 	}
 	if refusal != nil {
 		s.decoded(t.open)

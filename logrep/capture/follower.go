@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
 )

@@ -6,13 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/logrep"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/internal/postgres"
 )
 
 // A transaction that is prepared between two runs could keep the second run from logging in, as the creation of a login trigger does.
 func TestAFollowerThatIsStoppingIsNotConnected(t *testing.T) {
-	f := NewCapture(postgres.Config{}, pgtest.NewSink()).Follower(1, pgtest.NewSink())
+	f := NewCapture(logrep.Config{}, pgtest.NewSink()).Follower(1, pgtest.NewSink())
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	needless := func() bool { return false }

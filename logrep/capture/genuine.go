@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/note"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/contract/note"
+	"mtm/internal/mtm"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -58,7 +58,7 @@ func (s *captureStream) fromGateway(prefix, word string) bool {
 	if prefix == payload.PrefixDDL || prefix == payload.PrefixDDLEnd {
 		purpose = mtm.ProofOfDDL
 	}
-	return s.cfg.Proves != nil && s.cfg.Proves(word, fmt.Sprint(purpose, s.at.xid)) || s.cfg.Genuine != nil && s.cfg.Genuine(word)
+	return s.cfg.Proves != nil && s.cfg.Proves(word, fmt.Sprint(purpose, s.at.xid))
 }
 
 // ownRow takes a change of a table of ours.

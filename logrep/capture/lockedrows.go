@@ -3,7 +3,7 @@ package capture
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/wal"
 )
 

@@ -3,8 +3,8 @@ package capture
 import (
 	"testing"
 
+	"mtm/logrep"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/internal/postgres"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -17,7 +17,7 @@ type pair struct {
 
 func newPair(t testing.TB, setup ...string) *pair {
 	p := &pair{}
-	p.Pair = pgtest.NewPair(t, func(cfg postgres.Config, sink *pgtest.Sink) pgtest.Capturer {
+	p.Pair = pgtest.NewPair(t, func(cfg logrep.Config, sink *pgtest.Sink) pgtest.Capturer {
 		p.capture = NewCapture(cfg, sink)
 		return p.capture
 	}, setup...)

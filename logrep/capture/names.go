@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/ddltext"
 	"mtm/logrep/pgoutput"
 )

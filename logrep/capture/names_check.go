@@ -10,11 +10,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/nodestate"
 )
 
 var (

@@ -8,9 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
@@ -89,7 +90,7 @@ func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LS
 
 // Committed finds out whether PostgreSQL has committed a transaction that a session held open. It ends that session if it
 // is still there, and waits until nothing of the transaction can happen any more.
-func Committed(ctx context.Context, cfg postgres.Config, xid uint64) (bool, error) {
+func Committed(ctx context.Context, cfg logrep.Config, xid uint64) (bool, error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Settle, nil)
 	if err != nil {

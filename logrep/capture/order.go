@@ -1,9 +1,9 @@
 package capture
 
 import (
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

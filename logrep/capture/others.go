@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Only the cluster's main (home) database has a permanent replication slot. Each other replicated database is decoded on demand by its own Capture,

@@ -5,11 +5,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/slots"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/sealed"
+	"mtm/internal/contract/sealed"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )

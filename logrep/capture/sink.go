@@ -1,6 +1,6 @@
 package capture
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // CaptureSink receives the transactions and events that a Capture finds. Its methods may block, which makes the Capture wait.
 type CaptureSink interface {

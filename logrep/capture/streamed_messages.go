@@ -1,6 +1,6 @@
 package capture
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // A logical message that was rolled back to a savepoint must not be replicated, but pgoutput does not tell a streamed message's subtransaction. It
 // does tell those of row changes. A streamed chunk holds nothing that was aborted before it was sent, so a rollback that undoes a message comes after

@@ -1,6 +1,6 @@
 package capture
 
-import "mtm/internal/base/retry"
+import "mtm/internal/process/retry"
 
 // These tasks describe, for the log, the operations that this package retries until they succeed.
 var (

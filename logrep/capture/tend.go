@@ -9,12 +9,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/slots"
 )
 
 // After a restart a slot is decoded again from its restart_lsn, which moves only when a running-xacts record is decoded. PostgreSQL writes one every

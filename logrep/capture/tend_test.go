@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // TestARestartDecodesLittleAgain: though PostgreSQL's background writer writes no running-xacts records, as after a clock that was set back.

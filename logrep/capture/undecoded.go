@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/internal/wal"

@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

@@ -3,7 +3,7 @@ package capture
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Each local commit waits until the walsender has decoded all earlier WAL, including that of a client's large statement, which mtm cannot slow down

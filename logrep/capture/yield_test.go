@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/internal/postgres"
 )
 
 // told is a follower that knows the size, and what it was at the last rollback and at the end.
@@ -22,7 +22,7 @@ func (f *told) Ended(bool)        { f.ended = f.size }
 func TestSendingAheadYieldsToLateCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the clock is fake
 		var peer told
-		c := NewCapture(postgres.Config{Follow: func(string) mtm.Follower { return &peer }}, pgtest.NewSink())
+		c := NewCapture(logrep.Config{Follow: func(string) mtm.Follower { return &peer }}, pgtest.NewSink())
 		txn := &capturedTxn{ahead: yielding{capture: c}}
 		s := &captureStream{Capture: c, streams: map[uint32]*capturedTxn{1: txn}}
 		f, size := txn.ahead.follow("spill"), int64(0)

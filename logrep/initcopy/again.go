@@ -15,8 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
 )
 
 // This file is about going on with a copy when its snapshot is lost, for the node that kept it is. A snapshot of another moment, perhaps
@@ -40,7 +40,7 @@ func (p Piece) digestQuery() tableQuery {
 
 // Digest writes what Target.Renew compares a table's rows by.
 func (s *Source) Digest(ctx context.Context, p Piece, w io.Writer) error {
-	return s.copyOut(ctx, p.digestQuery(), w)
+	return s.copyOut(ctx, func(*pgx.Conn) (tableQuery, error) { return p.digestQuery(), nil }, w)
 }
 
 // digest is what is in each bucket.

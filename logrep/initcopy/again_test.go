@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
 )
 
 func TestOnlyBucketsThatDifferComeAgain(t *testing.T) {

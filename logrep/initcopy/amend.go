@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // A database restored from pg_dump's output can differ from the original in NOT NULL constraints and their names, in shell operators and in tablespaces.

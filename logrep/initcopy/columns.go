@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // The order of a table's columns determines the meaning of INSERT without a column list, of SELECT * and of a row's text form. pg_dump keeps the
@@ -61,8 +61,7 @@ func readStorage(ctx context.Context, conn *pgx.Conn, d *Description) (err error
 	return err
 }
 
-// columnOrders maps the canonical name of each table to its column names in the donor's order. A donor of an older release reports only the
-// columns whose values it sends.
+// columnOrders maps the canonical name of each table to its column names in the donor's order.
 type columnOrders map[string][]string
 
 // canonical quotes every part of a qualified name, so that names can be compared. Which parts need quotes depends on the server's version.
@@ -117,7 +116,7 @@ func (orders columnOrders) restore(ctx context.Context, t *Target, conn *pgx.Con
 		return nil
 	}
 	if len(have) != len(want) {
-		return fmt.Errorf("the donor has not told the order of all columns of table %s, which inherits: upgrade mtm on the donor, or choose another donor", table)
+		return otherColumns(table, have, want)
 	}
 	if err := conn.QueryRow(ctx, fmt.Sprintf(firstParentSQL, literal, textArray(want))).Scan(&parent); err != nil {
 		return err
@@ -151,9 +150,13 @@ func (orders columnOrders) check(ctx context.Context, conn *pgx.Conn) error {
 	}
 	for table, columns := range all {
 		if have, want := lex(columns).names(), orders[canonical(table)]; !slices.Equal(shared(have, want), shared(want, have)) {
-			return fmt.Errorf("table %s has the columns (%s) in the copy, but (%s) on the donor: create it anew in the cluster, or the extension that it belongs to",
-				table, strings.Join(have, ", "), strings.Join(want, ", "))
+			return otherColumns(table, have, want)
 		}
 	}
 	return nil
+}
+
+func otherColumns(table string, have, want []string) error {
+	return fmt.Errorf("table %s has the columns (%s) in the copy, but (%s) on the donor: create it anew in the cluster, or the extension that it belongs to",
+		table, strings.Join(have, ", "), strings.Join(want, ", "))
 }

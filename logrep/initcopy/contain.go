@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 )
 
 // A superuser fills the copy, and much of that work evaluates code that ordinary roles wrote: COPY, the validation of foreign keys and

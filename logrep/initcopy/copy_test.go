@@ -162,7 +162,7 @@ func TestRolesBecomeThoseOfTheSource(t *testing.T) {
 	p.exec(p.source, `CREATE ROLE boss CREATEROLE PASSWORD 'b'; CREATE ROLE staff; CREATE ROLE clerk LOGIN PASSWORD 'new' CONNECTION LIMIT 7; CREATE ROLE guest;
 		GRANT staff TO boss WITH ADMIN OPTION; GRANT staff TO clerk WITH ADMIN OPTION; SET ROLE boss; GRANT staff TO clerk; RESET ROLE;
 		GRANT pg_monitor TO guest; ALTER ROLE clerk SET work_mem = '9MB'; ALTER ROLE postgres PASSWORD 'theirs'; COMMENT ON ROLE staff IS 'all'`)
-	p.exec(p.dest, `CREATE ROLE staff LOGIN; CREATE ROLE clerk SUPERUSER PASSWORD 'old' VALID UNTIL '2020-01-01'; CREATE ROLE guest PASSWORD 'old'; CREATE ROLE stranger;
+	p.exec(p.dest, `CREATE ROLE staff LOGIN; CREATE ROLE clerk SUPERUSER PASSWORD 'old' VALID UNTIL '2020-01-01'; CREATE ROLE guest PASSWORD 'old'; CREATE ROLE stranger LOGIN IN ROLE staff, pg_read_all_data, pg_monitor;
 		GRANT clerk TO staff; GRANT staff TO guest WITH ADMIN OPTION; SET ROLE guest; GRANT staff TO stranger; RESET ROLE;
 		ALTER ROLE clerk SET temp_buffers = '9MB'; ALTER ROLE postgres PASSWORD 'own'; COMMENT ON ROLE clerk IS 'stray'`)
 	const own = "SELECT rolpassword FROM pg_authid WHERE rolname = 'postgres'"
@@ -176,4 +176,7 @@ func TestRolesBecomeThoseOfTheSource(t *testing.T) {
 		require.Equal(t, p.text(p.source, roleSQL), p.text(p.dest, roleSQL))
 		require.Equal(t, before, p.text(p.dest, own))
 	}
+	require.Equal(t, "pg_monitor", p.text(p.dest, "SELECT string_agg(roleid::regrole::text, ' ') FROM pg_auth_members WHERE member = 'stranger'::regrole"))
+	require.NoError(t, dst.LockOut(t.Context(), []string{"stranger", "postgres"}))
+	require.Equal(t, "clerk postgres", p.text(p.dest, "SELECT string_agg(rolname, ' ' ORDER BY rolname) FROM pg_roles WHERE rolcanlogin"))
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/logrep"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 )
 
 // This file runs one entry of pg_dump's script. What the donor has need not be what its statement would make today: a function may need the
@@ -71,7 +71,7 @@ func (t *Target) create(ctx context.Context, conn *pgx.Conn, e object, rest []ob
 		if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 			code = pg.Code
 		}
-		switch lost := logrep.NeedsPath(err); {
+		switch lost := pgpool.NeedsPath(err); {
 		case err == nil:
 			if note != "" {
 				*t.notes = append(*t.notes, note)

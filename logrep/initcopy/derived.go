@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/indexprobe"
+	"mtm/internal/compare/indexprobe"
+	"mtm/internal/mtm"
 )
 
 // What PostgreSQL computes from a row may depend on session settings such as TimeZone. So a node that copies a database computes as little as it can:

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/pg/globals"
 )
 
 // Description is what a snapshot holds, but for the schema and the rows. Names are quoted, and have their schema.
@@ -22,7 +24,6 @@ type Description struct {
 	Sequences []Sequence
 	Bytes     int64 // of all tables, about
 
-	// An older release sends none of these.
 	Comment         string // on the database
 	Extensions      []Extension
 	ForAllRoles     []string          // SET name TO value
@@ -32,11 +33,13 @@ type Description struct {
 	Columns         map[string]string // all of a table, in order, unless a Piece has the same
 	Storage         []string          // statements that say how columns are stored, if any table inherits
 	Indexes         []Index
-	NotNulls        []NotNull   `json:",omitempty"`
-	Nullable        []NotNull   `json:",omitempty"` // columns that lack the NOT NULL of a parent; they have no Name
-	Placements      []Placement `json:",omitempty"`
-	Shells          []Shell     `json:",omitempty"`
-	FreeOfOIDs      bool        // no definition depends on OIDs; the caller of Describe may say so
+	NotNulls        []NotNull      `json:",omitempty"`
+	Nullable        []NotNull      `json:",omitempty"` // columns that lack the NOT NULL of a parent; they have no Name
+	Placements      []Placement    `json:",omitempty"`
+	Shells          []Shell        `json:",omitempty"`
+	ByGrantor       []globals.Fact `json:",omitempty"` // the memberships and privileges above, and those on tablespaces, once for each grantor
+	Delegated       []string       `json:",omitempty"` // statements that restore the ACLs in which not only the owner has granted
+	FreeOfOIDs      bool           // no definition depends on OIDs; the caller of Describe may say so
 }
 
 // Role is a role of the server.
@@ -85,7 +88,7 @@ type Piece struct {
 	Filled  bool    // CREATE EXTENSION may have put rows there
 	View    bool    // a materialized view
 
-	Generated string `json:",omitempty"` // the stored generated columns, like Columns; an older release neither tells nor asks for them
+	Generated string `json:",omitempty"` // the stored generated columns, like Columns
 	Values    string `json:",omitempty"` // the select list that gives Columns and Generated, unless that is their names
 }
 
@@ -121,7 +124,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readGlobals, readExtensions, readTables, readColumns, readStorage, readValues, readSequences, readAmendments,
+		readGlobals, readGrantors, readExtensions, readTables, readColumns, readStorage, readValues, readSequences, readAmendments,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {

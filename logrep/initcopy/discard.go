@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file replaces a node's replicated database by an empty one, so that the node can be initialized again from another node. That takes two steps:

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // This file parses the script that pg_dump writes. Names, comments and function bodies may contain any text, even that of a dump, and pg_dump
@@ -88,7 +88,7 @@ type object struct {
 	computed bool   // it creates an index that has expressions or a predicate
 }
 
-var errUnreadable = errors.New("the output of pg_dump on the donor cannot be read as SQL with standard strings: upgrade mtm there, or choose another donor")
+var errUnreadable = errors.New("the output of pg_dump on the donor cannot be read as SQL with standard strings: choose another donor")
 
 // split cuts pg_dump's script into entries, and omits those of mtm's own objects. It also omits the settings before the first entry, because
 // connect sets those.

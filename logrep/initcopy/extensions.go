@@ -7,13 +7,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Extension holds the owner and the version of an extension. A dump omits both, so the restoring role would own the default version.
 type Extension struct {
 	Name, Owner string   // the names of the extension and of its owning role, without SQL quoting
-	Version     string   `json:",omitempty"` // the installed version; empty if the source node runs an older mtm, which does not report it
+	Version     string   // the installed version
 	Members     []string // ALTER ... OWNER TO statements for the member objects that another role owns
 }
 
@@ -78,7 +78,7 @@ func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (o
 			return e, err
 		case available:
 			e.Source = e.insert(e.find(";"), " VERSION "+mtm.QuoteLiteral(x.Version))
-		case x.Version != "" && major == d.Version/10000:
+		case major == d.Version/10000:
 			return e, fmt.Errorf("this server cannot install version %s of extension %s: install the package that the donor has, or run ALTER EXTENSION %s UPDATE in the cluster",
 				x.Version, x.Name, ident(x.Name))
 		}

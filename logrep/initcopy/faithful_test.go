@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/initcopy"
 )
 
@@ -88,7 +88,7 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 		defer func() { require.NoError(t, dst.Undo(t.Context(), nil)) }()
 		return dst.SchemaOf(t.Context(), other, p.schema(src, initcopy.PreData))
 	}
-	require.ErrorContains(t, refusal(nil), "upgrade mtm on the donor")
+	require.ErrorContains(t, refusal(nil), `table "public"."far" has the columns (y, x) in the copy, but () on the donor`)
 	d.Columns["public.part"] = "a, b"
 	require.ErrorContains(t, refusal(d.Columns), "table public.part has the columns (b, a) in the copy, but (a, b) on the donor")
 	delete(d.Columns, "public.part")

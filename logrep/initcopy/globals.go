@@ -7,11 +7,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/globals"
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/globals"
+	"mtm/internal/pg/pgname"
 )
 
-// This file translates between the facts of package globals and the fields of a Description, in which all releases send them.
+// This file translates between the facts of package globals and the fields of a Description, in which a donor sends them.
 
 const adminRole = "mtm_admin"
 

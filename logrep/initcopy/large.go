@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
 )
 
 // Large objects are copied to a new node as rows of their catalogs, so that each node has the same pages. If the copy loses its snapshot on the

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
 )
 
 // When a node copies a replicated database other than the main (home) database from another node, it loads the data into a database with a temporary,

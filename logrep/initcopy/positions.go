@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/seqcolumn"
+	"mtm/internal/contract/seqcolumn"
+	"mtm/internal/mtm"
 )
 
 // Each node takes its own residue class of values from a sequence, determined by its node number. So a node that replaces another under the same

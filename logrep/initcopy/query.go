@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // tableQuery stands for the query "SELECT columns FROM ONLY table", followed by the text in rest.

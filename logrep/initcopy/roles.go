@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/globals"
+	"mtm/internal/pg/globals"
 )
 
 // Roles makes the roles that are not there; AlignRoles brings those that are in line. It calls note with their names before it does; Undo wants to know them.
@@ -66,12 +66,24 @@ func only(facts []globals.Fact, keep func(globals.Fact) bool) []globals.Fact {
 
 // AlignRoles makes all roles what they are at the source, but the one that mtmd itself has only gets further memberships and settings.
 // Undo does not bring back what they were. strangers
-// are roles that the source does not have; they stay.
+// are roles that the source does not have; they stay, but not as members of its roles.
 func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []string, err error) {
 	return t.alignRoles(ctx, d, "COMMIT")
 }
 
-// alignRoles ends its transaction with the statement end. It keeps what a donor of an older release does not report.
+// LockOut takes LOGIN from roles, except from mtmd's and the bootstrap superuser. They cannot be dropped, since they may own objects in other databases.
+func (t *Target) LockOut(ctx context.Context, roles []string) error {
+	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
+		sql, err := names(ctx, conn, `SELECT format('ALTER ROLE %I NOLOGIN', rolname) FROM pg_roles
+			WHERE rolname = ANY (`+textArray(roles)+`) AND rolcanlogin AND rolname <> current_user AND oid <> 10`)
+		if err != nil {
+			return err
+		}
+		return run(ctx, conn, sql...)
+	})
+}
+
+// alignRoles ends its transaction with the statement end.
 func (t *Target) alignRoles(ctx context.Context, d Description, end string) (strangers []string, err error) {
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		var self string
@@ -92,11 +104,23 @@ func (t *Target) alignRoles(ctx context.Context, d Description, end string) (str
 		want := only(d.facts(), func(f globals.Fact) bool {
 			return f.Class != globals.OfDatabase && (f.Kind != globals.Role || f.Role != self) && (f.Class != globals.OfParameter || !slices.Contains(unknown, f.Object))
 		})
+		onTablespaces, err := tablespaceGrants(ctx, conn, d)
+		if err != nil {
+			return err
+		}
+		want = append(want, onTablespaces...)
 		replaced := func(f globals.Fact) bool {
-			if f.Kind == globals.Comment {
-				return listed[roleOf(f)] && d.RoleComments != nil
+			switch {
+			case f.Kind == globals.Comment:
+				return listed[roleOf(f)]
+			case f.Kind == globals.Grant && f.Class == globals.OfTablespace:
+				return slices.ContainsFunc(onTablespaces, func(other globals.Fact) bool { return other.Object == f.Object })
+			case f.Kind == globals.Member && f.Role != self && slices.Contains(strangers, f.Role): // it would have access to the cluster's data here
+				return listed[f.Object] || f.Object == adminRole || strings.HasSuffix(f.Object, "_all_data")
+			case f.Kind == globals.Member && (f.Role == adminRole || strings.HasPrefix(f.Role, "pg_")):
+				return listed[f.Object]
 			}
-			return listed[roleOf(f)] && f.Role != self || f.Class == globals.OfParameter && d.ParameterGrants != nil
+			return listed[roleOf(f)] && f.Role != self || f.Class == globals.OfParameter
 		}
 		if err := run(ctx, conn, "BEGIN"); err != nil {
 			return err
@@ -105,6 +129,9 @@ func (t *Target) alignRoles(ctx context.Context, d Description, end string) (str
 			if err := align(ctx, conn, replaced, want); err != nil {
 				return err
 			}
+		}
+		if err := alignGrantors(ctx, conn, d, func(f globals.Fact) bool { return f.Class != globals.OfDatabase }); err != nil {
+			return err
 		}
 		return run(ctx, conn, end)
 	})
@@ -119,7 +146,10 @@ func alignDatabase(ctx context.Context, conn *pgx.Conn, d Description) error {
 	if err != nil || !d.Granted {
 		return err
 	}
-	return align(ctx, conn, isGrant, only(d.facts(), isGrant))
+	if err := align(ctx, conn, isGrant, only(d.facts(), isGrant)); err != nil {
+		return err
+	}
+	return alignGrantors(ctx, conn, d, isGrant)
 }
 
 // align puts want in the place of the server's facts that replaced selects.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
 )
 
 // This file has what a rehearsal needs beside the steps of a copy. Its server may be a running node, so it changes nothing that was there.

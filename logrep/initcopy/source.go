@@ -16,10 +16,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/rowdigest"
-	"mtm/logrep"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/conninfo"
 )
 
 // Section is a part of the schema, in pg_dump's words.
@@ -198,7 +198,7 @@ func (s *Source) Schema(ctx context.Context, section Section, w io.Writer) error
 func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	conf, err := pgx.ParseConfig(s.dsn)
 	if err != nil {
-		return logrep.HideConnInfo(err)
+		return conninfo.Hide(err)
 	}
 	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", s.encoding, "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
@@ -213,16 +213,26 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 
 // Rows writes the rows of a piece, as COPY writes them.
 func (s *Source) Rows(ctx context.Context, p Piece, w io.Writer) error {
-	return s.copyOut(ctx, p.query(), w)
+	return s.copyOut(ctx, func(conn *pgx.Conn) (_ tableQuery, err error) {
+		exact := p
+		exact.Values, err = exactValues(ctx, conn, p)
+		q := exact.query()
+		q.rest = p.query().rest // the target has chosen buckets by the printed texts
+		return q, err
+	}, w)
 }
 
 // copyOut writes what a COPY gives of the snapshot.
-func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
+func (s *Source) copyOut(ctx context.Context, query func(*pgx.Conn) (tableQuery, error), w io.Writer) error {
 	conn, err := connect(ctx, s.dsn, "")
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is lost
+	q, err := query(conn)
+	if err != nil {
+		return err
+	}
 	var installed bool
 	if err := conn.QueryRow(ctx, "SELECT to_regproc('mtm.read_as') IS NOT NULL").Scan(&installed); err != nil {
 		return err
@@ -245,7 +255,7 @@ func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
 		_, err := conn.PgConn().CopyTo(ctx, w, text)
 		return err
 	}
-	if err = copyTo(false); !logrep.NeedsPath(err) { // before the first row
+	if err = copyTo(false); !pgpool.NeedsPath(err) { // before the first row
 		return err
 	}
 	again := []string{"ROLLBACK"}
@@ -255,7 +265,7 @@ func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
 	if err := run(ctx, conn, again...); err != nil {
 		return err
 	}
-	if err = copyTo(installed); !installed || !logrep.NeedsPath(err) {
+	if err = copyTo(installed); !installed || !pgpool.NeedsPath(err) {
 		return err
 	}
 	// No default path has what the table's indexes or statistics call. To hide them locks their rows in the catalog, so it comes last.
@@ -305,7 +315,7 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 func connectWith(ctx context.Context, dsn, database string, styles map[string]string) (*pgx.Conn, error) {
 	conf, err := pgx.ParseConfig(dsn)
 	if err != nil {
-		return nil, logrep.HideConnInfo(err)
+		return nil, conninfo.Hide(err)
 	}
 	if database != "" {
 		conf.Database = database
@@ -329,7 +339,7 @@ func connectWith(ctx context.Context, dsn, database string, styles map[string]st
 }
 
 // With an empty search_path names are written with their schema. But functions that indexes and constraints call may name things without one: what
-// fails by that (logrep.NeedsPath) runs again with the path with which sessions of the database begin.
+// fails by that (pgpool.NeedsPath) runs again with the path with which sessions of the database begin.
 const (
 	emptyPath = "SET search_path = ''"
 	usualPath = "RESET search_path"

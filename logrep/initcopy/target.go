@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/globals"
-	"mtm/internal/base/hidden"
-	"mtm/internal/base/rowdigest"
-	"mtm/logrep"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/globals"
+	"mtm/internal/pg/hidden"
+	"mtm/logrep/conninfo"
 )
 
 // The databases of a target while it is filled. They are gone when all is done or undone.
@@ -40,7 +40,7 @@ type Target struct {
 func NewTarget(ctx context.Context, dsn string) (*Target, error) {
 	conf, err := pgx.ParseConfig(dsn)
 	if err != nil {
-		return nil, logrep.HideConnInfo(err)
+		return nil, conninfo.Hide(err)
 	}
 	t := &Target{dsn: dsn, database: conf.Database, filling: filling, notes: new([]string)}
 	return t, t.findMaintenance(ctx)
@@ -342,6 +342,9 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 		if err := alignDatabase(ctx, conn, d); err != nil {
 			return err
 		}
+		if err := restoreDelegated(ctx, conn, d); err != nil {
+			return err
+		}
 		return analyze(ctx, conn, d)
 	})
 }
@@ -434,7 +437,8 @@ func (t *Target) Undo(ctx context.Context, roles []string) error {
 			return err
 		}
 		return align(ctx, conn, func(f globals.Fact) bool {
-			return (f.Kind == globals.Role || f.Class == globals.OfParameter) && slices.Contains(roles, f.Role)
+			holds := f.Kind == globals.Role || f.Class == globals.OfParameter || f.Class == globals.OfTablespace
+			return holds && slices.Contains(roles, f.Role) || f.Kind == globals.Member && slices.Contains(roles, f.Grantor)
 		}, nil)
 	})
 }

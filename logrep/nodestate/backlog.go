@@ -74,3 +74,14 @@ func (p *Pacer) Step(b *Backlog, n int) {
 func allowance(worked time.Duration, n int) time.Duration {
 	return min(max(paceRatio*worked, paceLeast), paceLimit*time.Duration(max(n/paceEvery, 1)), paceMost)
 }
+
+// Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
+// logical decoding is behind. c may be nil.
+func (c *Catalog) Pacer(hurried func() bool) func(bytes int) {
+	pacer := Pacer{Hurried: hurried}
+	return func(bytes int) {
+		if c != nil {
+			pacer.Step(&c.Backlog, bytes)
+		}
+	}
+}

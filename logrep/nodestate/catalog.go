@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Catalog is what Capture, Applier, Finisher and Recoverer of one node know together: of its tables, which are asked for again
@@ -90,8 +90,11 @@ func (c *Catalog) Prepared(gid mtm.GID) {
 	c.ddl[gid] = true
 }
 
-// Committing precedes the commit of gid in PostgreSQL. Finished or Released must follow.
+// Committing precedes the commit of gid in PostgreSQL. Finished or Released must follow. c may be nil.
 func (c *Catalog) Committing(gid mtm.GID) {
+	if c == nil {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ddl[gid] && c.commits[gid] == nil {
@@ -109,8 +112,11 @@ func (c *Catalog) Released(gid mtm.GID) {
 	}
 }
 
-// Ending precedes the end of a transaction that may change tables. The result must be called afterwards.
+// Ending precedes the end of a transaction that may change tables. The result must be called afterwards. c may be nil.
 func (c *Catalog) Ending() (ended func()) {
+	if c == nil {
+		return func() {}
+	}
 	c.ending.Add(1)
 	return func() {
 		c.Changed()
@@ -118,8 +124,8 @@ func (c *Catalog) Ending() (ended func()) {
 	}
 }
 
-// Settling reports whether PostgreSQL may have committed DDL that State does not show yet.
-func (c *Catalog) Settling() bool { return c.ending.Load() > 0 }
+// Settling reports whether PostgreSQL may have committed DDL that State does not show yet. Ask it before State. c may be nil.
+func (c *Catalog) Settling() bool { return c != nil && c.ending.Load() > 0 }
 
 // Finished: PostgreSQL has committed gid or rolled it back. It is called before anybody hears of that: who depends on gid
 // asks again.

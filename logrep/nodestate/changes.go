@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // keptChanges is the least number of recent catalog changes that Changes keeps. A CREATE TABLE makes about fifty.
@@ -54,4 +54,21 @@ func (c *Changes) Since(mark mtm.CatalogMark) (changes []mtm.CatalogChange, next
 		return slices.Clone(c.last), next, false
 	}
 	return slices.Clone(c.last[len(c.last)-int(next-mark):]), next, true
+}
+
+// Mark is behind the last change that Since knows. c may be nil.
+func (c *Catalog) Mark() mtm.CatalogMark {
+	if c == nil {
+		return 0
+	}
+	return c.Changes.Mark()
+}
+
+// Since gives the objects that have changed behind a mark, as far as the Capture of the home database has read the write-ahead log, and the
+// mark behind them. If whole is false, earlier ones are missing. c may be nil.
+func (c *Catalog) Since(mark mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool) {
+	if c == nil {
+		return nil, 0, false
+	}
+	return c.Changes.Since(mark)
 }

@@ -42,6 +42,8 @@ type TableFacts struct {
 	// is dropped, only the origin's OID is left, which the applier changes to a number that names no object on this node.
 	Aliases map[string][]TypePath `json:"aliases"`
 	XML     map[string][]TypePath `json:"xml"` // XML is the same for xml values.
+	// Told is true if each changed row is followed by a message with its generated values, and with what its lossy columns do not print.
+	Told bool `json:"told"`
 	// Reshaped has the columns whose values may be unequal to what is read from their text, as tsquery and xml may be.
 	Reshaped map[string][]TypePath `json:"reshaped"`
 }

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"sync"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Naming keeps DDL that renames or drops an object from committing before a local transaction whose rows refer to that object, as regclass or enum
@@ -102,3 +102,19 @@ func (n *Naming) Await(ddl mtm.GID, outdated func(Named) bool, wait func(mtm.GID
 	}
 	return nil
 }
+
+// PinNames says that gid, which a session holds open, may be accepted from now on, or that it is finished everywhere. c may be nil.
+func (c *Catalog) PinNames(gid mtm.GID, on bool) {
+	switch {
+	case c == nil:
+	case on:
+		c.Naming.Pin(gid)
+		c.Committing(gid)
+	default:
+		c.Naming.Unpin(gid)
+		c.Released(gid)
+	}
+}
+
+// UnknownNames says that gid, which a session of an earlier process held open, may be applied here again. DDL waits until it is finished.
+func (c *Catalog) UnknownNames(gid mtm.GID) { c.Naming.Enter(gid, nil) }

@@ -1,15 +1,14 @@
 package nodestate
 
 import (
-	"context"
 	"hash/maphash"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -21,8 +20,6 @@ type Rivals struct {
 	mu      sync.Mutex
 	rows    map[uint64][]mtm.GID // who changes a row, by its hash
 	txns    map[mtm.GID]rival
-	past    [rivalPast]pastRival // the last that are over, in a ring
-	newest  int
 	watcher atomic.Pointer[Watcher]
 }
 
@@ -35,22 +32,14 @@ type Watcher interface {
 // Watch has w told of the transactions that enter from now on.
 func (r *Rivals) Watch(w Watcher) { r.watcher.Store(&w) }
 
-// pastRival is a transaction that is over.
-type pastRival struct {
-	gid  mtm.GID
-	rows []uint64
-	end  time.Time
-}
-
 type rival struct {
 	rows []uint64
 	at   time.Time
 }
 
 const (
-	rivalBytes = 32 << 10 // a larger payload is left to the lock monitor
-	rivalRows  = 64       // … and so is one that changes more rows
-	rivalPast  = 256
+	rivalBytes = 32 << 10         // a larger payload is left to the lock monitor
+	rivalRows  = 64               // … and so is one that changes more rows
 	rivalMax   = 1000             // transactions; past it, those are forgotten that nobody finished for rivalStale
 	rivalStale = 30 * time.Second // whose end was never told, as around a lost connection to PostgreSQL
 )
@@ -109,8 +98,6 @@ func (r *Rivals) remove(gid mtm.GID) {
 	if !found {
 		return
 	}
-	r.newest = (r.newest + 1) % rivalPast
-	r.past[r.newest] = pastRival{gid, x.rows, time.Now()}
 	for _, row := range x.rows {
 		rest := slices.DeleteFunc(r.rows[row], func(g mtm.GID) bool { return g == gid })
 		if len(rest) == 0 {
@@ -141,46 +128,6 @@ func (r *Rivals) Contested(gid mtm.GID) bool {
 		}
 	}
 	return false
-}
-
-// rowsOf is what gid changes, or changed if it was over not long ago.
-func (r *Rivals) rowsOf(gid mtm.GID) []uint64 {
-	if x, found := r.txns[gid]; found {
-		return x.rows
-	}
-	for _, x := range r.past {
-		if x.gid == gid {
-			return x.rows
-		}
-	}
-	return nil
-}
-
-// calm reports whether no node other than node has changed one of rows for the time quiet.
-func (r *Rivals) calm(node mtm.NodeID, rows []uint64, quiet time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	foreign := func(gid mtm.GID) bool { return gid.Origin != node }
-	return !slices.ContainsFunc(rows, func(row uint64) bool {
-		return slices.ContainsFunc(r.rows[row], foreign) ||
-			slices.ContainsFunc(r.past[:], func(x pastRival) bool {
-				return foreign(x.gid) && time.Since(x.end) < quiet && slices.Contains(x.rows, row)
-			})
-	})
-}
-
-// Yield serves only the released logrep.Catalog.Yield.
-func (c *Catalog) Yield(ctx context.Context, node mtm.NodeID, gid mtm.GID, quiet, limit time.Duration) bool {
-	r := &c.Rivals
-	r.mu.Lock()
-	rows := r.rowsOf(gid)
-	r.mu.Unlock()
-	for end := time.Now().Add(limit); !r.calm(node, rows, quiet); time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil || !time.Now().Before(end) {
-			return false
-		}
-	}
-	return true
 }
 
 // writtenRows hashes the keys of the rows that p updates or deletes, and of those that it inserts. It stops each list beyond rivalRows.

@@ -3,13 +3,11 @@ package nodestate
 import (
 	"strconv"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -78,44 +76,4 @@ func TestAWatcherLearnsSomeRowsOfALargerTransaction(t *testing.T) {
 	require.Len(t, many, rivalRows+1)
 	require.Empty(t, r.Enter(mtm.GID{Origin: 2, Seq: 1}, changing(t, 3)))
 	require.Equal(t, many[3:4], w.rows)
-}
-
-func TestYieldWaitsForTheRowsOfTheWinner(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const quiet, limit = 10 * time.Millisecond, 100 * time.Millisecond
-		c := NewCatalog()
-		id := func(origin mtm.NodeID, seq uint64) mtm.GID { return mtm.GID{Origin: origin, Gen: 1, Seq: seq} }
-		yield := func(gid mtm.GID, quiet time.Duration) (took time.Duration, calm bool) {
-			began := time.Now()
-			calm = c.Yield(t.Context(), 1, gid, quiet, limit)
-			return time.Since(began), calm
-		}
-		took, calm := yield(id(2, 1), quiet)
-		require.True(t, calm && took == 0, "nobody knows what it changed")
-		c.Rivals.Enter(id(1, 1), changing(t, 5, 6))
-		c.Rivals.Enter(id(2, 1), changing(t, 6))
-		took, calm = yield(id(1, 1), 0)
-		require.True(t, !calm && took == limit, "in flight to the end")
-		// Over, but another one follows it on the same row.
-		time.AfterFunc(20*time.Millisecond, func() { c.Finished(id(2, 1)) })
-		time.AfterFunc(25*time.Millisecond, func() { c.Rivals.Enter(id(3, 1), changing(t, 6)) })
-		time.AfterFunc(30*time.Millisecond, func() { c.Finished(id(3, 1)) })
-		took, calm = yield(id(1, 1), quiet)
-		require.True(t, calm)
-		require.Equal(t, 40*time.Millisecond, took)
-		// What is over is remembered for a while; own transactions are no reason to wait.
-		c.Finished(id(1, 1))
-		c.Rivals.Enter(id(1, 2), changing(t, 6))
-		took, calm = yield(id(1, 1), 0)
-		require.True(t, calm && took == 0)
-		c.Rivals.Enter(id(3, 2), changing(t, 5))
-		time.AfterFunc(7*time.Millisecond-1, func() { c.Finished(id(3, 2)) })
-		took, calm = yield(id(1, 1), 0)
-		require.True(t, calm)
-		require.Equal(t, 7*time.Millisecond, took)
-		took, calm = yield(id(1, 1), quiet)
-		require.True(t, calm && took == quiet, "somebody of another node was there a moment ago")
-		took, calm = yield(id(1, 1), quiet)
-		require.True(t, calm && took == 0, "nobody was there for as long: who lost for another reason loses no time")
-	})
 }

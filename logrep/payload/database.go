@@ -3,7 +3,7 @@ package payload
 import (
 	"bytes"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/pgoutput"
 )
 

@@ -4,7 +4,7 @@ import "bytes"
 
 // PrefixDerive is the prefix of the logical messages that let other nodes reproduce values that depend on session settings, such as generated columns
 // and index expressions. A JSON object has the settings under which the following rows were written, with null for a setting that the session did not
-// have. A JSON array has the generated values of the preceding row. Releases up to 0.3.0 ignore both.
+// have. A JSON array has the generated values of the preceding row.
 const PrefixDerive = "mtm.derive"
 
 // IsDerive reports whether f holds the session settings under which the following rows were written, or a row's generated values (PrefixDerive).

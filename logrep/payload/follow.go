@@ -1,6 +1,6 @@
 package payload
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // followFrom is the size from which the file with a running transaction's changes is sent to the other nodes while it still grows. Sending a smaller
 // file early would gain little time.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // logicalHeader is the bytes of a logical message before its prefix: flags and LSN.

@@ -5,7 +5,7 @@ import (
 	"io"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 const (
@@ -16,10 +16,13 @@ const (
 	emptyTail = 8
 )
 
+// Joiner merges the payloads of small transactions into that of a group. It implements coordinator.Joiner.
+type Joiner struct{}
+
 // Joinable reports whether the transaction p can be merged with others, so that other nodes apply them as one and save work. It must be small, and
 // hold only row changes, the session settings under which they were made, row locks and positions of sequences. Any other logical message would
 // affect the whole merged transaction.
-func Joinable(p mtm.Payload) bool {
+func (Joiner) Joinable(p mtm.Payload) bool {
 	if p.Spill != "" || len(p.Data) > joinBytes {
 		return false
 	}
@@ -39,7 +42,7 @@ func Joinable(p mtm.Payload) bool {
 }
 
 // Join merges the frames of all parts into one payload. Each part must be Joinable.
-func Join(parts []mtm.Payload) mtm.Payload {
+func (Joiner) Join(parts []mtm.Payload) mtm.Payload {
 	size := 1 + emptyTail
 	for _, p := range parts {
 		size += len(p.Data) - 1 - emptyTail

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/pgoutput"
 )
 
@@ -27,7 +27,7 @@ func footprintMessage(content string) string {
 }
 
 func TestOnlySmallRowChangesAreJoinable(t *testing.T) {
-	require.True(t, Joinable(ofMessages(t, nil, "Rt", "Ia", "Ub", "Dc", footprintMessage(`{"rows": [{"name": "t"}]}`))))
+	require.True(t, Joiner{}.Joinable(ofMessages(t, nil, "Rt", "Ia", "Ub", "Dc", footprintMessage(`{"rows": [{"name": "t"}]}`))))
 	for name, p := range map[string]mtm.Payload{
 		"message":      ofMessages(t, nil, "Rt", "Ia", "Mx"),
 		"reads":        ofMessages(t, nil, "Rt", "Ia", footprintMessage(`{"rows": [{"name": "t"}], "access": {}}`)),
@@ -37,12 +37,12 @@ func TestOnlySmallRowChangesAreJoinable(t *testing.T) {
 		"spilled":      {Spill: "file", Size: 100},
 		"not complete": {Data: ofMessages(t, nil, "Rt", "Ia").Data[:12]},
 	} {
-		require.False(t, Joinable(p), name)
+		require.False(t, Joiner{}.Joinable(p), name)
 	}
 }
 
 func TestJoinKeepsAllFramesInOrder(t *testing.T) {
-	p := Join([]mtm.Payload{ofMessages(t, nil, "Rt", "Ia"), ofMessages(t, nil), ofMessages(t, nil, "Ru", "Db", "Uc")})
+	p := Joiner{}.Join([]mtm.Payload{ofMessages(t, nil, "Rt", "Ia"), ofMessages(t, nil), ofMessages(t, nil, "Ru", "Db", "Uc")})
 	require.Equal(t, ofMessages(t, nil, "Rt", "Ia", "Ru", "Db", "Uc"), p)
 	r, err := Open(p, nil)
 	require.NoError(t, err)

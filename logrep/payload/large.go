@@ -4,11 +4,10 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 )
 
-// The kinds of frames that carry large objects. They are not logical messages, because a release that does not know a frame's kind refuses the
-// payload, whereas it would ignore an unknown message.
+// The kinds of frames that carry large objects.
 const (
 	// KindObjects is the kind of a frame that describes, in JSON, large objects that the transaction has created, changed or removed (LargeObjects).
 	KindObjects = 'L'

@@ -8,7 +8,7 @@ import (
 	"io"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/pgoutput"
 )
 
@@ -34,6 +34,9 @@ const (
 // ErrPayload is a payload that does not follow the framing.
 var ErrPayload = errors.New("malformed payload")
 
+// kindBytes is the kind that release 0.7.0 gave a logical message whose text is not UTF-8. Journals may still hold it. Readers return it as 'M'.
+const kindBytes = 'm'
+
 // Writer builds a payload in memory, and moves it to a spill file when it outgrows limit.
 type Writer struct {
 	spills Spills
@@ -42,8 +45,6 @@ type Writer struct {
 	spill  SpillWriter
 	size   int64
 	follow following
-
-	notUTF8 error // see RequireUTF8
 }
 
 func NewWriter(spills Spills, limit int) *Writer {
@@ -52,10 +53,6 @@ func NewWriter(spills Spills, limit int) *Writer {
 
 // Frame appends one message.
 func (w *Writer) Frame(subxid uint32, kind byte, body []byte) error {
-	kind, err := w.kindFor(kind, body)
-	if err != nil {
-		return err
-	}
 	w.data = binary.BigEndian.AppendUint32(w.data, uint32(len(body)+1))
 	w.data = binary.BigEndian.AppendUint32(w.data, subxid)
 	w.data = append(append(w.data, kind), body...)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/payload"
 )
 
 type bytesFile struct{ *bytes.Reader }

@@ -30,8 +30,11 @@ const (
 	// PrefixSetval is the prefix of the logical message that makes the other nodes move their copy of a sequence after a client's setval().
 	PrefixSetval = "mtm.setval"
 
-	// PrefixHead is the prefix of the logical message by which a node takes, gives up or asks for the first values of a sequence. See headMessage.
+	// PrefixHead is the prefix of the logical message that prepares a sequence for the DDL statement that is running. See headMessage.
 	PrefixHead = "mtm.head"
+
+	// PrefixDeal is the prefix of the logical message that says anew which values of a sequence each node may return. It is an mtm.deal, as JSON.
+	PrefixDeal = "mtm.deal"
 
 	// PrefixBlock is the prefix of the logical message by which a node tells the others that it has reserved a range of a sequence's values for its
 	// own use, or has restarted the sequence. See blockMessage.

@@ -62,7 +62,7 @@ func (r *PrefixReader) Next(size int64) (Frame, error) {
 			return Frame{}, err
 		}
 		f := Frame{Kind: kind, Body: r.buf[frameHeader+1 : end : end]}
-		if kind == 'M' && !f.IsDerive() || kind == kindBytes {
+		if kind == 'M' && !f.IsDerive() {
 			return Frame{}, ErrNoRow
 		}
 		r.buf = r.buf[end:]

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/pgoutput"
 )
 

@@ -1,4 +1,4 @@
-// Package recovery brings a node's PostgreSQL up to date. Create its parts through [mtm/logrep].
+// Package recovery brings a node's PostgreSQL up to date.
 //
 //   - Inherit cleans up after the daemon's previous process, and reads the startup state.
 //   - Recoverer commits the missed transactions that a donor node sent, in the donor's order, with many of them in one local transaction.

@@ -6,11 +6,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/slots"
 )
 
 // Estate is what the daemon finds in PostgreSQL at startup and resumes from, such as prepared transactions, and how far the node had caught up.
@@ -28,7 +29,7 @@ type Estate struct {
 // recovery sessions and waits for them, because one could still be preparing or committing. Gateway sessions are left alone. It also ends users'
 // prepared transactions whose outcome was decided, or which were never recorded in mtm.prepared. Call Inherit before Applier, Finisher and Recoverer
 // run, with the Catalog that they share.
-func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
+func Inherit(ctx context.Context, cfg logrep.Config) (e Estate, err error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Question, nil)
 	if err != nil {

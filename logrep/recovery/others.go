@@ -9,11 +9,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 // A node catches up on missed transactions in batches, which may span databases, but only the main database stores how far the node has come (the
@@ -159,7 +160,7 @@ func releaseOrigin(ctx context.Context, conn *pgconn.PgConn) error {
 // settle finishes what an interrupted catch-up on missed transactions left prepared outside the cluster's main database. at is the position, among
 // the missed transactions, of the last one that the main database has recorded as committed. settle commits the batches up to at, and rolls back the
 // rest. conn must be in the main database, and no recovery session may be active.
-func settle(ctx context.Context, cfg postgres.Config, conn *pgconn.PgConn, at uint64) error {
+func settle(ctx context.Context, cfg logrep.Config, conn *pgconn.PgConn, at uint64) error {
 	if !cfg.Several() {
 		return nil
 	}
@@ -177,7 +178,7 @@ func settle(ctx context.Context, cfg postgres.Config, conn *pgconn.PgConn, at ui
 	return eachWithPrepared(ctx, cfg, conn, func(_ mtm.DatabaseID, conn *pgconn.PgConn) error { return postgres.CarryOut(ctx, conn, cfg.Catalog) })
 }
 
-func inDatabase(ctx context.Context, cfg postgres.Config, id mtm.DatabaseID, do func(*pgconn.PgConn) error) error {
+func inDatabase(ctx context.Context, cfg logrep.Config, id mtm.DatabaseID, do func(*pgconn.PgConn) error) error {
 	conn, err := cfg.In(id).Connect(ctx, pgpool.Question, nil)
 	if err != nil {
 		return err
@@ -188,7 +189,7 @@ func inDatabase(ctx context.Context, cfg postgres.Config, id mtm.DatabaseID, do 
 
 // eachWithPrepared calls do with a connection to each replicated database, other than the main one, that has a prepared transaction. Connecting
 // cannot block, because no replicated rename or drop can be holding a lock on such a database.
-func eachWithPrepared(ctx context.Context, cfg postgres.Config, home *pgconn.PgConn, do func(mtm.DatabaseID, *pgconn.PgConn) error) error {
+func eachWithPrepared(ctx context.Context, cfg logrep.Config, home *pgconn.PgConn, do func(mtm.DatabaseID, *pgconn.PgConn) error) error {
 	if !cfg.Several() {
 		return nil
 	}

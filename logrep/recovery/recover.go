@@ -15,9 +15,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
@@ -30,7 +31,7 @@ import (
 // mtm.recovered. So each is applied once, whatever crashes. PostgreSQL does not wait for the disk as it commits one: another
 // session does, while the next is loaded, and Recovered is told then.
 type Recoverer struct {
-	cfg  postgres.Config
+	cfg  logrep.Config
 	sink RecoverSink
 	dog  *executor.Watchdog
 
@@ -80,7 +81,7 @@ const (
 )
 
 // NewRecoverer makes a Recoverer; nothing happens before Run.
-func NewRecoverer(cfg postgres.Config, sink RecoverSink) *Recoverer {
+func NewRecoverer(cfg logrep.Config, sink RecoverSink) *Recoverer {
 	return &Recoverer{
 		cfg: cfg.WithDefaults(), sink: sink, dog: executor.NewWatchdog(cfg.WithDefaults()), startPath: map[mtm.DatabaseID]string{},
 		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1), begun: make(chan struct{}, 1),

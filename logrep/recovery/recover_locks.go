@@ -7,14 +7,14 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 // clearFirst and clearMax bound the pause between two looks at who blocks a group.

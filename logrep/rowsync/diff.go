@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"mtm/internal/base/contain"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/process/contain"
 )
 
 // A batch of differing rows ends when it reaches either of these limits. A single row may exceed batchBytes.

@@ -3,8 +3,8 @@ package rowsync
 import (
 	"context"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )

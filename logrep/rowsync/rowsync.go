@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/postgres"
+	"mtm/logrep"
+	"mtm/logrep/nodestate"
 )
 
 const (
@@ -17,12 +17,12 @@ const (
 
 // Node reads and repairs tables in this node's PostgreSQL.
 type Node struct {
-	cfg     postgres.Config
+	cfg     logrep.Config
 	salvage bool
 }
 
 // New returns a Node for the PostgreSQL in cfg. It opens no connection yet.
-func New(cfg postgres.Config) *Node {
+func New(cfg logrep.Config) *Node {
 	cfg.Catalog = nodestate.NewCatalog() // A repair needs its own Catalog, because it clears the cache for each transaction.
 	return &Node{cfg: cfg.WithDefaults()}
 }

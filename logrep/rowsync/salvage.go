@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/damage"
+	"mtm/internal/compare/damage"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
 )
 

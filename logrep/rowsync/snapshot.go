@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
@@ -52,6 +53,7 @@ type Snapshot struct {
 	table  pgoutput.Relation
 	values []string     // values has the SQL expression for each column, with the table aliased as t.
 	naming map[int]bool // naming marks, by index, the regclass or similar columns and arrays, in which dropped objects' OIDs are not compared.
+	lossy  []int        // lossy has the indexes of the columns whose values are sent as exact texts (sql/schema/exact.sql).
 	keyed  bool
 
 	salvage bool
@@ -107,7 +109,7 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 // columnsSQL lists the columns of table $1 that a repair compares: all except generated columns that do not depend on settings. It marks the key,
 // if that is the table's identity.
 var columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
-	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]'
+	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]', mtm.is_lossy(a.atttypid)
 FROM pg_attribute a LEFT JOIN (SELECT key.columns FROM (SELECT $1::regclass::oid) c (oid), LATERAL (` + rowdigest.KeySQL + `) key WHERE key.identity) k ON true
 WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's'
 	AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = a.attrelid AND tgfoid = to_regproc('mtm.tell_settings'))) ORDER BY a.attnum`
@@ -132,6 +134,9 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 		text := postgres.QuoteIdent(c.Name) + " " + string(row[2])
 		if string(row[4]) == "t" {
 			s.naming[len(described)], text = true, text+" (by name)"
+		}
+		if string(row[5]) == "t" {
+			s.lossy = append(s.lossy, len(described))
 		}
 		if c.Key {
 			s.keyed, text = true, text+" (key)"
@@ -270,7 +275,11 @@ func (s *Snapshot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
 	if len(ctids) > batchRows {
 		return nil, fmt.Errorf("%d rows were requested at once: at most %d are allowed", len(ctids), batchRows)
 	}
-	found, err := fetch(ctx, s.conn, readAs(s.name, append([]string{"t.ctid"}, s.values...), atPlaces(ctids)))
+	values := slices.Clone(s.values)
+	for _, i := range s.lossy {
+		values[i] = "mtm.exact_text(" + values[i] + ")"
+	}
+	found, err := fetch(ctx, s.conn, readAs(s.name, append([]string{"t.ctid"}, values...), atPlaces(ctids)))
 	if err != nil {
 		return nil, err
 	}

@@ -4,8 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -18,7 +19,7 @@ var errHeldTooLong = fmt.Errorf("gave up after blocking the table's writers for 
 
 // writer is the PostgreSQL session in which a repair locks the table and changes its rows.
 type writer struct {
-	cfg     *postgres.Config
+	cfg     *logrep.Config
 	session *executor.Session
 }
 

@@ -9,8 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
 )
@@ -18,7 +19,7 @@ import (
 // CreateSlot makes the logical slot that Capture reads, with two-phase decoding, and returns its consistent point. It
 // waits for every transaction that is open or prepared in the database cluster. The publication must exist when
 // Capture starts. An existing slot is an error (42710).
-func CreateSlot(ctx context.Context, cfg postgres.Config) (mtm.LSN, error) {
+func CreateSlot(ctx context.Context, cfg logrep.Config) (mtm.LSN, error) {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {
@@ -39,7 +40,7 @@ func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, err
 
 // DropSlot drops the node's slot, and terminates any process that reads it. A replacement slot has a second name, so it tries both. A slot that does
 // not exist is no error.
-func DropSlot(ctx context.Context, cfg postgres.Config) error {
+func DropSlot(ctx context.Context, cfg logrep.Config) error {
 	cfg = cfg.WithDefaults()
 	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/obstacle"
+	"mtm/sql/obstacle"
 )
 
 // ErrConnect is wrapped by the error of Run if the server could not be reached, or refused the login.

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"mtm/cmd/mtmctl/advise"
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
+	"mtm/operator/advise"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )
@@ -188,7 +188,7 @@ func textIsBoundedAndPrintable(w world) {
 func objectsOfMtm(w world) {
 	w.exec("CREATE SCHEMA mtm CREATE UNLOGGED TABLE state (x xid8)")
 	require.Equal(w, []string{"reserved-name: schema mtm", "transaction-id: column mtm.state.x", "unlogged-table: table mtm.state"}, found(w.advise("postgres")))
-	w.exec("CREATE TABLE mtm.sequences (seqid oid, stepped bool, user_increment int8, user_start int8, user_min int8, user_max int8)")
+	w.exec("CREATE TABLE mtm.sequences (seqid oid, stepped bool, set_increment int8, user_increment int8, user_start int8, user_min int8, user_max int8)")
 	w.exec("CREATE FUNCTION mtm.outcome(text) RETURNS text RETURN txid_current()", "SELECT xmin FROM mtm.state", "SELECT xmin FROM t")
 	r := w.advise("postgres")
 	require.Equal(w, []string{"row-version: statement SELECT xmin FROM t"}, found(r))

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/mtmctl/advise"
+	"mtm/operator/advise"
 )
 
 // useCase is what an application does, and all that is to be found of it. Table t (id serial, n int, taken bool) exists.
@@ -76,7 +76,7 @@ var cases = []useCase{
 	{"serializable-own-rows", []string{"BEGIN ISOLATION LEVEL SERIALIZABLE", "UPDATE t SET n = 1 WHERE id = 1000", "COMMIT"},
 		[]string{"serializable: statement BEGIN ISOLATION LEVEL SERIALIZABLE"}, one},
 	{"type-oid", []string{"CREATE TYPE mood AS ENUM ('ok', 'sad')"}, []string{"type-oid: enum public.mood"}, many},
-	{"unlogged-leader", []string{"CREATE UNLOGGED TABLE leader (name text PRIMARY KEY)"}, []string{"unlogged-table: table public.leader"}, one},
+	{"unlogged-leader", []string{"CREATE UNLOGGED TABLE leader (name text PRIMARY KEY)"}, []string{"unlogged-table: table public.leader"}, many},
 	{"xid-outbox", []string{
 		"CREATE TABLE outbox (tx xid8 DEFAULT pg_current_xact_id(), old bigint DEFAULT txid_current(), many xid[])",
 		"SELECT FROM outbox WHERE tx < pg_snapshot_xmin(pg_current_snapshot())",
@@ -126,12 +126,12 @@ var cases = []useCase{
 	{"serializable and temporary", []string{"BEGIN ISOLATION LEVEL SERIALIZABLE", "CREATE TEMP TABLE s () ON COMMIT DROP", "COMMIT"},
 		[]string{"serializable-unpreparable: statement CREATE TEMP", "serializable: statement BEGIN"}, refused},
 	{"tables", []string{
-		"CREATE TABLE u (x xml, a int, b int GENERATED ALWAYS AS (a) STORED REFERENCES t)", "CREATE RULE r AS ON DELETE TO u DO NOTHING",
+		"CREATE DOMAIN box3d AS text; CREATE TABLE u (x box3d, y xml, a int, b int GENERATED ALWAYS AS (a) STORED REFERENCES t)", "CREATE RULE r AS ON DELETE TO u DO NOTHING",
 		"ALTER TABLE u REPLICA IDENTITY NOTHING, ENABLE REPLICA RULE r",
 		"CREATE EXTENSION postgres_fdw; CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw; CREATE FOREIGN TABLE far () SERVER s",
 	}, []string{
 		"replica-identity: table public.u", "replica-trigger: rule r", "remote-write: foreign table public.far",
-		"lossy-output: column public.u.x",
+		"lossy-output: column public.u.x", "type-oid: domain public.box3d",
 	}, refused},
 	{"ids", []string{
 		"CREATE SEQUENCE a; CREATE SEQUENCE b AS int INCREMENT -1; CREATE SEQUENCE c; CREATE SEQUENCE d; CREATE SEQUENCE round MAXVALUE 99 CYCLE; CREATE DOMAIN code numeric(6, 2)",

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/obstacle"
-	"mtm/internal/base/units"
+	"mtm/internal/text/units"
+	"mtm/sql/obstacle"
 	"mtm/sql/schema"
 )
 

@@ -3,7 +3,7 @@ package advise
 import (
 	"slices"
 
-	"mtm/internal/base/obstacle"
+	"mtm/sql/obstacle"
 	"mtm/sql/schema"
 )
 
@@ -135,7 +135,6 @@ var advice = []Finding{
 	{Kind: RowVersion, Level: OneWriter,
 		Cause:  "A row's xmin and xmax differ between nodes, so a token that was read on one node does not match on another.",
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
-	ofObstacle(obstacle.UnloggedTable, OneWriter),
 	{Kind: advisoryLockRunsOnce, Level: OneWriter,
 		Cause:  "These take an advisory lock and run dynamic SQL, so they cannot be repeated. One gets 40001 if another node has just taken the lock.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
@@ -169,6 +168,7 @@ var advice = []Finding{
 		Remedy: setStrict},
 
 	ofObstacle(obstacle.IDsRunOut, Care),
+	ofObstacle(obstacle.UnloggedTable, Care),
 	ofObstacle(obstacle.PreloadedLibrary, Care),
 	ofObstacle(obstacle.DirectWriter, Care),
 	ofObstacle(obstacle.ReplicaTrigger, Care),

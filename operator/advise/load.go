@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/turns"
-	"mtm/internal/base/units"
+	"mtm/coordinator/turns"
+	"mtm/internal/text/units"
 )
 
 // Writers on different nodes wait for each other, except for a long transaction, and while busy nodes share the turn (docs/locks.md).

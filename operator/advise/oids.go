@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/obstacle"
-	"mtm/internal/base/units"
+	"mtm/internal/text/units"
+	"mtm/sql/obstacle"
 )
 
 // A column of type oid has either large objects, which have the same OID on all nodes, or the OIDs of tables and the like.

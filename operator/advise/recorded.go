@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/obstacle"
-	"mtm/internal/base/units"
+	"mtm/internal/text/units"
+	"mtm/sql/obstacle"
 )
 
 // The extension's own view, whatever else has its name. Version 1.9 added the column toplevel and pg_stat_statements_info.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/obstacle"
+	"mtm/sql/obstacle"
 )
 
 // rule finds one kind in the text of a statement.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/text/units"
 )
 
 // objects is a set of names, in the order in which they were found.

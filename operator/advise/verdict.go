@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm/internal/base/units"
+	"mtm/internal/text/units"
 )
 
 // conclusion is the verdict of a report's first line: the least that the application needs to run in a cluster.

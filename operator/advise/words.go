@@ -5,8 +5,8 @@ import (
 
 	pgquery "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // form is how a word was written.

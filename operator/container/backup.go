@@ -16,12 +16,12 @@ import (
 	"syscall"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/backups"
-	"mtm/internal/base/durable"
-	"mtm/internal/base/retry"
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/backups"
+	"mtm/internal/mtm"
+	"mtm/internal/process/durable"
+	"mtm/internal/process/retry"
+	"mtm/internal/text/units"
 )
 
 // pgBackRest keeps the backups and the WAL of one server under one name, a stanza. A node's server changes: a lost volume gives it a new one, and a
@@ -30,13 +30,14 @@ import (
 
 const (
 	stanzaMark         = "mtm/stanza" // a file in PGDATA with the stanza's name
+	defaultRepository  = "/var/lib/pgbackrest"
 	defaultBackupEvery = "24h"
 	backupRetry        = 10 * time.Second // the first pause after a failure; it doubles up to backupRetryMax
 	backupRetryMax     = 10 * time.Minute
 	archiveTimeout     = "60s" // a commit reaches the archive within this time, even on a quiet node
 )
 
-var taskBackup = retry.Task{Failure: "could not take a backup", Level: slog.LevelError, Hint: "The lines of pgBackRest above say why."}
+var taskBackup = retry.Task{Failure: "could not take a backup", Level: slog.LevelError, Hint: "If pgBackRest has failed, its lines above say why."}
 
 // backupConfig says whether this node is backed up.
 type backupConfig struct {
@@ -159,6 +160,27 @@ func (a *archive) backUp(ctx context.Context, options ...string) error {
 	return a.alone(ctx, slices.Concat([]string{"backup", "--exclude=mtm", "--log-level-console=info"}, options)...)
 }
 
+// create creates the stanza if it does not exist. It fails if the stanza is then in the container's own file system. Archiving goes on there, so
+// that WAL does not fill the node's volume, but no backup counts as taken.
+func (a *archive) create(ctx context.Context) error {
+	if err := a.alone(ctx, "stanza-create"); err != nil {
+		return err
+	}
+	mounts, err := readMounts()
+	if err != nil {
+		return fmt.Errorf("find the volume of the backups: %w", err)
+	}
+	return a.checkRepository(cmp.Or(os.Getenv("PGBACKREST_REPO1_PATH"), defaultRepository), mounts)
+}
+
+func (a *archive) checkRepository(repository string, mounts mountPoints) error {
+	dir := resolved(filepath.Join(repository, "backup", a.stanza))
+	if _, err := os.Stat(dir); err == nil && mounts.holding(dir) == "" { // a repository elsewhere has no such directory
+		return fmt.Errorf("%s is in no volume, so its backups would be lost with the container: mount a volume there, or name an object store", repository)
+	}
+	return nil
+}
+
 // BackUp takes a backup of the running node whose PGDATA is data. options are further options of pgbackrest backup.
 func BackUp(ctx context.Context, data string, options []string) error {
 	c := &Config{data: data}
@@ -173,7 +195,7 @@ func BackUp(ctx context.Context, data string, options []string) error {
 		err = Ready(ctx, os.Getenv("MTM_HEALTH_LISTEN")) // any other node may lack commits, or have half a copy
 	}
 	if err == nil {
-		err = a.alone(ctx, "stanza-create") // the container may not have got to it yet
+		err = a.create(ctx) // the container may not have got to it yet
 	}
 	if err != nil {
 		return err
@@ -224,7 +246,7 @@ func (a *archive) backUpIfDue(ctx context.Context, state *backups.State) (time.D
 		return 0, ctx.Err()
 	}
 	// The stanza comes before the node is ready: until it exists, PostgreSQL cannot archive, and would keep all WAL of the node's first copy.
-	if err := a.alone(ctx, "stanza-create"); err != nil {
+	if err := a.create(ctx); err != nil {
 		return 0, err
 	}
 	if !retry.Await(ctx, lookEvery, func() bool { return Ready(ctx, os.Getenv("MTM_HEALTH_LISTEN")) == nil }) {

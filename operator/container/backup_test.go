@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/backups"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/admin/backups"
 )
 
 func TestAStanzaEndsWhereTheWALHasAGap(t *testing.T) {
@@ -67,6 +67,13 @@ func TestMtmdLearnsOfAFailedBackup(t *testing.T) {
 
 	require.NoError(t, c.endStanza())
 	require.NoFileExists(t, filepath.Join(c.dataDir(), backups.File))
+}
+
+func TestBackupsMustOutliveTheContainer(t *testing.T) {
+	a, repository := &archive{stanza: "one"}, volumeWith(t, "backup/one/backup.info")
+	require.ErrorContains(t, a.checkRepository(repository, mountPoints{"/"}), "would be lost with the container")
+	require.NoError(t, a.checkRepository(repository, mountPoints{"/", repository}))
+	require.NoError(t, a.checkRepository(t.TempDir(), mountPoints{"/"}), "the stanza is in an object store")
 }
 
 func TestOnlyAFullBackupPostponesTheNext(t *testing.T) {

@@ -11,8 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/network/cert"
+	"mtm/proto/mtmpb"
 )
 
 type environment map[string]string
@@ -116,19 +117,20 @@ func TestAnotherServersLockFileStays(t *testing.T) {
 
 // answering is a node that describes its copy.
 type answering struct {
-	admin.Caller
-	admin.Reiniter
-	state admin.CopyState
+	mtmpb.UnimplementedReinitServer
+	state *mtmpb.CopyState
 	err   error
 }
 
-func (a answering) InspectCopy(context.Context, admin.InspectRequest) (admin.CopyState, error) {
+func (a answering) InspectCopy(context.Context, *mtmpb.InspectCopyRequest) (*mtmpb.CopyState, error) {
 	return a.state, a.err
 }
 
 func TestOnlyEmptyNodesMakeANewCluster(t *testing.T) {
 	node := func(phase admin.CopyPhase, blank bool, err error) admin.Node {
-		return admin.Node{Admin: answering{state: admin.CopyState{Phase: phase, Exists: true, Blank: blank}, err: err}}
+		services := admin.Local{}
+		mtmpb.RegisterReinitServer(services, answering{state: &mtmpb.CopyState{Phase: mtmpb.CopyPhase(phase), Exists: true, Blank: blank}, err: err})
+		return admin.Node{Admin: admin.Over("test", services)}
 	}
 	fresh, silent := node(admin.CopyWaiting, true, nil), node(0, false, admin.ErrNotReachable)
 	for want, nodes := range map[string][]admin.Node{

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/durable"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/mtm"
+	"mtm/internal/process/durable"
+	"mtm/internal/process/retry"
+	"mtm/operator/runbook"
 )
 
 const (
@@ -112,11 +112,7 @@ func notBlank(n admin.Node, state admin.CopyState) error {
 func inspect(ctx context.Context, n admin.Node) (admin.CopyState, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	calls, ok := n.Admin.(admin.Reiniter)
-	if !ok {
-		return admin.CopyState{}, errors.ErrUnsupported
-	}
-	return calls.InspectCopy(ctx, admin.InspectRequest{})
+	return n.Admin.InspectCopy(ctx, admin.InspectRequest{})
 }
 
 func statusOf(ctx context.Context, n admin.Node) (s standing, err error) {
@@ -184,9 +180,9 @@ func (n *node) create(ctx context.Context, self admin.Node, others []admin.Node)
 }
 
 func (n *node) replicateAll(ctx context.Context, self admin.Node) error {
-	plan, err := runbook.PlanAll(ctx, []admin.Node{self})
+	plan, err := lifecycle.PlanAll(ctx, []admin.Node{self})
 	if err == nil {
-		err = runbook.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
+		err = lifecycle.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
 	}
 	if err != nil {
 		return err

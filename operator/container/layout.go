@@ -1,12 +1,14 @@
 package container
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -14,6 +16,8 @@ import (
 
 const (
 	imageHome   = "/var/lib/postgresql" // the volumes of all versions of the image are at or below it
+	olderVolume = imageHome + "/data"   // the volume of the images before firstInHome
+	firstInHome = 18                    // the first version of PostgreSQL whose image has its volume at imageHome
 	maxSearched = 100_000               // directories of a volume
 
 	// Files that mark a directory as PGDATA.
@@ -24,18 +28,39 @@ const (
 // ofFileSystem are directories that no user has made.
 var ofFileSystem = []string{"lost+found", ".snapshot", ".snapshots", ".zfs"}
 
-// checkLayout fails if PGDATA lacks the data that mark stands for, and another directory of its volume may have them. It changes nothing.
+// checkLayout fails if PGDATA lacks the data that mark stands for, and either another directory of its volume may have them, or new data would not
+// be in the user's volume. It changes nothing.
 func (c *Config) checkLayout(mark string) error {
 	if c.has(preparedMark) || c.has(mark) && !c.has(creatingMark) {
 		return nil
 	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := readMounts()
 	if err != nil {
 		return fmt.Errorf("find the volume of %s: %w", c.data, err)
 	}
 	data := resolved(filepath.Clean(c.data))
-	return searchVolume(volumeOf(data, string(mounts)), data, mark)
+	if err := searchVolume(volumeOf(data, mounts), data, mark); err != nil {
+		return err
+	}
+	return checkKept(data, mounts, os.Getenv)
 }
+
+// checkKept fails if data is not in the volume that the user has mounted for it. The engine would put it into an anonymous volume of the image,
+// which the next container does not get.
+func checkKept(data string, mounts mountPoints, getenv func(string) string) error {
+	volume := getenv("MTM_VOLUME")
+	major, _ := strconv.Atoi(getenv("PG_MAJOR"))
+	if volume == "" && major >= firstInHome && inImageHome(data) && slices.Contains(mounts, olderVolume) {
+		volume = olderVolume // this image does not declare it, so it is the user's
+	}
+	if holder := mounts.holding(data); volume != "" && holder != resolved(filepath.Clean(volume)) {
+		return fmt.Errorf("PGDATA is %s, which is not in the volume at %s, so the data would be lost with the container: mount the volume at %s "+
+			"(MTM_VOLUME in the compose file), or set PGDATA to a directory in the volume", data, volume, cmp.Or(holder, data))
+	}
+	return nil
+}
+
+func inImageHome(path string) bool { return strings.HasPrefix(path+"/", imageHome+"/") }
 
 // resolved follows the links in that part of a path which exists.
 func resolved(path string) string {
@@ -50,24 +75,11 @@ func resolved(path string) string {
 
 // volumeOf is the directory to search: the image's home, where an engine may nest a volume of its own with the user's, or else the mount
 // that holds data. On the container's own file system it is data.
-func volumeOf(data, mountinfo string) string {
-	if strings.HasPrefix(data+"/", imageHome+"/") {
+func volumeOf(data string, mounts mountPoints) string {
+	if inImageHome(data) {
 		return imageHome
 	}
-	const pointField = 4
-	var points []string
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
-	for line := range strings.Lines(mountinfo) {
-		if fields := strings.Split(line, " "); len(fields) > pointField {
-			points = append(points, unescape(fields[pointField]))
-		}
-	}
-	for dir := data; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if slices.Contains(points, dir) {
-			return dir
-		}
-	}
-	return data
+	return cmp.Or(mounts.holding(data), data)
 }
 
 // searchVolume fails at the first directory but data that has mark, or cannot be read. It looks into a linked directory, but not below.

@@ -55,6 +55,33 @@ func TestVolumeOf(t *testing.T) {
 	for data, want := range map[string]string{
 		"/var/lib/postgresql/data": imageHome, "/my disk/18/docker": "/my disk", "/my disk/own": "/my disk/own", "/srv/pg": "/srv/pg",
 	} {
-		require.Equal(t, want, volumeOf(data, mounts))
+		require.Equal(t, want, volumeOf(data, parseMounts(mounts)))
+	}
+}
+
+func TestNewDataMustBeInTheUsersVolume(t *testing.T) {
+	const data18 = imageHome + "/18/docker"
+	both := mountPoints{"/", imageHome, olderVolume}
+	for name, c := range map[string]struct {
+		data, major, volume string
+		mounts              mountPoints
+		advice              string // empty: the node starts
+	}{
+		"15 in compose":            {olderVolume, "15", olderVolume, mountPoints{"/", olderVolume}, ""},
+		"18 in compose":            {data18, "18", imageHome + "/", mountPoints{"/", imageHome}, ""},
+		"15 in the layout of 18":   {imageHome + "/15/docker", "15", "", both, ""},
+		"18 in the layout of 15":   {olderVolume, "18", "", both, ""},
+		"18 in the chart":          {"/data/postgres", "18", "/data", mountPoints{"/", imageHome, "/data"}, ""},
+		"18 with the volume of 15": {data18, "18", "", both, imageHome + " "},
+		"18 with compose's volume": {data18, "18", olderVolume, both, imageHome + " "},
+		"15 with the volume of 18": {olderVolume, "15", imageHome, both, olderVolume + " "},
+		"in no volume":             {"/srv/pg", "15", "/data", mountPoints{"/", "/data"}, "/srv/pg "},
+	} {
+		env := environment{"PG_MAJOR": c.major, "MTM_VOLUME": c.volume}
+		if err := checkKept(c.data, c.mounts, func(name string) string { return env[name] }); c.advice == "" {
+			require.NoError(t, err, name)
+		} else {
+			require.ErrorContains(t, err, "mount the volume at "+c.advice, name)
+		}
 	}
 }

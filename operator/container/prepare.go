@@ -17,10 +17,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/cmd/mtmctl/setup"
-	"mtm/internal/base/durable"
-	"mtm/internal/cluster/movein"
+	"mtm/admin/movein"
+	"mtm/internal/mtm"
+	"mtm/internal/process/durable"
+	"mtm/operator/setup"
 )
 
 // A server that starts is tried after startPoll, and then ever less often, because it logs each try, and a restore may take hours.
@@ -93,12 +93,7 @@ func (n *node) initdb(ctx context.Context) error {
 	if n.password == "" {
 		words = append(words, "--auth", "trust")
 	} else {
-		file := filepath.Join(n.stateDir(), "password")
-		defer func() { _ = os.Remove(file) }()
-		if err := os.WriteFile(file, []byte(n.password+"\n"), 0o600); err != nil {
-			return err
-		}
-		words = append(words, "--auth", n.method, "--pwfile", file)
+		words = append(words, "--auth", n.method, "--pwfile", "/dev/stdin") // a file would leave the password on the disk
 	}
 	if n.walDir != "" {
 		words = append(words, "--waldir", n.walDir)
@@ -107,7 +102,9 @@ func (n *node) initdb(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := command(ctx, env, words...).Run(); err != nil {
+	initdb := command(ctx, env, words...)
+	initdb.Stdin = strings.NewReader(n.password + "\n")
+	if err := initdb.Run(); err != nil {
 		return fmt.Errorf("initdb: %w", err)
 	}
 	if err := n.adoptNewServer(); err != nil {

@@ -5,8 +5,8 @@ import (
 	"os"
 	"time"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/cmd/mtmctl/setup"
 	"mtm/logrep/conninfo"
+	"mtm/operator/setup"
 )
 
 // restoreConfig names the backup from which a new cluster is created.

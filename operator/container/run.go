@@ -20,8 +20,8 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/base/xidskip"
+	"mtm/internal/pg/xidskip"
+	"mtm/internal/process/retry"
 )
 
 const (
@@ -152,6 +152,17 @@ func (n *node) keepDaemon(ctx context.Context, postgres *process, hup <-chan os.
 			}
 		}
 	}
+}
+
+// ForbidCoreFiles does for this process and its children what LimitCORE does in mtmd's unit. mtmd ends a crash with SIGABRT, and its core
+// file would contain passwords and keys. Most engines allow core files by default.
+func ForbidCoreFiles() error {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); err != nil {
+		return err
+	}
+	limit.Cur = 0
+	return syscall.Setrlimit(syscall.RLIMIT_CORE, &limit)
 }
 
 // writeClientPassword lets commands in the container log in at the gateways. The image's PGPASSFILE names the file.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // volumeState is what PGDATA holds.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/pg/xidskip"
 )
 
 // A copy starts at the cluster's transaction IDs. A new node may not call the members, so the one that admits it leaves the ID with its

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin/lifecycle"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 

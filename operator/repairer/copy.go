@@ -9,13 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/admin/overview"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
+	"mtm/operator/runbook"
 )
 
 // stuckWait is how long repair waits for a node to come online, or to say that it cannot.
@@ -129,9 +129,19 @@ func (r *repairer) chooseDonor() {
 	if r.Trust != 0 && r.isTrustedAgainst(outvoted, faulty) {
 		outvoted = 0
 	}
-	if r.result.Donor = r.arbiter("the definitions and tables that still differ", outvoted.Union(faulty), split); r.result.Donor != 0 {
-		r.needsCopy(faulty.Union(r.voters().Unlike(mtm.NodeID(r.result.Donor), differences...)))
+	const subject = "the definitions and tables that still differ"
+	donor := r.arbiter(subject, outvoted.Union(faulty), split)
+	if donor == 0 {
+		return
 	}
+	if !r.DryRun { // else the roles would have been repaired
+		if gainers := r.gainers(donor, r.result.Definitions...); len(gainers) > 0 && donor != r.Trust {
+			r.refuseAccess(subject, donor, gainers)
+			return
+		}
+	}
+	r.result.Donor = donor
+	r.needsCopy(faulty.Union(r.voters().Unlike(mtm.NodeID(donor), differences...)))
 }
 
 // unmended are the definitions that still differ; in a dry run, those that would.

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/blocking"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/definitions"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/pgconf"
+	"mtm/admin"
+	"mtm/admin/definitions"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgconf"
 )
 
 // DefinitionRepair is the change of the definitions of one database on one node.
@@ -49,7 +49,7 @@ func (r *repairer) sourceOf(d verify.Difference, wrong mtm.NodeSet) int {
 		return 0
 	case r.From != 0:
 		return r.From
-	case split:
+	case split, r.isContested(d):
 		return r.Trust
 	case right.Minus(wrong) != 0:
 		return int(right.Minus(wrong).IDs()[0])
@@ -66,6 +66,9 @@ func (r *repairer) planDefinitions(ctx context.Context) (plan []DefinitionRepair
 	for _, d := range differences {
 		source := r.sourceOf(d, wrong)
 		if source == 0 {
+			if r.isContested(d) {
+				r.refuseToGive(d, wrong)
+			}
 			continue
 		}
 		for _, id := range r.voters().Unlike(mtm.NodeID(source), d).IDs() {

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/majority"
-	"mtm/internal/cluster/verify"
+	"mtm/admin"
+	"mtm/admin/majority"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
 )
 
 // fromOneNode is the work of FromOneNode.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/cluster/majority"
-	"mtm/internal/cluster/verify"
+	"mtm/admin/majority"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
 )
 
 // A repair writes rows without PostgreSQL's checks of foreign keys, and decides each table by itself. So it checks the keys: on the rows

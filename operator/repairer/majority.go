@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/majority"
+	"mtm/admin"
+	"mtm/admin/majority"
+	"mtm/internal/mtm"
+	"mtm/internal/text/units"
 	"mtm/proto/mtmpb"
 )
 
@@ -85,6 +85,9 @@ func (r *repairer) planByVote(ctx context.Context) (plan []TableRepair, _ error)
 
 // planTable gives a step for each node that is wrong in a table. If a row stays in dispute, it records a refusal.
 func (r *repairer) planTable(ctx context.Context, t *suspectTable) (plan []TableRepair, err error) {
+	if r.refuseLargeObjects(t) {
+		return nil, nil
+	}
 	var vote admin.Vote
 	var tally admin.Tally
 	var mend *admin.Vote

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
 )
 
 // repairRounds is how often a plan is made and carried out. One repair can bring the next fault to light, as when a table becomes readable,
@@ -28,15 +29,13 @@ func (p Plan) changesSomething() bool {
 
 // inPlace repairs what the last comparison has found, as far as that needs no fresh copy, and compares again.
 func (r *repairer) inPlace(ctx context.Context, planTables func(context.Context) ([]TableRepair, error)) (err error) {
-	var p Plan
-	if roles := r.definitions(true); len(roles) > 0 {
-		if p.RolesFrom = r.From; r.From == 0 {
-			outvoted, split := r.voters().Outvoted(roles...)
-			p.RolesFrom = r.arbiter("the roles", outvoted, split)
-		}
-	}
-	for round, refused := 0, r.result.Refused; round < repairRounds; round, p = round+1, (Plan{}) {
+	for round, refused := 0, r.result.Refused; round < repairRounds; round++ {
+		var p Plan
 		r.result.Refused = slices.Clone(refused)
+		p.RolesFrom = r.planRoles()
+		if round > 0 && !slices.ContainsFunc(r.result.Definitions, verify.Difference.OfGrantors) { // a mended privilege may have another grantor
+			p.RolesFrom = 0
+		}
 		if p.Definitions, err = r.planDefinitions(ctx); err != nil {
 			return err
 		}

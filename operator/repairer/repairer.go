@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
+	"mtm/operator/runbook"
 )
 
 // Options says what to repair, and how.
@@ -88,8 +88,7 @@ func run(ctx context.Context, o Options, mend func(*repairer, context.Context) e
 
 // conn is the connection to a node, for the next call about a database.
 func (r *repairer) conn(id int, database mtm.DatabaseID) *admin.Conn {
-	conn, _ := r.Nodes[id].Admin.(*admin.Conn)
-	return admin.In(conn, database)
+	return admin.In(r.Nodes[id].Admin, database)
 }
 
 // compare reads the incidents first: a later one may concern a table that is compared already.

@@ -3,8 +3,8 @@ package repairer
 import (
 	"slices"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/verify"
+	"mtm/admin"
+	"mtm/admin/verify"
 )
 
 // Report is the last comparison, and what was changed before and after it. With DryRun, nothing was.

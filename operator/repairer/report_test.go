@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/verify"
+	"mtm/admin/verify"
 )
 
 // A comparison may find nothing in a table that an incident names.

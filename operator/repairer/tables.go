@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/units"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/verify"
+	"mtm/admin"
+	"mtm/admin/verify"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/text/units"
 )
 
 // TableName is a table of any replicated database.

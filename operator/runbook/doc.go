@@ -1,5 +1,5 @@
-// Package runbook has the procedures on a cluster that only mtmctl runs: reinit, a forced quorum, a change of addresses, the replication
-// of all databases, and the check before a node is dropped. Each has a plan, whose making changes nothing.
+// Package runbook has the procedures on a cluster that only mtmctl runs: reinit, a forced quorum, a change of addresses, and the
+// check before a node is dropped. Each has a plan, whose making changes nothing.
 //
 // It never talks to PostgreSQL; each node's mtmd does.
 package runbook

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
+	"mtm/internal/mtm"
 )
 
 // This file drives a forced quorum. It keeps no state: after a crash, the nodes' reports say what is left to do.

@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"slices"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 )
 
 // Address is a node's entry in the list that all nodes keep.
@@ -35,7 +35,7 @@ type Move struct {
 }
 
 // PlanMove checks that each of moved answers at its new address. It changes nothing. dial prepares to call a further node.
-func PlanMove(ctx context.Context, moved []admin.Node, dial func(Address) (admin.Caller, error)) (Move, error) {
+func PlanMove(ctx context.Context, moved []admin.Node, dial func(Address) (*admin.Conn, error)) (Move, error) {
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.PrecheckWait)
 	defer cancel()
 	plan, known := Move{Away: []int{}, tell: slices.Clone(moved)}, map[int]Address{}
@@ -108,7 +108,7 @@ func (m Move) Apply(ctx context.Context) error {
 		}
 		for _, a := range m.Nodes {
 			if !slices.Contains(theirs.Nodes, a) {
-				return fmt.Errorf("node %d has not taken the address of node %d: upgrade its mtmd if that is older, and run the command again", n.ID, a.ID)
+				return fmt.Errorf("node %d has not taken the address of node %d: run the command again", n.ID, a.ID)
 			}
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/mtm"
 )
 
 // standing is what a node's status says of its place in the cluster.

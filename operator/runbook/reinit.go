@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 )
 
 // Reinit carries out a plan of PlanReinit, and returns when node serves again. After an error a new plan continues the work.
@@ -49,9 +49,11 @@ func Reinit(ctx context.Context, node admin.Node, plan ReinitPlan, o ReinitOptio
 			return err
 		}
 	}
+	o.Renewal = true
 	if checks, err := lifecycle.PrecheckAddWith(ctx, node, plan.peers, o.AddOptions); err != nil {
 		return fmt.Errorf("node %d is dropped and empty, and cannot be added yet:\n%s", node.ID, lifecycle.Failed(checks)) // not ErrPrecheck: something was changed
 	}
+	o.Former = true
 	return lifecycle.Add(ctx, node, plan.peers, o.AddOptions)
 }
 
@@ -102,8 +104,7 @@ func discard(ctx context.Context, node admin.Node, req admin.DiscardRequest, o R
 	if _, err := awaitCopy(ctx, node, admin.InspectRequest{}, o); err != nil {
 		return err
 	}
-	calls, _ := node.Admin.(admin.Reiniter) // awaitCopy has checked that
-	refused := calls.DiscardCopy(ctx, req)
+	refused := node.Admin.DiscardCopy(ctx, req)
 	if refused != nil && !errors.Is(refused, admin.ErrNotReachable) { // the order may cut off its own answer
 		return fmt.Errorf("node %d keeps its old copy: %w", node.ID, refused)
 	}

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/pgconf"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/xidskip"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -172,12 +172,6 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node admin.Node, nodes in
 	if state.SystemIdentifier == "" {
 		return state.Checks, donors, nil
 	}
-	if state.Exists && !state.Blank && !slices.ContainsFunc(state.Checks, func(c admin.Check) bool { return c.Name == admin.CheckOwnData }) {
-		unknown := required(admin.CheckOwnData, false, "its mtmd is too old to tell whether it has large objects or other data that no other node has",
-			"upgrade that mtmd first, or save such data with pg_dump")
-		unknown.Severity = string(schema.Warning)
-		state.Checks = append(state.Checks, unknown)
-	}
 	if nextXID > xidskip.Far {
 		state.Checks = append(state.Checks, lifecycle.CheckXIDs(node.ID, lifecycle.NextXID(ctx, node), nextXID)...)
 	}
@@ -196,7 +190,7 @@ func compareCopy(state admin.CopyState, donor schema.Facts, all map[mtm.NodeID]s
 	sorts := required("same_collation_version", state.Locale != admin.LocaleOf(donor) || state.CollationVersion == donor.CollationVersion,
 		fmt.Sprintf("%q here, %q in the cluster", state.CollationVersion, donor.CollationVersion), "use the same operating system release on all nodes")
 	strangers := slices.DeleteFunc(slices.Clone(state.Roles), func(role string) bool { return slices.Contains(donor.Roles, role) })
-	roles := required("same_roles", len(strangers) == 0, "roles that the cluster lacks, and that stay: "+strings.Join(strangers, ", "),
+	roles := required("same_roles", len(strangers) == 0, "roles that the cluster lacks, and that stay but cannot log in: "+strings.Join(strangers, ", "),
 		"if they were dropped while the node was away, drop them afterwards on a direct connection to its database template1")
 	zones := required("same_time_zones", state.ZoneRules == "" || donor.ZoneRules == "" || state.ZoneRules == donor.ZoneRules,
 		fmt.Sprintf("rules %s here, %s in the cluster", state.ZoneRules, donor.ZoneRules), pgconf.FixSurroundings(pgconf.ZoneRules))
@@ -206,14 +200,10 @@ func compareCopy(state admin.CopyState, donor schema.Facts, all map[mtm.NodeID]s
 
 // awaitCopy inspects the node. It waits reachWait for its mtmd to answer, and until ctx ends while that discards its copy.
 func awaitCopy(ctx context.Context, node admin.Node, req admin.InspectRequest, o ReinitOptions) (admin.CopyState, error) {
-	calls, ok := node.Admin.(admin.Reiniter)
-	if !ok {
-		return admin.CopyState{}, errors.New("the connection to the node does not support reinit")
-	}
 	heard, said := time.Now(), ""
 	for {
 		asking, cancel := context.WithTimeout(ctx, lifecycle.PrecheckWait)
-		state, err := calls.InspectCopy(asking, req)
+		state, err := node.Admin.InspectCopy(asking, req)
 		cancel()
 		line := said
 		switch {

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 )
 
 // Rehearse adds the outcome of a rehearsal to the checks of a plan that is met, as a dry run does. The error is nil or ErrPrecheck.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
 	"mtm/sql/schema"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/jackc/pgpassfile"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/pg/pgname"
 	"mtm/referee"
 )
 

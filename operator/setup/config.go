@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -12,54 +11,41 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/internal/base/conffile"
+	"mtm/admin/conffile"
 	"mtm/logrep/conninfo"
-
-	"github.com/pelletier/go-toml/v2"
 )
 
 const (
 	defaultCluster = "mtm"
 	defaultDataDir = "/var/lib/mtm"
-	byteOrderMark  = "\uFEFF"
 	configHeader   = "# Settings of mtmd; \"mtmd --help\" lists all. mtmctl setup keeps what is set here.\n"
 )
 
 // configFile is mtmd.toml, and the lines that setup adds to it.
 type configFile struct {
-	path   string
-	text   []byte            // nil: there is no file
-	values map[string]string // top-level keys, with those that are added
-	added  []string          // keys
-	lines  []string          // their lines
+	path    string
+	text    []byte            // nil: there is no file
+	decoded string            // text in UTF-8, without a byte order mark
+	values  map[string]string // top-level keys, with those that are added
+	added   []string          // keys
+	lines   []string          // their lines
 }
 
 func readConfig(path string) (*configFile, error) {
 	c := &configFile{path: path, values: map[string]string{}}
-	var err error
-	if c.text, err = conffile.Read(path); errors.Is(err, os.ErrNotExist) {
+	file, err := conffile.Read(path)
+	if _, unreadable := errors.AsType[*os.PathError](err); errors.Is(err, os.ErrNotExist) {
 		return c, nil
+	} else if unreadable {
+		return nil, err
 	} else if err != nil {
-		return nil, fmt.Errorf("configuration file %s: %w", path, err)
+		return nil, refuse("%w", err)
 	}
-	if line, err := conffile.Check(string(c.text)); err != nil {
-		return nil, refuse("%s, line %d: %w", path, line, err)
-	}
-	var values map[string]any
-	if err := toml.Unmarshal(bytes.TrimPrefix(c.text, []byte(byteOrderMark)), &values); err != nil {
-		if syntax, ok := errors.AsType[*toml.DecodeError](err); ok {
-			line, _ := syntax.Position()
-			path = fmt.Sprintf("%s, line %d", path, line)
-		}
-		return nil, refuse("%s: %w", path, err)
-	}
-	for key, value := range values {
-		c.values[strings.ToLower(key)] = fmt.Sprint(value)
-	}
+	c.text, c.decoded, c.values = file.Content, file.Text, file.Values.Given()
 	return c, nil
 }
 
-func (c *configFile) isReferee() bool { return c.values["referee"] == "true" }
+func (c *configFile) isReferee() bool { return c.values["referee"] == conffile.BeReferee }
 
 // name is the name that the machine's certificate must have; empty if the file does not say what the machine is.
 func (c *configFile) name() string {
@@ -143,5 +129,5 @@ func (c *configFile) completed() []byte {
 	if c.text == nil {
 		return []byte(configHeader + text)
 	}
-	return []byte(text + "\n" + strings.TrimPrefix(string(c.text), byteOrderMark))
+	return []byte(text + "\n" + c.decoded)
 }

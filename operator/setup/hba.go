@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/cluster/movein"
+	"mtm/admin/movein"
 )
 
 const (

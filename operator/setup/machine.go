@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/logrep/conninfo"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/cluster/movein"
+	"mtm/admin/movein"
 	"mtm/sql/schema"
 )
 
@@ -63,8 +63,9 @@ func (m *Machine) planRules(inUse bool) error {
 		return err
 	}
 	rules, detail := movein.Derived{Lines: movein.OpenRules}, "create; the server is new, so whoever knows a password may connect"
-	if !server.IsNew() || m.pg.database != nil && !m.pg.database.Empty() {
-		rules = movein.Derive(server.Rules, movein.TLS{Certificate: c.values["client_tls_cert"] != "", ClientCAs: c.values["client_tls_ca"] != ""})
+	if !m.pg.isNew() {
+		server.TLS.ClientCAs = server.TLS.ClientCAs || c.values["client_tls_ca"] != ""
+		rules = movein.Derive(server.Rules, server.TLS)
 		detail = "create from pg_hba.conf; copy it to the machines that you add"
 	}
 	for _, note := range rules.Notes {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/cluster/movein"
+	"mtm/admin/movein"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )
@@ -124,6 +124,9 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 	}
 	pg.planDatabase()
 	if err := pg.planHBA(ctx); err != nil {
+		return err
+	}
+	if err := pg.planPort(ctx); err != nil {
 		return err
 	}
 	m.checks = append(m.checks, m.checkLogin)

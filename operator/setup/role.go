@@ -17,7 +17,7 @@ import (
 	"github.com/xdg-go/stringprep"
 	"golang.org/x/text/unicode/norm"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // PostgreSQL's defaults for a SCRAM secret.

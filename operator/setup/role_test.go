@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
 )
 
 func TestSecretsAreThoseOfPostgreSQL(t *testing.T) {

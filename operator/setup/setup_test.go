@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 )
 
 // The changes to PostgreSQL and the service are tested in testcluster/manual.
@@ -85,13 +85,18 @@ func TestConfigurationIsCompleted(t *testing.T) {
 	require.Equal(t, []string{b.Database, b.Password}, []string{login.Database, login.Password})
 
 	const own = "node_id = 1 # mine\r\ndata_dir = '/srv'\r\n[peers]\r\n2 = 'x:1'"
-	c, err = complete(byteOrderMark + own)
+	c, err = complete("\uFEFF" + own)
 	require.NoError(t, err)
 	require.True(t, strings.HasSuffix(string(c.text), "\n"+own))
 	require.Subset(t, c.values, map[string]string{"data_dir": "/srv", "referee": "db3:7433"})
 	require.NotContains(t, c.values, "listen", "a node that listens on loopback must not be exposed")
 
+	c, err = complete("node_id = 1\njournal_retention = 32GB\ntrust_remote = off")
+	require.NoError(t, err, "it reads what mtmd reads")
+	require.Subset(t, c.values, map[string]string{"journal_retention": "32GB", "trust_remote": "false"})
+
 	for text, message := range map[string]string{
+		"referee = on": "configures referee", "hba_file = ['x']": "line 1: setting hba_file is a list", "listen = 'db1'": "host:port",
 		"node_id = 2": "configures node-2", "referee = true": "configures referee", "node_id = 0": "contradicts", "cluster = 'x'": `cluster "x"`, "\na b": "line 2",
 	} {
 		_, err := complete(text)

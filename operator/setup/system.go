@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // account is a user of the operating system.

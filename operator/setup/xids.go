@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm/internal/base/xidskip"
+	"mtm/internal/pg/xidskip"
 )
 
 // isBehind reports whether the server has yet to reach the transaction ID target. setup moves only one that is no node and has no tables

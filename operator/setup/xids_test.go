@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )

@@ -8,8 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/teardown"
+	"mtm/admin"
 	"mtm/sql/schema"
 )
 
@@ -23,6 +22,8 @@ type Server struct {
 	Name              string `json:"server"`
 	admin.Uninstaller `json:"-"`
 	admin.Installation
+
+	direct bool // it is reached without an mtmd
 }
 
 // serves reports whether its mtmd may still commit.
@@ -33,8 +34,10 @@ func (s Server) serves() bool {
 // Options say how the servers are left.
 type Options struct {
 	Decisions schema.Decisions
-	KeepModes bool              // as in schema.Removal
-	Progress  func(line string) // is called before each step
+	KeepModes bool // as in schema.Removal
+	// Whole demands of a restored server that it has all commits which were acknowledged before its recovery target.
+	Whole    bool
+	Progress func(line string) // is called before each step
 }
 
 // Plan is what Run will do. It must not run if there are problems.
@@ -52,9 +55,7 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 	for i := range p.Servers {
 		s := &p.Servers[i]
 		var err error
-		if s.Installation, err = inspectSteady(ctx, *s); errors.Is(err, admin.ErrTooOld) {
-			return nil, fmt.Errorf("%w; or stop mtmd on all nodes, and use --url", err)
-		} else if err != nil {
+		if s.Installation, err = inspectSteady(ctx, *s); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Name, err)
 		}
 		s.Prepared = slices.DeleteFunc(s.Prepared, func(t schema.PreparedTransaction) bool { return s.serves() && t.Name == "" }) // mtmd finishes them
@@ -73,12 +74,11 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 
 // inspectSteady gives an mtmd a moment to get where it is going, and PostgreSQL to end the sessions of one that has stopped.
 func inspectSteady(ctx context.Context, s Server) (in admin.Installation, err error) {
-	_, direct := s.Uninstaller.(teardown.Direct)
 	patience, cancel := context.WithTimeout(ctx, changeWait)
 	defer cancel()
 	_ = poll(patience, func() error { // the last inspection counts
 		in, err = inspect(ctx, s)
-		starting := !direct && errors.Is(err, admin.ErrNotReachable)
+		starting := !s.direct && errors.Is(err, admin.ErrNotReachable)
 		if starting || in.Membership == admin.MemberOffline || in.Running && in.Membership == admin.MemberNone {
 			return admin.ErrNotReachable
 		}
@@ -121,6 +121,9 @@ func (p *Plan) checkServer(s Server) {
 		if t.Ending == schema.EndUndecided {
 			p.refuse(s, fmt.Sprintf("role %s has prepared transaction %q, and not ended it. Ask its transaction manager, then name it in --commit or --rollback.", t.Owner, t.Name))
 		}
+	}
+	if problem := missingCommits(s.Inventory); problem != "" && p.opts.Whole {
+		p.refuse(s, problem)
 	}
 	if p.opts.KeepModes && s.Installed && s.Slots > 0 {
 		p.Warnings = append(p.Warnings, s.Name+": the server has mtm's replication slot, which a base backup lacks. Unless it was restored from a "+

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/sql/schema"
 )
 

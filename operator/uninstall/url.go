@@ -7,11 +7,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/teardown"
-	"mtm/logrep"
+	"mtm/admin"
+	"mtm/admin/teardown"
+	"mtm/internal/network/remote"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/conninfo"
 )
 
 // connectWait bounds a connection attempt whose connection string sets no limit.
@@ -21,7 +21,7 @@ const connectWait = 10 * time.Second
 func AtURL(url string) (Server, error) {
 	cfg, err := pgx.ParseConfig(url)
 	if err != nil {
-		return Server{}, logrep.HideConnInfo(err)
+		return Server{}, conninfo.Hide(err)
 	}
 	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
 	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // no operator of a user's may run in a superuser's session
@@ -29,7 +29,7 @@ func AtURL(url string) (Server, error) {
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectWait
 	}
-	return Server{Name: fmt.Sprintf("%s:%d", cfg.Host, cfg.Port), Uninstaller: teardown.Direct(func(ctx context.Context) (*pgx.Conn, error) {
+	return Server{Name: fmt.Sprintf("%s:%d", cfg.Host, cfg.Port), direct: true, Uninstaller: teardown.Direct(func(ctx context.Context) (*pgx.Conn, error) {
 		cfg := cfg.Copy()
 		conn, err := pgpool.Shielded(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 		if err != nil {

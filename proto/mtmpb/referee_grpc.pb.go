@@ -52,16 +52,15 @@ func (c *refereeClient) Ask(ctx context.Context, in *RefereeRequest, opts ...grp
 }
 
 // RefereeServer is the server API for Referee service.
-// All implementations must embed UnimplementedRefereeServer
+// All implementations should embed UnimplementedRefereeServer
 // for forward compatibility.
 //
 // Referee is the third, data-less vote. The caller proves by its certificate that it is node.
 type RefereeServer interface {
 	Ask(context.Context, *RefereeRequest) (*RefereeAnswer, error)
-	mustEmbedUnimplementedRefereeServer()
 }
 
-// UnimplementedRefereeServer must be embedded to have
+// UnimplementedRefereeServer should be embedded to have
 // forward compatible implementations.
 //
 // NOTE: this should be embedded by value instead of pointer to avoid a nil
@@ -71,8 +70,7 @@ type UnimplementedRefereeServer struct{}
 func (UnimplementedRefereeServer) Ask(context.Context, *RefereeRequest) (*RefereeAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method Ask not implemented")
 }
-func (UnimplementedRefereeServer) mustEmbedUnimplementedRefereeServer() {}
-func (UnimplementedRefereeServer) testEmbeddedByValue()                 {}
+func (UnimplementedRefereeServer) testEmbeddedByValue() {}
 
 // UnsafeRefereeServer may be embedded to opt out of forward compatibility for this service.
 // Use of this interface is not recommended, as added methods to RefereeServer will

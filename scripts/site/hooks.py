@@ -21,16 +21,26 @@ def resolve(source, link):
     return posixpath.normpath(posixpath.join(posixpath.dirname(source), link))
 
 
+def navigation(index):
+    """Returns an entry for each section of an index, with the pages in the first column of its table."""
+    entries = []
+    for part in (ROOT / index).read_text().split("\n## ")[1:]:
+        rows = re.findall(r"^\| \[([^]]+)\]\(([^)]+)\)", part, re.M)
+        entries.append({part.partition("\n")[0]: [{title: in_site(resolve(index, link))} for title, link in rows]})
+    return entries
+
+
 def on_config(config):
     config["mdx_configs"]["toc"]["slugify"] = lambda title, _: re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")  # as on GitHub
-    config["nav"] = [{"Contents": "README.md"}]
-    for part in (ROOT / "docs/README.md").read_text().split("\n## ")[1:]:
-        rows = re.findall(r"^\| \[([^]]+)\]\(([^)]+)\)", part, re.M)
-        config["nav"].append({part.partition("\n")[0]: [{title: in_site(resolve("docs/", link))} for title, link in rows]})
+    config["nav"] = [
+        {"Contents": "README.md"},
+        *navigation("docs/README.md"),
+        {"Contribute": [{"Contents": "contributing/README.md"}, *navigation("docs/contributing/README.md")]},
+    ]
 
 
 def on_files(files, config):
-    for page in sorted([*ROOT.glob("*.md"), *ROOT.glob("*/DESIGN.md"), ROOT / "internal/node/fault/README.md", ROOT / "sql/testdata/README.md"]):
+    for page in sorted([*ROOT.glob("*.md"), *ROOT.glob("*/DESIGN.md"), ROOT / "daemon/fault/README.md", ROOT / "sql/testdata/README.md"]):
         file = File(in_site(page.relative_to(ROOT).as_posix()), config["docs_dir"], config["site_dir"], False)
         file.abs_src_path = str(page)
         files.append(file)

@@ -1,4 +1,4 @@
-# make docs builds the manual with this. hooks.py takes the navigation from docs/README.md.
+# make docs builds the manual with this. hooks.py takes the navigation from docs/README.md and docs/contributing/README.md.
 site_name: mtm
 docs_dir: ../../docs
 site_dir: ../../dist/manual

@@ -1,5 +1,5 @@
 // Package channel is mtmd's side of the channel by which SQL functions ask it. sql/schema/channel.sql is the other side and has the format,
-// and docs/design-sql.md has the design.
+// and docs/contributing/design-sql.md has the design.
 //
 // A mailbox is a file of PostgreSQL's with one line, which mtmd reads and writes by SQL. A process writes its Request into one, announces the
 // request's Address, and waits for a line in another. The receiver is the Desk of the database, or the gateway of the process's session.

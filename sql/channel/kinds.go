@@ -10,6 +10,7 @@ const (
 	Numbers  Kind = "numbers"  // allocate a Reservation
 	Locks    Kind = "locks"    // the answer is a View of mtm.locks
 	Sessions Kind = "sessions" // the answer is a View of mtm.sessions
+	Route    Kind = "route"    // of the cluster; the answer is a string
 
 	AddNode    Kind = "add_node"    // begin a job that adds the node in a string
 	DropNode   Kind = "drop_node"   // begin a job that drops the node in an integer

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // MaxContent is the most bytes of JSON in a line. mtm.request has the same bound.

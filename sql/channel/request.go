@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // The notices by which a process calls its gateway, which keeps them from the client.

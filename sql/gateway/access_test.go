@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/sql/gateway/hba"
 )
 
@@ -51,9 +51,9 @@ func rules(t *testing.T, text string) hba.Rules {
 }
 
 // startWith is start for a gateway with that Access.
-func startWith(t *testing.T, a Access, change ...func(*Config)) *harness {
+func startWith(t *testing.T, a hba.Access, change ...func(*Config)) *harness {
 	h := start(t, change...)
-	h.SetAccess(func() Access { return a })
+	h.SetAccess(a)
 	return h
 }
 
@@ -102,7 +102,7 @@ func TestRulesDecideWhoGetsIn(t *testing.T) {
 	own, _ := ca.issue("postgres")
 	other, _ := ca.issue("other")
 	forged, _ := newAuthority(t).issue("postgres")
-	h := startWith(t, Access{Certificate: server, ClientCAs: ca.pool(), Rules: rules(t, `
+	h := startWith(t, hba.Access{Certificate: server, ClientCAs: ca.pool(), Rules: rules(t, `
 		host      all         +outer_group all           reject
 		hostssl   postgres    all          127.0.0.2/32  scram-sha-256
 		hostnossl all         all          127.0.0.3/32  md5
@@ -183,8 +183,8 @@ func (fromAfar) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0,
 
 func TestTrustRuleAdmitsRemoteClient(t *testing.T) {
 	h := start(t)
-	for want, a := range map[string]Access{"28000": {}, "": {Rules: rules(t, "host all postgres 192.0.2.0/24 trust")}} {
-		h.SetAccess(func() Access { return a })
+	for want, a := range map[string]hba.Access{"28000": {}, "": {Rules: rules(t, "host all postgres 192.0.2.0/24 trust")}} {
+		h.SetAccess(a)
 		client, server := net.Pipe()
 		h.background(func() { h.connection(t.Context(), fromAfar{server}) })
 		conf, err := pgconn.ParseConfig(h.url("postgres"))

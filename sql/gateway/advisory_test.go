@@ -17,7 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // advisoryManager is a lock manager in which another node holds the keys of remote.
@@ -28,6 +28,10 @@ type advisoryManager struct {
 	waiting int
 	refuse  *mtm.Error
 	after   mtm.GID // of the last Release
+}
+
+func newAdvisoryManager() *advisoryManager {
+	return &advisoryManager{held: map[advisoryGrant]bool{}, remote: map[string]chan struct{}{}}
 }
 
 type advisoryGrant struct {
@@ -126,11 +130,21 @@ const advisoryCode = `create schema al;
 	create function al.keeps(k int) returns int language plpgsql as $$ begin perform pg_advisory_lock(k); return 1; end $$;
 	create function al.unlocks(k int) returns bool language plpgsql as $$ begin return pg_advisory_unlock(k); end $$`
 
+func (*advisoryManager) AdvisoryElsewhere(context.Context) ([]mtm.AdvisoryLock, error) {
+	return nil, nil
+}
+
+func (*advisoryManager) ReadersElsewhere(context.Context, []mtm.TableName) []mtm.LockOwner {
+	return nil
+}
+
 // withAdvisoryLocks starts a gateway whose advisory locks are cluster-wide while on is true.
 func withAdvisoryLocks(t *testing.T) (h *harness, m *advisoryManager, on *atomic.Bool) {
-	m, on = &advisoryManager{held: map[advisoryGrant]bool{}, remote: map[string]chan struct{}{}}, &atomic.Bool{}
+	m, on = newAdvisoryManager(), &atomic.Bool{}
 	on.Store(true)
-	h = start(t, func(c *Config) { c.Locks, c.ClusterLocks, c.Catalog = m, on.Load, func() any { return 1 } })
+	h = start(t, func(c *Config) {
+		c.Locks, c.OtherLocks, c.ClusterLocks = m, m, on.Load
+	})
 	h.run(t, advisoryCode, "drop schema al cascade")
 	fresh(t, h)
 	return h, m, on
@@ -304,7 +318,7 @@ func TestTransactionsCarryTheirAdvisoryLocks(t *testing.T) {
 	mustExec(t, stream)(`create table al.fired (a int);
 		create function al.fires() returns trigger language plpgsql as $$ begin perform al.locks(new.a); return new; end $$;
 		create constraint trigger fires after insert on al.fired initially deferred for each row execute function al.fires()`)
-	h = start(t, func(c *Config) { c.ClusterLocks, c.Catalog = func() bool { return true }, func() any { return 1 } })
+	h = start(t, func(c *Config) { c.ClusterLocks = func() bool { return true } })
 	for range 2 { // the second time with PREPARE TRANSACTION in the same write
 		require.Equal(t, "6E", carried(h, "insert into al.fired values (6)"))
 	}

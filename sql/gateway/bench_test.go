@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testpg"
+	"mtm/internal/testutil/testsize"
 )
 
 // TestBenchmark prints what pgbench makes of PostgreSQL and of the gateway, in turns. MTM_BENCH is the seconds that each

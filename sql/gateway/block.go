@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 )
 

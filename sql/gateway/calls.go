@@ -5,8 +5,9 @@ import (
 	"context"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
@@ -74,7 +75,8 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		err = d.catchUp(ctx, c)
 	case session.Inspect:
 		d.features.refresh()
-		if r.Check, r.OK = db.catalog.Check(), db.catalog.Reads(); c.DDL {
+		r.Outdated = db.catalog.RequireSchema()
+		if c.DDL {
 			r.Events = db.catalog.Events()
 		} else {
 			db.catalog.Current()
@@ -84,46 +86,39 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 	case session.ReadTemporary:
 		r.Private = db.catalog.Private(c.Schema)
 	case session.Audit:
-		if db.audit != nil {
-			r.OK, err = db.audit(ctx, c.XID)
-		}
+		r.OK, err = db.conf.Audit(ctx, c.XID)
 	case session.LargeObjects:
-		r.Parts, err = db.large.LargeObjects(ctx, c.XID)
+		r.Parts, err = db.conf.LargeObjects.LargeObjects(ctx, c.XID)
 	case session.NextPart:
 		r.Value, err = c.Of(ctx)
 	case session.CheckCursors:
 		r.Err = db.catalog.CheckHeldCursors(c.Answer)
 	case session.CopyProcedures:
-		if db.lookups != nil {
-			r.Hooks, err = c.For.Hook(context.WithoutCancel(ctx), db.lookups)
-		}
+		r.Hooks, err = c.For.Hook(context.WithoutCancel(ctx), db.lookups)
 	case session.BeginCall:
 		r.Call, err = srv.callSlots.Begin(context.WithoutCancel(ctx), d.login.Key.PID, db.signals)
 		d.features.call = r.Call
 	case session.Permit:
-		if orders, has := commits.(Orders); has && c.Order != nil {
-			r.GID, err = orders.PermitOrder(ctx, c.Age, *c.Order)
-		} else {
-			r.GID, err = commits.Permit(ctx, c.Age)
-		}
-		if d.features.refresh(); db.conf.Writer != nil {
-			d.features.drawn.Note(db.conf.Writer())
-		}
+		r.GID, err = d.permit(ctx, c)
+		d.features.refresh()
+		d.features.drawn.Note(db.conf.Writer())
 	case session.Report:
 		if db.catalog.Learn(c.Lessons); c.Before != nil {
 			r.Err = c.Before()
 		}
 		commits.Prepared(c.GID, c.Err, c.Unknown)
 	case session.Held:
-		commits.Held(c.GID, c.XID, func(o Order) { d.input(bystander, func(s *session.Session) { s.Order(c.GID, session.Order(o)) }) })
+		commits.Held(c.GID, c.XID, func(o api.Order) { d.input(bystander, func(s *session.Session) { s.Order(c.GID, o) }) })
 	case session.Obeyed:
-		commits.Obeyed(c.GID, Order(c.Order))
+		commits.Obeyed(c.GID, c.Order)
 	case session.Gone:
+		d.notifier.gone = c.GID
 		commits.Gone(c.GID, c.XID, c.RolledBack)
 	case session.Outcome:
 		if r.Err = commits.Wait(ctx, c.GID); r.Err == nil {
 			srv.commitTime.Store(int64(srv.pace().After(time.Since(c.Since))))
 		}
+		d.decided(c.GID, r.Err)
 	case session.AwaitTurn:
 		r.OK, r.Err = awaitTurn(ctx, jobConn{d}, c)
 	case session.Pause:
@@ -132,6 +127,8 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		}
 	case session.AwaitWinner:
 		r.OK, r.Err = srv.winners.Wait(ctx, jobConn{d}, d.login.Key.PID, winner.Loss{Err: c.Lost, Waited: c.Waited, Passed: c.Passed})
+	case session.Tell:
+		db.tell(ctx, c.Draws)
 	case session.Run:
 		r.Err = c.Job(ctx, jobConn{d})
 	}
@@ -139,6 +136,18 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		r.Err = wire.AsError(err)
 	}
 	return r
+}
+
+// permit asks for the right to prepare the session's transaction.
+func (d *driver) permit(ctx context.Context, c session.Permit) (mtm.GID, error) {
+	if e := d.quarantinesCommit(); e != nil {
+		return mtm.GID{}, e
+	}
+	commits := d.db.conf.Commits
+	if c.Order != nil {
+		return commits.PermitOrder(ctx, c.Age, *c.Order)
+	}
+	return commits.Permit(ctx, c.Age)
 }
 
 // jobConn implements plan.Conn.

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // TestPipelinedCommitWithoutPermit: no ReadyForQuery has announced the block when its COMMIT is refused.

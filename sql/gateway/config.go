@@ -3,98 +3,162 @@ package gateway
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"log/slog"
+	"reflect"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/sql/gateway/api"
+	"mtm/sql/gateway/hba"
+	"mtm/sql/gateway/internal/catalog"
 )
 
-// Config says how a Server listens, and what it stands in front of. Listen, Backend and Commits are required.
+// Config says how a Server listens, and what it stands in front of. New refuses a Config that lacks a field, unless the field is tagged optional.
 type Config struct {
-	Listen   []string    // TCP addresses, "host:port"
-	Backend  string      // PostgreSQL: "host:port", or the path of its Unix socket ("/run/postgresql/.s.PGSQL.5432")
-	Database string      // the database that is replicated; sessions of others pass through. Empty: all are
-	Commits  Commits     // the rest of mtm
-	TLS      *tls.Config // for clients; nil: TLS is declined. Server sets its ALPN
+	Listen []string // TCP addresses, "host:port"
 	// LeaderListen has further TCP addresses. A client that connects to one of them gets mtm.route = leader, unless its startup packet
 	// sets mtm.route.
-	LeaderListen []string
-	// BackendTLS is for the connection to PostgreSQL; nil: plain. PostgreSQL must then speak TLS. Its certificates are never shown.
-	BackendTLS *tls.Config
-	// Connect opens a superuser's connection to Database, by which the gateway reads pg_hba.conf, settings and the catalog. nil: it reads
-	// none of them, and on a Unix socket, where it cannot tell trust from peer then, lets nobody in without a password.
-	Connect func(context.Context) (*pgx.Conn, error)
-	// Node is named in the notice that follows ALTER SYSTEM. 0: there is none.
+	LeaderListen []string `gateway:"optional"`
+	Backend      string   // PostgreSQL: "host:port", or the path of its Unix socket ("/run/postgresql/.s.PGSQL.5432")
+	// BackendTLS is set if PostgreSQL must speak TLS. Its certificates are never shown.
+	BackendTLS *tls.Config `gateway:"optional"`
+	// Database names the main database, which DatabaseConfig describes.
+	Database string
+	DatabaseConfig
+	// Databases manages the other replicated databases. Sessions of an unreplicated one pass through.
+	Databases Databases
+	// Excluded reports whether a database is unreplicated on purpose. If not, a session in it is warned at its first write.
+	Excluded func(database string) bool
+	// Founder creates the cluster when a client of the main database calls mtm.init_cluster().
+	Founder api.Founder
+	// Node is named in the notice that follows ALTER SYSTEM.
 	Node mtm.NodeID
+
+	// Access gives, cheaply, the rules for each new connection.
+	Access func() hba.Access
 	// TrustRemote lets in clients of other machines of whom pg_hba.conf asks nothing.
-	TrustRemote bool
-	// RetryAutocommit is how often a statement outside a block is tried again after 40001. 0: never.
-	RetryAutocommit int
-	// SlowStatement is how long a statement may run with the right to prepare in its hands; past that it is started
-	// again without, so that it stands in nobody's way. 0: 20 ms.
-	SlowStatement time.Duration
-	// StartupTimeout bounds what comes before the first statement, as authentication_timeout does. 0: 60 s.
-	StartupTimeout time.Duration
-	// Asked is told when a session has put a question to the daemon (package schema, Desk); it must not block. nil: nobody is.
-	Asked func()
-	// Everywhere has the other nodes run what this one has run, and waits for them; it says what failed. nil: nobody does.
-	Everywhere func(ctx context.Context, o Reindex) []*mtm.Error
-	// Analyze has the other nodes repeat ANALYZE, waits for them, and returns a warning for each that failed. nil: statistics stay local.
-	Analyze func(context.Context, Analyze) []*mtm.Error
-	// ReindexFailed is told when REINDEX CONCURRENTLY failed here, or was cancelled; it must not block. nil: nobody is.
-	ReindexFailed func()
-	// StorageError is told when a statement fails in PostgreSQL's storage layer; it must not block. nil: nobody is.
-	StorageError func(error)
-	// Ending is called before a session's PostgreSQL process is ended because the node stops, and may wait a little, so that not all end
-	// at once; nil: nothing is.
-	Ending func()
-	// Cancel has PostgreSQL cancel what process pid runs, before it returns. If it fails, a cancel request does that, which costs a new
-	// PostgreSQL process. nil: always.
-	Cancel func(pid int32) error
-	// Token gives a token (mtm.TokenPrefix) by which capture knows one message as the gateway's; nil: none is believed.
-	Token func() string
-	// Channels learns what clients LISTEN to; nil: nobody does.
-	Channels Channels
-	// Locks grants locks that hold on all nodes; nil: all locks are local.
-	Locks Locks
-	// Reserve begins a Reservation for the transaction of process pid; nil, or without Locks: tables are locked on this node only.
-	Reserve func(pid int32) Reservation
-	// OldestUser returns the age of the oldest transaction that has a lock on one of the tables on any node, autovacuum apart; 0 if none is known.
-	// nil: DETACH PARTITION CONCURRENTLY only makes brief attempts to lock its tables.
-	OldestUser func(ctx context.Context, tables []mtm.TableName) time.Duration
-	// Rows lets statements with a locking clause wait for other nodes while ClusterLocks says so; nil: they conflict at commit.
-	Rows Rows
-	// SoleLocker spares them that while no other node has any. It is required with Rows.
-	SoleLocker SoleLocker
-	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes; nil: they do not.
-	ClusterLocks func() bool
-	// Certifier checks SERIALIZABLE transactions while ClusterLocks says so; nil: that level holds within this node.
-	Certifier Certifier
-	// Router finds the node for sessions with mtm.route = leader; nil: all sessions are served here.
+	TrustRemote bool `gateway:"optional"`
+	// Defaults gives the cluster's values for settings that a new session lacks.
+	Defaults func() api.ClusterDefaults
+	// Router finds the node for sessions with mtm.route = leader.
 	Router Router
-	// Defaults gives the cluster's values for settings that a new session lacks; nil: it has none.
-	Defaults func() ClusterDefaults
-	// Writer is asked, cheaply, by each transaction that has its permit; nil: other nodes do not follow this one's sequences.
-	Writer func() Writer
-	// Indexes makes CREATE INDEX and DROP INDEX concurrent on all nodes; nil: they run without CONCURRENTLY.
-	Indexes Indexes
-	// AwaitWinner returns nil when long work that a statement lost against has ended, and an error if it cannot tell; nil: nobody waits.
+	// Feeds checks that a client's logical replication slot streams only from the node where it first did, because a consumer's WAL position
+	// means nothing on another node.
+	Feeds Feeds
+
+	// RetryAutocommit is how often a statement outside a block is tried again after 40001.
+	RetryAutocommit int `gateway:"optional"`
+	// AwaitWinner returns nil when long work that a statement lost against has ended, and an error if it cannot tell.
 	AwaitWinner func(context.Context, mtm.Winner) error
-	// Numbers draws numbers for sequences of mode block; nil: there are none.
-	Numbers Numbers
-	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never
-	// looked at.
-	Catalog func() any
-	// CatalogLog tells which objects have changed. nil: all are read again after each change, and commits ask pg_locks what they have used.
-	CatalogLog CatalogLog
-	CacheBytes int // for what is known of statement texts. 0: 8 MiB
-	Log        *slog.Logger
+	// Readers has a session wait, before it reads, until the commits that other nodes have reported to their clients are visible here.
+	Readers Readers
+	// Pacer creates the Pacer of a large transaction, which slows its writes so that logical decoding keeps up. The Pacer must not block while
+	// hurried returns true, that is, while the transaction is being aborted, cancelled or committed.
+	Pacer func(hurried func() bool) Pacer
+	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes.
+	ClusterLocks func() bool
+	// WatchSettings is called before ALTER SYSTEM, and its result after it, to give all nodes what changes results.
+	WatchSettings func(context.Context) (api.ShareSettings, *mtm.Error)
+	// Token gives a token (mtm.TokenPrefix) by which capture knows one message as the gateway's.
+	Token func() string
+	// Cancel has PostgreSQL cancel what process pid runs, before it returns. If it fails, a cancel request does that, which costs a new
+	// PostgreSQL process.
+	Cancel func(pid int32) error
+	// Ending is called before a session's PostgreSQL process is ended because the node stops, and may wait a little, so that not all end
+	// at once.
+	Ending func()
+
+	Previous
+
+	// slowStatement replaces minSlowStatement in tests, whose statements must be slow, or quick, whatever the machine's load.
+	slowStatement time.Duration
 }
 
-// DefaultRetryAutocommit is the usual value of Config.RetryAutocommit.
-const DefaultRetryAutocommit = 5
+// DatabaseConfig connects the sessions of one replicated database to the rest of mtm. All its fields are required.
+type DatabaseConfig struct {
+	// Connect opens a superuser's connection to the database, by which the gateway reads pg_hba.conf, settings and the catalog.
+	Connect func(context.Context) (*pgx.Conn, error)
+	Commits Commits
+	// Audit checks a transaction that is about to commit on this node alone.
+	Audit        api.Audit
+	LargeObjects api.LargeObjects
+	// Quarantined returns the error for a client while this node's data in the database is known to be wrong, and otherwise nil. routed says that
+	// the client needs the leader. It must be cheap.
+	Quarantined func(routed bool) *mtm.Error
+	// StorageError is told when a statement fails in PostgreSQL's storage layer; it must not block.
+	StorageError func(error)
+	// Asked is told when a session has put a question to the daemon (channel.Desk); it must not block.
+	Asked func()
+	// Channels learns what clients LISTEN to.
+	Channels api.Channels
+
+	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap.
+	Catalog func() catalog.Version
+	// CatalogLog tells which objects have changed.
+	CatalogLog api.CatalogLog
+
+	// Locks grants locks that hold on all nodes, and OtherLocks lists those of the other nodes.
+	Locks      api.Locks
+	OtherLocks api.OtherLocks
+	// Reserve begins a Reservation for the transaction of process pid.
+	Reserve func(pid int32) api.Reservation
+	// OldestUser returns the age of the oldest transaction that has a lock on one of the tables on any node, autovacuum apart; 0 if none is known.
+	OldestUser func(ctx context.Context, tables []mtm.TableName) time.Duration
+	// Rows lets statements with a locking clause wait for other nodes while Config.ClusterLocks says so. SoleLocker spares them that while no
+	// other node has any.
+	Rows       api.Rows
+	SoleLocker api.SoleLocker
+	// Certifier checks SERIALIZABLE transactions while Config.ClusterLocks says so.
+	Certifier api.Certifier
+
+	// Indexes makes CREATE INDEX and DROP INDEX concurrent on all nodes.
+	Indexes api.Indexes
+	// Reindex has the other nodes run the REINDEX CONCURRENTLY that this one has run, and waits for them; it says what failed.
+	Reindex func(context.Context, api.Reindex) []*mtm.Error
+	// ReindexFailed is told when REINDEX CONCURRENTLY failed here, or was cancelled; it must not block.
+	ReindexFailed func()
+	// Analyze has the other nodes repeat ANALYZE, waits for them, and returns a warning for each that failed.
+	Analyze func(context.Context, api.Analyze) []*mtm.Error
+
+	// Writer is asked, cheaply, by each transaction that has its permit.
+	Writer func() api.Writer
+	// Numbers draws numbers for sequences of mode block.
+	Numbers Numbers
+	// Teller reports draws that do not commit, so that the other nodes do not repeat them.
+	Teller Teller
+	// Heads gets the first values of sequences from other nodes.
+	Heads api.Heads
+
+	Log *slog.Logger
+}
+
+// requireFields returns an error that names the missing fields of a Config or a DatabaseConfig.
+func requireFields[C Config | DatabaseConfig](conf C) error {
+	var missing []string
+	value := reflect.ValueOf(conf)
+	for _, field := range reflect.VisibleFields(value.Type()) {
+		if field.IsExported() && !field.Anonymous && field.Tag.Get("gateway") != "optional" && value.FieldByIndex(field.Index).IsZero() {
+			missing = append(missing, field.Name)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("%T lacks %s", conf, strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+const (
+	// minSlowStatement is how long a statement may at least run with the right to prepare in its hands; past that it is started again without,
+	// so that it stands in nobody's way.
+	minSlowStatement = 20 * time.Millisecond
+	cacheBytes       = 8 << 20 // for what is known of statement texts
+)
 
 // Numbers is who draws numbers for the sequences of mode block, which nextval() has used up here.
 type Numbers interface {
@@ -123,9 +187,9 @@ type Commits interface {
 	Prepared(gid mtm.GID, err *mtm.Error, unknown bool)
 	// Held is Prepared for a transaction that PostgreSQL cannot prepare, and that the session holds open instead; xid is its
 	// transaction id. obey takes orders, at any time and from any goroutine, until Gone, or Obeyed of one that ends it.
-	Held(gid mtm.GID, xid uint64, obey func(Order))
+	Held(gid mtm.GID, xid uint64, obey func(api.Order))
 	// Obeyed: PostgreSQL has done what was ordered.
-	Obeyed(gid mtm.GID, done Order)
+	Obeyed(gid mtm.GID, done api.Order)
 	// Gone: the session holds it no more. rolledBack: PostgreSQL said so, or was never sent its COMMIT; else nobody knows whether it was committed.
 	// Only then may PostgreSQL be asked about xid: one that was not on its disk at a crash is given to another transaction.
 	Gone(gid mtm.GID, xid uint64, rolledBack bool)
@@ -135,20 +199,18 @@ type Commits interface {
 	// Cancel: the client gave up or went away. The transaction is aborted if that is still possible; Wait returns the
 	// outcome all the same.
 	Cancel(gid mtm.GID)
-	// Yield is never called: a retry waits for its node's turn instead.
-	Yield(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool
-}
-
-// Orders may be implemented by a Commits that can end users' prepared transactions while it permits nothing else.
-type Orders interface {
-	// PermitOrder is Permit for a transaction that does nothing but give that order.
+	// PermitOrder is Permit for a transaction that only ends a user's prepared transaction. It may be granted while nothing else is.
 	PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error)
-}
-
-// Warmer may be implemented by a Commits that opens its sessions on demand.
-type Warmer interface {
-	// Warm opens them, or gives up after a while. It precedes DDL, which may lock the database against logins.
+	// Warm opens the sessions that commits need, or gives up after a while. It precedes DDL, which may lock the database against logins.
 	Warm(ctx context.Context)
+	// Turns returns the turn of the database.
+	Turns() turns.Taker
+	// OutageGrace is how long sessions outlast an outage; 0: for ever.
+	OutageGrace() time.Duration
+	// LoginsHang reports that PostgreSQL answers no login, so that clients need not wait for it.
+	LoginsHang() bool
+
+	fulldisk.Gate
 }
 
 // The keys of the log.
@@ -156,21 +218,3 @@ const (
 	keyClient = "client"
 	keyError  = "err"
 )
-
-func (c *Config) defaults() {
-	if c.Token == nil {
-		c.Token = func() string { return mtm.TokenPrefix }
-	}
-	if c.SlowStatement == 0 {
-		c.SlowStatement = 20 * time.Millisecond
-	}
-	if c.StartupTimeout == 0 {
-		c.StartupTimeout = time.Minute
-	}
-	if c.CacheBytes == 0 {
-		c.CacheBytes = 8 << 20
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"net"
 
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/gateway/internal/wire"
@@ -85,17 +85,22 @@ func (s *Server) route(ctx context.Context, l *login.Login) error {
 	}
 	if route.Term != nil && route.Relay != nil {
 		packet, about := l.HandOver()
-		route.Relay(ctx, s.watchRelayed(l, 1), packet, exportClient(about))
+		route.Relay(ctx, s.watchRelayed(l, 1), packet, about)
 		return nil
 	}
 	if route.Term != nil {
 		defer context.AfterFunc(route.Term, func() { cut(ErrLeaderChanged) })()
 	}
-	return s.serve(ctx, l, found())
+	return s.serve(ctx, l, found(), route.Term != nil)
 }
 
 // serve opens the session in this node's PostgreSQL, and runs it. The session is registered before the client gets its first ReadyForQuery.
-func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) error {
+// routed says that this node serves it as the leader.
+func (s *Server) serve(ctx context.Context, l *login.Login, found *Database, routed bool) error {
+	if e := s.refuseQuarantined(l, found, routed); e != nil {
+		_ = s.refuse(l, e) // the node's status says it, and a pool would fill the log
+		return nil
+	}
 	if err := s.authenticate(ctx, l); err != nil {
 		s.count.rejected.Add(1)
 		return err
@@ -108,6 +113,7 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	o := &open{login: l}
 	if l.Mode == login.Replicated && !l.Logical {
 		o.driver = newDriver(ctx, s, db, l)
+		o.driver.routed = routed
 		var cause error
 		contain.Critical(func() { cause = s.drive(o) }) // the driver contains panics by itself, where it can
 		return cause
@@ -116,11 +122,11 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	_ = l.Open() // if the client has gone, the next read says so
 	switch {
 	case l.Logical:
-		s.serveLogical(ctx, l)
+		s.serveLogical(ctx, l, s.admitTo(db, routed))
 	case l.Mode == login.Physical:
 		relay.Bytes(ctx, l)
 	default:
-		relay.Messages(ctx, s.conf.Node, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)
+		relay.Messages(ctx, s.conf.Node, l, s.watchRelayed(l, 0), s.protected(ctx), s.conf.Excluded)
 	}
 	return nil
 }
@@ -132,6 +138,9 @@ func (s *Server) drive(o *open) error {
 	_ = o.login.Open() // if the client has gone, the next read says so
 	o.driver.mu.Unlock()
 	s.drain.onDrain(o.login, o.driver.tick)
+	if s.drain.drawsEnded.Load() {
+		o.driver.endDraws(endAllDraws)
+	}
 	return o.driver.run()
 }
 

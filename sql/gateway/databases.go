@@ -3,7 +3,8 @@ package gateway
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/database"
@@ -13,9 +14,6 @@ import (
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/statement"
 )
-
-// DatabaseCommand is a client's CREATE, DROP or ALTER DATABASE.
-type DatabaseCommand database.Command
 
 // Databases manages the replicated databases other than Config.Database.
 type Databases interface {
@@ -30,25 +28,18 @@ type Databases interface {
 	// replicated, and new databases are not replicated automatically.
 	Concerns() bool
 	// Run executes a command on all nodes, or returns false if the command concerns only this node. An error with SQLSTATE 00000 is a notice.
-	Run(context.Context, DatabaseCommand) (taken bool, _ *mtm.Error)
+	Run(context.Context, api.DatabaseCommand) (taken bool, _ *mtm.Error)
+	// Shed ends up to so many of mtmd's sessions in idle databases, to make way for clients, and returns how many.
+	Shed(sessions int) int
+	// OwnsRole reports whether mtm itself depends on the named PostgreSQL role, which a dump must then not drop or alter.
+	OwnsRole(name string) bool
 }
-
-// SetDatabases sets the manager of the other replicated databases, and must be called before Run. Without it only Config.Database is replicated.
-func (s *Server) SetDatabases(all Databases) {
-	s.databases = all
-	if idle, ok := all.(shedder); ok {
-		s.gate.Shed = idle.Shed
-	}
-}
-
-// shedder is an optional interface of the manager of replicated databases, by which mtmd's sessions in idle databases give way to clients.
-type shedder interface{ Shed(sessions int) int }
 
 // Database is what the sessions of one replicated database share.
 type Database struct{ served }
 
 type served struct {
-	conf    Config
+	conf    DatabaseConfig
 	catalog *catalog.Cache
 	lookups *own.Conn
 	// signals is a separate connection to PostgreSQL that holds advisory locks as signals to clients' backends: a backend polls for such a lock to
@@ -56,20 +47,9 @@ type served struct {
 	signals  *own.Conn
 	occupier *advisory.Occupier
 	busy     *rowlock.Busy
-	// audit checks a transaction that is about to commit on this node alone. It refuses writes to system catalogs that would make the nodes differ,
-	// and reports whether there are changes to replicate after all. It is nil if catalog writes are not checked.
-	audit Audit
-	// founder creates a cluster when a client calls mtm.init_cluster(). The function is not installed yet then, so the gateway recognizes the call in
-	// the query text. If founder is nil, such a query goes to PostgreSQL unchanged.
-	founder Founder
-	large   LargeObjects // nil if large objects are not replicated
 }
 
-func newServed(conf Config) served {
-	conf.defaults()
-	if conf.Ending == nil {
-		conf.Ending = func() {}
-	}
+func newServed(conf DatabaseConfig) served {
 	lookups, signals := own.New(conf.Connect), own.New(conf.Connect)
 	return served{
 		conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: signals, occupier: &advisory.Occupier{Conn: signals},
@@ -77,11 +57,16 @@ func newServed(conf Config) served {
 	}
 }
 
-// NewDatabase creates a Database for Databases.Find to return. The fields of conf that concern listening and logins are ignored.
-func NewDatabase(conf Config, audit Audit, large LargeObjects) *Database {
-	db := &Database{newServed(conf)}
-	db.audit, db.large = audit, large
-	return db
+// NewDatabase creates a Database for Databases.Find to return.
+func NewDatabase(conf DatabaseConfig) (*Database, error) {
+	if err := requireFields(conf); err != nil {
+		return nil, err
+	}
+	return &Database{newServed(conf)}, nil
+}
+
+func (db *served) place() *login.Place {
+	return &login.Place{Own: db.lookups, NoteSchema: db.catalog.NoteSchema}
 }
 
 // Vacate ends the gateway's own connections to the database, which has no sessions. They are opened again on demand.
@@ -96,54 +81,46 @@ func (db *served) vacate() {
 // that database, or nil if the client asked for none of them.
 func (s *Server) findDatabase(l *login.Login) (found func() *Database) {
 	var db *Database
-	if s.databases != nil {
-		l.Find = func(ctx context.Context, name string) (*login.Place, *mtm.Error) {
-			var e *mtm.Error
-			if db, e = s.databases.Find(ctx, name); db == nil {
-				return nil, e
-			}
-			return &login.Place{Own: db.lookups, Uninstalled: db.catalog.Uninstalled}, nil
+	l.Find = func(ctx context.Context, name string) (*login.Place, *mtm.Error) {
+		var e *mtm.Error
+		if db, e = s.conf.Databases.Find(ctx, name); db == nil {
+			return nil, e
 		}
-		l.Behind = func() *mtm.Error {
-			if !s.databases.Concerns() {
-				return nil
-			}
-			return s.conf.Commits.Refused()
-		}
+		return db.place(), nil
 	}
 	return func() *Database { return db }
 }
 
+// behind implements login.Gate.Behind.
+func (s *Server) behind() *mtm.Error {
+	if !s.conf.Databases.Concerns() {
+		return nil
+	}
+	return s.conf.Commits.Refused()
+}
+
 // enter admits a client that PostgreSQL has authenticated to its database, and returns the state that the database's sessions share.
 func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in *served, leave func(), e *mtm.Error) {
-	in, leave = &s.served, func() {}
+	in, leave = &s.main, func() {}
 	if found != nil {
 		in = &found.served
 	}
-	if s.databases != nil && (found != nil || l.Mode == login.OtherDatabase) {
-		leave, e = s.databases.Enter(ctx, found, l.Database(), l.Key.PID)
+	if found != nil || l.Mode == login.OtherDatabase {
+		leave, e = s.conf.Databases.Enter(ctx, found, l.Database(), l.Key.PID)
 	}
 	return in, leave, e
 }
 
-// roleOwner is an optional interface of the manager of replicated databases, which enables the restore of dumps on all nodes. OwnsRole reports
-// whether mtm itself depends on the named PostgreSQL role, which a dump must then not drop or alter.
-type roleOwner interface{ OwnsRole(name string) bool }
-
 func (f *features) databaseFeature() database.Feature {
 	srv := f.d.srv
-	feature := database.Feature{
-		Concerns: func() bool { return srv.databases.Concerns() },
-		Run: func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
-			taken, e := srv.databases.Run(ctx, DatabaseCommand(c))
-			f.stopped.Store(c.Stops(login.ClipName(srv.conf.Database), e))
+	return database.Feature{
+		Concerns: srv.conf.Databases.Concerns, OwnsRole: srv.conf.Databases.OwnsRole,
+		Run: func(ctx context.Context, c api.DatabaseCommand) (bool, *mtm.Error) {
+			taken, e := srv.conf.Databases.Run(ctx, c)
+			f.stopped.Store(database.Stops(c, login.ClipName(srv.conf.Database), e))
 			return taken, e
 		},
 	}
-	if owner, ok := srv.databases.(roleOwner); ok {
-		feature.OwnsRole = owner.OwnsRole
-	}
-	return feature
 }
 
 // stoppedRestore returns the error that ends the session if a dump's DROP DATABASE of the main database has failed, and otherwise nil. The rest of
@@ -163,25 +140,18 @@ var errCreateHere = &mtm.Error{
 // protected describes the replicated databases, which a session of an unreplicated database must not drop, rename or close to connections
 // (ALLOW_CONNECTIONS false).
 func (s *Server) protected(ctx context.Context) relay.Protected {
-	p := relay.Protected{Home: s.conf.Database}
-	if s.databases == nil {
-		return p
-	}
-	if _, ok := s.databases.(roleOwner); ok {
-		p.Restore = func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
-			return s.databases.Run(ctx, DatabaseCommand(c))
-		}
-	}
+	p := relay.Protected{Home: s.conf.Database, InCluster: func() bool { return !s.conf.Founder.Clusterless() }}
+	p.Restore = s.conf.Databases.Run
 	p.Others = func(text string) ([]string, *mtm.Error) {
-		if !s.databases.Concerns() {
+		if !s.conf.Databases.Concerns() {
 			return nil, nil
 		}
 		if parsed, found := statement.ParseDatabaseCommand(text); found && parsed.Name != login.ClipName(s.conf.Database) {
-			if _, e := s.databases.Run(ctx, DatabaseCommand{DatabaseCommand: parsed, Refusal: errCreateHere}); e != nil {
+			if _, e := s.conf.Databases.Run(ctx, api.DatabaseCommand{DatabaseCommand: parsed, Refusal: errCreateHere}); e != nil {
 				return nil, e
 			}
 		}
-		return s.databases.Names(ctx)
+		return s.conf.Databases.Names(ctx)
 	}
 	return p
 }

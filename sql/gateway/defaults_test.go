@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func openSession(t *testing.T, url string) *pgx.Conn {
@@ -21,8 +21,8 @@ func openSession(t *testing.T, url string) *pgx.Conn {
 
 func TestReadOnlyByDefault(t *testing.T) {
 	h := start(t)
-	h.run(t, "create role report login; grant all on t to report; create table mtm.node (guard_before text); insert into mtm.node values (null)",
-		"drop table mtm.node; drop owned by report; drop role report; alter database postgres reset all")
+	h.run(t, "create role report login; grant all on t to report",
+		"update mtm.node set guard_before = null; drop owned by report; drop role report; alter database postgres reset all")
 	readOnly := func(options string) bool {
 		conn := openSession(t, h.url("report")+options)
 		failure := code(execIn(conn)("delete from t"))
@@ -122,33 +122,6 @@ func TestDriverSkipsANodeThatDoesNotServe(t *testing.T) {
 	require.Equal(t, []string{"on"}, lines(t, conn, "show transaction_read_only"))
 	h.fake.setRefuse(nil)
 	require.Equal(t, []string{"off"}, lines(t, conn, "show transaction_read_only"))
-}
-
-func TestSharedChangesInAnotherDatabaseWarn(t *testing.T) {
-	h := start(t)
-	var warnings []string
-	conn := listening(t, fmt.Sprintf("postgres://postgres@%s/template1?sslmode=disable", h.addr), func(n *pgconn.Notice) {
-		warnings = append(warnings, n.Severity+": "+n.Message)
-	})
-	for _, step := range []struct {
-		sql  string
-		want int
-	}{
-		{"create user local_one; create role local_two", 2},
-		{"alter role local_one password 'x'", 1},
-		{"grant local_two to local_one", 1},
-		{"grant connect on database postgres to local_one", 1},
-		{"revoke connect on database postgres from local_one", 1},
-		{"create table mine (a text); grant select on mine to local_one; insert into mine select repeat('x', 100000); table mine; drop table mine", 0},
-		{"do $$ begin perform 1; end $$", 0},
-		{"do $$ begin drop role local_one; end $$", 1},
-		{"drop role local_two", 1},
-	} {
-		warnings = nil
-		mustExec(t, conn)(step.sql)
-		require.Len(t, warnings, step.want, step.sql)
-	}
-	require.Equal(t, []string{"WARNING: this change of roles or privileges stays on this node"}, warnings)
 }
 
 func TestBeginInABlockSetsItsModes(t *testing.T) {

@@ -1,8 +1,8 @@
 // Package gateway is the PostgreSQL that clients see. It is a proxy of the wire protocol that turns each commit of a writing transaction into
 // PREPARE TRANSACTION 'mtm-…', under a permit of the coordinator, and answers the client when the outcome of that transaction is known.
 //
-// This package has the exported API, and the driver, which owns a session's sockets, goroutines and timer (driver.go, calls.go). The
-// decisions are made in the packages under internal:
+// This package has the Server, its Config, and the driver, which owns a session's sockets, goroutines and timer (driver.go, calls.go). Package api
+// has the types that the rest of mtmd shares with the packages under internal, which make the decisions:
 //
 //	login      from accept to an open session: limits, TLS, rules, authentication, routing
 //	plan       pure: from a statement and the session's state to its steps, and to how it commits

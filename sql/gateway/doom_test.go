@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 func TestDoom(t *testing.T) {
@@ -295,7 +295,7 @@ func TestDoomedBlockStillParses(t *testing.T) {
 func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 	cause := mtm.Conflict("a transaction of node 2 was first")
 	for name, c := range map[string]struct{ catalog, does, end string }{
-		"does it write":          {"pg_locks", "do 'begin end'", "commit"},
+		"does it write":          {"pg_locks", "do $$ begin execute 'select ' || 1; end $$", "commit"},
 		"can it be prepared":     {"pg_trigger", "insert into t select count(*), 'x' from t", "commit"},
 		"can it be, and chained": {"pg_trigger", "insert into t select count(*), 'x' from t", "commit and chain"},
 	} {

@@ -9,7 +9,7 @@ import (
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/gateway/internal/wire"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // While a Server drains it refuses new sessions, and ends each open one between two transactions. A statement that is answered with
@@ -24,6 +24,8 @@ var errDraining = &mtm.Error{
 type drainer struct {
 	on     atomic.Bool // the node is being drained; written under mu
 	strict atomic.Bool // logins are refused while the node is not online: see RefuseUnlessOnline
+
+	drawsEnded atomic.Bool // see EndDraws
 
 	// mu guards open, the sessions that a drain must end. In the lock order, mu comes before the mutexes of any session.
 	mu   sync.Mutex

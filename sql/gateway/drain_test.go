@@ -10,7 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
 // forward connects as the client of another gateway, whose router has begun its term.
@@ -23,7 +24,7 @@ func forward(t *testing.T, h *harness) (*pgconn.PgConn, error) {
 	server, err := l.AcceptUnix()
 	require.NoError(t, err)
 	require.NoError(t, l.Close())
-	about := Client{Addr: netip.MustParseAddrPort("127.0.0.1:1"), Via: 2, Trusted: true}
+	about := api.Client{Addr: netip.MustParseAddrPort("127.0.0.1:1"), Via: 2, Trusted: true}
 	forwarded := &Forwarded{UnixConn: server, Client: about, Route: Route{Term: t.Context(), Done: func() {}}}
 	h.background(func() { h.connection(t.Context(), forwarded) })
 

@@ -1,13 +1,14 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/procedure"
 	"mtm/sql/gateway/internal/reply"
@@ -19,14 +20,16 @@ import (
 // what it has read to the session under mu, and itself performs the resulting socket writes and blocking operations, unless waiting for them would
 // keep it from reading for too long. Therefore neither a read nor a commit needs a third goroutine.
 type driver struct {
-	db    *served
-	srv   *Server
-	login *login.Login
+	db     *served
+	srv    *Server
+	login  *login.Login
+	routed bool // this node serves the session as the leader
 	// ctx lasts as long as the client's session. It is stored, and not passed as an argument, because goroutines from outside the session can also
 	// start blocking operations on the session's behalf.
 	ctx      context.Context
 	features features
 	pacing   pacing
+	notifier notifier
 
 	mu       sync.Mutex
 	changed  sync.Cond
@@ -263,7 +266,7 @@ func (d *driver) writeClient() {
 func (d *driver) deliver(b []byte, leased bool) bool {
 	conn := d.login.Conn
 	if leased {
-		if e := wire.AsError(d.srv.conf.Commits.Admit(context.Background(), false)); e != nil {
+		if e := cmp.Or(wire.AsError(d.srv.conf.Commits.Admit(context.Background(), false)), d.quarantines()); e != nil {
 			if gid := d.standing().Commit; !gid.IsZero() {
 				e = mtm.Unknown(gid, e.Msg)
 			}
@@ -316,6 +319,8 @@ func (d *driver) run() error {
 	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)
 	<-backendEnded
 	d.mu.Lock()
+	draws := d.session.Untold()
+	d.unlocked(func() { d.db.tell(d.ctx, draws) }) // while the session has the turn
 	if d.wrecked {
 		d.session.CloseWreck(d.commit.live)
 	} else {
@@ -323,6 +328,7 @@ func (d *driver) run() error {
 	}
 	d.mu.Unlock()
 	d.features.close()
+	d.notifier.close()
 	return cause
 }
 

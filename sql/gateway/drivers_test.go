@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // TestDrivers runs programs that use other people's drivers, which scripts/drivers.sh installs where it can; one that is not there

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 const hiddenCode = `create schema fx; set search_path = fx, public;
@@ -35,7 +35,7 @@ const hiddenCode = `create schema fx; set search_path = fx, public;
 // withHiddenCode starts a gateway that knows hiddenCode; changed tells it that the catalog has changed.
 func withHiddenCode(t *testing.T) (h *harness, changed func()) {
 	var state atomic.Int64
-	h = start(t, func(c *Config) { c.Catalog, c.CatalogLog = func() any { return state.Load() }, forgetfulLog{} })
+	h = start(t, func(c *Config) { c.Catalog = func() any { return state.Load() } })
 	h.run(t, hiddenCode, "drop schema fx cascade")
 	return h, func() { state.Add(1) }
 }
@@ -47,10 +47,22 @@ func (h *harness) heldOpen() (n int) {
 
 // play runs statements that | separates in a new session, and gives the first error.
 func (h *harness) play(t *testing.T, script string, extended bool) error {
+	return h.playWith(t, script, extended, func() {})
+}
+
+// playLosing is play, but the first commit of the last statement loses a conflict. An earlier nextval() commits on all nodes too.
+func (h *harness) playLosing(t *testing.T, script string, extended bool) error {
+	return h.playWith(t, script, extended, func() { h.fake.lose(1) })
+}
+
+func (h *harness) playWith(t *testing.T, script string, extended bool, beforeLast func()) error {
 	conn, err := pgx.Connect(bg, h.url("postgres")+"&search_path=fx,public")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, conn.Close(bg)) }()
-	for sql := range strings.SplitSeq(script, "|") {
+	for i, sql := range strings.Split(script, "|") {
+		if i == strings.Count(script, "|") {
+			beforeLast()
+		}
 		if extended {
 			err = conn.PgConn().ExecParams(bg, sql, nil, nil, nil, nil).Read().Err
 		} else {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/ddl"
@@ -63,22 +63,19 @@ type features struct {
 }
 
 // newDriver assembles a client's session: its state machine, its timer, and its features, which are the modules for cluster-wide locks, DDL, LISTEN
-// and so on. The features add their internal SQL around a client's statement in the order in which they are added here.
+// and so on.
 func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *driver {
 	d := &driver{srv: srv, db: db, login: l, ctx: ctx}
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
 	f.grace.renewed = time.Now()
 	f.advisory = advisory.Feature{
-		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
+		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Others: conf.OtherLocks, Enabled: srv.conf.ClusterLocks, Redirects: f.clusterLocks.Load,
 		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log}, Occupier: db.occupier,
 	}
 	f.tables = tablelock.Feature{
-		PID: pid, Locks: conf.Locks, Owner: lockOwner{d}, Winners: &srv.winners, Own: db.lookups, Signals: db.signals, Log: conf.Log, OldestUser: conf.OldestUser,
-	}
-	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
-	if conf.Reserve == nil {
-		f.tables.Locks = nil
+		PID: pid, Locks: conf.Locks, Others: conf.OtherLocks, Owner: lockOwner{d}, Winners: &srv.winners, Own: db.lookups, Signals: db.signals, Log: conf.Log,
+		Reserve: conf.Reserve, OldestUser: conf.OldestUser,
 	}
 	f.rows = rowlock.Feature{
 		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
@@ -86,49 +83,14 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	}
 	wantsLeader, _ := l.WantsLeader() // only an invalid mtm.route fails, which was refused during the login
 	f.drawn.Routed = wantsLeader && !l.ClaimsAdmin
-	f.drawn.Heads, _ = conf.Numbers.(drawn.Heads)
+	f.drawn.Heads, f.drawn.Catalog = conf.Heads, db.catalog.Current
+	f.drawn.Previous = drawn.Previous{DealsAtLogin: l.Defaults.Deals, Deals: srv.conf.Deals}
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
-	f.serial.Reports, _ = conf.Certifier.(serial.Reports)
 	f.serial.Own = db.signals
-	f.listen = feature.Listen{Channels: conf.Channels}
-
-	var list []plan.Feature
-	add := func(feature plan.Feature, enabled bool) {
-		if enabled {
-			list = append(list, feature)
-		}
-	}
-	add(&f.advisory, true)
-	add(&f.tables, conf.Reserve != nil)
-	add(&f.rows, conf.Rows != nil)
-	add(&f.drawn, conf.Writer != nil)
-	add(&f.serial, true)
-	add(ddl.Feature{}, true)
-	add(feature.Hide{}, true)
-	add(feature.TwoPhase{Announce: conf.Commits.Announce, Retries: conf.RetryAutocommit, Retried: func() { f.Count(session.Retried) }}, true)
-	add(index.Feature{
-		PID: pid,
-		Build: func(ctx context.Context, x index.HiddenIndex) (func(), *mtm.Error) {
-			return conf.Indexes.Build(ctx, HiddenIndex(x))
-		},
-		Drop: func(ctx context.Context, x index.HiddenIndex) { conf.Indexes.Drop(ctx, HiddenIndex(x)) },
-	}, conf.Indexes != nil)
-	reindexing := index.Reindexing{Failed: conf.ReindexFailed, Running: f.reindexing.Store}
-	if conf.Everywhere != nil {
-		reindexing.Everywhere = func(ctx context.Context, o index.Reindex) []*mtm.Error { return conf.Everywhere(ctx, Reindex(o)) }
-	}
-	add(reindexing, true)
-	add(&feature.Statistics{Elsewhere: func(ctx context.Context, a feature.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
-	add(feature.OneNode{Node: srv.conf.Node}, l.Forwarded)
-	add(feature.Untrack{}, l.Defaults.TracksGIDs)
-	add(&f.virtual, l.Defaults.Virtual)
-	add(&f.listen, conf.Channels != nil)
-	add(feature.Bootstrap{Founder: db.founder}, db.founder != nil)
-	add(f.databaseFeature(), srv.databases != nil)
-	add(f, true)
+	f.listen = feature.Listen{Channels: conf.Channels, Evict: d.evict}
 
 	d.session = session.New(session.Config{
-		Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit, Turns: turnsOf(conf.Commits, l),
+		Env: f, Features: f.list(), Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: srv.conf.RetryAutocommit, Turns: turnsOf(conf.Commits, l),
 	})
 	d.timer = time.AfterFunc(time.Hour, d.tick)
 	if d.timer.Stop(); l.Defaults.ChecksClient {
@@ -137,9 +99,39 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	return d
 }
 
+// list returns the session's features, in the order in which they add their internal SQL around a client's statement.
+func (f *features) list() []plan.Feature {
+	srv, conf, l := &f.d.srv.conf, &f.d.db.conf, f.d.login
+	list := []plan.Feature{
+		&f.advisory, &f.tables, &f.rows, &f.drawn, &f.serial, ddl.Feature{}, feature.Hide{},
+		feature.TwoPhase{Announce: conf.Commits.Announce, Retries: srv.RetryAutocommit, Retried: func() { f.Count(session.Retried) }},
+		index.Feature{PID: l.Key.PID, Build: conf.Indexes.Build, Drop: conf.Indexes.Drop},
+		index.Reindexing{Everywhere: conf.Reindex, Failed: conf.ReindexFailed, Running: f.reindexing.Store},
+		&feature.Statistics{Elsewhere: conf.Analyze},
+	}
+	if l.Forwarded {
+		list = append(list, feature.OneNode{Node: srv.Node})
+	}
+	list = append(list, feature.System{Node: srv.Node, Watch: srv.WatchSettings})
+	if l.Defaults.TracksGIDs {
+		list = append(list, feature.Untrack{})
+	}
+	if l.Defaults.Virtual {
+		list = append(list, &f.virtual)
+	}
+	list = append(list, &f.listen)
+	if f.d.inMain() {
+		list = append(list, feature.Bootstrap{Founder: srv.Founder})
+	}
+	return append(list, f.databaseFeature(), f)
+}
+
+// inMain reports whether the session is in Config.Database.
+func (d *driver) inMain() bool { return d.db == &d.srv.main }
+
 // refresh updates the session's cached flag that says whether advisory locks, row locks and SERIALIZABLE hold across nodes. It is called before each
 // input of the client, each statement and each commit.
-func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.clusterLocks()) }
+func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.conf.ClusterLocks()) }
 
 // close releases the session's cluster-wide locks and its LISTEN subscriptions.
 func (f *features) close() {
@@ -147,11 +139,12 @@ func (f *features) close() {
 	f.rows.Close()
 	f.advisory.Close()
 	f.listen.Close()
+	f.drawn.ReleaseHeads()
 	if f.call != nil {
 		_ = f.call.Close() // a hook that is left waiting gets no order
 	}
-	if failed := f.d.db.conf.ReindexFailed; failed != nil && f.reindexing.Load() {
-		failed()
+	if f.reindexing.Load() {
+		f.d.db.conf.ReindexFailed()
 	}
 }
 
@@ -166,22 +159,16 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 		return nil, true
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == channel.BellCode && wire.Field(body, 'M') == channel.BellMessage:
 		// Asked makes mtmd's desk look for requests at once. A forged notice only makes it look in vain.
-		if conf.Asked != nil {
-			conf.Asked()
-		}
+		conf.Asked()
 		return nil, true
-	case msg[0] == 'C':
-		if notice := relay.SystemNotice(f.d.srv.conf.Node, msg); notice != nil {
-			f.d.input(bystander, func(s *session.Session) { s.Jobs().Warn(notice) })
-		}
 	case msg[0] == 'N':
 		return nil, f.advisory.Notice(body)
-	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "2200H":
+	case msg[0] == 'E' && wire.Field(body, 'C') == "2200H":
 		// nextval() has hit the sequence's limit. If that is only the end of the range allocated to this node, Short has more values allocated.
 		if conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding) {
 			return session.ErrShort, false
 		}
-	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "22003" && wire.Field(body, 'R') == "do_setval":
+	case msg[0] == 'E' && wire.Field(body, 'C') == "22003" && wire.Field(body, 'R') == "do_setval":
 		return f.drawn.OutOfBounds(conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding)), false
 	case msg[0] == 'E':
 		return f.virtual.Replace(body), false
@@ -228,9 +215,7 @@ func (f *features) MayCancelSlow() bool     { return f.d.srv.slowCancels.TryAcqu
 func (f *features) Count(c session.Counter) { f.d.srv.count.of[c].Add(1) }
 
 func (f *features) StorageError(fields []byte) {
-	if tell := f.d.db.conf.StorageError; tell != nil {
-		tell(&pgconn.PgError{Code: wire.Field(fields, 'C'), Message: wire.Field(fields, 'M'), File: wire.Field(fields, 'F')})
-	}
+	f.d.db.conf.StorageError(&pgconn.PgError{Code: wire.Field(fields, 'C'), Message: wire.Field(fields, 'M'), File: wire.Field(fields, 'F')})
 }
 
 func (f *features) Node() plan.Node {
@@ -243,18 +228,17 @@ func (f *features) Node() plan.Node {
 }
 
 func (f *features) largeObjects() plan.Sending {
-	switch large := f.d.db.large; {
-	case large == nil:
-		return plan.SendsNone
-	case large.MissedLargeObjects():
+	if f.d.db.conf.LargeObjects.MissedLargeObjects() {
 		return plan.ChecksAll
 	}
 	return plan.ChecksLikely
 }
 
 func (f *features) Split(text string) ([]*statement.Statement, bool) {
-	if standIn := (feature.Bootstrap{Founder: f.d.db.founder}).Split(text); standIn != nil {
-		return standIn, true
+	if f.d.inMain() {
+		if standIn := (feature.Bootstrap{Founder: f.d.srv.conf.Founder}).Split(text); standIn != nil {
+			return standIn, true
+		}
 	}
 	return f.d.srv.cache.Split(text)
 }
@@ -264,6 +248,9 @@ func (f *features) Dismissal(idle bool) *mtm.Error {
 		return e
 	}
 	if e := f.stoppedRestore(); e != nil {
+		return e
+	}
+	if e := f.d.quarantines(); e != nil {
 		return e
 	}
 	if idle && f.d.srv.drain.on.Load() && !f.admin.Load() {

@@ -3,19 +3,13 @@ package gateway
 import (
 	"context"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/session"
 )
 
 // diskFull returns the error for statements that add rows, or nil if no disk of the node is full.
-func (d *driver) diskFull() *mtm.Error {
-	if gate, has := d.db.conf.Commits.(fulldisk.Gate); has {
-		return gate.DiskFull()
-	}
-	return nil
-}
+func (d *driver) diskFull() *mtm.Error { return d.db.conf.Commits.DiskFull() }
 
 // admitOnFullDisk refuses a request that would take space, unless it is an administrator's, and makes room for one that may run.
 func (d *driver) admitOnFullDisk(ctx context.Context, c session.Admit) *mtm.Error {
@@ -25,8 +19,6 @@ func (d *driver) admitOnFullDisk(ctx context.Context, c session.Admit) *mtm.Erro
 	if c.Space == plan.TakesSpace && !d.features.admin.Load() {
 		return d.diskFull()
 	}
-	if gate, has := d.db.conf.Commits.(fulldisk.Gate); has {
-		gate.AwaitRoom(ctx, c.Write)
-	}
+	d.db.conf.Commits.AwaitRoom(ctx, c.Write)
 	return nil
 }

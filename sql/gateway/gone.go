@@ -4,7 +4,7 @@ import (
 	"net"
 	"time"
 
-	"mtm/internal/base/socket"
+	"mtm/internal/network/socket"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"
 )

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/sql/gateway/internal/catalog"
 
 	"github.com/stretchr/testify/require"

@@ -1,8 +1,10 @@
 package gateway
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -25,6 +27,7 @@ func (h *harness) run(t testing.TB, sql, undo string) {
 	t.Helper()
 	_, err := h.fake.pool.Exec(bg, sql)
 	require.NoError(t, err)
+	h.fake.catalog.version.Add(1)
 	t.Cleanup(func() {
 		_, err := h.fake.pool.Exec(bg, undo)
 		require.NoError(t, err)
@@ -84,8 +87,10 @@ func TestGatewayDoesNotLendItsSystemUser(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, strings.Contains(string(log), "never_applied"), "the settings of a refused client reached PostgreSQL")
 
-	blind := start(t, bySocket, func(c *Config) { c.Connect = nil })
-	require.Equal(t, "28000", enter(t, "postgres://lent@"+blind.addr+"/template1?sslmode=disable"))
+	blind := start(t, bySocket, func(c *Config) {
+		c.Connect = func(context.Context) (*pgx.Conn, error) { return nil, errors.New("pg_hba.conf cannot be read") }
+	})
+	require.Equal(t, "57P03", enter(t, "postgres://lent@"+blind.addr+"/template1?sslmode=disable"))
 }
 
 func TestRulesThatMeanTrust(t *testing.T) {

@@ -12,7 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
+	"mtm/sql/gateway/hba"
 )
 
 func listenOnLoopback(t *testing.T) net.Listener {
@@ -64,7 +65,10 @@ func TestLastGSSContinueNeedsNoAnswer(t *testing.T) {
 		if !early {
 			client.send(query)
 		}
-		hear(query)
+		got, err := server.Receive()
+		require.NoError(t, err)
+		require.IsType(t, query, got)
+		require.Regexp(t, "^select 1;", got.(*pgproto3.Query).String) // in an unreplicated database, the gateway's check follows
 	}
 }
 
@@ -128,7 +132,7 @@ func TestKerberosLogin(t *testing.T) {
 	testsize.Long(t)
 	env, keytab := startKDC(t)
 	front, _ := newAuthority(t).issue("gateway")
-	h := startWith(t, Access{Certificate: front, Rules: rules(t, "host all all all gss")})
+	h := startWith(t, hba.Access{Certificate: front, Rules: rules(t, "host all all all gss")})
 	h.run(t, "create role ann login; create role bob login", "drop role ann, bob")
 	h.prepend(t, "postgresql.conf", fmt.Sprintf("krb_server_keyfile = '%s'", giveToPostgres(t, keytab)))
 	h.prepend(t, "pg_hba.conf", "host all ann,bob all gss include_realm=0")

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/wire"
 
@@ -20,7 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 const missing = backend.Missing
@@ -104,9 +104,7 @@ func TestALateCancelLeavesTheSessionInStep(t *testing.T) {
 	h := start(t, func(c *Config) { c.Backend = late.addr })
 	_, err := h.fake.pool.Exec(bg, "create table late (n int)")
 	require.NoError(t, err)
-	_, err = h.fake.pool.Exec(bg, "create function mtm.announce_prepared(text, text) returns text language sql return ''")
-	require.NoError(t, err)
-	defer h.fake.pool.Exec(bg, "drop function mtm.announce_prepared; drop table late") //nolint:errcheck // the next test would tell
+	defer h.fake.pool.Exec(bg, "drop table late; delete from mtm.prepared") //nolint:errcheck // the next test would tell
 	type ms = []pgproto3.FrontendMessage
 	query := func(text string) ms { return ms{&pgproto3.Query{String: text}} }
 	// A text that ends in a semicolon is followed by a Flush, and its answer waited for.
@@ -146,7 +144,7 @@ func TestALateCancelLeavesTheSessionInStep(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for n := int64(1); ; n++ {
-				_, err := h.fake.pool.Exec(bg, "truncate late")
+				_, err := h.fake.pool.Exec(bg, "truncate late; delete from mtm.prepared")
 				require.NoError(t, err)
 				r := dialRaw(t, h.addr).login()
 				late.after.Store(n)

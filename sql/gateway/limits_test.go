@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"mtm/sql/gateway/hba"
 	"mtm/sql/gateway/internal/login"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -31,7 +32,7 @@ func requireClosed(t *testing.T, conn net.Conn) {
 }
 
 func TestOperatorAndCancelPassTheLimit(t *testing.T) {
-	h := startWith(t, Access{MaxClients: 1})
+	h := startWith(t, hba.Access{MaxClients: 1})
 	h.run(t, `do $$ begin if to_regrole('mtm_admin') is null then create role mtm_admin; end if; end $$;
 		create role ordinary login; create role on_call login in role mtm_admin`, "drop role ordinary, on_call")
 	first, err := visitor{user: "postgres"}.connect(t, h)
@@ -49,7 +50,7 @@ func TestOperatorAndCancelPassTheLimit(t *testing.T) {
 	require.Equal(t, "57014", code(<-ended))
 
 	var impostors []*raw
-	for range OperatorSlots {
+	for range login.OperatorSlots {
 		impostors = append(impostors, stall(t, h, login.AdminName))
 		impostors[len(impostors)-1].until("AuthenticationSASL")
 	}
@@ -70,7 +71,7 @@ func TestOperatorAndCancelPassTheLimit(t *testing.T) {
 }
 
 func TestPendingConnectionsDisplaceThoseOfTheBusiestAddress(t *testing.T) {
-	h := startWith(t, Access{MaxPending: 4})
+	h := startWith(t, hba.Access{MaxPending: 4})
 	open, err := visitor{user: "postgres", from: 2}.connect(t, h)
 	require.NoError(t, err)
 	slow := dialRaw(t, h.addr) // the oldest, but the only one of its address
@@ -98,7 +99,7 @@ func TestPendingConnectionsDisplaceThoseOfTheBusiestAddress(t *testing.T) {
 }
 
 func TestStalledLoginsGiveWayToAnotherAddress(t *testing.T) {
-	h := startWith(t, Access{MaxClients: 2})
+	h := startWith(t, hba.Access{MaxClients: 2})
 	var stalled []*raw
 	for i := range 2 {
 		stalled = append(stalled, stall(t, h, ""))
@@ -111,7 +112,7 @@ func TestStalledLoginsGiveWayToAnotherAddress(t *testing.T) {
 }
 
 func TestTimeToAuthenticateIsBounded(t *testing.T) {
-	h := startWith(t, Access{StartupTimeout: 2 * time.Second})
+	h := startWith(t, hba.Access{StartupTimeout: 2 * time.Second})
 	silent, stalled := dialRaw(t, h.addr), stall(t, h, "")
 	require.Contains(t, stalled.until("ErrorResponse"), "ErrorResponse 57014")
 	requireClosed(t, stalled)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // fakeChannels notes what the gateway says of its clients' channels.
@@ -23,6 +24,12 @@ type fakeChannels struct {
 	held   map[string]int
 	refuse *mtm.Error
 	news   chan struct{}
+
+	entered, losses atomic.Int64
+}
+
+func newFakeChannels() *fakeChannels {
+	return &fakeChannels{held: map[string]int{}, news: make(chan struct{}, 1)}
 }
 
 func (f *fakeChannels) Listen(_ context.Context, channel string) *mtm.Error {
@@ -45,6 +52,13 @@ func (f *fakeChannels) Unlisten(channel string) {
 	}
 	f.tell()
 }
+
+func (f *fakeChannels) Enter() func() {
+	f.entered.Add(1)
+	return func() { f.entered.Add(-1) }
+}
+
+func (f *fakeChannels) Lose() { f.losses.Add(1) }
 
 func (f *fakeChannels) tell() {
 	select {
@@ -84,7 +98,7 @@ func (f *fakeChannels) has(t *testing.T, channel string) {
 func TestListenIsAnnounced(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec, pgx.QueryExecModeCacheStatement} {
 		t.Run(mode.String(), func(t *testing.T) {
-			f := &fakeChannels{held: map[string]int{}, news: make(chan struct{}, 1)}
+			f := newFakeChannels()
 			h := start(t, func(c *Config) { c.Channels = f })
 			conn, other := h.connect(t, mode), h.connect(t, mode)
 			exec := mustExec(t, conn)
@@ -128,7 +142,7 @@ func TestListenIsAnnounced(t *testing.T) {
 
 // TestListenInOneOfManyStatements, in LATIN1, and by a function that nobody can see into.
 func TestListenOutOfSight(t *testing.T) {
-	f := &fakeChannels{held: map[string]int{}, news: make(chan struct{}, 1)}
+	f := newFakeChannels()
 	h := start(t, func(c *Config) { c.Channels = f })
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)
@@ -154,7 +168,7 @@ func TestListenOutOfSight(t *testing.T) {
 
 // TestChannelsOfASessionAreBounded: one client cannot take all the channels of a node.
 func TestChannelsOfASessionAreBounded(t *testing.T) {
-	f := &fakeChannels{held: map[string]int{}, news: make(chan struct{}, 1)}
+	f := newFakeChannels()
 	h := start(t, func(c *Config) { c.Channels = f })
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	all := ""

@@ -3,7 +3,7 @@ package gateway
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/relay"
 	"mtm/sql/statement"
@@ -13,14 +13,10 @@ import (
 // called after the connection has dropped a slot.
 type Feeds func(context.Context, statement.Replication) *mtm.Error
 
-// SetFeeds sets the check that a client's logical replication slot streams only from the node where it first did, because a consumer's WAL position
-// means nothing on another node. It must be called before Run. Without it there is no such check.
-func (s *Server) SetFeeds(feeds Feeds) { s.feeds = feeds }
-
-func (s *Server) serveLogical(ctx context.Context, l *login.Login) {
+func (s *Server) serveLogical(ctx context.Context, l *login.Login, admit func(context.Context, bool) error) {
 	var cluster relay.Cluster
 	if l.Mode == login.Replicated {
-		cluster = relay.Cluster{Lease: s.conf.Commits.Admit, Feeds: s.feeds, Read: s.read}
+		cluster = relay.Cluster{Lease: admit, Feeds: s.conf.Feeds, Read: s.read}
 	}
 	relay.Logical(ctx, l, s.watchRelayed(l, 0), cluster)
 }

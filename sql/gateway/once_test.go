@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 // polling has ways to read a slot. The sequence counts the runs of a statement.
@@ -37,12 +37,14 @@ const polling = `set search_path = fx, public; create sequence runs;
 	reset search_path`
 
 func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
-	h := start(t, func(c *Config) { c.Catalog, c.SlowStatement = func() any { return 0 }, time.Minute }) // a slow one would run once more
+	h := start(t, func(c *Config) { c.slowStatement = time.Minute }) // a slow one would run once more
 	h.run(t, hiddenCode, "drop schema fx cascade")
 	h.run(t, polling, "select")
 	h.run(t, "create extension dblink schema fx", "select")
 	h.run(t, "select pg_create_logical_replication_slot('feed', 'test_decoding')", "select pg_drop_replication_slot('feed')")
-	runs := func() int { return h.direct(t, "select nextval('fx.runs')") }
+	runs := func() int {
+		return h.direct(t, "select nextval(seqrelid) / seqincrement from pg_sequence where seqrelid = 'fx.runs'::regclass")
+	}
 	const insert = "insert into sink select nextval('runs') "
 	for script, want := range map[string]int{
 		insert + "+ count(*) from pg_logical_slot_get_changes('feed', null, null)":             1,
@@ -85,8 +87,7 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 	} {
 		for _, extended := range []bool{false, true} {
 			before := runs()
-			h.fake.lose(1)
-			if err := h.play(t, script, extended); want == 1 {
+			if err := h.playLosing(t, script, extended); want == 1 {
 				require.Equal(t, "40001", code(err), "%s: %v", script, err)
 			} else {
 				require.NoError(t, err, script)
@@ -101,8 +102,7 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 		"select nextval('other')|insert into sink (a) values (1); insert into orders (a) values (lastval())":                       "40001",
 		"select nextval('other')|insert into orders (a) values (1); insert into sink values (currval('other') + nextval('other'))": "40001",
 	} {
-		h.fake.lose(1)
-		require.Equal(t, want, code(h.play(t, script, false)), script)
+		require.Equal(t, want, code(h.playLosing(t, script, false)), script)
 	}
 
 	require.NoError(t, h.play(t, "table draws", false))
@@ -201,7 +201,7 @@ func TestFailedCommitLeavesNoSetting(t *testing.T) {
 
 	ours, err := h.loggedSession(t)("begin|set local app.tenant = 1|select set_config(lower('a.b'), '', true)|" + write + "commit|select 1")
 	require.NoError(t, err)
-	require.Equal(t, []string{"emit_checked", "once"}, ours, "local settings cost nothing")
+	require.Equal(t, []string{"emit", "once"}, ours, "local settings cost nothing")
 }
 
 // The gateway changes these for some of its own queries.

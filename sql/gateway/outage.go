@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
@@ -19,12 +19,6 @@ import (
 // outageCheckInterval is how often the gateway looks for an outage, and so the most by which a grace period begins or ends late.
 const outageCheckInterval = 250 * time.Millisecond
 
-// graceGiver is an optional interface of Commits. Without it, or with a grace period of 0, sessions outlast every outage.
-type graceGiver interface{ OutageGrace() time.Duration }
-
-// loginWatcher is an optional interface of Commits. Without it, clients wait for a PostgreSQL that answers no login.
-type loginWatcher interface{ LoginsHang() bool }
-
 // outage describes the node's current outage. It is immutable.
 type outage struct {
 	began time.Time
@@ -34,12 +28,11 @@ type outage struct {
 
 // watchOutages keeps s.outage up to date, and ends the sessions whose grace period is over. It returns when ctx ends.
 func (s *Server) watchOutages(ctx context.Context) {
-	giver, ok := s.conf.Commits.(graceGiver)
-	if !ok || giver.OutageGrace() == 0 {
+	if s.conf.Commits.OutageGrace() == 0 {
 		return
 	}
 	_ = retry.Every(ctx, outageCheckInterval, func() {
-		now := s.nextOutage(ctx, giver.OutageGrace())
+		now := s.nextOutage(ctx, s.conf.Commits.OutageGrace())
 		if s.outage.Store(now); now == nil {
 			return
 		}
@@ -53,7 +46,7 @@ func (s *Server) watchOutages(ctx context.Context) {
 
 // nextOutage returns the outage that has begun or goes on, or nil. A node that waits for its cluster to be created has none.
 func (s *Server) nextOutage(ctx context.Context, grace time.Duration) *outage {
-	if s.founder != nil && s.founder.Clusterless() {
+	if s.conf.Founder.Clusterless() {
 		return nil
 	}
 	var next outage

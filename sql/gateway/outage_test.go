@@ -10,13 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
 // graceful is a node whose sessions have a grace period. It can also be the Founder of one that has no cluster yet.
 type graceful struct {
 	Commits
-	Founder
+	api.Founder
 	grace       time.Duration
 	clusterless atomic.Bool
 }
@@ -24,8 +25,8 @@ type graceful struct {
 func (g *graceful) OutageGrace() time.Duration { return g.grace }
 func (g *graceful) Clusterless() bool          { return g.clusterless.Load() }
 
-func startGraceful(t *testing.T, grace time.Duration) *harness {
-	h := start(t, func(c *Config) { c.Commits = &graceful{Commits: c.Commits, grace: grace} })
+func startGraceful(t *testing.T, grace time.Duration, change ...func(*Config)) *harness {
+	h := start(t, append(change, func(c *Config) { c.Commits = &graceful{Commits: c.Commits, grace: grace} })...)
 	fresh(t, h)
 	h.run(t, `do $$ begin
 		if to_regrole('mtm_admin') is null then create role mtm_admin; end if;
@@ -131,8 +132,7 @@ func TestStatusCallsRenewTheGraceUntilASessionUsesData(t *testing.T) {
 // A superuser may take any time to type mtm.init_cluster().
 func TestANodeWithoutAClusterHasNoOutage(t *testing.T) {
 	node := &graceful{Commits: &fakeCommits{refuse: mtm.NotOnline(mtm.StatusDisabled, "")}}
-	s := &Server{served: served{conf: Config{Commits: node}}}
-	s.SetFounder(node)
+	s := &Server{conf: Config{Founder: node, DatabaseConfig: DatabaseConfig{Commits: node}}}
 	require.NotNil(t, s.nextOutage(bg, time.Second))
 	node.clusterless.Store(true)
 	require.Nil(t, s.nextOutage(bg, time.Second))

@@ -13,10 +13,6 @@ import (
 // Pacer throttles one transaction. Its argument estimates the bytes of WAL written since the last call. It may block for a bounded time.
 type Pacer func(bytes int)
 
-// SetPacers sets the function that creates a Pacer for each large transaction, which slows its writes so that logical decoding keeps up. The Pacer
-// must not block while hurried returns true, that is, while the transaction is being aborted, cancelled or committed. Call SetPacers before Run.
-func (s *Server) SetPacers(pacers func(hurried func() bool) Pacer) { s.pacers = pacers }
-
 // These constants estimate the WAL that a transaction writes: per changed row, and per byte of COPY data.
 const (
 	bytesPerRow    = 128
@@ -68,11 +64,11 @@ func (d *driver) pace(m *meter, bytes int) {
 	if now := d.pacing.transaction.Load(); m.transaction != now {
 		*m = meter{transaction: now}
 	}
-	if m.unreportedBytes += bytes; bytes == 0 || m.unreportedBytes < pacedBytes || d.srv.pacers == nil {
+	if m.unreportedBytes += bytes; bytes == 0 || m.unreportedBytes < pacedBytes {
 		return
 	}
 	if m.pacer == nil {
-		m.pacer = d.srv.pacers(d.hurried)
+		m.pacer = d.srv.conf.Pacer(d.hurried)
 	}
 	m.pacer(m.unreportedBytes)
 	m.unreportedBytes = 0

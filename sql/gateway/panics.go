@@ -1,8 +1,8 @@
 package gateway
 
 import (
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
 	"mtm/sql/gateway/internal/session"
 )
 

@@ -11,8 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/session"
 )
 
@@ -30,7 +31,7 @@ func TestPanicEndsOnlyItsSession(t *testing.T) {
 	h := start(t, func(c *Config) {
 		c.ClusterLocks = func() bool { atInput.use(); return false }
 		c.Token = func() string { atToken.use(); return mtm.TokenPrefix }
-		c.Defaults = func() ClusterDefaults { atLogin.use(); return ClusterDefaults{} }
+		c.Defaults = func() api.ClusterDefaults { atLogin.use(); return api.ClusterDefaults{} }
 	})
 	fresh(t, h)
 	bystander := h.connect(t, pgx.QueryExecModeSimpleProtocol)

@@ -2,9 +2,9 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,8 +15,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
+	"mtm/sql/gateway/api"
+	"mtm/sql/gateway/hba"
+	"mtm/sql/schema"
 )
 
 // pg is the PostgreSQL that all tests of this package share.
@@ -41,30 +44,29 @@ var tables = []string{
 }
 
 func setUp() error {
-	advisoryFunctions, err := os.ReadFile("../schema/advisory.sql")
-	if err != nil {
-		return err
-	}
-	return pg.Exec("postgres", append(slices.Clone(tables),
+	err := pg.Exec("postgres", append(slices.Clone(tables),
 		"create role scrammer login superuser password 'secret'",
 		"set password_encryption = 'md5'", "create role md5er login password 'secret'", "reset password_encryption",
 		"create role plainer login password 'secret'",
 		"create sequence seq",
-		"create schema mtm; create table mtm.full_identity (relid oid); create publication mtm; grant usage on schema mtm to public",
-		"create table mtm.all_tables (publications name[]); grant select on mtm.all_tables to public",
-		"create table mtm.sequences (seqid oid, stepped bool, user_start int8, user_increment int8, user_min int8, user_max int8)",
-		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
-		"create type mtm.ddl_state as (scope text); create function mtm.state() returns mtm.ddl_state language sql return null::mtm.ddl_state",
-		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
-		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
-		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
-		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
-		"create function mtm.ddl_settings(text default '') returns json language sql return '{}'::json",
-		"create function mtm.tuning_of(jsonb) returns jsonb language sql return null::jsonb",
-		"create function mtm.planner_settings() returns jsonb language sql return '{}'::jsonb",
-		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",
-		string(advisoryFunctions),
+		"create table keyless (a int)",
 	)...)
+	if err != nil {
+		return err
+	}
+	return installSchema("postgres")
+}
+
+// installSchema makes a database that of node 1. Unlike a real node's, it lets direct connections write, as the tests do.
+func installSchema(database string) error {
+	conn, err := pgx.Connect(bg, fmt.Sprintf("postgres://postgres@127.0.0.1:%d/%s?sslmode=disable", pg.Port, database))
+	if err != nil {
+		return err
+	}
+	if err = schema.Install(bg, conn, schema.Params{NodeID: 1, Cluster: "test", Nodes: []schema.Node{{ID: 1}}}); err == nil {
+		_, err = conn.Exec(bg, "alter database "+database+" reset default_transaction_read_only")
+	}
+	return errors.Join(err, conn.Close(bg))
 }
 
 // fakeCommits is the rest of mtm: every prepared transaction is committed at once, unless a test wants it otherwise.
@@ -75,6 +77,7 @@ type fakeCommits struct {
 	mu       sync.Mutex
 	refuse   *mtm.Error // of Admit
 	turns    fakeTurns
+	catalog  fakeCatalog
 	conflict int           // how many of the next Waits say 40001
 	hold     chan struct{} // if not nil, Wait blocks until it is closed or Cancel comes
 	waits    chan mtm.GID  // if not nil, told when Wait begins
@@ -109,6 +112,16 @@ func (f *fakeCommits) setRefuse(e *mtm.Error) {
 	f.mu.Unlock()
 }
 
+func (f *fakeCommits) PermitOrder(ctx context.Context, age uint64, _ mtm.Order) (mtm.GID, error) {
+	return f.Permit(ctx, age)
+}
+
+func (f *fakeCommits) Warm(context.Context)          { f.catalog.defines.Store(true) }
+func (*fakeCommits) OutageGrace() time.Duration      { return 0 }
+func (*fakeCommits) LoginsHang() bool                { return false }
+func (*fakeCommits) DiskFull() *mtm.Error            { return nil }
+func (*fakeCommits) AwaitRoom(context.Context, bool) {}
+
 func (f *fakeCommits) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 	f.mu.Lock()
 	f.ages = append(f.ages, age)
@@ -138,20 +151,20 @@ func (f *fakeCommits) Prepared(gid mtm.GID, err *mtm.Error, unknown bool) {
 }
 
 // Held has the session commit at once, unless it is to lose.
-func (f *fakeCommits) Held(gid mtm.GID, _ uint64, obey func(Order)) {
+func (f *fakeCommits) Held(gid mtm.GID, _ uint64, obey func(api.Order)) {
 	f.Prepared(gid, nil, false)
 	f.held.Store(gid, true)
-	obey(OrderConfirm)
+	obey(api.OrderConfirm)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.conflict > 0 {
-		obey(OrderAbort)
+		obey(api.OrderAbort)
 		return
 	}
-	obey(OrderCommit)
+	obey(api.OrderCommit)
 }
 
-func (f *fakeCommits) Obeyed(gid mtm.GID, done Order) {}
+func (f *fakeCommits) Obeyed(gid mtm.GID, done api.Order) {}
 
 func (f *fakeCommits) Gone(gid mtm.GID, xid uint64, rolledBack bool) { f.gone.Store(gid, true) }
 
@@ -163,8 +176,6 @@ func (f *fakeCommits) cancelOf(gid mtm.GID) chan struct{} {
 	}
 	return f.canceled[gid]
 }
-
-func (f *fakeCommits) Yield(context.Context, mtm.GID, time.Duration, time.Duration) bool { return true }
 
 func (f *fakeCommits) Cancel(gid mtm.GID) {
 	c := f.cancelOf(gid)
@@ -203,6 +214,7 @@ func (f *fakeCommits) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 	if conflict {
 		verb, failure = "ROLLBACK PREPARED", mtm.Conflict("node 2 said so")
 	}
+	defer f.catalog.committed()
 	if _, open := f.held.Load(gid); open {
 		if _, gone := f.gone.Load(gid); gone {
 			return mtm.Conflict("its session ended it")
@@ -218,9 +230,10 @@ func (f *fakeCommits) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 // harness is a gateway in front of the shared PostgreSQL.
 type harness struct {
 	*Server
-	fake *fakeCommits
-	addr string
-	port int
+	fake   *fakeCommits
+	access atomic.Pointer[hba.Access]
+	addr   string
+	port   int
 }
 
 var gens atomic.Uint64
@@ -264,11 +277,9 @@ func start(t testing.TB, change ...func(*Config)) *harness {
 	pool := newSide(t, 8)
 	fake := &fakeCommits{pool: pool, canceled: make(map[mtm.GID]chan struct{})}
 	fake.seq.Store(gens.Add(1) << 32)
-	c := Config{
-		Listen: []string{"127.0.0.1:0"}, Backend: fmt.Sprintf("127.0.0.1:%d", pg.Port), Database: "postgres",
-		Commits: fake, RetryAutocommit: DefaultRetryAutocommit,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, directURL("postgres")) },
-	}
+	h := &harness{fake: fake}
+	h.SetAccess(hba.Access{})
+	c := h.config()
 	for _, f := range change {
 		f(&c)
 	}
@@ -292,8 +303,19 @@ func start(t testing.TB, change ...func(*Config)) *harness {
 		}
 		pool.close()
 	})
-	addr := srv.Addrs()[0].(*net.TCPAddr)
-	return &harness{Server: srv, fake: fake, addr: addr.String(), port: addr.Port}
+	addr := srv.listeners[0].Addr().(*net.TCPAddr)
+	h.Server, h.addr, h.port = srv, addr.String(), addr.Port
+	return h
+}
+
+// startUnaware starts a gateway that has read the catalog before writes() was created, by a commit that is still settling. A call of it looks
+// like a read.
+func startUnaware(t testing.TB) *harness {
+	h := start(t, func(c *Config) { c.Catalog, c.CatalogLog = func() any { return 0 }, settlingLog{} })
+	require.NoError(t, pg.Exec("postgres", "alter function writes rename to aside"))
+	require.False(t, h.main.catalog.Current().Outdated())
+	require.NoError(t, pg.Exec("postgres", "alter function aside rename to writes"))
+	return h
 }
 
 func (h *harness) url(user string) string {
@@ -339,6 +361,12 @@ func execIn(conn *pgx.Conn) func(sql string) error {
 		_, err := conn.Exec(bg, sql)
 		return err
 	}
+}
+
+// replaceFunction gives a function of schema mtm another definition until the test ends.
+func (h *harness) replaceFunction(t testing.TB, name, definition string) {
+	h.run(t, fmt.Sprintf("alter function mtm.%s rename to aside; create function mtm.%[1]s %s", name, definition),
+		fmt.Sprintf("drop function mtm.%s; alter function mtm.aside rename to %[1]s", name))
 }
 
 // fresh empties the tables.

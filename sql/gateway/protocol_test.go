@@ -21,7 +21,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
+	"mtm/sql/gateway/hba"
 )
 
 func certificate(t testing.TB) *tls.Config {
@@ -34,7 +36,7 @@ func certificate(t testing.TB) *tls.Config {
 }
 
 func TestPasswordsAndTLS(t *testing.T) {
-	h := start(t, func(c *Config) { c.TLS = certificate(t) })
+	h := startWith(t, hba.Access{Certificate: &certificate(t).Certificates[0]})
 	for _, sslmode := range []string{"disable", "require", "require&sslnegotiation=direct"} {
 		for _, user := range []string{"scrammer", "md5er", "plainer"} {
 			url := fmt.Sprintf("postgres://%s:%%s@%s/postgres?sslmode=%s", user, h.addr, sslmode)
@@ -304,7 +306,7 @@ func TestCommitBehindABadParse(t *testing.T) {
 
 // TestFirstRunOfAPreparedStatement: asyncpg asks with a Flush what it prepares, and binds it before the next Sync.
 func TestFirstRunOfAPreparedStatement(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	fresh(t, h)
 	r := dialRaw(t, h.addr).login()
 	for _, text := range []string{"select writes()", "select nextval('seq')", "insert into t values (1, 'x') returning id", "select 1"} {
@@ -321,7 +323,7 @@ func TestFirstRunOfAPreparedStatement(t *testing.T) {
 
 // TestRepeatedReadThatPrepares: postgres.js, and pgbouncer, send a named Parse with what it is for, and it is there when the read turns out to write.
 func TestRepeatedReadThatPrepares(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	fresh(t, h)
 	r := dialRaw(t, h.addr).login()
 	for i := range 2 {
@@ -356,7 +358,7 @@ func TestBatchThatMendsABlock(t *testing.T) {
 
 // TestBatchesThatEndABlockAndWrite: what comes behind commits on all nodes, whatever the block was.
 func TestBatchesThatEndABlockAndWrite(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	for _, c := range []struct{ first, then []string }{
 		{[]string{"begin read only", "select 1"}, []string{"commit", "select writes()"}},
 		{[]string{"begin read only", "select 1"}, []string{"rollback", "call writes_too()"}},
@@ -419,7 +421,7 @@ func TestEveryStatementOfAQueryIsLookedAt(t *testing.T) {
 func TestReindexConcurrentlyByEitherProtocol(t *testing.T) {
 	asked := make(chan string, 1)
 	h := start(t, func(c *Config) {
-		c.Everywhere = func(_ context.Context, o Reindex) []*mtm.Error { asked <- o.Text; return nil }
+		c.Reindex = func(_ context.Context, o api.Reindex) []*mtm.Error { asked <- o.Text; return nil }
 	})
 	r := dialRaw(t, h.addr).login()
 	const text = "reindex index concurrently t_pkey"
@@ -561,7 +563,7 @@ func TestAnswerOfOursAfterFlush(t *testing.T) {
 
 // TestQueryWithoutSync: a Query may follow extended messages that no Sync has ended; asyncpg prepares so.
 func TestQueryWithoutSync(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	query := func(text string) pgproto3.FrontendMessage { return &pgproto3.Query{String: text} }
 	messages := func(ms ...pgproto3.FrontendMessage) []pgproto3.FrontendMessage { return ms }
 	for name, ms := range map[string][]pgproto3.FrontendMessage{
@@ -654,7 +656,7 @@ func TestQueryWithoutSync(t *testing.T) {
 }
 
 func TestPipelineOfSeveralTransactions(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	fresh(t, h)
 	r := dialRaw(t, h.addr).login()
 	r.send(
@@ -681,17 +683,15 @@ func TestPipelineOfSeveralTransactions(t *testing.T) {
 
 // Each of these has the statements of a pipeline sent one by one, so that a read cannot be repeated.
 func TestPipelineInStepsMayWriteInAFunction(t *testing.T) {
-	for name, catalog := range map[string]func(*Config){"catalog": func(c *Config) { c.Catalog = func() any { return 1 } }, "none": func(*Config) {}} {
-		h := start(t, catalog)
-		for _, second := range []string{"lock table t", "savepoint s", "commit", "show transaction_read_only", "listen c", "select 1 from t for update"} {
-			t.Run(name+"/"+second, func(t *testing.T) {
-				fresh(t, h)
-				r := dialRaw(t, h.addr).login()
-				r.send(parse("", fmt.Sprintf("select writes() /* %s */", t.Name())), bind, execute, parse("", second), bind, execute, sync_)
-				require.NotContains(t, strings.Join(r.until("ReadyForQuery"), ", "), "ErrorResponse")
-				require.Equal(t, 1, h.direct(t, "select count(*) from t where id = 1000"))
-			})
-		}
+	h := startUnaware(t)
+	for _, second := range []string{"lock table t", "savepoint s", "commit", "show transaction_read_only", "listen c", "select 1 from t for update"} {
+		t.Run(second, func(t *testing.T) {
+			fresh(t, h)
+			r := dialRaw(t, h.addr).login()
+			r.send(parse("", fmt.Sprintf("select writes() /* %s */", t.Name())), bind, execute, parse("", second), bind, execute, sync_)
+			require.NotContains(t, strings.Join(r.until("ReadyForQuery"), ", "), "ErrorResponse")
+			require.Equal(t, 1, h.direct(t, "select count(*) from t where id = 1000"))
+		})
 	}
 }
 
@@ -778,20 +778,20 @@ func TestClientGoneDuringCopy(t *testing.T) {
 func TestShutdownTellsEverybody(t *testing.T) {
 	h := start(t)
 	ctx, cancel := context.WithCancel(bg)
-	srv, err := New(Config{Listen: []string{"127.0.0.1:0"}, Backend: h.conf.Backend, Commits: h.fake})
+	srv, err := New(h.config())
 	require.NoError(t, err)
 	done := make(chan error)
 	go func() { done <- srv.Run(ctx) }()
-	idle := dialRaw(t, srv.Addrs()[0].String()).login()
-	block := dialRaw(t, srv.Addrs()[0].String()).login()
+	idle := dialRaw(t, srv.listeners[0].Addr().String()).login()
+	block := dialRaw(t, srv.listeners[0].Addr().String()).login()
 	block.send(&pgproto3.Query{String: "begin"})
 	block.until("ReadyForQuery")
-	busy := dialRaw(t, srv.Addrs()[0].String()).login()
+	busy := dialRaw(t, srv.listeners[0].Addr().String()).login()
 	busy.send(&pgproto3.Query{String: "select pg_sleep(100)"})
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_stat_activity where query = 'select pg_sleep(100)' and state = 'active'") == 1
 	}, time.Minute, 5*time.Millisecond)
-	half := dialRaw(t, srv.Addrs()[0].String())
+	half := dialRaw(t, srv.listeners[0].Addr().String())
 	cancel()
 	for _, r := range []*raw{idle, block, busy} {
 		require.Equal(t, "ErrorResponse 57P01", r.until("ErrorResponse")[0])

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"mtm/sql/gateway/hba"
+
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 )
@@ -26,7 +28,7 @@ func (c *headerConn) Write(b []byte) (int, error) {
 
 func TestOnlyListedProxiesNameTheClient(t *testing.T) {
 	server, _ := newAuthority(t).issue("server")
-	h := startWith(t, Access{
+	h := startWith(t, hba.Access{
 		Certificate: server, Proxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")},
 		Rules: rules(t, "host all all 192.0.2.7/32 scram-sha-256"),
 	})

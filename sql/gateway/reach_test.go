@@ -52,10 +52,10 @@ func TestOnlyWhoMayNotifyPaysForIt(t *testing.T) {
 		for _, run := range []func(string) ([]string, error){run, h.loggedSession(t)} {
 			ours, err := run("begin|insert into t select count(*), 'x' from t|update t set v = quiet()|commit")
 			require.NoError(t, err, when)
-			require.Equal(t, []string{"emit_checked", "once"}, ours, when)
+			require.Equal(t, []string{"emit", "once"}, ours, when)
 			ours, err = run("update t set v = 'y'")
 			require.NoError(t, err, when)
-			require.Equal(t, []string{"begin", "emit_checked", "once"}, ours, when)
+			require.Equal(t, []string{"begin", "emit", "once"}, ours, when)
 		}
 	}
 	bystanders("other tables have triggers that notify")
@@ -75,13 +75,15 @@ func TestOnlyWhoMayNotifyPaysForIt(t *testing.T) {
 	require.Contains(t, ours, "pg_locks")
 	_, err = run("begin|insert into hiding values (1)|commit")
 	require.NoError(t, err)
+	ours, err = run("update t set v = 'y'")
+	require.NoError(t, err)
+	require.NotContains(t, ours, "pg_locks")
+	run = h.loggedSession(t) // the trigger may have left temporary objects in the old one, whose commits therefore report sequences
 	bystanders("a trigger's notification was refused")
 }
 
 func TestEveryWayToATriggerThatNotifiesIsFound(t *testing.T) {
 	h, changed := withHiddenCode(t)
-	h.run(t, `create function mtm.note_roles() returns text return ''; create function mtm.tell_roles(bool) returns text return 'nothing';
-		create function mtm.keep_guard() returns text return 'nothing'`, "drop function mtm.note_roles, mtm.tell_roles, mtm.keep_guard") // around a dynamic DO
 	for _, c := range []struct{ define, use string }{
 		{"", "copy fired from program 'echo 1'"},
 		{"", "with w as (insert into fired select 1) select 1"},

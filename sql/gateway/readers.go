@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
@@ -22,20 +22,13 @@ type Readers interface {
 	CatchUp(ctx context.Context) error
 }
 
-// SetReaders sets the registry that a session consults before it reads. The session then waits until the commits that other nodes have reported to
-// their clients are visible here. SetReaders must be called before Run.
-func (s *Server) SetReaders(r Readers) { s.readers = r }
-
-// read notifies s.readers that a session is about to read, and waits until all commits that other nodes have reported to their clients are visible on
+// read notifies s.conf.Readers that a session is about to read, and waits until all commits that other nodes have reported to their clients are visible on
 // this node. It is for logins and replication connections; ordinary sessions do so for each request. The caller must call done even after an error.
 func (s *Server) read(ctx context.Context) (done func(), err error) {
-	if s.readers == nil {
-		return func() {}, nil
+	if s.conf.Readers.Enter() {
+		err = s.conf.Readers.CatchUp(ctx)
 	}
-	if s.readers.Enter() {
-		err = s.readers.CatchUp(ctx)
-	}
-	return s.readers.Leave, err
+	return s.conf.Readers.Leave, err
 }
 
 // authenticate authenticates the client. A login trigger may read tables, so a login to a replicated database, unless it is an operator's, first
@@ -65,15 +58,15 @@ type reading struct {
 // startReading tells the node, before each input of the client, that the session may read, unless it has done so already. Other nodes wait until a
 // commit is visible here before they report it to their client only while this node has such a reader.
 func (d *driver) startReading() {
-	if r := &d.reading; d.srv.readers != nil && !r.entered {
-		r.entered, r.lags = true, d.srv.readers.Enter()
+	if r := &d.reading; !r.entered {
+		r.entered, r.lags = true, d.srv.conf.Readers.Enter()
 	}
 }
 
 func (d *driver) stopReading() {
 	if d.reading.entered {
 		d.reading.entered = false
-		d.srv.readers.Leave()
+		d.srv.conf.Readers.Leave()
 	}
 }
 
@@ -91,6 +84,9 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 		ctx, cancel = context.WithTimeout(ctx, briefWait)
 		defer cancel()
 	}
+	if e := d.quarantines(); e != nil {
+		return false, e
+	}
 	if e := d.admitOnFullDisk(ctx, c); e != nil {
 		return false, e
 	}
@@ -98,8 +94,11 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 		err = commits.Admit(ctx, c.Write)
 		leased = c.Lease && err == nil
 	}
-	if warmer, is := commits.(Warmer); is && c.DDL && err == nil {
-		warmer.Warm(ctx)
+	if leased {
+		d.mayNotify()
+	}
+	if c.DDL && err == nil {
+		commits.Warm(ctx)
 	}
 	return leased, err
 }
@@ -115,7 +114,7 @@ func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
 		limited, cancel = context.WithTimeout(ctx, briefWait)
 		defer cancel()
 	}
-	switch err := d.srv.readers.CatchUp(limited); {
+	switch err := d.srv.conf.Readers.CatchUp(limited); {
 	case err == nil:
 		d.input(bystander, func(*session.Session) { d.reading.lags = false })
 	case !lenient || ctx.Err() != nil:

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // lagging is a node that catches up, or fails to, when the test says.
@@ -37,8 +37,8 @@ func (l *lagging) CatchUp(ctx context.Context) error {
 }
 
 func TestReadersWaitForANodeThatLags(t *testing.T) {
-	h, node := start(t), &lagging{waiting: make(chan chan error, 1)}
-	h.SetReaders(node)
+	node := &lagging{waiting: make(chan chan error, 1)}
+	h := start(t, func(c *Config) { c.Readers = node })
 	fresh(t, h)
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)
@@ -94,10 +94,11 @@ func TestReadersWaitForANodeThatLags(t *testing.T) {
 
 func TestLargeTransactionsArePaced(t *testing.T) {
 	var pacers, told atomic.Int64
-	h := start(t)
-	h.SetPacers(func(func() bool) Pacer {
-		pacers.Add(1)
-		return func(bytes int) { told.Add(int64(bytes)) }
+	h := start(t, func(c *Config) {
+		c.Pacer = func(func() bool) Pacer {
+			pacers.Add(1)
+			return func(bytes int) { told.Add(int64(bytes)) }
+		}
 	})
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // lose has the next n commits lose against another node's.
@@ -84,7 +84,7 @@ func TestABatchMayCloseWhatItRuns(t *testing.T) {
 				run := []pgproto3.FrontendMessage{&pgproto3.Bind{PreparedStatement: stmt}, execute,
 					&pgproto3.Close{ObjectType: 'S', Name: stmt}, &pgproto3.Close{ObjectType: 'P'}, sync_}
 				r.send(run...)
-				if c.lose > DefaultRetryAutocommit {
+				if c.lose > retries {
 					require.Equal(t, []string{"BindComplete", "ErrorResponse 40001", "ReadyForQuery I"}, r.until("ReadyForQuery"))
 					h.fake.lose(0)
 					r.send(run...) // it was not closed
@@ -100,7 +100,7 @@ func TestABatchMayCloseWhatItRuns(t *testing.T) {
 
 // TestABatchThatReplacesWhatItRan is not sent again: the new statement would run in place of the old one.
 func TestABatchThatReplacesWhatItRan(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	for _, c := range []struct {
 		old, next string
 		lose      int
@@ -213,7 +213,7 @@ func TestResetOfAPoolLeavesTheSessionFast(t *testing.T) {
 
 // TestARepeatKeepsEarlierStatements: a batch that is sent again finds the prepared statements that it found the first time.
 func TestARepeatKeepsEarlierStatements(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	fresh(t, h)
 	r := dialRaw(t, h.addr).login()
 	r.send(parse("taken", "select 1"), sync_)

@@ -4,35 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/netip"
 
-	"mtm"
-	"mtm/sql/gateway/hba"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/login"
 )
 
 // A session whose mtm.route is leader is served by the leader's gateway. The gateway that the client dialed ends TLS, reads the startup
 // packet, and then only relays bytes. The leader's PostgreSQL authenticates the client.
-
-// Client describes a client's connection, as the gateway that the client connected to sees it.
-type Client struct {
-	Addr netip.AddrPort
-	TLS  *ClientTLS // nil: not encrypted
-
-	// Via, Method and Trusted are set only for a client that another gateway relays.
-	Via    mtm.NodeID // the node of the relaying gateway
-	Method hba.Method // the method that the relaying gateway's hba rule demands; empty if it has no rules
-	// Trusted is set if the relaying gateway would admit the client without a password. The leader admits a client without one only if
-	// both nodes would.
-	Trusted bool
-}
-
-// ClientTLS is the state of a client's TLS connection: its Version and Cipher, its SCRAM Binding, and the client's Certificates, unverified.
-type ClientTLS login.ClientTLS
-
-func exportClient(c login.Client) Client {
-	return Client{Addr: c.Addr, TLS: (*ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
-}
 
 // Router finds the leader, the node that is elected to run all sessions with mtm.route = leader, and relays such sessions to that node's gateway.
 type Router interface {
@@ -53,7 +32,7 @@ type Route struct {
 	// Relay passes the client's connection through to the leader, the node that runs all routed sessions, until the session ends. It first sends that
 	// node the client's startup packet, which has already been read, and about, the client's address and TLS state. Relay is nil if this node is the
 	// leader.
-	Relay func(ctx context.Context, client net.Conn, packet []byte, about Client)
+	Relay func(ctx context.Context, client net.Conn, packet []byte, about api.Client)
 	// Done is called when the session has ended.
 	Done func()
 }
@@ -61,7 +40,7 @@ type Route struct {
 // Forwarded is the connection of a client of another gateway.
 type Forwarded struct {
 	*net.UnixConn
-	Client Client
+	Client api.Client
 	// Route.Term ends when this node ceases to be the elected leader. The relayed client's session must then end, because it has to run on the
 	// leader. Route.Relay is nil, because the session is not passed on again.
 	Route Route
@@ -71,7 +50,7 @@ type Forwarded struct {
 func (f *Forwarded) RemoteAddr() net.Addr { return forwardedAddr(f.Client) }
 
 // forwardedAddr names a relayed client in the log.
-type forwardedAddr Client
+type forwardedAddr api.Client
 
 func (forwardedAddr) Network() string  { return "forwarded" }
 func (a forwardedAddr) String() string { return fmt.Sprintf("%v via node %d", a.Addr, a.Via) }
@@ -86,13 +65,12 @@ func (f *Forwarded) Close() error {
 var ErrLeaderChanged = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because the leader has changed", Hint: "Connect again."}
 
 // relayed returns the description of the client that the relaying gateway has sent, or nil if the client connected to this gateway directly.
-func relayed(conn net.Conn) *login.Client {
+func relayed(conn net.Conn) *api.Client {
 	f, ok := conn.(*Forwarded)
 	if !ok {
 		return nil
 	}
-	c := f.Client
-	return &login.Client{Addr: c.Addr, TLS: (*login.ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
+	return &f.Client
 }
 
 // routeOf decides on which node a session is served. The zero Route means this node, whichever node is the leader.
@@ -100,7 +78,7 @@ func (s *Server) routeOf(ctx context.Context, l *login.Login) (Route, *mtm.Error
 	if f, ok := l.Conn.(*Forwarded); ok {
 		return Route{Term: f.Route.Term}, nil // a relayed session is never relayed a second time
 	}
-	if s.conf.Router == nil || l.ClaimsAdmin {
+	if l.ClaimsAdmin {
 		return Route{}, nil
 	}
 	if leader, e := l.WantsLeader(); !leader {

@@ -10,7 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
+	"mtm/internal/testutil/testpg"
+	"mtm/sql/gateway/hba"
 )
 
 // giveToPostgres copies a secret file to where PostgreSQL may read it.
@@ -37,14 +38,14 @@ func TestSCRAMWithTLSOnBothSides(t *testing.T) {
 	ca := newAuthority(t)
 	front, _ := ca.issue("gateway")
 	_, files := ca.issue("postgres")
-	access := Access{Certificate: front, ChannelBinding: true}
+	access := hba.Access{Certificate: front, ChannelBinding: true}
 	backend := &tls.Config{InsecureSkipVerify: true}
 	plain := startWith(t, access)
 	plain.prepend(t, "postgresql.conf", fmt.Sprintf("ssl = on\nssl_cert_file = '%s'\nssl_key_file = '%s'", giveToPostgres(t, files.Cert), giveToPostgres(t, files.Key)))
 	plain.prepend(t, "pg_hba.conf", "hostssl all secure,unknown all scram-sha-256\nhost all secure all reject")
 	plain.run(t, "create role secure login password 'secret'", "drop role secure")
 	always := startWith(t, access, func(c *Config) { c.BackendTLS = backend })
-	unoffered := startWith(t, Access{Certificate: front}, func(c *Config) { c.BackendTLS = backend })
+	unoffered := startWith(t, hba.Access{Certificate: front}, func(c *Config) { c.BackendTLS = backend })
 	access.BackendTLS = backend
 	onDemand := startWith(t, access)
 

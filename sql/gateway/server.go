@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/retry"
-	"mtm/internal/base/socket"
+	"mtm/internal/mtm"
+	"mtm/internal/network/socket"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/retry"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/procedure"
@@ -31,16 +32,12 @@ var taskAccept = retry.Task{
 
 // Server listens for clients and serves each with a connection of its own to PostgreSQL.
 type Server struct {
-	served // Config.Database
+	conf Config
+	main served // Config.Database
 
 	listeners []net.Listener // those of Config.Listen, and then those of Config.LeaderListen
 	gate      login.Gate
 	cache     *statement.Cache
-	databases Databases // nil: there are no others
-	excluded  func(database string) bool
-	feeds     Feeds
-	pacers    func(hurried func() bool) Pacer // nil: nothing is paced
-	readers   Readers                         // nil: the node always keeps up
 	winners   winner.Waits
 	drain     drainer
 	outage    atomic.Pointer[outage] // nil: the node serves
@@ -63,24 +60,18 @@ const maxSlowCancels = 4
 
 // New binds the addresses, so that a wrong one is told at once. Run serves them; Close gives them up instead.
 func New(conf Config) (*Server, error) {
-	conf.defaults()
-	if len(conf.Listen) == 0 || conf.Backend == "" || conf.Commits == nil {
-		return nil, errors.New("gateway: Listen, Backend and Commits are required")
+	if err := requireFields(conf); err != nil {
+		return nil, err
 	}
 	s := &Server{
-		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{}, exits: newExits(), guard: contain.New(conf.Log),
+		conf: conf, main: newServed(conf.DatabaseConfig), cache: statement.NewCache(cacheBytes),
+		sessions: map[int32]*open{}, exits: newExits(), guard: contain.New(conf.Log),
 		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	s.gate = login.Gate{
-		Backend: conf.Backend, Database: conf.Database, TLS: conf.TLS, BackendTLS: conf.BackendTLS, TrustRemote: conf.TrustRemote,
-		StartupTimeout: conf.StartupTimeout, Cluster: conf.Defaults, Log: conf.Log,
-		Own: s.lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
-	}
-	if watch, ok := conf.Commits.(loginWatcher); ok {
-		s.gate.Hangs = watch.LoginsHang
-	}
-	if all, ok := conf.Commits.(interface{ KnowHeads() bool }); ok {
-		s.gate.Heads = all.KnowHeads
+		Backend: conf.Backend, Database: conf.Database, BackendTLS: conf.BackendTLS, TrustRemote: conf.TrustRemote, Access: conf.Access, Log: conf.Log,
+		Place: *s.main.place(), Stopping: func() bool { return s.stops() != nil }, Hangs: conf.Commits.LoginsHang, Shed: conf.Databases.Shed,
+		Behind: s.behind, Cluster: conf.Defaults, Cancel: s.cancel, Deals: conf.Deals,
 	}
 	for _, addr := range slices.Concat(conf.Listen, conf.LeaderListen) {
 		l, err := net.Listen("tcp", addr)
@@ -93,23 +84,12 @@ func New(conf Config) (*Server, error) {
 	return s, nil
 }
 
-// Addrs are the addresses that the server listens on; a port 0 in Config.Listen has become a real one.
-func (s *Server) Addrs() []net.Addr {
-	var addrs []net.Addr
-	for _, l := range s.listeners {
-		addrs = append(addrs, l.Addr())
-	}
-	return addrs
-}
-
 // Close gives up the addresses of a server that is not run.
 func (s *Server) Close() {
 	for _, l := range s.listeners {
 		l.Close()
 	}
-	if s.conf.Router != nil {
-		s.conf.Router.Forwarded().Close()
-	}
+	s.conf.Router.Forwarded().Close()
 }
 
 // Run serves until ctx ends, then tells each client 57P01 and returns when all sessions have ended.
@@ -126,13 +106,11 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		g.Go(func() error { return s.accept(ctx, l, &conns, serve) })
 	}
-	if s.conf.Router != nil {
-		g.Go(func() error { return s.accept(ctx, s.conf.Router.Forwarded(), &conns, s.connection) })
-	}
+	g.Go(func() error { return s.accept(ctx, s.conf.Router.Forwarded(), &conns, s.connection) })
 	err := g.Wait()
 	conns.Wait()
 	s.work.Wait()
-	s.vacate()
+	s.main.vacate()
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -174,11 +152,8 @@ func (s *Server) stops() *mtm.Error {
 
 func (s *Server) refuses() bool { return s.conf.Commits.Refused() != nil }
 
-// clusterLocks reports whether advisory locks, row locks and SERIALIZABLE hold across nodes.
-func (s *Server) clusterLocks() bool { return s.conf.ClusterLocks != nil && s.conf.ClusterLocks() }
-
 func (s *Server) pace() session.Pace {
-	return session.Pace{Commit: time.Duration(s.commitTime.Load()), MinSlow: s.conf.SlowStatement}
+	return session.Pace{Commit: time.Duration(s.commitTime.Load()), MinSlow: cmp.Or(s.conf.slowStatement, minSlowStatement)}
 }
 
 // LongAfter is how long a transaction must have run to count as long work.
@@ -191,19 +166,3 @@ func (s *Server) SerializableElsewhere() { s.serializable.Store(time.Now().UnixN
 func (s *Server) serializableElsewhere() bool {
 	return time.Since(time.Unix(0, s.serializable.Load())) <= time.Hour
 }
-
-// SetAccess has the Server ask current, which must be cheap, for the Access of each new connection.
-func (s *Server) SetAccess(current func() Access) { s.gate.Access.Store(&current) }
-
-// SetAudit says who checks such transactions. Call it before Run.
-func (s *Server) SetAudit(audit Audit) { s.audit = audit }
-
-// SetLargeObjects must be called before Run. Without it the gateway sends no large objects.
-func (s *Server) SetLargeObjects(l LargeObjects) { s.large = l }
-
-// SetExcluded must be called before Run. From then on, a session in another database is warned at its first write, unless excluded says that
-// the database is local on purpose.
-func (s *Server) SetExcluded(excluded func(database string) bool) { s.excluded = excluded }
-
-// SetFounder must be called before Run. Without it there is no mtm.init_cluster() before a cluster exists.
-func (s *Server) SetFounder(f Founder) { s.founder = f }

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 var bg = context.Background()
@@ -62,7 +62,7 @@ func TestEveryModeOfPgx(t *testing.T) {
 			}
 			require.NoError(t, conn.QueryRow(bg, "select nextval('seq')").Scan(&n))
 			require.NoError(t, conn.QueryRow(bg, "select nextval('seq')").Scan(&v))
-			require.Equal(t, n+1, v)
+			require.Equal(t, n+mtm.MaxNodes, v, "the nodes interleave its values")
 			_, err := conn.Exec(bg, "insert into t values ($1, $2)", 1, "x")
 			require.Equal(t, "23505", code(err))
 			_, err = conn.Exec(bg, "insert into child values ($1, $2)", 1, 77)
@@ -98,7 +98,7 @@ func TestEveryModeOfPgx(t *testing.T) {
 }
 
 func TestReadThatWritesIsRepeated(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
 			fresh(t, h)

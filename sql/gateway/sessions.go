@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/sql/gateway/internal/feature/rowlock"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"
 )
@@ -48,7 +48,7 @@ func (s *Server) standing(pid int32) session.Standing {
 // OpenSession describes a session that this gateway serves.
 type OpenSession struct {
 	PID      int32 // the session's PostgreSQL process
-	Client   Client
+	Client   api.Client
 	Subject  string // the subject of the client's certificate; empty if it sent no valid one
 	RuleLine int    // the line of the hba rule that admitted the client; 0 if there were no rules
 }
@@ -58,7 +58,7 @@ func (s *Server) Sessions() []OpenSession {
 	list := []OpenSession{}
 	for _, o := range s.all() {
 		subject, line := o.login.Admission()
-		list = append(list, OpenSession{PID: o.login.Key.PID, Client: exportClient(o.login.Client), Subject: subject, RuleLine: line})
+		list = append(list, OpenSession{PID: o.login.Key.PID, Client: o.login.Client, Subject: subject, RuleLine: line})
 	}
 	return list
 }
@@ -127,27 +127,14 @@ func (s *Server) Standing(pid int32) Standing {
 	}
 }
 
-// RowTitle says whether a statement may keep the rows that it has locked in PostgreSQL, given the cluster-wide row locks of other sessions.
-type RowTitle uint8
-
-// These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. RowsEntitled means
-// that the statement may keep its row locks.
-const (
-	// RowsUndecided means that it is not known yet whether the statement has locked a row that another session holds cluster-wide, and so must be
-	// undone. The caller should call Server.RowTitle again later.
-	RowsUndecided = RowTitle(rowlock.Undecided)
-	RowsEntitled  = RowTitle(rowlock.Entitled)
-	RowsIntruding = RowTitle(rowlock.Intruding) // the statement has locked a row that another session holds cluster-wide, and must be undone
-)
-
 // RowTitle reports whether the running statement of PostgreSQL process pid may win a lock conflict against the remote transaction blocked. It may not
 // if it has locked a row that another session holds cluster-wide. RowTitle does not wait: it returns RowsUndecided while that is checked, and also if
 // an execution of the statement has ended since after, the time when the conflict was looked up.
-func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) RowTitle {
+func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) api.RowTitle {
 	if d := s.driverOf(pid); d != nil {
-		return RowTitle(d.features.rows.Title(blocked, after))
+		return d.features.rows.Title(blocked, after)
 	}
-	return RowsEntitled
+	return api.RowsEntitled
 }
 
 // KeepsAdvisoryLocks reports whether the session of that PostgreSQL process may hold an advisory lock that a remote transaction must not take
@@ -173,13 +160,10 @@ func (s *Server) ClaimRows(ctx context.Context) {
 	}
 }
 
-// MaxPrecedence is the longest time for which other nodes' statements must wait for a SELECT FOR UPDATE whose rows they kept locking first.
-const MaxPrecedence = rowlock.MaxPrecedence
-
 // Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the gateway's
 // own statements meanwhile. If the session waits for another node's SELECT FOR UPDATE, which has priority after repeatedly losing its rows, behind
 // describes that statement.
-func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
+func (s *Server) Waiting(pid int32) (text string, behind *api.Precedence) {
 	d := s.driverOf(pid)
 	if d == nil {
 		return "", nil
@@ -281,7 +265,7 @@ func (s *Server) LocksLost(pid int32) {
 func (s *Server) cancel(key login.Key, forwarded bool) {
 	o := s.find(key.PID)
 	if o == nil || subtle.ConstantTimeCompare(o.login.Key.Secret, key.Secret) != 1 {
-		if !forwarded && s.conf.Router != nil {
+		if !forwarded {
 			s.conf.Router.Cancel(key.CancelRequest())
 		}
 		return
@@ -295,7 +279,7 @@ func (s *Server) cancel(key login.Key, forwarded bool) {
 
 // cancelBackend has PostgreSQL cancel what a session runs, and waits until it has done so.
 func (s *Server) cancelBackend(key login.Key) {
-	if s.conf.Cancel == nil || s.conf.Cancel(key.PID) != nil {
+	if s.conf.Cancel(key.PID) != nil {
 		s.gate.SendCancel(key)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
+	"mtm/internal/testutil/testsize"
 )
 
 // psql runs a script by psql, straight or through the gateway.
@@ -74,7 +74,8 @@ create table z (a int)\; insert into z values (1)\; select * from z\; drop table
 			"begin; set default_transaction_read_only = on; rollback; insert into t values (9, 'y'); begin; set default_transaction_read_only = on; select 1/0; commit; insert into t values (10, 'y');\n" +
 			"begin; set default_transaction_read_only = on; insert into t values (11, 'y'); commit; insert into t values (12, 'y'); begin; reset all; rollback; insert into t values (13, 'y');\n" +
 			"set default_transaction_read_only to default; insert into t values (14, 'y'); select * from t;\n",
-		"ddl": "create table d (a serial primary key, b text default 'x');\ninsert into d (b) values ('1'), ('2') returning *;\n" +
+		"ddl": "set mtm.sequence_mode = step;\n" + // only the gateway gives a sequence a head
+			"create table d (a serial primary key, b text default 'x');\ninsert into d (b) values ('1'), ('2') returning *;\n" +
 			"alter table d add column c int default 5;\nselect * from d;\nbegin; create index on d (c); drop table d; rollback;\n" +
 			"create table e as select * from d;\nselect * into f from d; select * from f;\n create view dv as select * from d; create table d (a int);\n" +
 			"create function ff() returns int begin atomic; select 1; select 2; end; select ff(); drop function ff();\n" +
@@ -117,6 +118,7 @@ func messages(t *testing.T, h *harness) []string {
 func TestStreamCarriesWhatTheOthersNeed(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
+	h.replaceFunction(t, "announce", "(token text, prefix text, content text) returns pg_lsn return pg_logical_emit_message(true, prefix, content)") // unsealed
 	_, err := h.fake.pool.Exec(bg, "select pg_create_logical_replication_slot('s', 'test_decoding', false, true)")
 	if code(err) == "58P01" {
 		t.Skip("test_decoding is not installed")
@@ -164,6 +166,7 @@ func TestStreamCarriesWhatTheOthersNeed(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	h := start(t)
+	h.run(t, "create function commits() returns int language plpgsql as 'begin commit; return 1; end'", "drop function commits")
 	fresh(t, h)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -176,13 +179,13 @@ func TestRefusals(t *testing.T) {
 				require.Equal(t, want, code(err), text)
 				require.Equal(t, byte('I'), conn.PgConn().TxStatus())
 			}
-			_, err := conn.Exec(bg, "do 'begin insert into t values (9, $$x$$); commit; end'")
+			_, err := conn.Exec(bg, "insert into t values (commits())")
 			var told *pgconn.PgError
 			require.ErrorAs(t, err, &told)
 			require.Equal(t, []string{"2D000", "invalid transaction termination"}, []string{told.Code, told.Message})
 			require.Contains(t, told.Detail, "inside of CALL or DO")
 			require.Contains(t, told.Hint, "once per transaction")
-			require.Equal(t, "PL/pgSQL function inline_code_block line 1 at COMMIT", told.Where)
+			require.Equal(t, "PL/pgSQL function commits() line 1 at COMMIT", told.Where)
 			tx, err := conn.Begin(bg)
 			require.NoError(t, err)
 			_, err = tx.Exec(bg, "lock pg_class in access exclusive mode")
@@ -209,7 +212,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestConflictsAreRetriedOutsideOfBlocks(t *testing.T) {
-	h := start(t, func(c *Config) { c.SlowStatement = time.Minute }) // a slow one would run once more
+	h := start(t, func(c *Config) { c.slowStatement = time.Minute }) // a slow one would run once more
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
 			fresh(t, h)
@@ -286,7 +289,7 @@ func TestSlowStatementGivesItsPermitBack(t *testing.T) {
 	var h *harness
 	var asked atomic.Int64
 	h = start(t, func(c *Config) {
-		c.SlowStatement = 5 * time.Millisecond
+		c.slowStatement = 5 * time.Millisecond
 		c.Cancel = func(pid int32) error {
 			if asked.Add(1)%2 == 0 {
 				return errors.New("busy") // a cancel request does it
@@ -321,7 +324,7 @@ func TestSlowStatementGivesItsPermitBack(t *testing.T) {
 
 // TestALateCancelRunsNothingTwice: where PostgreSQL logs durations it heeds a cancel request after PREPARE TRANSACTION has succeeded, too.
 func TestALateCancelRunsNothingTwice(t *testing.T) {
-	h := start(t, func(c *Config) { c.SlowStatement = 3 * time.Millisecond })
+	h := start(t, func(c *Config) { c.slowStatement = 3 * time.Millisecond })
 	// Nothing interrupts the flush of WAL, which takes 30 ms here.
 	for setting, value := range map[string]string{"log_min_duration_statement": "0", "commit_delay": "30000", "commit_siblings": "0"} {
 		_, err := h.fake.pool.Exec(bg, "alter role postgres set "+setting+" = "+value)
@@ -343,7 +346,7 @@ func TestALateCancelRunsNothingTwice(t *testing.T) {
 }
 
 func TestClientThatDoesNotReadHoldsNoPermit(t *testing.T) {
-	h := start(t, func(c *Config) { c.SlowStatement = time.Millisecond })
+	h := start(t, func(c *Config) { c.slowStatement = time.Millisecond })
 	fresh(t, h)
 	r := dialRaw(t, h.addr).login()
 	r.send(&pgproto3.Query{String: "insert into t select i, repeat('x', 10000) from generate_series(1, 0) i returning *"})
@@ -641,7 +644,7 @@ func TestTriggerThatNotifies(t *testing.T) {
 // TestOurStatementsThatFailAreTold: whatever becomes of what the gateway runs beside a client's statement (a cancel request can hit it), he is told,
 // at once, and nothing is half done. Here it fails because the client deallocated it.
 func TestOurStatementsThatFailAreTold(t *testing.T) {
-	h := start(t)
+	h := startUnaware(t)
 	fresh(t, h)
 	failed := "ErrorResponse 26000"
 	query := func(text string) *pgproto3.Query { return &pgproto3.Query{String: text} }
@@ -727,9 +730,10 @@ func TestOurStatementsThatFailAreTold(t *testing.T) {
 	})
 }
 
-// What fails of what the gateway runs beside a client's statement, he is told. Here schema mtm is not installed.
+// What fails of what the gateway runs beside a client's statement, he is told.
 func TestFailuresOfOursAreTold(t *testing.T) {
 	h := start(t)
+	h.run(t, "alter function mtm.note_roles rename to aside", "alter function mtm.aside rename to note_roles")
 	const do = "do $$ begin create role never; end $$"
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec} {
 		conn := h.connect(t, mode)

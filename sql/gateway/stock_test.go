@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // vocabulary is what the random sessions of TestAnswersLikePostgreSQL say; %d is a small number.
@@ -38,8 +38,8 @@ var vocabulary = []string{
 	"select set_config('work_mem', '%d MB', false)", "reset all",
 }
 
-// alone has what is not said together with others in one Query: PostgreSQL reads all of it first, and RESET takes away what SHOW is told.
-var alone = map[string]bool{"selec": true, "reset all": true}
+// alone has what is not said together with others in one Query: RESET takes away what SHOW is told.
+var alone = map[string]bool{"reset all": true}
 
 // said is what a random session sends in one write, and how many answers it waits for.
 type said struct {
@@ -270,7 +270,7 @@ func shorten(all []said, differ func([]said) string) ([]said, string) {
 // same, and whatever was written through the gateway must have been prepared. MTM_SEEDS says how many; MTM_SEED, with which to begin.
 func TestAnswersLikePostgreSQL(t *testing.T) {
 	testsize.Long(t)
-	gateways := []*harness{start(t), start(t, func(c *Config) { c.Catalog = func() any { return 1 } }), start(t)} // the second knows which functions write
+	gateways := []*harness{startUnaware(t), start(t), startUnaware(t)} // the second knows which functions write
 	seeds, first := testsize.Of[uint64](100, 200), rand.Uint64()>>1
 	for name, to := range map[string]*uint64{"MTM_SEEDS": &seeds, "MTM_SEED": &first} {
 		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {

@@ -6,11 +6,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 )
 
-// A token without a secret must reach logrep.Config.Genuine as it was given.
+// A token without a secret must reach logrep.Config.Proves as it was given.
 func TestOnlyASecretIsReplacedByAProof(t *testing.T) {
 	conn, err := pgx.Connect(t.Context(), directURL("postgres"))
 	require.NoError(t, err)

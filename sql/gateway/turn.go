@@ -4,24 +4,16 @@ import (
 	"context"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/turns"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/session"
 )
 
-// turnGiver may be implemented by a Commits whose nodes take turns at writing.
-type turnGiver interface{ Turns() turns.Taker }
-
 func turnsOf(commits Commits, l *login.Login) session.Turns {
-	t := session.Turns{PID: uint32(l.Key.PID), Mode: l.Defaults.Turns}
-	if giver, gives := commits.(turnGiver); gives {
-		t.Taker = giver.Turns
-	}
-	return t
+	return session.Turns{PID: uint32(l.Key.PID), Mode: l.Defaults.Turns, Taker: commits.Turns}
 }
 
 // usualTurnWait is how long a session waits for the turn before it reads its timeouts. Most waits are shorter, and cost no query.

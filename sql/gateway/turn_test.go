@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // fakeTurns admits every transaction at once, unless a test lets it wait.
@@ -108,7 +108,7 @@ func TestWhichTransactionsTakeTheTurn(t *testing.T) {
 	}
 }
 
-func TestALostConflictNamesTheTurn(t *testing.T) {
+func TestALostConflictSaysWhyNobodyWaited(t *testing.T) {
 	h := start(t)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -121,7 +121,10 @@ func TestALostConflictNamesTheTurn(t *testing.T) {
 			require.True(t, h.Doom(int32(pid), rival))
 			var lost *pgconn.PgError
 			require.ErrorAs(t, exec("select 1"), &lost)
-			require.Contains(t, lost.Detail, "was first. It had its node's turn")
+			require.Equal(t, "could not commit on all nodes of the cluster", lost.Message)
+			require.Equal(t, "A transaction of node 2 was first. Transactions that write on different nodes usually wait for each other, "+
+				"but not for one that has been open for long, or for DDL.", lost.Detail)
+			require.Equal(t, "Nothing was committed: retry the transaction. Short transactions conflict less often.", lost.Hint)
 			require.NoError(t, exec("rollback"))
 			require.NoError(t, exec("begin"))
 			require.Equal(t, turns.None, h.fake.turns.Standing(pid), "the next block may only read")

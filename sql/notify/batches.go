@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // passOn hands what the session heard to the queues of those nodes whose clients listen.
@@ -16,13 +16,16 @@ func (r *Relay) passOn(ctx context.Context) error {
 		}
 		r.mu.Lock()
 		notes := r.heard
-		r.heard, r.bytes = nil, 0
+		r.heard, r.bytes, r.passing = nil, 0, len(notes)
 		r.mu.Unlock()
 		at, err := r.have(ctx)
+		r.mu.Lock()
+		r.passing = 0
 		if err != nil {
+			r.gapInAll()
+			r.mu.Unlock()
 			return err
 		}
-		r.mu.Lock()
 		for _, p := range r.peers {
 			if p != nil {
 				r.enqueue(p, notes, at)
@@ -55,6 +58,7 @@ func (r *Relay) enqueue(p *peer, notes []Note, at Position) {
 		case !p.channels[string(note.Channel)]:
 		case p.bytes+note.size() > maxQueue:
 			dropped++
+			p.gap(string(note.Channel))
 		default:
 			p.queue = append(p.queue, note)
 			p.bytes += note.size()
@@ -85,31 +89,47 @@ func (p *peer) cut() Batch {
 	return b
 }
 
+// nextBatch gives the batch that p is to get: the last one again, unless that was acknowledged or is for another life. mu is held.
+func (r *Relay) nextBatch(p *peer) *Batch {
+	if p.sending != nil && p.sending.For == p.life {
+		return p.sending
+	}
+	var b Batch
+	if len(p.marks) > 0 {
+		b = p.cut()
+	}
+	for channel := range p.gaps {
+		b.Gaps = append(b.Gaps, []byte(channel))
+	}
+	clear(p.gaps)
+	p.sent++
+	b.Seq, b.For, b.Idle = p.sent, p.life, r.isIdleFor(p)
+	p.sending, p.toldIdle = &b, p.toldIdle || b.Idle
+	return &b
+}
+
 // sendBatches sends a node what its clients listen to, one batch after the other.
 func (r *Relay) sendBatches(ctx context.Context, p *peer) {
-	for seq := uint64(1); ; seq++ {
-		if r.up(ctx, p, func() bool { return len(p.marks) > 0 }) != nil {
+	for {
+		var b *Batch
+		err := r.up(ctx, p, func() bool {
+			if r.hasNews(p) {
+				b = r.nextBatch(p)
+			}
+			return b != nil
+		})
+		if err != nil {
 			return
 		}
-		r.mu.Lock()
-		b, life := p.cut(), p.life
-		r.mu.Unlock()
-		b.Seq, b.For = seq, life
-		for {
-			_, err := r.cfg.Call(ctx, p.id, Message{From: r.cfg.Node, Life: r.cfg.Life, Batch: &b})
-			if err == nil {
-				break
-			}
+		if _, err := r.cfg.Call(ctx, p.id, Message{From: r.cfg.Node, Life: r.cfg.Life, Batch: b}); err != nil {
 			r.cfg.Log.Debug("could not send notifications", keyNode, p.id, keyError, err)
 			rest(ctx, retryAfter)
-			gone := false
-			if r.up(ctx, p, func() bool { gone = p.life != life; return true }) != nil {
-				return
-			}
-			if gone { // those who listened are no more
-				break
-			}
+			continue
 		}
+		r.mu.Lock()
+		p.sending, p.toldIdle = nil, b.Idle && b.For == p.life
+		r.changed.tell()
+		r.mu.Unlock()
 	}
 }
 
@@ -129,7 +149,13 @@ func (r *Relay) receiveBatch(ctx context.Context, from mtm.NodeID, life uint64, 
 			return false
 		}
 		p.theirLife, p.seq = life, b.Seq
-		p.arrived, p.waiting = append(p.arrived, b), p.waiting+size
+		p.idle, p.owes = b.Idle, !b.Idle
+		for _, channel := range b.Gaps {
+			r.miss(string(channel))
+		}
+		if len(b.Notes) > 0 {
+			p.arrived, p.waiting = append(p.arrived, b), p.waiting+size
+		}
 		r.changed.tell()
 		return true
 	})
@@ -156,14 +182,7 @@ func (r *Relay) sayArrived(ctx context.Context, p *peer) {
 			rest(ctx, retryAfter)
 			continue
 		}
-		s := &saying{notes: b.Notes, done: make(chan struct{})}
-		r.mu.Lock()
-		r.sayings = append(r.sayings, s)
-		r.wakeSession()
-		r.mu.Unlock()
-		select {
-		case <-s.done:
-		case <-ctx.Done():
+		if r.haveSaid(ctx, b.Notes) != nil {
 			return
 		}
 		r.mu.Lock()

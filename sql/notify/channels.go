@@ -1,18 +1,20 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // own is what this node's clients listen to.
 type own struct {
-	holders map[string]int    // sessions
-	since   map[string]uint64 // the version with which it came
-	version uint64            // grows with each change
-	log     []change          // the latest changes; the last one made version
+	holders  map[string]int    // sessions
+	since    map[string]uint64 // the version with which it came
+	answered map[string]bool   // a Listen has returned, so a client relies on it
+	version  uint64            // grows with each change
+	log      []change          // the latest changes; the last one made version
 }
 
 type change struct {
@@ -24,7 +26,7 @@ type change struct {
 const logLength = 1024
 
 func newOwn() own {
-	return own{holders: map[string]int{}, since: map[string]uint64{}, version: 1}
+	return own{holders: map[string]int{}, since: map[string]uint64{}, answered: map[string]bool{}, version: 1}
 }
 
 func (o *own) note(name string, add bool) {
@@ -33,6 +35,7 @@ func (o *own) note(name string, add bool) {
 		o.since[name] = o.version
 	} else {
 		delete(o.since, name)
+		delete(o.answered, name)
 	}
 	if len(o.log) == 2*logLength {
 		o.log = append(o.log[:0], o.log[logLength:]...)
@@ -67,7 +70,7 @@ func (o *own) from(known uint64) *Channels {
 // Listen says that a client is about to LISTEN. It returns when what another member in reach commits from now on will come here,
 // or after listenWait. nil is undone by one Unlisten; an error is for the client.
 func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
-	if r.cfg.checkName([]byte(channel)) != nil {
+	if checkName([]byte(channel)) != nil {
 		return nil // PostgreSQL has its own word about that
 	}
 	r.meet()
@@ -90,7 +93,7 @@ func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 	defer cancel()
 	err := await(ctx, &r.mu, &r.changed, func() bool {
 		for _, p := range r.peers {
-			if p != nil && p.gone.IsZero() && p.known < version && p.fails < maxFails && (r.cfg.Members == nil || r.cfg.Members().Has(p.id)) {
+			if r.awaits(p) && p.known < version {
 				return false
 			}
 		}
@@ -99,6 +102,9 @@ func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 	if err != nil {
 		r.cfg.Log.Warn("not all reachable nodes have acknowledged LISTEN yet", keyChannel, channel, keyError, err)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.own.answered[channel] = true
 	return nil
 }
 
@@ -128,17 +134,11 @@ func (r *Relay) tellChannels(ctx context.Context, p *peer) {
 		r.mu.Unlock()
 		a, err := r.cfg.Call(ctx, p.id, Message{From: r.cfg.Node, Life: r.cfg.Life, Channels: c})
 		r.mu.Lock()
-		if err == nil {
-			p.fails = 0
-		}
-		switch {
-		case err != nil:
+		if err != nil {
 			p.again = true
 			p.fails++
-		case a.Version == c.Version:
-			p.known = c.Version
-		default: // it has lost them
-			p.known, p.again = 0, true
+		} else {
+			r.takeAnswer(p, c, a)
 		}
 		r.changed.tell()
 		r.mu.Unlock()
@@ -147,6 +147,24 @@ func (r *Relay) tellChannels(ctx context.Context, p *peer) {
 			rest(ctx, retryAfter)
 		}
 	}
+}
+
+// takeAnswer takes p's answer to c; mu is held.
+func (r *Relay) takeAnswer(p *peer, c *Channels, a Answer) {
+	p.fails = 0
+	if a.Life == 0 {
+		r.takeAnswerWithoutLife(p, c, a)
+	} else {
+		r.meetLife(p, a.Life)
+	}
+	if a.Version != c.Version { // it has lost them
+		p.known, p.again = 0, true
+		return
+	}
+	if a.Late {
+		r.missSince(p.known, c.Version)
+	}
+	p.known = c.Version
 }
 
 // receiveChannels takes what another node's clients listen to, and answers when the session listens too.
@@ -164,7 +182,7 @@ func (r *Relay) receiveChannels(ctx context.Context, from mtm.NodeID, life uint6
 		r.take(p, c)
 	case p.life != life || c.Base != p.version:
 		r.mu.Unlock()
-		return Answer{}, nil
+		return Answer{Life: r.cfg.Life}, nil
 	default:
 		r.take(p, c)
 	}
@@ -173,18 +191,20 @@ func (r *Relay) receiveChannels(ctx context.Context, from mtm.NodeID, life uint6
 		r.mu.Unlock()
 		return Answer{}, fmt.Errorf("notifications: more than %d channels", MaxChannels)
 	}
-	version, aim := p.version, r.aim
+	answer, aim := Answer{Version: p.version, Life: r.cfg.Life, Late: p.late}, r.aim
+	r.changed.tell()
 	r.mu.Unlock()
-	if err := await(ctx, &r.mu, &r.changed, func() bool { return r.effect >= aim }); err != nil {
+	if err := await(ctx, &r.mu, &r.changed, func() bool { return r.effect >= aim && !r.misleads(p) }); err != nil {
 		return Answer{}, fmt.Errorf("notifications: node %d cannot listen at the moment: %w", r.cfg.Node, err)
 	}
-	return Answer{Version: version}, nil
+	return answer, nil
 }
 
 // forgetOf prepares for all of p's channels anew; mu is held. What waits for clients of an earlier life is nobody's.
 func (r *Relay) forgetOf(p *peer, life uint64) {
-	if p.life != 0 && p.life != life {
-		p.queue, p.marks, p.bytes = nil, nil, 0
+	if cmp.Or(p.life, p.forgotten) != life {
+		p.queue, p.marks, p.bytes, p.toldIdle = nil, nil, 0, false
+		clear(p.gaps)
 	}
 	for name := range p.channels {
 		r.want(name, -1)
@@ -194,10 +214,11 @@ func (r *Relay) forgetOf(p *peer, life uint64) {
 
 // take applies a change; mu is held.
 func (r *Relay) take(p *peer, c *Channels) {
-	p.version = c.Version
+	p.version, p.late = c.Version, r.clients.phase == active && r.cfg.Serves()
 	for _, name := range c.Drop {
 		if p.channels[string(name)] {
 			delete(p.channels, string(name))
+			delete(p.gaps, string(name))
 			r.want(string(name), -1)
 		}
 	}

@@ -1,22 +1,21 @@
 package notify
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 )
 
-// Config is what a Relay needs. All of it is required, but for Lost.
+// Config is what a Relay needs. All of it is required.
 type Config struct {
 	Node mtm.NodeID
 	Life uint64 // differs at each start of the process, and is not 0
@@ -24,17 +23,19 @@ type Config struct {
 	Connect func(ctx context.Context) (*pgx.Conn, error)
 	// Peers are the other nodes that are in reach.
 	Peers func() mtm.NodeSet
-	// Members are the nodes that can commit, for which LISTEN waits; nil: all Peers. It must not block.
+	// Members are the nodes that can commit, for which LISTEN waits. It must not block.
 	Members func() mtm.NodeSet
-	// AnyBytes reports whether all nodes take text that is not UTF-8, as a database in SQL_ASCII has; nil: they do not. It must not block.
-	AnyBytes func() bool
 	// Call hands a message to Receive of another node. It must end within a few seconds.
 	Call func(ctx context.Context, to mtm.NodeID, m Message) (Answer, error)
 	// Have is what is committed on this node: at least all that was committed when it was called.
 	Have func(ctx context.Context) (Position, error)
 	// Caught blocks until this node is online and has committed all of another's Have.
 	Caught func(ctx context.Context, at Position) error
-	Lost   func(notifications int) // counts those that will not arrive somewhere; nil: nobody does
+	Lost   func(notifications int) // counts those that will not arrive somewhere
+	// Missed ends the sessions that listen to one of channels, because they may have missed a notification.
+	Missed func(channels []string)
+	// Serves reports whether this node admits statements now. It must not block.
+	Serves func() bool
 	Log    *slog.Logger
 }
 
@@ -67,6 +68,10 @@ type Batch struct {
 	Seq   uint64   `json:"seq"`
 	At    Position `json:"at"`
 	Notes []Note   `json:"notes"`
+	// Gaps are the channels on which the sender has lost notifications.
+	Gaps [][]byte `json:"gaps,omitempty"`
+	// Idle says that the sender has nothing more, and will send another batch before a client can notify there. Release 0.7.0 never says so.
+	Idle bool `json:"idle,omitempty"`
 }
 
 // Note is one notification.
@@ -78,6 +83,8 @@ type Note struct {
 // Answer tells which version of the sender's channels the receiver listens to; 0: none.
 type Answer struct {
 	Version uint64 `json:"version,omitempty"`
+	Life    uint64 `json:"life,omitempty"` // of the receiver; release 0.7.0 does not tell it
+	Late    bool   `json:"late,omitempty"` // its clients could notify before it knew of this version
 }
 
 // Bounds. A channel's name has 1 to 63 bytes, a payload less than 8000: PostgreSQL's own.
@@ -89,7 +96,7 @@ const (
 	noteCost    = 64 // bytes that a notification takes beside its own
 	chunk       = 500
 	maxStale    = 8 * MaxChannels
-	maxFails    = 10 // nobody waits for a node that does not answer any more; it may be of an older version
+	maxFails    = 10 // nobody waits for a node that does not answer any more
 )
 
 const (
@@ -122,40 +129,43 @@ func (b Batch) size() int {
 	return sum
 }
 
-func (n Note) check(cfg *Config) error {
-	if err := cfg.checkName(n.Channel); err != nil {
+func (n Note) check() error {
+	if err := checkName(n.Channel); err != nil {
 		return err
 	}
 	if len(n.Payload) > maxPayload {
 		return fmt.Errorf("payload is too long (%d bytes, at most %d)", len(n.Payload), maxPayload)
 	}
-	return cfg.checkText(n.Payload)
+	return checkText(n.Payload)
 }
 
-func (cfg *Config) checkName(name []byte) error {
+func checkName(name []byte) error {
 	if len(name) == 0 || len(name) > pgname.MaxBytes {
 		return fmt.Errorf("invalid channel name length (%d bytes, must be 1 to %d)", len(name), pgname.MaxBytes)
 	}
-	return cfg.checkText(name)
+	return checkText(name)
 }
 
-func (cfg *Config) checkText(text []byte) error {
-	if !utf8.Valid(text) && (cfg.AnyBytes == nil || !cfg.AnyBytes()) || strings.IndexByte(string(text), 0) >= 0 {
-		return errors.New("text is not valid UTF-8")
+// checkText accepts any encoding, since a database in SQL_ASCII has none.
+func checkText(text []byte) error {
+	if bytes.IndexByte(text, 0) >= 0 {
+		return errors.New("text has a zero byte")
 	}
 	return nil
 }
 
 // check refuses what no node sends.
-func (m *Message) check(cfg *Config) error {
+func (m *Message) check() error {
 	switch {
 	case !m.From.Valid():
 		return fmt.Errorf("from node %d: the node ID must be 1 to %d", m.From, mtm.MaxNodes)
 	case m.Life == 0 || (m.Channels == nil) == (m.Batch == nil):
 		return errors.New("the message has neither channels nor notifications")
+	case m.Batch != nil && len(m.Batch.Gaps) > MaxChannels:
+		return fmt.Errorf("too many channels with a gap (%d, at most %d)", len(m.Batch.Gaps), MaxChannels)
 	case m.Batch != nil:
 		for _, n := range m.Batch.Notes {
-			if err := n.check(cfg); err != nil {
+			if err := n.check(); err != nil {
 				return err
 			}
 		}
@@ -166,7 +176,7 @@ func (m *Message) check(cfg *Config) error {
 			return fmt.Errorf("too many channels (%d, at most %d)", len(names), MaxChannels)
 		}
 		for _, name := range names {
-			if err := cfg.checkName(name); err != nil {
+			if err := checkName(name); err != nil {
 				return err
 			}
 		}

@@ -15,7 +15,6 @@
 //     once. What the session itself says it does not pass on.
 //   - LISTEN counts, for all members in reach, from its answer on: Listen returns when they listen (or after listenWait).
 //   - Nobody's memory is another's to fill: the number of channels, the bytes of each queue and of each message are bounded.
-//
-// What it does not: a notification is lost when this node's PostgreSQL, the daemon or the session fails before it was passed on,
-// when a node is out of reach for longer than forgetAfter, and when a queue is full. Each is logged and counted (Config.Lost).
+//   - Each, or the end: notifications travel through memory, so a failure or a full queue loses them. The listeners that may have missed
+//     one are then ended (Config.Missed; senders.go and listeners.go). That covers the clients of gateways, which Enter and Listen announce.
 package notify

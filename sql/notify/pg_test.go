@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
+	"mtm/internal/testutil/testpg"
 )
 
 // server is the PostgreSQL that all tests share. Notifications stay in a database, so a database is a node here.

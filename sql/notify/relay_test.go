@@ -14,17 +14,18 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 // network joins the relays of a test.
 type network struct {
-	t      *testing.T
-	mu     sync.Mutex
-	relays map[mtm.NodeID]*node
-	cut    map[mtm.NodeID]bool
-	answer func(to mtm.NodeID, m Message) error // after the message was received; nil: all is well
+	t        *testing.T
+	mu       sync.Mutex
+	relays   map[mtm.NodeID]*node
+	cut      map[mtm.NodeID]bool
+	excluded mtm.NodeSet
+	answer   func(to mtm.NodeID, m Message) error // after the message was received; nil: all is well
 }
 
 // node is one relay.
@@ -36,6 +37,7 @@ type node struct {
 	late   atomic.Int64  // so often Have fails: a commit takes longer than it waits
 	behind chan struct{} // Caught waits for it; nil: it does not wait
 	stop   func()
+	missed chan []string // of Config.Missed
 }
 
 func newNetwork(t *testing.T, ids ...mtm.NodeID) *network {
@@ -47,7 +49,7 @@ func newNetwork(t *testing.T, ids ...mtm.NodeID) *network {
 }
 
 func (net *network) add(id mtm.NodeID, life uint64) *node {
-	n := &node{id: id}
+	n := &node{id: id, missed: make(chan []string, 1000)}
 	n.Relay = New(Config{
 		Node: id, Life: life, Log: slog.New(slog.DiscardHandler), Lost: func(k int) { n.lost.Add(int64(k)) },
 		Connect: func(ctx context.Context) (*pgx.Conn, error) {
@@ -58,8 +60,10 @@ func (net *network) add(id mtm.NodeID, life uint64) *node {
 			cfg.RuntimeParams["application_name"] = AppName
 			return pgx.ConnectConfig(ctx, cfg)
 		},
-		Peers: func() mtm.NodeSet { return net.reach(id) },
-		Call:  func(ctx context.Context, to mtm.NodeID, m Message) (Answer, error) { return net.call(ctx, id, to, m) },
+		Peers:   func() mtm.NodeSet { return net.reach(id) },
+		Members: net.members, Missed: func(channels []string) { n.missed <- channels },
+		Serves: func() bool { return net.members().Has(id) },
+		Call:   func(ctx context.Context, to mtm.NodeID, m Message) (Answer, error) { return net.call(ctx, id, to, m) },
 		Have: func(context.Context) (Position, error) {
 			if n.late.Add(-1) >= 0 {
 				return Position{}, errors.New("a commit takes too long")
@@ -87,6 +91,28 @@ func (net *network) add(id mtm.NodeID, life uint64) *node {
 	net.mu.Lock()
 	net.relays[id] = n
 	net.mu.Unlock()
+	net.run(n)
+	return n
+}
+
+// idleConfig is for a Relay that does not run, on a node whose peers are all members.
+func idleConfig(id mtm.NodeID, peers mtm.NodeSet) Config {
+	return Config{
+		Node: id, Life: uint64(id), Log: slog.New(slog.DiscardHandler), Lost: func(int) {}, Missed: func([]string) {}, Serves: func() bool { return true },
+		Peers: func() mtm.NodeSet { return peers }, Members: func() mtm.NodeSet { return peers.With(id) },
+	}
+}
+
+func (net *network) members() (s mtm.NodeSet) {
+	net.mu.Lock()
+	defer net.mu.Unlock()
+	for id := range net.relays {
+		s = s.With(id)
+	}
+	return s.Minus(net.excluded)
+}
+
+func (net *network) run(n *node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -95,7 +121,6 @@ func (net *network) add(id mtm.NodeID, life uint64) *node {
 	}()
 	n.stop = func() { cancel(); <-done }
 	net.t.Cleanup(n.stop)
-	return n
 }
 
 func (net *network) reach(from mtm.NodeID) (s mtm.NodeSet) {
@@ -290,7 +315,7 @@ func TestUnlistenEndsTheRelay(t *testing.T) {
 }
 
 func TestChannelsAreBounded(t *testing.T) {
-	r := New(Config{Node: 1, Life: 1, Peers: func() mtm.NodeSet { return 0 }, Log: slog.New(slog.DiscardHandler)})
+	r := New(idleConfig(1, 0))
 	for i := range MaxChannels {
 		require.Nil(t, r.Listen(t.Context(), fmt.Sprint(i)))
 	}
@@ -336,7 +361,7 @@ func TestChangesOfChannels(t *testing.T) {
 }
 
 func TestWhatNoNodeSendsIsRefused(t *testing.T) {
-	r := New(Config{Node: 1, Life: 1, Peers: func() mtm.NodeSet { return 0 }, Log: slog.New(slog.DiscardHandler)})
+	r := New(idleConfig(1, 0))
 	note := func(c, p string) *Batch { return &Batch{Seq: 1, Notes: []Note{{[]byte(c), []byte(p)}}} }
 	many := make([][]byte, MaxChannels+1)
 	for i := range many {
@@ -351,7 +376,7 @@ func TestWhatNoNodeSendsIsRefused(t *testing.T) {
 		"no channel":   {From: 2, Life: 1, Batch: note("", "")},
 		"long channel": {From: 2, Life: 1, Batch: note(strings.Repeat("x", 64), "")},
 		"long payload": {From: 2, Life: 1, Batch: note("a", strings.Repeat("x", 8000))},
-		"not UTF-8":    {From: 2, Life: 1, Batch: note("a", "\xff")},
+		"zero in name": {From: 2, Life: 1, Batch: note("a\x00", "")},
 		"a zero":       {From: 2, Life: 1, Channels: &Channels{Version: 1, Add: [][]byte{{0}}}},
 		"too many":     {From: 2, Life: 1, Channels: &Channels{Version: 1, Add: many}},
 		"from 65":      {From: 65, Life: 1, Batch: note("a", "")},
@@ -365,7 +390,9 @@ func TestWhatNoNodeSendsIsRefused(t *testing.T) {
 // TestQueuesAreBounded: what is too much for a queue is counted, and what a peer sends too fast is not taken.
 func TestQueuesAreBounded(t *testing.T) {
 	lost := 0
-	r := New(Config{Node: 1, Life: 1, Peers: func() mtm.NodeSet { return 0 }, Lost: func(n int) { lost += n }, Log: slog.New(slog.DiscardHandler)})
+	cfg := idleConfig(1, 0)
+	cfg.Lost = func(n int) { lost += n }
+	r := New(cfg)
 	r.union["c"] = 1
 	big := Note{[]byte("c"), []byte(strings.Repeat("x", maxPayload))}
 	fit := maxQueue / big.size()
@@ -404,10 +431,9 @@ func TestQueuesAreBounded(t *testing.T) {
 
 func TestListenDoesNotWaitForAnExcludedNode(t *testing.T) {
 	var log strings.Builder
-	r := New(Config{ // it does not run, so node 2 never answers
-		Node: 1, Life: 1, Log: slog.New(slog.NewTextHandler(&log, nil)),
-		Peers: func() mtm.NodeSet { return mtm.Nodes(2) }, Members: func() mtm.NodeSet { return mtm.Nodes(1) },
-	})
+	cfg := idleConfig(1, mtm.Nodes(2)) // node 2 never answers
+	cfg.Log, cfg.Members = slog.New(slog.NewTextHandler(&log, nil)), func() mtm.NodeSet { return mtm.Nodes(1) }
+	r := New(cfg)
 	require.Nil(t, r.Listen(t.Context(), "a"))
 	require.Empty(t, log.String(), "the wait has timed out")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 )
 
 var taskSession = retry.Task{Failure: "could not open the notification session", Hint: retry.SeePostgres, Level: slog.LevelDebug}
@@ -22,6 +22,21 @@ const AppName = "mtm_notify"
 type saying struct {
 	notes []Note
 	done  chan struct{}
+}
+
+// haveSaid returns when the session has said notes, or has failed to. Without notes, the session hears all that was committed before the call.
+func (r *Relay) haveSaid(ctx context.Context, notes []Note) error {
+	s := &saying{notes: notes, done: make(chan struct{})}
+	r.mu.Lock()
+	r.sayings = append(r.sayings, s)
+	r.wakeSession()
+	r.mu.Unlock()
+	select {
+	case <-s.done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // wakeSession interrupts the session's waiting; mu is held.
@@ -39,6 +54,10 @@ func (r *Relay) sessions(ctx context.Context) error {
 		err := r.session(ctx)
 		r.mu.Lock()
 		lost := r.live && r.effect > 0 && len(r.union) > 0
+		if r.clients.phase == active && (lost || r.cfg.Serves()) {
+			r.gapInAll()
+		}
+		r.deaf = r.clients.phase == active && r.cfg.Serves()
 		r.effect, r.live = 0, false
 		clear(r.stale)
 		r.mu.Unlock()
@@ -60,7 +79,7 @@ func (r *Relay) awaitWork(ctx context.Context) {
 	defer r.mu.Unlock()
 	for len(r.union)+len(r.sayings) == 0 && ctx.Err() == nil {
 		waiting, cancel := context.WithCancel(ctx)
-		r.effect, r.kick = r.aim, cancel
+		r.effect, r.kick, r.deaf = r.aim, cancel, false
 		r.changed.tell()
 		r.mu.Unlock()
 		<-waiting.Done()
@@ -83,7 +102,6 @@ func (r *Relay) session(ctx context.Context) error {
 	if err := r.begin(ctx, conn); err != nil {
 		return err
 	}
-	me := conn.PgConn().PID()
 	for {
 		if err := r.listen(ctx, conn); err != nil {
 			return err
@@ -95,9 +113,30 @@ func (r *Relay) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if n != nil && n.PID != me {
-			r.hear(Note{[]byte(n.Channel), []byte(n.Payload)})
+		r.hearOthers(conn, n)
+	}
+}
+
+// hearOthers takes n, unless it is nil or the session has said it.
+func (r *Relay) hearOthers(conn *pgx.Conn, n *pgconn.Notification) {
+	if n != nil && n.PID != conn.PgConn().PID() {
+		r.hear(Note{[]byte(n.Channel), []byte(n.Payload)})
+	}
+}
+
+// hearAll takes all that is committed. PostgreSQL signals listeners during the commit, and sends them what is pending before a ReadyForQuery.
+func (r *Relay) hearAll(ctx context.Context, conn *pgx.Conn) error {
+	if err := conn.Ping(ctx); err != nil {
+		return err
+	}
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	for {
+		n, _ := conn.WaitForNotification(ended) // it fails once those that pgx has read are taken
+		if n == nil {
+			return nil
 		}
+		r.hearOthers(conn, n)
 	}
 }
 
@@ -144,7 +183,10 @@ func (r *Relay) listen(ctx context.Context, conn *pgx.Conn) error {
 		}
 	}
 	r.mu.Lock()
-	r.effect = aim
+	if r.deaf {
+		r.gapInAll() // for the listeners that have come since the last gap
+	}
+	r.effect, r.deaf = aim, false
 	r.changed.tell()
 	r.mu.Unlock()
 	return nil
@@ -200,10 +242,14 @@ func (r *Relay) hear(n Note) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case n.check(&r.cfg) != nil, r.union[string(n.Channel)] == 0:
+	case r.union[string(n.Channel)] == 0:
+		return
+	case n.check() != nil:
+		r.gap(string(n.Channel))
 		return
 	case r.bytes+n.size() > maxQueue:
 		r.lost(0, 1)
+		r.gap(string(n.Channel))
 		return
 	}
 	r.heard = append(r.heard, n)
@@ -229,7 +275,14 @@ func (r *Relay) say(ctx context.Context, conn *pgx.Conn) error {
 		s := r.sayings[0]
 		r.sayings = r.sayings[1:]
 		r.mu.Unlock()
-		err := r.sayAll(ctx, conn, s.notes)
+		var err error
+		if len(s.notes) > 0 {
+			err = r.sayAll(ctx, conn, s.notes)
+		} else if err = r.hearAll(ctx, conn); err != nil {
+			r.mu.Lock()
+			r.gapInAll() // now, because the node may be idle by the time that sessions looks
+			r.mu.Unlock()
+		}
 		close(s.done)
 		if err != nil {
 			return err
@@ -254,23 +307,34 @@ func (r *Relay) sayAll(ctx context.Context, conn *pgx.Conn, notes []Note) error 
 		for i := 0; refused(err) && n > 1 && i < n; i++ { // which one was it?
 			if one := sayOnce(ctx, conn, notes[i:i+1]); one != nil {
 				r.cfg.Log.Warn("could not deliver a notification from another node", keyChannel, string(notes[i].Channel), keyError, one)
-				r.cfg.Lost(1)
+				r.unsaid(notes[i : i+1])
 				if !refused(one) {
+					r.unsaid(notes[i+1:])
 					return one
 				}
 			}
 		}
 		switch {
 		case err != nil && !refused(err): // nobody knows whether it was said, so it is not said again
-			r.cfg.Lost(len(notes))
+			r.unsaid(notes)
 			return err
 		case err != nil && n == 1:
 			r.cfg.Log.Warn("could not deliver a notification from another node", keyChannel, string(notes[0].Channel), keyError, err)
-			r.cfg.Lost(1)
+			r.unsaid(notes[:1])
 		}
 		notes = notes[n:]
 	}
 	return nil
+}
+
+// unsaid takes notifications that have arrived, and that this node's listeners do not get.
+func (r *Relay) unsaid(notes []Note) {
+	r.cfg.Lost(len(notes))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range notes {
+		r.miss(string(n.Channel))
+	}
 }
 
 func sayOnce(ctx context.Context, conn *pgx.Conn, notes []Note) error {

@@ -56,6 +56,6 @@ WITH here AS (
     SELECT 'undecodable-text', 'encoding', e::text FROM getdatabaseencoding() e WHERE e ~ '^WIN' AND EXISTS (SELECT FROM relations WHERE relkind = 'r')
     UNION ALL
     SELECT 'lossy-output', 'column', name || '.' || quote_ident(attname) FROM relations JOIN pg_attribute ON attrelid = oid
-    WHERE relkind IN ('r', 'p') AND NOT relispartition AND attgenerated = '' AND atttypid IN (SELECT oid FROM pg_type WHERE typname IN ('xml', '_xml', 'box2d'))
+    WHERE relkind IN ('r', 'p') AND NOT relispartition AND attgenerated = '' AND atttypid IN (SELECT oid FROM pg_type WHERE typname IN ('box3d', '_box3d'))
 )
 SELECT DISTINCT kind, type, name COLLATE "C" FROM _mtm_obstacles ORDER BY 3, 1, 2

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/seqcolumn"
+	"mtm/internal/contract/seqcolumn"
 )
 
 //go:embed ids.sql
@@ -22,7 +22,7 @@ var idsSQL string
 const (
 	steps      = "WITH RECURSIVE steps (seqrelid, seqcycle, stride, increment, start, low, high) AS (SELECT seqrelid, seqcycle, "
 	plainSteps = steps + "16.0 * seqincrement, seqincrement, seqstart, seqmin, seqmax FROM pg_sequence)\n"
-	nodeSteps  = steps + `seqincrement::numeric, coalesce(user_increment, seqincrement), coalesce(user_start, seqstart),
+	nodeSteps  = steps + `coalesce(set_increment, seqincrement)::numeric, coalesce(user_increment, seqincrement), coalesce(user_start, seqstart),
 		coalesce(user_min, seqmin), coalesce(user_max, seqmax) FROM pg_sequence LEFT JOIN mtm.sequences ON seqid = seqrelid AND stepped)`
 
 	// As in pg_dump, a view or policy that takes the place of a sequence meanwhile is not run.

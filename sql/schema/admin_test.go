@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
+	"mtm/sql/channel"
 )
 
 // TestAdministratorsHaveTheDaemonDoThings: an argument of any length and alphabet arrives, the end is waited for, an error comes with
@@ -27,16 +27,16 @@ func TestAdministratorsHaveTheDaemonDoThings(t *testing.T) {
 		defer mu.Unlock()
 		switch r.Kind {
 		case channel.AddNode, channel.DropNode:
-			begun, polls = append(begun, questionText(r)), 0
+			begun, polls = append(begun, requestText(r)), 0
 		case channel.Progress:
 			switch polls++; {
 			case polls < 3:
 				return channel.JobState{Text: "so far " + strconv.Itoa(polls)}, nil
-			case begun[len(begun)-1][0] == 'a':
+			case strings.HasPrefix(begun[len(begun)-1], "add_node "):
 				return channel.JobState{Done: true, Text: "4"}, nil
-			case begun[len(begun)-1] == "d3":
+			case begun[len(begun)-1] == "drop_node 3":
 				return channel.JobState{Done: true}, nil
-			case begun[len(begun)-1] == "d4":
+			case begun[len(begun)-1] == "drop_node 4":
 				return channel.JobState{Done: true, Text: "but beware"}, nil
 			}
 			return nil, report
@@ -48,7 +48,7 @@ func TestAdministratorsHaveTheDaemonDoThings(t *testing.T) {
 		mu.Lock()
 		last := begun[len(begun)-1]
 		mu.Unlock()
-		require.Equal(t, "a4="+name, last)
+		require.Equal(t, `add_node "4=`+name+`"`, last)
 	}
 	require.Equal(t, []string{""}, query(t, conn, "SELECT mtm.drop_node(3)"))
 	require.Equal(t, []string{""}, query(t, conn, "SELECT mtm.drop_node(4)"))

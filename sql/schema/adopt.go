@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Adaptations is what mtm has changed of the user's objects in a database. A copy of the database has them changed likewise, for
@@ -130,7 +130,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 		if err := finishInstall(ctx, tx, p, false); err != nil {
 			return err
 		}
-		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.leave_head(seqid) FROM mtm.sequences m WHERE mtm.owns_head(m)
+		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.pass_head(seqid) FROM (SELECT seqid, mtm.leave_head(seqid) FROM mtm.sequences m WHERE mtm.owns_head(m)) l
 			UNION ALL SELECT mtm.set_watches()`); err != nil {
 			return fmt.Errorf("discard the donor's sequence ranges: %w", err)
 		}

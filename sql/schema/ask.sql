@@ -62,17 +62,3 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT nullif(mtm.ask('last_gid', NULL) #>> '{}', '');
 END;
-
--- Removes what earlier releases ask with. A table that a transaction has read stays, because it must not keep the node from being upgraded.
-DROP FUNCTION IF EXISTS mtm.ask(text), mtm.proof(int, text, text), mtm.mask(int, int, text, bytea), mtm.carry_out(text), mtm.carry_out(text, text),
-    mtm.sign_request(int, text), mtm.give_order(int, text), mtm.order_file(int);
-DO $$
-DECLARE
-    old text;
-BEGIN
-    FOR old IN SELECT name FROM unnest('{mtm.lock_state, mtm.session_state}'::text[]) name WHERE to_regclass(name) IS NOT NULL LOOP
-        EXECUTE format('LOCK %1$s NOWAIT; DROP TABLE %1$s', old);
-    END LOOP;
-EXCEPTION WHEN lock_not_available THEN
-    NULL;
-END $$;

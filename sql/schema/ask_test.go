@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/testpg"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
+	"mtm/sql/channel"
 )
 
 // answering runs a daemon's desk that looks all the time, until the test ends. It announced itself.
@@ -74,14 +74,14 @@ func asking(t *testing.T, conn *pgx.Conn, sql string, args ...any) <-chan string
 func TestOutcomeIsAskedInAnyTransaction(t *testing.T) {
 	conn, daemon := announced(t)
 	answering(t, daemon, func(r channel.Request) (any, *mtm.Error) {
-		switch questionText(r) {
-		case "omtm-1-7-1":
+		switch requestText(r) {
+		case `outcome "mtm-1-7-1"`:
 			return "committed", nil
-		case "omtm-16-18446744073709551615-18446744073709551615": // the longest
+		case `outcome "mtm-16-18446744073709551615-18446744073709551615"`: // the longest
 			return "in progress", nil
-		case "omtm-1-7-3":
+		case `outcome "mtm-1-7-3"`:
 			return "", &mtm.Error{Code: "55000", Msg: "it's 100% refused"}
-		case "l":
+		case "last_gid null":
 			return strings.Repeat("long ", 60), nil
 		}
 		return "", nil
@@ -217,29 +217,43 @@ func TestSparesServeOnAFullDisk(t *testing.T) {
 	require.Equal(t, "aborted", <-asking(t, conn, askOutcome), "the desk goes on")
 }
 
-func TestReleasedDeskSpeaksInTexts(t *testing.T) {
+// requestText is the kind of a request, and its argument as JSON.
+func requestText(r channel.Request) string { return string(r.Kind) + " " + string(r.Argument) }
+
+func TestFunctionsAskTheDesk(t *testing.T) {
 	conn, daemon := announced(t)
-	ctx, desk := testContext(t), NewDesk(daemon)
+	ctx, desk := testContext(t), channel.NewDesk(daemon)
 	asker := connectWith(t, conn.Config().Database, "postgres")
-	require.NoError(t, PublishLocks(ctx, conn, []Lock{{Node: 3, Scope: "cluster"}}))
-	require.NoError(t, PublishSessions(ctx, conn, []Session{{PID: int32(asker.PgConn().PID()), ClientAddr: netip.MustParseAddr("127.0.0.9")}}))
+	locks := channel.View[Lock]{Rows: []Lock{{Node: 3, Scope: "cluster"}}}
+	sessions := channel.View[Session]{Rows: []Session{{PID: int32(asker.PgConn().PID()), ClientAddr: netip.MustParseAddr("127.0.0.9")}}}
+	type exchange struct {
+		request string
+		answer  any // as Desk.Answer takes it
+		failure *mtm.Error
+	}
 	for _, c := range []struct {
 		sql, want string
-		talk      []string // questions and answers
+		talk      []exchange
 	}{
-		{askOutcome, "committed", []string{AskOutcome + "mtm-1-1-1", "committed"}},
-		{`SELECT coalesce(mtm.last_gid(), 'none')`, "none", []string{AskLastGID, ""}},
-		{`SELECT node || scope FROM mtm.locks`, "3cluster", []string{AskLocks, ""}},
-		{`SELECT host(client_addr) FROM mtm.sessions`, "127.0.0.9", []string{AskSessions, ""}},
-		{`SELECT mtm.ask('numbers', '{"sequence": 7, "count": 9}')::text`, `""`, []string{AskNumbers + "7 9", ""}},
-		{`SELECT mtm.add_node('4=h:1')::text`, "4", []string{AskAdd + "4=h:1", "", AskProgress, "rcopying", AskProgress, "d4"}},
-		{`SELECT mtm.drop_node(3)::text`, "55000", []string{AskDrop + "3", "", AskProgress, "f"}},
+		{askOutcome, "committed", []exchange{{request: `outcome "mtm-1-1-1"`, answer: "committed"}}},
+		{`SELECT coalesce(mtm.last_gid(), 'none')`, "none", []exchange{{request: "last_gid null", answer: ""}}},
+		{`SELECT node || scope FROM mtm.locks`, "3cluster", []exchange{{request: "locks null", answer: locks}}},
+		{`SELECT host(client_addr) FROM mtm.sessions`, "127.0.0.9", []exchange{{request: "sessions null", answer: sessions}}},
+		{`SELECT mtm.add_node('4=h:1')::text`, "4", []exchange{
+			{request: `add_node "4=h:1"`, answer: ""},
+			{request: "progress null", answer: channel.JobState{Text: "copying"}},
+			{request: "progress null", answer: channel.JobState{Done: true, Text: "4"}},
+		}},
+		{`SELECT mtm.drop_node(3)::text`, "55000", []exchange{
+			{request: "drop_node 3", answer: ""},
+			{request: "progress null", failure: &mtm.Error{Code: "55000", Msg: "the operation has failed"}},
+		}},
 	} {
 		result := asking(t, asker, c.sql)
-		for talk := c.talk; len(talk) > 0; talk = talk[2:] {
-			q := next(t, desk.Look)
-			require.Equal(t, talk[0], q.Text)
-			require.NoError(t, desk.Answer(ctx, q, talk[1], nil))
+		for _, e := range c.talk {
+			r := next(t, desk.Look)
+			require.Equal(t, e.request, requestText(r))
+			require.NoError(t, desk.Answer(ctx, r, e.answer, e.failure))
 		}
 		require.Equal(t, c.want, <-result, c.sql)
 	}
@@ -247,7 +261,7 @@ func TestReleasedDeskSpeaksInTexts(t *testing.T) {
 
 func TestUpgradeRemovesTheEarlierChannels(t *testing.T) {
 	conn := newNode(t, 1)
-	const earlier = `UPDATE mtm.version SET functions = 'others'; CREATE FUNCTION mtm.ask(text) RETURNS text RETURN $1;
+	const earlier = `UPDATE mtm.version SET version = 8; CREATE FUNCTION mtm.ask(text) RETURNS text RETURN $1;
 		CREATE OR REPLACE FUNCTION mtm.last_gid() RETURNS text RETURN mtm.ask('l'); CREATE TABLE IF NOT EXISTS mtm.lock_state ()`
 	const left = `SELECT to_regprocedure('mtm.ask(text)'), to_regclass('mtm.lock_state')`
 	mustExec(t, conn, earlier)
@@ -284,9 +298,9 @@ func TestOtherRolesCannotReadAJob(t *testing.T) {
 	spy, desk := connectWith(t, conn.Config().Database, "nobody_spy"), channel.NewDesk(daemon)
 	const secret = "secretsecretsecret"
 	result := asking(t, conn, `SELECT mtm.run_job('check_query', to_jsonb($1::text))`, secret)
-	for _, want := range []string{AskCheck + secret, AskProgress} {
+	for _, want := range []string{`check_query "` + secret + `"`, "progress null"} {
 		r := next(t, desk.Look)
-		require.Equal(t, want, questionText(r))
+		require.Equal(t, want, requestText(r))
 		require.Regexp(t, `^mtm\?[0-9]+ `+r.Mailbox().ID+`$`, query(t, spy, `SELECT application_name FROM pg_stat_activity WHERE pid = `+pidText(conn))[0])
 		for _, sql := range []string{`mtm.read_line('%s', '')`, `mtm.has_line('%s', '')`, `mtm.post('%s', '')`, `mtm.write_line('%s', '')`,
 			`mtm.await_answer('%s', NULL)`, `mtm.request(0, '%s', NULL)`, `pg_read_file('pg_stat_tmp/mtm_%s')`} {

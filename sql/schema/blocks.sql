@@ -258,9 +258,6 @@ DECLARE
     w record;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true); -- the sooner other sessions see the new bounds; what is lost in a crash is repeated
-    IF NOT mtm.is_empty('mtm.contested') THEN
-        PERFORM mtm.tend_heads();
-    END IF;
     FOR seq IN SELECT seqid FROM mtm.blocks WHERE NOT open LOOP
         BEGIN
             w := mtm.block_work(seq, asked);
@@ -337,13 +334,14 @@ BEGIN
     END IF;
 END $$;
 
--- Whether an error of nextval() or setval(), in whatever language, is about the end of a range of this node's.
+-- Whether an error of nextval() or setval(), in whatever language, is about the end of a range of this node's: a block, or a head.
 CREATE OR REPLACE FUNCTION mtm.is_block_end(message text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM mtm.sequences m JOIN pg_class c ON c.oid = m.seqid JOIN mtm.blocks b ON b.seqid = m.seqid, mtm.range_end(m) bound
-        WHERE m.mode = 'block' AND message ~ (E'\\W' || regexp_replace(c.relname, E'(\\W)', E'\\\\\\1', 'g') || E'\\W')
+    SELECT EXISTS (SELECT FROM mtm.sequences m LEFT JOIN mtm.blocks b ON b.seqid = m.seqid, mtm.range_end(m) bound
+        WHERE (m.mode = 'block' OR mtm.has_head(m)) AND mtm.names_sequence(message, m.seqid)
         AND strpos(message, '(' || bound || ')') = 0 -- the end of all
         AND strpos(message, format('(%s..%s)', m.user_min, m.user_max)) = 0
-        AND (b.first IS NOT NULL OR b.drawn > clock_timestamp() - interval '5 s' OR floor((bound - b.next) / m.user_increment) >= 1))
+        AND CASE WHEN mtm.has_head(m) THEN mtm.names_head_end(message, m)
+            ELSE b.first IS NOT NULL OR b.drawn > clock_timestamp() - interval '5 s' OR floor((bound - b.next) / m.user_increment) >= 1 END)
     OR EXISTS (SELECT FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max) AND strpos(message, format('(%s..%s)', set_min, set_max)) > 0)
 $$;

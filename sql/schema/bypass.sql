@@ -178,7 +178,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.prepare_audit() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 BEGIN
-    PERFORM mtm.protect_without_events(), mtm.mark_own_rows(), mtm.tell_clustered();
+    PERFORM mtm.protect_without_events(), mtm.refuse_temporary_defaults(), mtm.mark_own_rows(), mtm.tell_clustered();
     PERFORM pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
     RETURN pg_current_xact_id_if_assigned()::xid;
 END $$;

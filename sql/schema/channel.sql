@@ -1,4 +1,4 @@
--- The channel by which SQL functions ask mtmd. Package internal/base/channel is the other side, and docs/design-sql.md has the design.
+-- The channel by which SQL functions ask mtmd. Package sql/channel is the other side, and docs/contributing/design-sql.md has the design.
 --
 -- A mailbox is a file of the server with one line. No transaction's mode or snapshot affects a file, and only a superuser can write or read
 -- one, so a line needs no signature and no cipher. The line of a request and that of an answer have four fields:

@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -9,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
 )
 
 // The versions of PostgreSQL that are supported, as server_version_num: from minVersion, below maxVersion.
@@ -35,16 +34,6 @@ type CheckResult struct {
 	Severity Severity `json:"severity"`
 	Detail   string   `json:"detail,omitempty"`
 	Fix      string   `json:"fix,omitempty"`
-}
-
-// Failed reports whether any result is fatal.
-func Failed(results []CheckResult) bool {
-	for _, r := range results {
-		if !r.OK && r.Severity == Fatal {
-			return true
-		}
-	}
-	return false
 }
 
 // CheckParams says what the cluster will ask of one PostgreSQL. Zero values ask for the least that works.
@@ -95,17 +84,8 @@ func reload(name, value string) string {
 	return fmt.Sprintf("ALTER SYSTEM SET %s = %s; SELECT pg_reload_conf();", name, value)
 }
 
-// Check tells whether the PostgreSQL of conn can be a node, without changing anything. All checks are made and
-// told, those that pass too, but for a server too old to be asked. The error is one of asking.
-func Check(ctx context.Context, conn *pgx.Conn, p CheckParams) ([]CheckResult, error) {
-	f, err := ReadFacts(ctx, conn)
-	if err != nil {
-		return nil, err
-	}
-	return CheckFacts(f, p), nil
-}
-
-// CheckFacts is Check for facts that were read before.
+// CheckFacts tells whether the PostgreSQL that has these facts can be a node. All checks are made and told, those that pass too,
+// but for a server too old to be asked.
 func CheckFacts(f Facts, p CheckParams) []CheckResult {
 	c := &checker{f: f, p: p}
 	supported := f.Version >= minVersion && f.Version < maxVersion
@@ -233,7 +213,7 @@ func (c *checker) content() {
 	c.warn("large_objects", true, fmt.Sprintf("%d large objects", c.f.LargeObjects), "")
 	c.differences()
 	c.warn("direct_sessions", len(c.f.Sessions) == 0, list(c.f.Sessions),
-		"Existing direct connections can still make unreplicated writes. Terminate them once the cluster is created: SELECT pg_terminate_backend(PID);")
+		"Direct connections are ended when the node joins, because their writes would not be replicated. Point their programs at the gateway.")
 }
 
 // list shows the first few of names.

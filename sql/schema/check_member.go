@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // memberSQL leaves out mtm's own slots and senders: they are what the checks ask room for.

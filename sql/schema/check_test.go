@@ -6,9 +6,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // failed lists the names of the checks that failed.
@@ -28,12 +29,16 @@ func result(t *testing.T, results []CheckResult, name string) CheckResult {
 	return results[i]
 }
 
+func check(t *testing.T, conn *pgx.Conn, p CheckParams) []CheckResult {
+	f, err := ReadFacts(testContext(t), conn)
+	require.NoError(t, err)
+	return CheckFacts(f, p)
+}
+
 func TestCheckOfAnEmptyDatabase(t *testing.T) {
 	conn := connectAs(t, newDatabase(t), "postgres")
-	results, err := Check(testContext(t), conn, CheckParams{Nodes: 3, Prepared: 300, Workers: 16, Connections: 40})
-	require.NoError(t, err)
+	results := check(t, conn, CheckParams{Nodes: 3, Prepared: 300, Workers: 16, Connections: 40})
 	require.Empty(t, failed(results))
-	require.False(t, Failed(results))
 }
 
 func TestCheckFindsContent(t *testing.T) {
@@ -43,29 +48,25 @@ func TestCheckFindsContent(t *testing.T) {
 		SELECT lo_create(0)`)
 	mustExec(t, conn, `BEGIN; SELECT 1 FROM key FOR UPDATE; PREPARE TRANSACTION 'mine'`)
 	mustExec(t, conn, `SELECT pg_replication_origin_create('mtm_w1')`)
-	results, err := Check(testContext(t), conn, CheckParams{})
+	results := check(t, conn, CheckParams{})
 	mustExec(t, conn, `ROLLBACK PREPARED 'mine'`)
-	require.NoError(t, err)
 	require.Equal(t, []string{"no_old_origins", "no_prepared_transactions", "empty", "keys", "unlogged_tables"}, failed(results))
 	require.Equal(t, "public.nokey", result(t, results, "keys").Detail)
 	require.Equal(t, Warning, result(t, results, "keys").Severity)
 	require.Equal(t, "mine", result(t, results, "no_prepared_transactions").Detail)
 	require.Equal(t, "7 objects: public.key, public.nokey, public.u, function public.f(), schema s, type public.e, view public.v", result(t, results, "empty").Detail)
 	require.Contains(t, result(t, results, "no_old_origins").Fix, "pg_replication_origin_drop")
-	results, err = Check(testContext(t), conn, CheckParams{MayHoldData: true})
-	require.NoError(t, err)
+	results = check(t, conn, CheckParams{MayHoldData: true})
 	require.Equal(t, []string{"no_old_origins", "keys", "unlogged_tables"}, failed(results))
 	mustExec(t, conn, `SELECT pg_replication_origin_drop('mtm_w1')`)
 }
 
 func TestCheckOfANodeOfACluster(t *testing.T) {
 	conn := newNode(t, 1)
-	results, err := Check(testContext(t), conn, CheckParams{})
-	require.NoError(t, err)
+	results := check(t, conn, CheckParams{})
 	require.Equal(t, []string{"not_in_cluster"}, failed(results)) // what we made is not the user's content
 	mustExec(t, conn, `DROP SCHEMA mtm CASCADE; CREATE SCHEMA mtm`)
-	results, err = Check(testContext(t), conn, CheckParams{})
-	require.NoError(t, err)
+	results = check(t, conn, CheckParams{})
 	require.Equal(t, []string{"name_mtm"}, failed(results))
 }
 
@@ -73,8 +74,7 @@ func TestCheckOfAnOrdinaryRole(t *testing.T) {
 	conn := connectAs(t, newDatabase(t), "postgres")
 	mustExec(t, conn, `DO $$ BEGIN CREATE ROLE ordinary LOGIN; EXCEPTION WHEN duplicate_object THEN NULL; END $$;
 		ALTER ROLE ordinary SET default_transaction_read_only = off`)
-	results, err := Check(testContext(t), connectAs(t, conn.Config().Database, "ordinary"), CheckParams{})
-	require.NoError(t, err)
+	results := check(t, connectAs(t, conn.Config().Database, "ordinary"), CheckParams{})
 	require.Equal(t, []string{"superuser", "read_only_guard"}, failed(results))
 	require.Contains(t, result(t, results, "superuser").Fix, `ALTER ROLE "ordinary" SUPERUSER`)
 	mustExec(t, conn, `ALTER ROLE ordinary RESET default_transaction_read_only`)

@@ -1,4 +1,4 @@
--- The facts of a DDL statement that only its text has, or that are needed before it runs. mtmd's lexer reads them (internal/base/sqltoken).
+-- The facts of a DDL statement that only its text has, or that are needed before it runs. mtmd's lexer reads them (internal/pg/sqltoken).
 --   many       its effect depends on which objects there are, so it waits for all who make some
 --   code       it may run users' code, whose writes must be counted
 --   extension  it may run a script, which can read the session's first search_path

@@ -6,8 +6,8 @@ import (
 	"sort"
 	"strings"
 
-	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
 )
 
 // Compare checks what must be equal on all nodes, and what must not. Nodes must agree on how they compare and store text, or
@@ -28,7 +28,7 @@ func Compare(facts map[mtm.NodeID]Facts) []CheckResult {
 	c.equal("database", Warning, "", func(f Facts) string { return f.Database })
 	c.equal("default_isolation", Warning, "", func(f Facts) string { return f.Settings["default_transaction_isolation"] })
 	c.equal("owner", Warning, "ALTER DATABASE … OWNER TO …", func(f Facts) string { return f.Owner })
-	c.equal("database_settings", Warning, "ALTER DATABASE … SET …", func(f Facts) string { return strings.Join(f.DatabaseSettings, ", ") })
+	c.equal("database_settings", Fatal, "ALTER DATABASE … SET …", func(f Facts) string { return strings.Join(f.DatabaseSettings, ", ") })
 	c.settings()
 	c.zones()
 	c.distinct()
@@ -93,7 +93,7 @@ func compareFix(name, by string) string {
 	return "This is supported, but clients will see a difference between nodes."
 }
 
-// settings warns of each setting of the servers that changes results and differs.
+// settings refuses each setting that changes results and differs.
 func (c *comparer) settings() {
 	ids := slices.DeleteFunc(slices.Clone(c.ids), func(id mtm.NodeID) bool { return c.facts[id].Results == nil })
 	var servers []pgconf.Results
@@ -106,10 +106,13 @@ func (c *comparer) settings() {
 			groups[value] = append(groups[value], ids[i])
 		}
 		c.out = append(c.out, CheckResult{
-			Name: "same_" + strings.ToLower(d.Name), Severity: Warning, Detail: sides(groups), Fix: "A node gets the value of mtmctl config when it joins, if there is one. " + d.Fix(),
+			Name: SameSetting(d.Name), Severity: Fatal, Detail: sides(groups), Fix: d.FixByHand(),
 		})
 	}
 }
+
+// SameSetting names the check of Compare that fails if the nodes differ in a key of Facts.Results.
+func SameSetting(key string) string { return "same_" + strings.ToLower(key) }
 
 // zones warns if the servers that know their rules of time zones differ in them.
 func (c *comparer) zones() {
@@ -165,6 +168,9 @@ func (c *comparer) roles() {
 	r := CheckResult{Name: "same_roles", OK: len(parts) == 0, Severity: Warning, Detail: list(parts)}
 	if !r.OK {
 		r.Fix = "Statements that name such a role will fail on all nodes. CREATE ROLE … there, with the same password."
+	}
+	if n := count[DirectRole]; n > 0 && n < len(c.facts) { // mtm itself names it whenever a superuser is created
+		r.Severity = Fatal
 	}
 	c.out = append(c.out, r)
 }

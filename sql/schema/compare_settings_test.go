@@ -6,16 +6,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
 )
 
 func TestCompareNamesSettings(t *testing.T) {
 	usual := goodFacts(t)
-	other, older := usual, usual
-	other.Results, older.Results = maps.Clone(usual.Results), nil
+	other, unread := usual, usual
+	other.Results, unread.Results = maps.Clone(usual.Results), nil
 	other.Results["bytea_output"] = pgconf.Value{Text: "'escape'", Meaning: "1"}
-	r := result(t, Compare(map[mtm.NodeID]Facts{1: older, 2: usual, 3: other}), "same_bytea_output")
+	r := result(t, Compare(map[mtm.NodeID]Facts{1: unread, 2: usual, 3: other}), "same_bytea_output")
 	require.Equal(t, "'escape' on node 3; the default on node 2", r.Detail)
-	require.Equal(t, Warning, r.Severity)
+	require.Equal(t, Fatal, r.Severity)
 }

@@ -3,7 +3,7 @@ package schema
 import (
 	"fmt"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 )
 
 // OwnConnections is how many sessions mtmd keeps to, besides those of its apply workers and those that serve a command of a client or an

@@ -1,10 +1,6 @@
 -- The copies of procedures that commit (procedures.sql). A copy is written into the catalog like a runner (runners.sql), so no user owns it or can
 -- change it. It stays until its original or mtm.at_commit is dropped, and depends on itself so that pg_dump leaves it out.
 
--- Release 0.6.0 made copies for each call, and a crash left them behind.
-SELECT mtm.drop_runner(objid) FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = 'mtm.at_commit'::regproc AND classid = refclassid AND deptype = 'i';
-DROP FUNCTION IF EXISTS mtm.check_call(oid, boolean), mtm.copy_procedure, mtm.drop_copies;
-
 -- The routines among which PostgreSQL chooses for a CALL of the name written. place is that of their schema on the path.
 CREATE OR REPLACE FUNCTION mtm.callees(written text, path name[]) RETURNS TABLE (place bigint, schema name, routine pg_proc) LANGUAGE sql STABLE AS $$
     SELECT s.place, s.schema, p FROM CAST(parse_ident(written) AS name[]) parts, cardinality(parts) n,

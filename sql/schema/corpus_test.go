@@ -12,7 +12,7 @@ import (
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // The corpus gives the same whether schema mtm is installed or not: triggers, publication and replica identities do not show.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 //go:embed databases.sql

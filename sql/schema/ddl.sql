@@ -207,7 +207,7 @@ BEGIN
     END IF;
     RETURN (SELECT json_object_agg(name, setting) FROM (
         SELECT 'mtm.sequence_mode', coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode())
-        UNION ALL SELECT 'mtm.sequence_heads', CASE current_setting('mtm.sequence_heads', true) WHEN 'on' THEN 'on' ELSE 'off' END
+        UNION ALL SELECT 'mtm.sequence_heads', CASE current_setting('mtm.sequence_heads', true) WHEN 'bounded' THEN 'bounded' ELSE 'off' END
         UNION ALL SELECT n, current_setting(n) FROM unnest(common || string_to_array(substr(known, length(now) + 2), ',')) n
         WHERE n = ANY (common) OR n = ANY (others)) x (name, setting));
 END $$;
@@ -304,6 +304,7 @@ BEGIN
         RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
+    sent := mtm.without_passwords(sent);
     ddl := jsonb_build_object('text', sent, 'counts_all', nth IS NOT NULL, 'nth', coalesce(nth, mtm.count_ddl(sent, stack)));
     PERFORM mtm.await_locks(tg_tag, state.client, ddl);
     PERFORM mtm.change_state('{"announcer": "nested", "depth": 1, "scope": null}');
@@ -358,6 +359,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
+    IF state.shown IS NOT NULL THEN
+        PERFORM mtm.settle_dealt();
+    END IF;
     PERFORM mtm.protect_without_events() WHERE state.announcer = 'nested';
     PERFORM mtm.report_ddl(), mtm.change_state('{"tag": null, "announcer": null}');
     PERFORM mtm.say('mtm.ddlend', coalesce(state.scope, ''));
@@ -388,6 +392,7 @@ BEGIN
     PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, address_names, is_temporary)))
         FROM pg_event_trigger_dropped_objects() HAVING count(*) > 0;
     PERFORM mtm.note_dropped(tg_tag);
+    PERFORM mtm.append_setting('mtm.dropped_foreign', ',' || objid) FROM pg_event_trigger_dropped_objects() WHERE object_type = 'foreign table'; -- for note.ForeignWrite
     IF tg_tag NOT IN ('ALTER TABLE', 'DROP TABLE') AND EXISTS (SELECT FROM pg_event_trigger_dropped_objects() WHERE object_type = 'index') THEN
         -- A table may have lost its key: its replica identity to DROP INDEX, or a column of it to DROP EXTENSION CASCADE.
         PERFORM mtm.set_identity(w.relid, w.action) FROM pg_class c, mtm.identity_work(c.oid) w
@@ -449,6 +454,10 @@ DECLARE
 BEGIN
     IF NOT mtm.is_light() THEN
         done := CASE WHEN to_regnamespace('repack') IS NOT NULL THEN mtm.follow_repack(tg_tag)::text END;
+        IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO') AND (mtm.state()).announcer IS NOT NULL THEN -- decoding has only printed its rows
+            PERFORM mtm.change_state(jsonb_build_object('recomputed', (mtm.state()).recomputed || objid))
+            FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass AND mtm.has_lossy(objid);
+        END IF;
         done := mtm.end_command(tg_tag);
     ELSIF NOT mtm.switched_own() THEN
         RETURN;
@@ -459,6 +468,9 @@ BEGIN
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
         done := mtm.sequences_changed(tg_tag);
+    END IF;
+    IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TYPE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') THEN
+        PERFORM mtm.watch_lossy(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass));
     END IF;
     IF tg_tag NOT IN ('CREATE SEQUENCE', 'ALTER SEQUENCE', 'CREATE TABLE', 'ALTER TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE', 'CREATE SCHEMA') THEN
         RETURN;
@@ -483,4 +495,4 @@ BEGIN
     END IF;
 END $$;
 
-SELECT mtm.set_identities(); -- also at an upgrade: an older release had other rules
+SELECT mtm.set_identities(); -- for the tables that exist

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 var tableShapes = []string{`(id int PRIMARY KEY, v text)`, `(id int)`, `(id serial PRIMARY KEY)`}

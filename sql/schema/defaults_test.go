@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 const privilegesSQL = `SELECT concat_ws(' ', name, a.grantee::regrole, a.privilege_type) FROM (
@@ -25,7 +25,7 @@ func TestDefaultPrivilegesDoNotApply(t *testing.T) {
 
 	// As an older release has left them.
 	mustExec(t, node, `BEGIN; ALTER EVENT TRIGGER "!mtm_a_protect_end" DISABLE; GRANT INSERT, TRIGGER ON mtm.said, mtm.setvals TO public, pg_monitor;
-		GRANT EXECUTE ON FUNCTION mtm.say TO pg_monitor; GRANT CREATE ON SCHEMA mtm TO pg_monitor; UPDATE mtm.version SET functions = '';
+		GRANT EXECUTE ON FUNCTION mtm.say TO pg_monitor; GRANT CREATE ON SCHEMA mtm TO pg_monitor; UPDATE mtm.version SET version = 8;
 		ALTER EVENT TRIGGER "!mtm_a_protect_end" ENABLE ALWAYS; COMMIT`)
 	require.NotEqual(t, want, query(t, node, privilegesSQL))
 	require.NoError(t, Upgrade(testContext(t), node))

@@ -1,11 +1,10 @@
 -- Each node computes index entries, generated columns and partition keys itself, and PostgreSQL lets them depend on settings. So a table
 -- where they may has a hidden trigger, which tells the other nodes the settings under which each row is written (executor/derive.go).
 -- Generated values may depend on anything else too, so two more triggers tell the values themselves (executor/derive_values.go).
+-- A table with a lossy column (exact.sql) has all three triggers too, for what decoding does not print.
 
 -- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
 CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';
-
-DROP FUNCTION IF EXISTS mtm.altered_search(); -- version 8 may have it
 
 -- Whether a parsed expression is known to give the same value on every node. Whatever is not listed here may not: then its table gets the triggers.
 -- With stored, the value must depend on nothing but the row. Else it may depend on the machine, which each node's index must follow anyway,
@@ -127,7 +126,8 @@ BEGIN
     RETURN coalesce(NEW, OLD);
 END $$;
 
--- The settings of a row's table, and the message with its generated values. xml goes as text: its output function drops a declaration.
+-- The message with a row's generated values, and with what its lossy columns do not print. A generated xml goes as it is stored.
+-- names has the settings of the table, unless its BEFORE trigger tells them for updates too.
 CREATE OR REPLACE FUNCTION mtm.row_message(r anyelement, is_new boolean, OUT names text[], OUT message text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -138,15 +138,22 @@ BEGIN
         AND attname IS DISTINCT FROM (pg_identify_object_as_address('pg_class'::regclass, rel, attnum)).object_names[3]) THEN
         RAISE EXCEPTION 'an index or a generated column of table % was changed concurrently', pg_typeof(r) USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     ELSIF is_new OR pg_get_replica_identity_index(rel) IS NULL THEN
-        EXECUTE (SELECT format('SELECT to_json($2 || ARRAY[%s]::text[])', string_agg(format('%L, mtm.text_of(($1).%1$I%s) COLLATE "C"', attname, CASE atttypid WHEN 'xml'::regtype THEN '::text' END), ', '))
-            FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's') INTO message USING r, ARRAY[rel::text, is_new::text];
+        SELECT format('SELECT to_json($2 || ARRAY[%s]::text[])', string_agg(format('%L, ' || CASE WHEN attgenerated = '' THEN 'mtm.unprinted(($1).%1$I)'
+                WHEN atttypid = 'xml'::regtype THEN '($1).%1$I::text' WHEN lossy THEN 'mtm.exact_text(($1).%1$I)' ELSE 'mtm.text_of(($1).%1$I)' END || ' COLLATE "C"', attname), ', ')),
+            CASE WHEN bool_or(attgenerated = 's') THEN names END INTO message, names
+        FROM (SELECT *, mtm.is_lossy(atttypid) AS lossy FROM pg_attribute WHERE attrelid = rel AND attnum > 0 AND NOT attisdropped) a
+        WHERE attgenerated = 's' OR attgenerated = '' AND lossy;
+        EXECUTE message INTO message USING r, ARRAY[rel::text, is_new::text];
     END IF;
 END $$;
 
 -- The WHEN of the AFTER triggers, which runs just behind each row. A client that calls it comes too late: the first message counts.
 CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
 BEGIN
-    PERFORM mtm.say_settings(names, r), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
+    IF (pg_catalog.current_setting('mtm.late_settings', true) OPERATOR(pg_catalog.<>) ''
+        AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica') IS NOT TRUE THEN -- it is no worker
+        PERFORM CASE WHEN names IS NOT NULL THEN mtm.say_settings(names, r) END, mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
+    END IF;
     RETURN false;
 END $$;
 
@@ -164,7 +171,8 @@ CREATE OR REPLACE TRIGGER "!mtm_made" AFTER UPDATE OR INSERT ON mtm.derive_model
 -- The setting 'building' says that it has a hidden index (index.sql), of which workers know nothing.
 CREATE OR REPLACE FUNCTION mtm.watch_settings(rel oid, coming text DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    names text[] := (SELECT mtm.derived_with(rel, coming) FROM pg_class WHERE oid = rel AND relkind = 'r' AND relpersistence = 'p');
+    lossy CONSTANT boolean := mtm.has_lossy(rel);
+    names text[] := (SELECT coalesce(mtm.derived_with(rel, coming), CASE WHEN lossy THEN '{}'::text[] END) FROM pg_class WHERE oid = rel AND relkind = 'r' AND relpersistence = 'p');
     stores CONSTANT boolean := EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's');
     t record;
     id oid;
@@ -175,7 +183,7 @@ BEGIN
     -- The bits of a type: 1 for each row, 2 before, 4 insert, 8 delete, 16 update. BEFORE UPDATE would have all generated columns computed again.
     FOR t IN WITH wanted (tgname, type, qual) AS (SELECT '~mtm_settings'::name, CASE WHEN stores THEN 15 ELSE 31 END, NULL
             UNION ALL SELECT tgname, tgtype, regexp_replace(tgqual::text, ':vartype [0-9]+', ':vartype ' || reltype) FROM pg_trigger, pg_class c
-                WHERE stores AND tgrelid = 'mtm.derive_model'::regclass AND tgqual IS NOT NULL AND c.oid = rel)
+                WHERE (stores OR lossy) AND tgrelid = 'mtm.derive_model'::regclass AND tgqual IS NOT NULL AND c.oid = rel)
         SELECT tgname, type, qual, args FROM (SELECT *, convert_to(names::text, getdatabaseencoding()) || decode('00', 'hex') AS args FROM wanted WHERE names IS NOT NULL) w
             FULL JOIN (SELECT * FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) have USING (tgname)
         WHERE (tgtype = type AND tgargs = args AND tgenabled = 'A') IS NOT TRUE
@@ -202,6 +210,17 @@ BEGIN
     RETURN ARRAY(WITH RECURSIVE family(member) AS (
         SELECT unnest(rels) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i)
         SELECT member FROM family);
+END $$;
+
+-- For the commands that mtm.on_derive does not see: the tables that hold values of these relations' columns, if one is lossy. The marks keep the
+-- audit from taking the triggers for the work of a function in CREATE TABLE AS.
+CREATE OR REPLACE FUNCTION mtm.watch_lossy(rels oid[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM unnest(rels) rel WHERE mtm.has_lossy(rel)) THEN
+        PERFORM mtm.mark('command');
+        PERFORM mtm.watch_settings(rel) FROM unnest(mtm.family(mtm.holders_of(rels))) rel;
+        PERFORM mtm.mark('sent');
+    END IF;
 END $$;
 
 -- Looks at the tables that a command has touched, or at all that have the trigger if it does not name them.
@@ -241,10 +260,11 @@ BEGIN
                             AND NOT in_extension AND strpos(lower(p.prosrc COLLATE "C"), lower(f.proname)) > 0))) END;
     ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands(), LATERAL (SELECT * FROM pg_class WHERE oid = objid OFFSET 0) c -- most tables plainly need none
         WHERE relhastriggers AND tg_tag = 'ALTER TABLE' OR relhassubclass OR relispartition OR tg_tag = 'ALTER INDEX'
-            OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND attgenerated <> '' OFFSET 0)
+            OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND (attgenerated <> '' OR mtm.is_lossy(atttypid)) OFFSET 0)
             OR EXISTS (SELECT FROM pg_index WHERE (indrelid = objid OR indexrelid = objid) AND (coalesce(indexprs, indpred) IS NOT NULL OR 16384 <= ANY (indclass)) OFFSET 0)) THEN
         PERFORM mtm.watch_settings(rel) FROM unnest(mtm.family(ARRAY(SELECT coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = objid), objid)
-            FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass))) rel;
+            FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass))) member,
+            unnest(CASE WHEN starts_with(tg_tag, 'ALTER') AND mtm.has_lossy(member) THEN mtm.holders_of(ARRAY[member]) ELSE ARRAY[member] END) rel;
     END IF;
 END $$;
 

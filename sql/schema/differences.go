@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/obstacle"
+	"mtm/sql/obstacle"
 )
 
 // This file is about what an existing database does otherwise once it is replicated.
@@ -95,7 +95,7 @@ func (c *checker) databaseDifferences() {
 	c.warn("keys", len(c.f.Keyless) == 0, list(c.f.Keyless),
 		"Tables without a primary key are replicated by whole rows, which is slow for UPDATE and DELETE. For each: ALTER TABLE … ADD PRIMARY KEY (…);")
 	c.warn("unlogged_tables", len(c.f.Unlogged) == 0, list(c.f.Unlogged),
-		"Unlogged tables are local to each node. If that is not wanted: ALTER TABLE … SET LOGGED;")
+		"With many writers these become logged, and are replicated. With one writer their rows stay on the leader, and vanish when it changes.")
 	c.warn("subscriptions", len(c.f.Subscriptions) == 0, list(c.f.Subscriptions),
 		"A subscription's writes bypass the gateway and are not replicated. DROP SUBSCRIPTION …;")
 	c.warn("read_only_guard", len(c.f.GuardOff) == 0, list(c.f.GuardOff),

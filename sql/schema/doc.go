@@ -3,7 +3,7 @@
 // and the role "mtm_admin". It also knows what a PostgreSQL must fulfil before it may join a cluster.
 //
 // Everything is plain SQL and plpgsql on stock PostgreSQL 15 to 18, installed by a superuser in one transaction, and
-// taken away again by Uninstall. install.go has the upgrades from earlier releases, and docs/schema.md lists the routines by file.
+// taken away again by Uninstall. migrate.go has the upgrades from earlier releases, and docs/contributing/schema.md lists the routines by file.
 //
 // What it keeps true:
 //

@@ -41,8 +41,6 @@ BEGIN
     RETURN s.mode = 'dense' AND EXISTS (SELECT FROM mtm.filled_columns(s.seqid) WHERE rel NOT IN (SELECT relid FROM mtm.local_tables));
 END $$;
 
-DROP FUNCTION IF EXISTS mtm.used_sequences; -- of release 0.5.0
-
 -- Whether a commit tells the position of a sequence that it has only drawn from.
 CREATE OR REPLACE FUNCTION mtm.is_told(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -88,7 +86,7 @@ BEGIN
             CONTINUE WHEN NOT FOUND;
         END IF;
         class := pg_sequence_parameters(seq);
-        IF ((class.increment % 16 = 0 OR standing = 'asking' OR regular AND standing = 'leader' OR mtm.may_count(seq, class.start_value, standing))
+        IF ((class.increment % 16 = 0 OR standing = 'asking' OR regular AND standing = 'leader' OR mtm.may_count(seq, standing))
             AND NOT (regular AND class.cycle_option) AND (currval(seq) - class.start_value) / class.increment >= 0 -- else it may be in another node's head
             AND (currval(seq) - class.start_value) % class.increment = 0 AND (pg_sequence_last_value(seq) - class.start_value) % class.increment = 0
             AND (pg_stat_file(mtm.return_file(seq), true) IS NULL OR mtm.returned_at(seq) IS NULL)) IS NOT TRUE THEN
@@ -126,7 +124,7 @@ BEGIN
         ELSE evident OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid) END) THEN
         PERFORM mtm.say_position(s.seqid, place.last, place.called);
     END IF;
-    IF s.mode = 'dense' AND (evident OR place.last <> s.set_start OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid))
+    IF s.mode = 'dense' AND NOT mtm.has_head(s) AND (evident OR place.last <> s.set_start OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid))
         AND place.last <> s.user_start AND mtm.own_value(s, place.last) = s.set_start THEN -- there it would look unused
         PERFORM mtm.advance(s.seqid, s.set_start);
     END IF;
@@ -154,10 +152,12 @@ EXCEPTION WHEN SQLSTATE 'MTM00' THEN
 END $$;
 
 -- Whether own_last, the session's last value, is of another node's class, and no earlier commit has dealt with it. On a parked node, a value of
--- the head is the owner's if a setval() has just been there. Otherwise it is of the time when this node owned the head.
+-- the head is the owner's if a setval() has just been there. Otherwise it is of the time when this node owned the head, as is one that
+-- precedes the classes of the last deal.
 CREATE OR REPLACE FUNCTION mtm.has_foreign_value(s mtm.sequences, own_last bigint) RETURNS boolean LANGUAGE sql STABLE
 RETURN s.mode <> 'block' AND mtm.shares_values(s, own_last) AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last)
-    AND CASE WHEN mtm.is_parked(s) AND mtm.own_value(s, own_last) = s.set_start THEN mtm.returned_at(s.seqid) IS NOT NULL
+    AND CASE WHEN mtm.is_parked(s) AND mtm.own_value(s, own_last) = s.set_start
+            OR s.mode IN ('ascending', 'dense') AND s.stepped AND (own_last::numeric - s.anchor) / s.grain < 16 THEN mtm.returned_at(s.seqid) IS NOT NULL
         ELSE (own_last::numeric - s.set_start) % (16 * s.grain::numeric) <> 0 END;
 
 CREATE OR REPLACE FUNCTION mtm.note_foreign(seq oid, own_last bigint) RETURNS text LANGUAGE sql VOLATILE
@@ -287,13 +287,14 @@ BEGIN
                 HINT = 'The transaction might succeed if retried.';
         END LOOP;
     END IF;
+    IF current_setting('mtm.lifted', true) <> '' THEN
+        PERFORM mtm.restore_fences();
+    END IF;
     FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
         s := mtm.known_sequence(cat, false);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
-        IF mtm.has_head(s) AND (pg_sequence_parameters(s.seqid)).increment <> s.set_increment THEN -- the snapshot is older than this node's role
-            SELECT increment, start_value INTO s.set_increment, s.set_start FROM pg_sequence_parameters(s.seqid);
-        END IF;
         reads := pg_stat_get_xact_blocks_fetched(s.seqid);
+        s := mtm.as_in_catalog(s);
         returned := mtm.returned_at(s.seqid);
         last := pg_sequence_last_value(s.seqid);
         IF (sets = 'named' OR sets = 'maybe' AND s.mode IN ('step', 'monotonic') OR last IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL)
@@ -302,10 +303,15 @@ BEGIN
         END IF;
         own_last := mtm.own_last(s.seqid);
         sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
-        restarted := restarted OR last IS NULL AND mtm.is_parked(s);
+        own_last := CASE WHEN reads <> 0 OR cat.seqcache > 1 OR current_setting('track_counts') = 'off' THEN own_last END; -- else it may precede a deal
+        restarted := restarted OR last IS NULL;
+        CONTINUE WHEN mtm.is_waiting(s, last) AND own_last IS DISTINCT FROM last; -- it has only looked
         IF mtm.owns_head(s) AND standing <> 'asking' THEN
+            IF may_lock AND sure AND current_setting('transaction_read_only') = 'off' AND NOT mtm.is_young(s, last) THEN
+                PERFORM mtm.hand_over(s.seqid, NULL) WHERE NOT mtm.is_held_long(s.seqid);
+            END IF;
             positions := nullif(coalesce(positions, '{}') || jsonb_strip_nulls(jsonb_build_object(s.seqid::regclass,
-                mtm.close_head(s, may_lock AND sure AND current_setting('transaction_read_only') = 'off'))), '{}');
+                CASE WHEN last IS NOT NULL THEN jsonb_build_object('last', last) END)), '{}');
             CONTINUE;
         END IF;
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
@@ -326,9 +332,13 @@ BEGIN
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
             positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared, 'meant',
-                CASE WHEN traceless AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid) WHERE pg_stat_get_xact_tuples_updated(rel) + pg_stat_get_xact_tuples_deleted(rel) > 0) THEN NULL
+                CASE WHEN cat.seqcycle THEN reads
+                WHEN traceless AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid) WHERE pg_stat_get_xact_tuples_updated(rel) + pg_stat_get_xact_tuples_deleted(rel) > 0) THEN NULL
                 WHEN traceless OR shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', s.seqid || ' ' || returned))
                     THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), 'age(xmin) > ' || age(pg_current_xact_id()::xid)) END));
+            IF cat.seqcycle AND standing <> 'asking' AND current_setting('transaction_read_only') = 'off' THEN
+                PERFORM mtm.note_cycle(s.seqid, last, pg_current_xact_id());
+            END IF;
         ELSIF sure AND standing = 'former' THEN
             RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',
                 HINT = 'Connect again, and retry the transaction.';
@@ -337,20 +347,22 @@ BEGIN
         END IF;
     END LOOP;
     IF restarted AND standing <> 'asking' AND current_setting('transaction_read_only') = 'off' THEN -- perhaps, by a TRUNCATE in a function
-        PERFORM mtm.reopen_heads();
+        PERFORM mtm.deal_restarted();
     END IF;
     RETURN positions;
 END $$;
 
--- Moves a sequence that cycles to seen, unless it has just passed that: transactions are applied in any order. The lock is against a second worker.
-CREATE OR REPLACE FUNCTION mtm.follow_cycle(s pg_sequence, seen bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Moves a sequence that cycles to seen, unless it has just passed that: transactions are applied in any order. It has not if the draws of the
+-- transaction itself lead there. The lock is against a second worker.
+CREATE OR REPLACE FUNCTION mtm.follow_cycle(s pg_sequence, seen bigint, draws bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     size CONSTANT numeric := s.seqmax::numeric - s.seqmin + 1;
     passed numeric;
 BEGIN
     LOCK TABLE mtm.version IN EXCLUSIVE MODE;
     passed := mod((pg_sequence_last_value(s.seqrelid)::numeric - seen) * sign(s.seqincrement::numeric) + size, size);
-    PERFORM setval(s.seqrelid, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax AND (passed < size / 4) IS NOT TRUE;
+    PERFORM setval(s.seqrelid, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax AND (passed < size / 4 AND size - passed > coalesce(draws, 0) * abs(s.seqincrement::numeric) * s.seqcache) IS NOT TRUE;
+    PERFORM mtm.note_cycle(s.seqrelid, seen, NULL) WHERE pg_sequence_last_value(s.seqrelid) = seen;
     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
 EXCEPTION WHEN SQLSTATE 'MTM00' THEN
 END $$;
@@ -365,20 +377,36 @@ DECLARE
     s pg_sequence;
     m mtm.sequences;
     here boolean; -- it shares its values on this node
+    class record := pg_sequence_parameters(seq);
 BEGIN
-    SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
-    IF mtm.owns_head(m) THEN -- before the lock, for which it would queue behind mtm.leave_head
-        PERFORM mtm.meet_head(m, seen, shared);
-        SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
-        IF mtm.owns_head(m) THEN
-            RETURN;
+    -- Most commits need only a few steps in this node's class, and no query. The owner of a head does not have seen within its bounds.
+    IF NOT shared AND class.increment % 16 = 0 AND seen BETWEEN class.minimum_value AND class.maximum_value THEN
+        last := pg_sequence_last_value(seq);
+        class := pg_sequence_parameters(seq); -- as it is with the lock
+        IF class.cache_size = 1 AND NOT class.cycle_option AND class.increment % 16 = 0 AND (last::numeric - class.start_value) % class.increment = 0
+            AND (last::numeric - class.start_value) * class.increment >= 0 AND div(seen::numeric - last, class.increment) < 64
+            AND seen BETWEEN class.minimum_value AND class.maximum_value THEN
+            BEGIN
+                WHILE CASE WHEN class.increment > 0 THEN last < seen ELSE last > seen END LOOP
+                    last := nextval(seq);
+                END LOOP;
+                RETURN;
+            EXCEPTION WHEN sequence_generator_limit_exceeded THEN -- as below
+            END;
         END IF;
+    END IF;
+    SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
+    IF mtm.owns_head(m) THEN -- before the lock, for which a deal would wait
+        PERFORM mtm.meet_head(seq, shared IS NOT NULL);
+        SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
     END IF;
     last := pg_sequence_last_value(seq);
     SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
-    IF NOT FOUND OR s.seqcycle THEN
-        PERFORM mtm.follow_cycle(s, seen) WHERE s.seqcycle;
+    IF NOT FOUND THEN
         RETURN;
+    ELSIF s.seqcycle THEN
+        -- A report of draws that did not commit (untold.sql) does not conflict with the users here, and so might take them back.
+        PERFORM mtm.follow_cycle(s, seen, meant) WHERE CASE WHEN m.mode = 'ascending' AND NOT shared THEN NOT mtm.is_used_here(seq, true) ELSE true END;
     ELSIF (s.seqincrement, s.seqstart) <> (m.set_increment, m.set_start) THEN -- it has waited for a transaction that changed them
         SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
         IF mtm.owns_head(m) THEN
@@ -386,8 +414,12 @@ BEGIN
             RETURN;
         END IF;
     END IF;
+    IF (s.seqstart::numeric - last) * s.seqincrement > 0 AND mtm.is_parked(m) THEN -- a setval() has taken it into the head, or a crash has left it there
+        PERFORM mtm.return_to_class(m, false);
+        last := pg_sequence_last_value(seq);
+    END IF;
     BEGIN
-        WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
+        WHILE NOT s.seqcycle AND (last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END) LOOP
             IF s.seqcache > 1 THEN
                 DISCARD SEQUENCES; -- a value from this session's cache would not move it
             END IF;
@@ -396,17 +428,13 @@ BEGIN
             END IF;
             last := CASE WHEN nextval(seq) IS NOT NULL THEN pg_sequence_last_value(seq) END;
         END LOOP;
-    EXCEPTION WHEN sequence_generator_limit_exceeded THEN
+    EXCEPTION WHEN sequence_generator_limit_exceeded THEN -- this node's class ends before seen, and a dump must not
+        PERFORM mtm.go_to(seq, seen::numeric + s.seqincrement) WHERE m.stepped AND m.mode IN ('ascending', 'dense');
     END;
     here := mtm.shares_values(m, last); -- its steps have kept its class
-    IF meant = -1 THEN -- the origin has counted beyond the head (mtm.close_head)
-        IF mtm.is_used_here(seq, true) THEN
-            IF shared THEN
-                RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
-                    DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
-            END IF;
-            PERFORM mtm.await_sequence(seq); -- which aborts them
-        END IF;
+    IF meant = -1 THEN
+        PERFORM mtm.meet_overrun_070(seq, shared);
+        RETURN;
     ELSIF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m, meant) -- whoever draws from now on is beyond seen
         WHEN shared OR shared IS NOT NULL AND here AND m.stepped THEN mtm.is_used_here(seq, true) END) THEN
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
@@ -417,9 +445,7 @@ BEGIN
                 DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
         END IF;
     END IF;
-    IF meant = -1 AND s.seqcache > 1 THEN
-        PERFORM mtm.own_sequence(seq); -- that voids what sessions have cached
-    ELSIF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- likewise
+    IF (here AND (m.stepped OR shared IS NULL) OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
         RAISE EXCEPTION 'another node may have cached the same values of sequence %', seq USING ERRCODE = 'feature_not_supported',
             DETAIL = 'An event trigger that is enabled ALWAYS or REPLICA prevents discarding them.', HINT = 'Give the sequence CACHE 1.';
     END IF;

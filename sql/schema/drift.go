@@ -8,14 +8,15 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/globals"
+	"mtm/internal/pg/globals"
 )
 
 // replicatedGlobals is a FROM item with the facts of the server and of its replicated databases.
 const replicatedGlobals = "mtm.globals(ARRAY(SELECT datoid FROM mtm.databases) || " + globals.ThisDatabase + ")"
 
 // withGlobals puts the queries of package globals into a script.
-var withGlobals = strings.NewReplacer(":facts", globals.FactsSQL("$1"), ":statements", globals.StatementsSQL, ":options", globals.RoleOptions,
+var withGlobals = strings.NewReplacer(":facts", globals.FactsSQL("$1"), ":statements", globals.StatementsSQL("mtm.lists_among($2)"), ":options", globals.RoleOptions,
+	":lists", globals.ListsSQL("facts", "RETURN lists"), ":grantors", globals.GrantorsSQL, ":granted", globals.HasGrantor,
 	":this", globals.ThisDatabase, ":replicated", replicatedGlobals, ":merged", globals.Merged(replicatedGlobals),
 	":catalogs", strings.Join(globals.Catalogs, ","), ":writers", "SELECT xmin FROM "+strings.Join(globals.Catalogs, " UNION SELECT xmin FROM "))
 

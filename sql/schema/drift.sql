@@ -5,10 +5,9 @@
 CREATE OR REPLACE FUNCTION mtm.is_of_role(kind text, role text, class text) RETURNS boolean LANGUAGE sql STABLE
 RETURN kind = 'member' OR kind = 'role' AND role <> current_user OR kind = 'setting' AND (class = '' OR role <> '');
 
--- Those facts in the form in which nodes of all releases exchange and digest them. kind is 'role', 'member' (item: of which role), or one for settings (item: its name;
+-- Those facts in the form in which nodes exchange and digest them. kind is 'role', 'member' (item: of which role), or one for settings (item: its name;
 -- role: empty for all; value: as SET takes it): 'setting', 'database setting' in this one, or the clause IN DATABASE for another replicated one.
--- Kind 'comment' has the role's name as item, and no role: release 0.6.0 passes over such a fact, and has none in its digest. Each role has
--- one, without a value if it has no comment, so the facts of that release take no comment away.
+-- Kind 'comment' has the role's name as item, and no role, so it is in no digest. Each role has one, without a value if it has no comment.
 CREATE OR REPLACE FUNCTION mtm.role_facts() RETURNS TABLE (kind text, role text, item text, value jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH facts AS (:merged)
@@ -32,12 +31,26 @@ CREATE OR REPLACE FUNCTION mtm.shared_digests() RETURNS jsonb LANGUAGE sql STABL
     ) x (name, value) WHERE d.datname = current_database()
 $$;
 
+-- The memberships, and the privileges on parameters and replicated databases, once for each grantor.
+CREATE OR REPLACE FUNCTION mtm.granted_facts() RETURNS jsonb LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT jsonb_agg(g) FROM (
+        SELECT kind, role, class, CASE WHEN (class, object) = ('DATABASE', current_database()) THEN '' ELSE object END AS object, name, passes, inherits, sets, grantor
+        FROM :replicated f WHERE :granted AND class <> 'TABLESPACE') g
+$$;
+
+CREATE OR REPLACE FUNCTION mtm.grantor_statements(jsonb, jsonb) RETURNS SETOF text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_nestloop = off SET jit = off AS $grantors$
+:grantors
+$grantors$;
+
 -- Has the other nodes make their roles what they are here. Until this transaction has ended, no other can change a role on any member.
+-- A further fact of kind 'grantors' has mtm.granted_facts. It names no role, so release 0.7.0 passes over it.
 CREATE OR REPLACE FUNCTION mtm.send_roles() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     LOCK TABLE pg_authid, pg_auth_members, pg_db_role_setting, pg_shdescription IN SHARE ROW EXCLUSIVE MODE;
     LOCK TABLE mtm.databases IN SHARE MODE; -- nor rename or drop a database that the facts name
-    PERFORM mtm.say_ddl(format('SELECT mtm.align_roles(%L, %L)', coalesce(jsonb_agg(f), '[]'), current_user)) FROM mtm.role_facts() f;
+    PERFORM mtm.say_ddl(format('SELECT mtm.align_roles(%L, %L)', coalesce(jsonb_agg(f), '[]')
+        || jsonb_build_object('kind', 'grantors', 'value', mtm.granted_facts()), current_user)) FROM mtm.role_facts() f;
 END $$;
 
 -- Turns facts of this node into facts of another.
@@ -56,6 +69,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY
 DECLARE
     own jsonb;
     wanted jsonb;
+    one text;
 BEGIN
     FOR pass IN 1 .. 2 LOOP -- a REVOKE may take memberships with it that were equal
         WITH given AS (SELECT * FROM jsonb_to_recordset(facts) f (kind text, role text, item text, value jsonb)),
@@ -74,5 +88,8 @@ BEGIN
                 ELSE mtm.is_of_role(kind, role, class) AND (role IN (TABLE listed) OR kind <> 'role' AND (role IN (theirs, '') OR role ~ '^pg_' AND object !~ '^pg_')) END)
         INTO wanted, own;
         PERFORM mtm.change_globals(own, wanted);
+    END LOOP;
+    FOR one IN SELECT mtm.grantor_statements(mtm.granted_facts(), value) FROM jsonb_to_recordset(facts) f (kind text, value jsonb) WHERE kind = 'grantors' LOOP
+        EXECUTE one;
     END LOOP;
 END $$;

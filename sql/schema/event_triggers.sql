@@ -29,6 +29,8 @@ BEGIN
         ('!mtm_names_end', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW', 'ALTER VIEW', 'ALTER MATERIALIZED VIEW', 'ALTER INDEX',
             'ALTER SEQUENCE', 'ALTER TYPE', 'ALTER DOMAIN', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER AGGREGATE', 'ALTER OPERATOR',
             'ALTER COLLATION', 'ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER TEXT SEARCH CONFIGURATION', 'ALTER TEXT SEARCH DICTIONARY')$w$, 'retire_names'),
+        ('!mtm_unlogged_rewrite', 'table_rewrite', 'on_persistence'),
+        ('!mtm_unlogged_drop', $w$sql_drop WHEN TAG IN ('ALTER TABLE')$w$, 'on_statement_end'), ('!mtm_unlogged_end', 'ddl_command_end', 'on_statement_end'),
         ('!mtm_a_watch', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_watch', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_path', 'ddl_command_end', 'switch_search_path')) v (name, event, function)

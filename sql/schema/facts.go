@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
 )
 
 // Facts is what must be known of a PostgreSQL before it joins a cluster. It travels to the other nodes as JSON. Fields
@@ -25,7 +25,7 @@ type Facts struct {
 	LoginMethod      string // of pg_hba.conf, for this role by the local socket; empty: not by that, or not known
 	InRecovery       bool
 	Settings         map[string]string // of settingNames, as SHOW prints numbers without units
-	Results          pgconf.Results    // the server's settings that change results; nil from an older release
+	Results          pgconf.Results    // the server's settings that change results; nil without Superuser
 
 	Encoding         string // of the database
 	Collate          string
@@ -181,6 +181,11 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		}
 		if f.Results, err = pgconf.ReadResults(ctx, tx); err != nil {
 			return err
+		}
+		if f.Installed == 0 { // a cluster's own are replicated
+			if err := f.Results.AddRoleSettings(ctx, tx); err != nil {
+				return err
+			}
 		}
 		if f.ZoneRules, err = pgconf.ReadZoneRules(ctx, tx); err != nil {
 			return err

@@ -11,11 +11,12 @@ DECLARE
         object_key, outcome, own_objects, own_value, pending_gids, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
         reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_roles, tell_row, text_encoding, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
-        class_value, has_head, is_parked, owns_head, reopen_heads, meaning_settings, replay_findings, tuning_of, tuning_settings}';
+        close_cursors, forget_origin_position, ping_foreign_servers,
+        exact_text, exact_tsquery, exact_xml, has_lossy, is_lossy, quote_part, respelled, unprinted,
+        class_value, has_head, hide_statements, identity_sequence, is_parked, owns_head, deal_restarted, deal_sets, set_by_deal, watch_sets, meaning_settings, replay_findings, tuning_of, tuning_settings}';
 BEGIN
     EXECUTE (SELECT format('REVOKE ALL ON ROUTINE %s FROM public', string_agg(p.oid::regprocedure::text, ', '))
         FROM mtm.schema_members() m JOIN pg_proc p ON (p.tableoid, p.oid) = (m.classid, m.objid)
         WHERE m.key IN (SELECT unnest(mtm.own_objects())) AND p.proname <> ALL (for_all) AND NOT starts_with(p.proname, 'pg_'));
 END $$;
-GRANT EXECUTE ON FUNCTION mtm.is_own, mtm.state, mtm.change_state TO public; -- older releases did not; they do no more than pg_xact_status, SHOW and SET
 GRANT EXECUTE ON FUNCTION mtm.add_node(text), mtm.drop_node(int), mtm.init_cluster(text, text[]), mtm.alter_sequences() TO mtm_admin;

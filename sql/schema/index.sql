@@ -4,7 +4,7 @@
 --   _mtm_ready_ID  it has every row and is kept up to date
 --   _mtm_stale_ID  it is to be dropped
 -- A hidden index is not valid, so no plan, foreign key or dump uses it, unless TRUNCATE or a rewrite of its table has rebuilt it.
--- internal/jobs/indexbuild builds and drops them.
+-- daemon/jobs/indexbuild builds and drops them.
 
 CREATE OR REPLACE FUNCTION mtm.is_hidden_index(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN coalesce(name ~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$', false);
@@ -53,8 +53,6 @@ BEGIN
     END IF;
     RETURN json_build_object('schema', schema::regnamespace, 'table', rel::regclass);
 END $$;
-
-DROP FUNCTION IF EXISTS mtm.index_settings(text), mtm.named_settings(text, boolean); -- version 8 may have these too
 
 -- The settings of this session for a build, beside mtm.ddl_settings. No node builds in the client's session, so the server's limit must go too.
 CREATE OR REPLACE FUNCTION mtm.index_settings(sent text, planner jsonb DEFAULT mtm.planner_settings()) RETURNS jsonb

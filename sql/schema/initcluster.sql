@@ -1,5 +1,5 @@
 -- Until a cluster exists there is no schema mtm, and the gateway carries out this call (sql/gateway/internal/feature/bootstrap.go).
---- Creates a cluster, and returns when its nodes are online. The first argument names this node, and the second the others. Only a
+--- Creates a cluster that replicates all databases, and returns when its nodes are online. The first argument names this node, and the second the others. Only a
 --- superuser may call it, through the gateway of a node that belongs to no cluster yet.
 ---
 --- Send the call as a statement by itself, with literal addresses. It fails with `25001` in a transaction block or a pipeline, with `0A000`

@@ -13,14 +13,14 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/public"
-	"mtm/internal/base/seqcolumn"
+	"mtm/internal/contract/seqcolumn"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/text/public"
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 8
+const SchemaVersion = 9
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -51,8 +51,6 @@ var (
 	sequencesSQL string
 	//go:embed sequences_ddl.sql
 	sequencesDDLSQL string
-	//go:embed migrate8.sql
-	migrate8SQL string
 	//go:embed monotonic.sql
 	monotonicSQL string
 	//go:embed repack.sql
@@ -61,6 +59,14 @@ var (
 	blocksSQL string
 	//go:embed heads.sql
 	headsSQL string
+	//go:embed heads070.sql
+	heads070SQL string
+	//go:embed masks.sql
+	masksSQL string
+	//go:embed deals.sql
+	dealsSQL string
+	//go:embed setback.sql
+	setBackSQL string
 	//go:embed local.sql
 	localSQL string
 	//go:embed roles.sql
@@ -113,16 +119,22 @@ var (
 	clausesSQL string
 	//go:embed drawn.sql
 	drawnSQL string
+	//go:embed untold.sql
+	untoldSQL string
 	//go:embed setval.sql
 	setvalSQL string
 	//go:embed light.sql
 	lightSQL string
+	//go:embed exact.sql
+	exactSQL string
 	//go:embed derive.sql
 	deriveSQL string
 	//go:embed tuning.sql
 	tuningSQL string
 	//go:embed words.sql
 	wordsSQL string
+	//go:embed passwords.sql
+	passwordsSQL string
 	//go:embed names.sql
 	namesSQL string
 	//go:embed snapshot.sql
@@ -139,39 +151,15 @@ var (
 	uninstallSQL string
 )
 
-// functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
+// functionsSQL is run by Install, and by Upgrade when it is not what was run last. It is safe to repeat, and describes only the present: what
+// an earlier version has left is the business of migrations.
 var functionsSQL = []string{
-	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, statusSQL, channelSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL,
-	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, headsSQL,
-	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,
+	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, passwordsSQL, statusSQL, channelSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL,
+	heads070SQL, headsSQL, dealsSQL, setBackSQL, setvalSQL, masksSQL,
+	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, untoldSQL,
+	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, exactSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
+	eventsSQL, indexSQL, bypassSQL, directSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, previousSQL, unloggedSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,
 }
-
-// migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
-var migrations = []string{
-	`ALTER TABLE mtm.version ADD functions text NOT NULL DEFAULT ''`,
-	`ALTER TABLE mtm.setvals ENABLE ALWAYS TRIGGER a_may, ENABLE ALWAYS TRIGGER b_say; ALTER EVENT TRIGGER "!mtm_rewrite" ENABLE ALWAYS`,
-	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
-	`SELECT`, // functionsSQL adds mtm.cluster_settings, which an older mtmd would ignore
-	`SELECT`, // functionsSQL adds an event trigger and procedures that an older mtmd would not maintain
-	`DROP FUNCTION IF EXISTS mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.readable_source, mtm.row_footprint,
-		mtm.sees_all_rows, mtm.changes_suffice, mtm.replicated_tables, mtm.row_footprints, mtm.send_row_locks`,
-	migrate8SQL,
-}
-
-// deriveSequencesSQL renews the sequences whose increment was altered under version 7 or earlier. One that a prepared transaction
-// holds is left to its next ALTER: it must not keep the node from being upgraded.
-const deriveSequencesSQL = `DO $$ DECLARE s record; BEGIN
-	FOR s IN SELECT seqid, mode FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid
-		WHERE stepped AND mode <> 'block' AND user_increment <> grain AND (SELECT version FROM mtm.version) < 8
-	LOOP
-		BEGIN
-			PERFORM mtm.set_sequence(s.seqid, false, s.mode);
-			PERFORM mtm.pass_rows(s.seqid) WHERE s.mode IN ('step', 'monotonic');
-		EXCEPTION WHEN lock_not_available THEN
-			RAISE WARNING 'sequence % is in use and keeps its step', s.seqid::regclass USING HINT = 'Repeat its ALTER SEQUENCE ... INCREMENT.';
-		END;
-	END LOOP; END $$`
 
 // functionsDigest tells one functionsSQL from another.
 func functionsDigest() string {
@@ -264,6 +252,9 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 		if err := writeSettings(ctx, tx, settings); err != nil {
 			return err
 		}
+	}
+	if _, err := tx.Exec(ctx, logExistingSQL, string(settings.Route())); err != nil {
+		return fmt.Errorf("make the unlogged tables logged: %w", err)
 	}
 	return execAll(ctx, tx, restoreModesSQL, forgetModesSQL)
 }
@@ -369,35 +360,6 @@ func installed(ctx context.Context, conn *pgx.Conn) (version int, outdated bool,
 		return 0, false, fmt.Errorf("read the version of the schema mtm: %w", err)
 	}
 	return version, functions != functionsDigest(), nil
-}
-
-func migrate(ctx context.Context, tx pgx.Tx, from int) error {
-	const quietly = `SET LOCAL lock_timeout = '5s'; SET LOCAL session_replication_role = replica;
-		SELECT set_config(name, 'off', true) FROM pg_settings WHERE name = 'event_triggers'` // from 17 on: a user's may be ENABLE ALWAYS
-	// mtm's own ALWAYS triggers would fire between the scripts, and call functions of which only some are new yet.
-	const switches = `SELECT coalesce(string_agg(format('ALTER EVENT TRIGGER %I DISABLE;', evtname), ''), ''),
-			coalesce(string_agg(format('ALTER EVENT TRIGGER %I ENABLE ALWAYS;', evtname), ''), '')
-		FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A'`
-	var suspend, resume string
-	if err := tx.QueryRow(ctx, switches).Scan(&suspend, &resume); err != nil {
-		return err
-	}
-	if err := execAll(ctx, tx, quietly, workForMtm, suspend); err != nil {
-		return err
-	}
-	for v := from; v < SchemaVersion; v++ {
-		if err := execAll(ctx, tx, migrations[v-1]); err != nil {
-			return fmt.Errorf("upgrade the schema mtm from version %d: %w", v, err)
-		}
-	}
-	if err := execAll(ctx, tx, functionsSQL...); err != nil {
-		return err
-	}
-	if err := execAll(ctx, tx, deriveSequencesSQL, revokeDefaultsSQL, resume); err != nil {
-		return err
-	}
-	_, err := tx.Exec(ctx, `UPDATE mtm.version SET version = $1, functions = $2`, SchemaVersion, functionsDigest())
-	return err
 }
 
 // Uninstall takes everything away that Install made, the slots and origins of mtm in this database too, and gives

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 func threeNodes(self int) Params {
@@ -124,13 +124,16 @@ func TestReplicaRoleHidesNothing(t *testing.T) {
 // TestTablesHaveAVersion: who changes what only Install runs writes a migration, raises SchemaVersion, and puts the new digest here.
 func TestTablesHaveAVersion(t *testing.T) {
 	sum := sha256.Sum256([]byte(withoutDocComments(roleSQL + tablesSQL + setupSQL)))
-	require.Equal(t, "8 0f35fc24", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
+	require.Equal(t, "9 95d1f314", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
+	for i, m := range migrations {
+		require.Equal(t, i+2, m.to)
+	}
+	require.Len(t, migrations, SchemaVersion-1)
 }
 
-// TestUpgradeLeavesNoAmbiguousCall: no migration runs if only the functions are others.
 func TestUpgradeLeavesNoAmbiguousCall(t *testing.T) {
 	conn := newNode(t, 1)
-	mustExec(t, conn, `UPDATE mtm.version SET functions = 'others'; CREATE FUNCTION mtm.index_settings(sent text) RETURNS jsonb RETURN NULL::jsonb`)
+	mustExec(t, conn, `UPDATE mtm.version SET version = 8; CREATE FUNCTION mtm.index_settings(sent text) RETURNS jsonb RETURN NULL::jsonb`)
 	require.NoError(t, Upgrade(testContext(t), conn))
 	mustExec(t, conn, `SELECT mtm.index_settings('')`)
 }

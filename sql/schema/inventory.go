@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 )
 
 // Inventory is what a database holds of mtm, and what would keep Remove from taking it away.
@@ -29,6 +29,7 @@ type Inventory struct {
 	Origins    int                   `json:"origins"`
 	Prepared   []PreparedTransaction `json:"prepared"`
 	Dependents []string              `json:"dependents"` // users' objects that would be dropped with schema mtm
+	Coverage   Coverage              `json:"coverage"`   // of the main database of a restored server
 
 	Others []string `json:"other_databases,omitempty"` // that are counted in; Inspect looks at one database
 }
@@ -70,6 +71,12 @@ func Inspect(ctx context.Context, conn *pgx.Conn) (inv Inventory, err error) {
 		return inv, err
 	}
 	inv.Installed = version != 0
+	inv.Coverage = Coverage{AtTarget: PresenceUnset, Online: []Period{}}
+	if inv.Installed && !inv.Standby {
+		if inv.Coverage, err = readCoverage(ctx, conn); err != nil {
+			return inv, fmt.Errorf("read when the node was online: %w", err)
+		}
+	}
 	if inv.Prepared, err = readPrepared(ctx, conn, inv.Installed); err != nil || !inv.Installed {
 		return inv, err
 	}

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/lockholders"
-	"mtm/internal/base/testsize"
+	"mtm/internal/pg/lockholders"
+	"mtm/internal/testutil/testsize"
 )
 
 func TestOnlyMtmsOwnLockHoldersAreSpared(t *testing.T) {

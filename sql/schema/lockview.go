@@ -1,20 +1,13 @@
 package schema
 
 import (
-	"context"
 	_ "embed"
 
-	"github.com/jackc/pgx/v5"
-
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
 )
 
 //go:embed lockview.sql
 var lockViewSQL string
-
-// AskLocks is the question of mtm.locks. The daemon calls PublishLocks, and then answers what is missing from them, or NULL.
-const AskLocks = "w"
 
 // Lock is a row of mtm.locks. A zero value that is omitted is NULL there.
 type Lock struct {
@@ -35,9 +28,4 @@ type Lock struct {
 	Application   string       `json:"application_name,omitempty"`
 	Query         string       `json:"query,omitempty"`
 	Database      string       `json:"database,omitempty"`
-}
-
-// PublishLocks replaces the rows with which a Desk answers AskLocks in the database of conn.
-func PublishLocks(ctx context.Context, conn *pgx.Conn, locks []Lock) error {
-	return publishRows(ctx, conn, channel.Locks, locks)
 }

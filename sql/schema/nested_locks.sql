@@ -15,7 +15,7 @@ END $$;
 -- read the request, and then for as long as lock_timeout allows.
 CREATE OR REPLACE FUNCTION mtm.await_locks(tag text, client jsonb, ddl jsonb) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('mtm.gateway_locks', true) IS DISTINCT FROM 'on' OR tag !~ '^(CREATE|ALTER|DROP|SELECT) '
+    IF current_setting('mtm.gateway_locks', true) IS DISTINCT FROM 'on' OR tag !~ '^(CREATE|ALTER|DROP|SELECT) (?!USER MAPPING)'
         OR ddl ->> 'text' ~* E'^\\s*create\\s+temp[^;]*;?\\s*$' THEN
         RETURN;
     END IF;

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
 )
 
 // One PostgreSQL serves all tests of the package; each test has databases of its own.

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/printed"
-	"mtm/internal/base/seqcolumn"
+	"mtm/internal/compare/printed"
+	"mtm/internal/contract/seqcolumn"
 )
 
 // Position is where a sequence stands, as setval takes it.
@@ -19,6 +21,15 @@ type Position struct {
 	Called     bool // Value has been given
 	Descending bool
 	Unbound    bool // no column tells which of its values other nodes have used
+	Waits      bool // the node only stands behind the head that another node counts through (heads.sql)
+}
+
+// replaces reports whether p, of another node, is the one to go on from. A node that does not wait knows where the head's owner stood.
+func (p Position) replaces(q Position) bool {
+	if p.Waits != q.Waits {
+		return q.Waits
+	}
+	return p.beyond(q)
 }
 
 // beyond reports whether p has given values that q has not.
@@ -35,7 +46,7 @@ type Positions map[string]Position
 // Advance moves each of ps to its position in others, if that is further or the only one.
 func (ps Positions) Advance(others Positions) {
 	for name, p := range others {
-		if known, ok := ps[name]; !ok || p.beyond(known) {
+		if known, ok := ps[name]; !ok || p.replaces(known) {
 			ps[name] = p
 		}
 	}
@@ -55,13 +66,13 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	if err != nil {
 		return nil, explainLock(err)
 	}
-	queries, err := namedQueries(ctx, conn, filledColumnsSQL)
-	if err != nil {
-		return nil, explainLock(err)
-	}
 	reader, err := printed.NewReader(ctx, conn)
 	if err != nil {
 		return nil, err
+	}
+	queries, err := namedQueries(ctx, conn, strings.Replace(filledColumnsSQL, ":lends", strconv.FormatBool(reader.Lends()), 1))
+	if err != nil {
+		return nil, explainLock(err)
 	}
 	for _, q := range queries {
 		var used *int64
@@ -80,7 +91,7 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 	return positions, nil
 }
 
-// readUsed runs a query of filledColumnsSQL. A server from which mtm was removed lacks mtm.read_as.
+// readUsed runs a query of filledColumnsSQL. A server from which mtm was removed, or with an outdated schema, lends no rights.
 func readUsed(ctx context.Context, conn *pgx.Conn, reader *printed.Reader, q namedQuery, used **int64) error {
 	_, err := conn.Exec(ctx, reader.Begin())
 	if err == nil && !reader.Lends() {
@@ -98,7 +109,7 @@ func readUsed(ctx context.Context, conn *pgx.Conn, reader *printed.Reader, q nam
 const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 		SELECT sequence_id, table_id, column_name FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid WHERE plain
 		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
-	SELECT f.seq::regclass::text, f.rel::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
+	SELECT f.seq::regclass::text, f.rel::regclass::text, format(CASE WHEN NOT :lends THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
 			ELSE 'SELECT v::bigint FROM mtm.read_as(%1$L, %2$L) v' END, f.rel::regclass,
 		format('SELECT %s(%2$I)::bigint::text FROM t WHERE %2$I BETWEEN %3$s AND %4$s', CASE WHEN s.seqincrement > 0 THEN 'max' ELSE 'min' END, f.col,
 			s.seqmin + (s.seqincrement < 0)::int, s.seqmax - (s.seqincrement > 0)::int))
@@ -110,13 +121,14 @@ const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 // The queries of ownPositions. A stepped sequence at its node's first value has given none, and stands at the user's START. A block sequence
 // stands at the first value that no node has allocated. A row of mtm.sequences counts only if it fits the catalog: see restoredSQL.
 const (
-	plainSequencesSQL = `SELECT c.oid::regclass::text, '', format('SELECT last_value, is_called, %L::boolean FROM %s', p.seqincrement < 0, c.oid::regclass)
+	plainSequencesSQL = `SELECT c.oid::regclass::text, '', format('SELECT last_value, is_called, %L::boolean, false FROM %s', p.seqincrement < 0, c.oid::regclass)
 		FROM pg_sequence p JOIN pg_class c ON c.oid = p.seqrelid WHERE c.relpersistence <> 't'`
 	adaptedSequencesSQL = `SELECT c.oid::regclass::text, '', CASE WHEN b.seqid IS NOT NULL
-			THEN format('SELECT %L::bigint, %L::boolean, %L::boolean', greatest(m.user_min, least(m.user_max, b.next)),
+			THEN format('SELECT %L::bigint, %L::boolean, %L::boolean, false', greatest(m.user_min, least(m.user_max, b.next)),
 				b.next NOT BETWEEN m.user_min AND m.user_max, p.seqincrement < 0)
-			ELSE format('SELECT CASE WHEN NOT is_called AND last_value = %L THEN %L ELSE last_value END, is_called, %L::boolean FROM %s',
-				m.set_start, m.user_start, p.seqincrement < 0, c.oid::regclass) END
+			ELSE format('SELECT CASE WHEN NOT is_called AND last_value = %L THEN %L ELSE last_value END, is_called, %L::boolean, '
+					'is_called AND last_value = %1$L AND %4$L FROM %5$s', m.set_start, m.user_start, p.seqincrement < 0,
+				(m.mode IN ('ascending', 'dense') AND m.set_increment <> m.grain AND div(m.set_start::numeric - m.user_start, m.set_increment) <> 0) IS TRUE, c.oid::regclass) END
 		FROM pg_sequence p JOIN pg_class c ON c.oid = p.seqrelid
 			LEFT JOIN mtm.sequences m ON (m.seqid, m.set_increment, m.set_start, m.set_min, m.set_max) = (c.oid, p.seqincrement, p.seqstart, p.seqmin, p.seqmax)
 			LEFT JOIN mtm.blocks b ON b.seqid = m.seqid
@@ -135,7 +147,7 @@ func ownPositions(ctx context.Context, conn *pgx.Conn, installed bool) (Position
 	positions := Positions{}
 	for _, q := range queries {
 		p := Position{Unbound: true}
-		if err := conn.QueryRow(ctx, q.SQL).Scan(&p.Value, &p.Called, &p.Descending); err != nil {
+		if err := conn.QueryRow(ctx, q.SQL).Scan(&p.Value, &p.Called, &p.Descending, &p.Waits); err != nil {
 			return nil, fmt.Errorf("read sequence %s: %w", q.Sequence, err)
 		}
 		positions[q.Sequence] = p
@@ -159,7 +171,7 @@ func namedQueries(ctx context.Context, conn *pgx.Conn, list string) ([]namedQuer
 func setPositions(ctx context.Context, conn *pgx.Conn, own, furthest Positions, all bool) error {
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		p := own[name]
-		if other, ok := furthest[name]; ok && other.beyond(p) {
+		if other, ok := furthest[name]; ok && other.replaces(p) {
 			p = other
 		} else if !all {
 			continue

@@ -1,5 +1,5 @@
 -- COMMIT in procedures and DO. The gateway runs copies of them (copies.sql), in which each COMMIT has mtm.arm_commit before it and
--- mtm.await_commit behind it. docs/design-sql.md has the design, and package sql/gateway/internal/procedure is the other side.
+-- mtm.await_commit behind it. docs/contributing/design-sql.md has the design, and package sql/gateway/internal/procedure is the other side.
 --
 -- A call has a slot, which names the mailbox (channel.sql) through which the gateway gives it orders. Each order is an answer with the gate at
 -- which the process waits for the next, so that a commit never polls. The process reports by messages of SQLSTATE MTM03, which begin with the
@@ -129,22 +129,24 @@ CREATE OR REPLACE FUNCTION mtm.at_commit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' SET client_min_messages = warning AS $$
 DECLARE
     stack text;
+    of_block boolean; -- it is the gateway's COMMIT of a block, and a cursor's query has queued this trigger behind all such queries
     given json;
     step json;
     answers text[];
 BEGIN
     GET DIAGNOSTICS stack = PG_CONTEXT;
+    of_block := strpos(stack, E'\n') = 0;
     PERFORM mtm.lift_read_only();
-    IF NOT starts_with(split_part(stack, E'\n', 2), 'PL/pgSQL function ') THEN -- any statement but COMMIT has a line of its own
+    IF NOT of_block AND NOT starts_with(split_part(stack, E'\n', 2), 'PL/pgSQL function ') THEN -- any statement but COMMIT has a line of its own
         PERFORM mtm.refuse_commit('runs SET CONSTRAINTS ALL IMMEDIATE during its COMMIT', 'Name the constraints.');
     ELSIF NEW.round > 1000 THEN
         PERFORM mtm.refuse_commit('defers further triggers 1000 times', 'Run SET CONSTRAINTS ALL IMMEDIATE before the COMMIT.');
     ELSIF NOT mtm.queue_commit(NEW.slot, NEW.round + 1, NEW.command) THEN
         RETURN NULL;
-    ELSIF EXISTS (SELECT FROM pg_cursors WHERE is_holdable AND creation_time >= least(statement_timestamp(), transaction_timestamp())) THEN
+    ELSIF EXISTS (SELECT FROM pg_cursors WHERE is_holdable AND creation_time >= least(statement_timestamp(), CASE WHEN NOT of_block THEN transaction_timestamp() END)) THEN
         PERFORM mtm.refuse_commit('has declared a cursor WITH HOLD', 'Use a FOR loop over the query, which outlasts a COMMIT.');
     END IF;
-    given := mtm.await_order(NEW.slot, 'commit');
+    given := mtm.await_order(NEW.slot, CASE WHEN of_block THEN 'cursors' ELSE 'commit' END);
     WHILE given ->> 'do' = 'run' LOOP
         answers := '{}';
         FOREACH step IN ARRAY ARRAY(SELECT json_array_elements(given -> 'steps')) LOOP
@@ -172,4 +174,14 @@ BEGIN
         PERFORM set_config(name, 'off', false) FROM pg_settings WHERE name = 'default_transaction_read_only' AND source <> 'session';
     END IF;
     RETURN true;
+END $$;
+
+-- Closes the cursors of a transaction that has failed in mtm.at_commit, which outlast its rollback. since is its start, in seconds.
+CREATE OR REPLACE FUNCTION mtm.close_cursors(since numeric) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    one text;
+BEGIN
+    FOR one IN SELECT name FROM pg_cursors WHERE is_holdable AND extract(epoch FROM creation_time) >= since LOOP
+        EXECUTE format('CLOSE %I', one);
+    END LOOP;
 END $$;

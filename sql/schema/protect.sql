@@ -32,7 +32,7 @@ BEGIN
 END $$;
 
 -- Sequences of columns and members of extensions move with their owners, and are not listed.
---- Lists users' objects in schema `mtm`, in the form `table mtm.orders`. Release 0.1.0 allowed them. The rows of such tables are not
+--- Lists users' objects in schema `mtm`, in the form `table mtm.orders`. The rows of such tables are not
 --- replicated, so [move them to another schema](upgrade.md#user-objects-in-schema-mtm).
 CREATE OR REPLACE FUNCTION mtm.user_objects() RETURNS SETOF text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -97,6 +97,7 @@ BEGIN
     IF strpos(sql, E'\n') = 0 THEN
         sql := current_query();
     END IF;
+    sql := regexp_replace(sql, E'(\\mdrop\\s(?:[\\w\\s,$]|"[^"]*")*)|[^d]+|d', E'\\1;', 'gi'); -- pgaudit logs parameters, and the rest may have a password
     IF tg_tag = 'DROP SCHEMA' AND 'mtm' IN (SELECT mtm.names_after(E'\\mdrop\\s+schema\\M(?:\\s+if\\s+exists\\M)?', sql)) THEN
         PERFORM mtm.refuse_change('schema mtm');
     ELSIF tg_tag IN ('DROP EXTENSION', 'DROP LANGUAGE')
@@ -311,7 +312,7 @@ BEGIN
                 LEFT JOIN pg_type t ON m.classid = t.tableoid AND m.objid = t.oid
             WHERE mtm.is_own(coalesce(c.xmin, p.xmin, t.xmin)) OR m.key = ANY (mtm.own_objects()) OR m.key = 'function mtm.own_objects()'
                 OR c.relname = ANY ('{version,node,peers,sequences,blocks,full_identity,local_tables,said,recovered,noted_roles,setvals,daemon_state,
-                    node_state,peer_state,in_doubt_state,prepared,journal,in_doubt}') OR t.typname = 'ddl_state')
+                    node_state,peer_state,in_doubt_state,prepared,journal,in_doubt}') OR t.typname IN ('ddl_state', 'deal'))
         SELECT key FROM own
         UNION SELECT mtm.object_key('index', i.indexrelid::regclass::text) FROM own JOIN pg_index i ON own.classid = 'pg_class'::regclass AND i.indrelid = own.objid
         ORDER BY 1)));
@@ -326,9 +327,6 @@ DECLARE
     t record;
     patience text := current_setting('lock_timeout');
 BEGIN
-    IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard' AND tgqual IS NOT NULL) THEN
-        DROP TRIGGER guard ON mtm.cluster_settings; -- that of release 0.2.0 fires only through a gateway
-    END IF;
     FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles', 'committing') AS scratch,
             c.relname, NOT has_table_privilege('public', c.oid, 'SELECT, INSERT') AS private FROM pg_class c
         WHERE c.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || c.relname = ANY (mtm.own_objects())

@@ -23,7 +23,8 @@ const publicationWarningsSQL = `SELECT ARRAY(
 
 // lostTruncatesSQL finds the published parents that a peer cannot truncate: a payload names only logged partitions, and does not tell
 // whether the others were emptied too. It locks no table of a user's.
-const lostTruncatesSQL = `SELECT format('publication %I misses a TRUNCATE of %s that runs on another node, because its partition %s is unlogged or foreign. '
+const lostTruncatesSQL = `SELECT format('publication %I misses a TRUNCATE of %s that runs while this node is away, and refuses one from another node, '
+		'because its partition %s is unlogged or foreign. '
 		'Detach that partition or make it logged, turn publish_via_partition_root off, or take truncate out of publish.',
 		pubname, a.relid, min(leaf.oid)::regclass)
 	FROM pg_publication p, pg_class leaf, pg_partition_ancestors(leaf.oid) a (relid) JOIN pg_class parent ON parent.oid = a.relid

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/lockholders"
-	"mtm/internal/base/public"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/lockholders"
+	"mtm/internal/text/public"
 )
 
 // holderSQL finds the process that holds the daemon's advisory lock: pg_advisory_lock(1836346733, 1), "mtmm".

@@ -1,8 +1,6 @@
 -- How mtm reads a table that an ordinary role may control (rights.sql). Parsing runs code too: the input of a constant checks its domain.
 -- So these routines parse only their own text and quoted names. A caller's query is parsed by the role that controls the table.
 
-DROP FUNCTION IF EXISTS mtm.lend_view(text, oid); -- release 0.5.0 parsed a query in it
-
 -- Whether a schema belongs to an ordinary role that is not a table's owner.
 CREATE OR REPLACE FUNCTION mtm.is_stranger(schema_owner oid, table_owner oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testdoc"
+	"mtm/internal/testutil/testdoc"
 )
 
 // A function, view or table is public if a doc comment stands directly before its CREATE. The comment is Markdown, with links

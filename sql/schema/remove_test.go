@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // removeFrom takes mtm out of the nodes of one cluster, as mtmctl does.
@@ -78,8 +78,7 @@ func TestSettleCommitsOnlyWhatWasOrdered(t *testing.T) {
 	mustExec(t, conn, `INSERT INTO mtm.prepared VALUES ('a', 'mtm-1-1-3-user', 'postgres', now(), true), ('b', 'mtm-1-1-4-user', 'postgres', now(), false),
 		('it''s', 'mtm-1-1-5-user', 'postgres', now(), NULL)`)
 	mustExec(t, conn, `BEGIN; DROP TABLE orders; PREPARE TRANSACTION 'mtm-3-1-1'`)
-	results, err := Check(ctx, conn, CheckParams{})
-	require.NoError(t, err)
+	results := check(t, conn, CheckParams{})
 	require.Contains(t, result(t, results, "no_prepared_transactions").Fix, "mtmctl finish-restore")
 	require.NotContains(t, result(t, results, "no_prepared_transactions").Fix, "COMMIT PREPARED")
 
@@ -96,8 +95,7 @@ func TestSettleCommitsOnlyWhatWasOrdered(t *testing.T) {
 func TestInstallDoesNotMultiplyAnEarlierStep(t *testing.T) {
 	conn := connectAs(t, newDatabase(t), "postgres")
 	mustExec(t, conn, `CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY (INCREMENT 16)); CREATE SEQUENCE ranges INCREMENT 16; INSERT INTO t DEFAULT VALUES`)
-	results, err := Check(testContext(t), conn, CheckParams{MayHoldData: true})
-	require.NoError(t, err)
+	results := check(t, conn, CheckParams{MayHoldData: true})
 	require.Equal(t, "public.ranges, public.t_id_seq", result(t, results, "sequence_steps").Detail)
 	const steps = `SELECT increment_by FROM pg_sequences ORDER BY sequencename`
 	require.NoError(t, Install(testContext(t), conn, threeNodes(2)))

@@ -42,10 +42,13 @@ BEGIN
     IF ended.since IS NOT NULL AND mtm.rows_written('pg_authid') > 0 THEN
         PERFORM mtm.tell_passwords(ended.since);
     END IF;
+    IF ended.announcer IS NOT NULL AND closing = 'sent' THEN
+        done := mtm.finish_unlogged();
+    END IF;
 END $$;
 
 -- EXPLAIN ANALYZE creates a table or a materialized view without firing event triggers. This does their work for the relations created since that
--- command: it gives a table its replica identity, and sends the rows of a view.
+-- command: it gives a table its replica identity, and sends the rows of a view, or of a table with a lossy column.
 CREATE OR REPLACE FUNCTION mtm.finish_explained(since bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -53,7 +56,10 @@ DECLARE
         AND attrelid = ANY (ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')));
 BEGIN
     PERFORM mtm.set_identity(w.relid, w.action) FROM unnest(made) rel, mtm.identity_work(rel) w;
+    PERFORM mtm.append_setting('mtm.ddl_touched', ',' || jsonb_build_object('unlogged', oid)::text) FROM pg_class WHERE oid = ANY (made) AND relpersistence = 'u';
     PERFORM mtm.send_rows(oid) FROM pg_class WHERE oid = ANY (made) AND relkind = 'm' AND relispopulated;
+    PERFORM mtm.watch_lossy(made);
+    PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(made)) rel WHERE mtm.has_lossy(rel);
 END $$;
 
 -- How many DDL statements of a text of several have begun at this place in the call stack, the running one included; capture tells
@@ -251,27 +257,51 @@ BEGIN
         ORDER BY c.oid;
 END $$;
 
--- A permanent object that needs a temporary one goes, or loses a part, when this session ends: on this node alone. A column's default may
--- do so, for the other nodes never get it. Temporary statistics count too: each plan for their table evaluates their expressions.
+-- This session's temporary objects, with the row types of its tables.
+CREATE OR REPLACE FUNCTION mtm.temporary_objects() RETURNS TABLE (class oid, object oid) LANGUAGE plpgsql STABLE ROWS 10 AS $$
+BEGIN
+    RETURN QUERY WITH own AS (
+        SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
+    )
+    TABLE own UNION ALL SELECT 'pg_type'::regclass, (SELECT reltype FROM pg_class WHERE oid = own.objid) FROM own WHERE own.classid = 'pg_class'::regclass;
+END $$;
+
+-- A permanent object that needs a temporary one goes, or loses a part, when this session ends: on this node alone. A column's default is
+-- left to mtm.refuse_temporary_defaults. Temporary statistics count too: each plan for their table evaluates their expressions.
 CREATE OR REPLACE FUNCTION mtm.refuse_temporary_needs(since bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     need record;
 BEGIN
-    WITH own (class, object) AS (
-        SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
-    ), temporary (class, object) AS (
-        TABLE own UNION ALL SELECT 'pg_type'::regclass, c.reltype FROM own JOIN pg_class c ON c.oid = own.object WHERE own.class = 'pg_class'::regclass
-    )
+    WITH temporary AS (SELECT * FROM mtm.temporary_objects())
     SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
     FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
     WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
         AND NOT mtm.is_temporary(d.classid, d.objid, NULL, coalesce(o.schema, '') ~ '^pg_temp')
     UNION ALL SELECT pg_describe_object(c.tableoid, c.oid, 0), pg_describe_object(own.class, own.object, 0)
-    FROM own JOIN pg_statistic_ext s ON (s.tableoid, s.oid) = (own.class, own.object) JOIN pg_class c ON c.oid = s.stxrelid
+    FROM temporary own JOIN pg_statistic_ext s ON (s.tableoid, s.oid) = (own.class, own.object) JOIN pg_class c ON c.oid = s.stxrelid
     WHERE s.stxexprs IS NOT NULL AND c.relpersistence <> 't';
     IF FOUND THEN
         RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';
+    END IF;
+END $$;
+
+-- For the commit. A default may use a temporary object to fill a new column, whose values travel as rows. But the other nodes never get that
+-- default, so it must not outlast the transaction.
+CREATE OR REPLACE FUNCTION mtm.refuse_temporary_defaults() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    need record;
+BEGIN
+    IF pg_my_temp_schema() = 0 OR mtm.rows_written('pg_attrdef') = 0 THEN
+        RETURN;
+    END IF;
+    SELECT pg_describe_object(d.classid, d.objid, 0) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
+    FROM mtm.temporary_objects() t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
+    WHERE d.classid = 'pg_attrdef'::regclass AND d.deptype = 'n'
+        AND (SELECT relpersistence <> 't' FROM pg_class WHERE oid = (SELECT adrelid FROM pg_attrdef WHERE oid = d.objid));
+    IF FOUND THEN
+        RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Drop the default in the same transaction, or make the object permanent.';
     END IF;
 END $$;
 
@@ -436,6 +466,7 @@ BEGIN
         LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (part.class, part.object) AND deptype = 'n' OFFSET 0) d;
     done := mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', described.parts, 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
+        'gathered', jsonb_path_query_array(touched, '$[*].gathered'),
         'made', described.made, 'configured', configured, 'uses', uses, 'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
         'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') AND NOT mtm.has_clause('keys') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;

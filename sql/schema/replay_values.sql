@@ -10,7 +10,7 @@ DECLARE
     head text;
     query text;
     rows text[];
-    generated text[]; -- apart from the rows, where older releases pass them over
+    generated text[]; -- apart from the rows
     one text;
     bytes bigint := 0;
     first boolean := true;
@@ -21,7 +21,8 @@ BEGIN
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, LATERAL (
         SELECT json_agg(col) FILTER (WHERE plain) AS columns, string_agg(value, ',') FILTER (WHERE plain) AS list,
             json_agg(col) FILTER (WHERE NOT plain) AS stored, string_agg(value, ',') FILTER (WHERE NOT plain) AS stored_list
-        FROM (SELECT attgenerated = '', json_build_object('name', attname, 'type', atttypid::bigint), format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) COLLATE "C" END', attname)
+        FROM (SELECT attgenerated = '', json_build_object('name', attname, 'type', atttypid::bigint),
+                format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN %2$s(%1$I) COLLATE "C" END', attname, CASE WHEN mtm.is_lossy(atttypid) THEN 'mtm.exact_text' ELSE 'concat' END)
             FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
                 AND (attgenerated = '' OR attgenerated = 's' AND mtm.derived_with(rel) IS NOT NULL) ORDER BY attnum) x (plain, col, value)) a
     WHERE c.oid = rel;
@@ -83,6 +84,9 @@ BEGIN
     LOOP
         IF col.value IS NULL AND col.exact IS NOT TRUE THEN
             CONTINUE WHEN EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
+        END IF;
+        IF col.value IS NOT NULL AND mtm.is_lossy(col.atttypid) THEN
+            col.value := mtm.exact_missing(col.oid, col.attname);
         END IF;
         PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'type', col.atttypid::int8, 'value', coalesce(col.value, ''))::text);
     END LOOP;

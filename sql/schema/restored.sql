@@ -11,14 +11,15 @@ BEGIN
         RETURN;
     END IF;
     -- A sequence is known by the values that mtm gave it. Rows with equal ones can differ in their mode, as the owner of a head and a dense
-    -- sequence do. Ascending is preferred, because all nodes can use it.
+    -- sequence do. Ascending is preferred, because all nodes can use it. Owners of heads can differ in the user's bound: the widest that fits the type is.
     SELECT array_agg(jsonb_populate_record(m.*, jsonb_build_object('seqid', p.seqrelid))),
         array_agg(jsonb_populate_record(b.*, jsonb_build_object('seqid', p.seqrelid))) FILTER (WHERE b.seqid IS NOT NULL)
     INTO sequences, blocks
     FROM pg_sequence p
         CROSS JOIN LATERAL (SELECT s.seqid FROM mtm.sequences s
             WHERE (s.set_increment, s.set_start, s.set_min, s.set_max) = (p.seqincrement, p.seqstart, p.seqmin, p.seqmax)
-            ORDER BY s.user_increment = s.set_increment DESC, s.seqid = p.seqrelid DESC, s.mode = 'ascending' DESC LIMIT 1) best
+                AND greatest(s.user_max, -1 - s.user_min::numeric) < 2::numeric ^ (8 * (SELECT typlen FROM pg_type WHERE oid = p.seqtypid) - 1)
+            ORDER BY s.user_increment = s.set_increment DESC, s.seqid = p.seqrelid DESC, s.user_max::numeric - s.user_min DESC, s.mode = 'ascending' DESC LIMIT 1) best
         JOIN mtm.sequences m ON m.seqid = best.seqid
         LEFT JOIN mtm.blocks b ON b.seqid = m.seqid;
     DELETE FROM mtm.sequences;

@@ -1,13 +1,16 @@
 -- PostgreSQL has no event triggers for roles, or for the properties of databases. So the gateway has their facts noted (package globals) before a
 -- statement that may change them, such as ALTER DATABASE or a call of create_tenant(). The other nodes are told what has become of them before each DDL
 -- statement inside it, which may name them, and after it.
-DROP FUNCTION IF EXISTS mtm.setting_value, mtm.roles_now, mtm.as_grantor, mtm.role_changes; -- of release 0.6.0
 
 CREATE OR REPLACE FUNCTION mtm.globals(databases oid[]) RETURNS TABLE (kind text, role text, class text, object text, name text, value text, passes boolean,
     inherits boolean, sets boolean, grantor text, age int8, of_owner boolean, stored jsonb, key text, roleid oid, objid oid, grantorid oid, catalog oid, wrote xid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET TimeZone = 'UTC' SET enable_seqscan = on SET jit = off AS $facts$
 :facts
 $facts$;
+
+CREATE OR REPLACE FUNCTION mtm.lists_among(facts jsonb) RETURNS text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $lists$
+:lists
+$lists$;
 
 CREATE OR REPLACE FUNCTION mtm.global_statements(jsonb, jsonb, boolean) RETURNS TABLE (statement text, database text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_nestloop = off SET jit = off AS $statements$
@@ -142,10 +145,12 @@ BEGIN
 END $$;
 
 -- A node that replays a password in clear text salts it in its own way, and VALID UNTIL may read its clock. So what a statement has stored here follows it.
+-- So does the membership in mtm_direct that its attributes bring.
 CREATE OR REPLACE FUNCTION mtm.tell_passwords(since bigint) RETURNS void LANGUAGE plpgsql SET DateStyle = 'ISO, MDY' AS $$
 BEGIN
     PERFORM mtm.say_ddl(format('ALTER ROLE %I%s%s', rolname, ' PASSWORD ' || quote_literal(rolpassword), ' VALID UNTIL ' || quote_literal(rolvaliduntil)))
     FROM pg_authid WHERE (rolpassword IS NOT NULL OR rolvaliduntil IS NOT NULL) AND mtm.written_since(xmin, cmin, since);
+    PERFORM mtm.align_direct(false);
 END $$;
 
 -- The facts that this transaction has changed since they were noted, as they were and are. What other transactions did, the other nodes have heard
@@ -228,6 +233,9 @@ BEGIN
     END IF;
     IF told = 'permanent' THEN
         PERFORM mtm.check_shared_text(), mtm.must_send();
+    END IF;
+    IF done AND written THEN
+        PERFORM mtm.align_direct(false);
     END IF;
     RETURN told;
 END $$;

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Route is the value of mtm.route for sessions that have none of their own. It is a flag.Value.

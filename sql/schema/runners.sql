@@ -8,12 +8,11 @@
 --   - It is a procedure, which no view, default or function can call in a stored expression. It names no table or type of a user.
 --   - It has the privileges of mtm.runner, so only superusers may call it, and mtm.protect_runners (protect.sql) refuses every change of it.
 
--- What an earlier release has made: the copies of its mtm.runner go with that.
+-- Runners have the text that mtm.runner had when they were made, so they go whenever this script runs again.
 DELETE FROM pg_catalog.pg_proc WHERE oid IN (SELECT objid FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_proc'::regclass AND deptype = 'i'
-    AND refobjid IN (to_regprocedure('mtm.runner(text)'), to_regprocedure('mtm.runner(text[], text, record)')));
+    AND refobjid = to_regprocedure('mtm.runner(text[], text, record)'));
 DELETE FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_proc'::regclass AND deptype = 'i'
-    AND refobjid IN (to_regprocedure('mtm.runner(text)'), to_regprocedure('mtm.runner(text[], text, record)'));
-DROP ROUTINE IF EXISTS mtm.runner(text), mtm.runner_for(text, name);
+    AND refobjid = to_regprocedure('mtm.runner(text[], text, record)');
 
 -- Runs statements, and then query unless that is NULL. result is the query's first row. Without SECURITY DEFINER it would have the rights of the worker.
 CREATE OR REPLACE PROCEDURE mtm.runner(statements pg_catalog.text[], query pg_catalog.text, INOUT result record) LANGUAGE plpgsql SECURITY DEFINER AS $$

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testpg"
+	"mtm/internal/testutil/testsize"
 )
 
 func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {

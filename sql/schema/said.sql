@@ -1,5 +1,5 @@
 -- What mtm tells its own capture is rows of mtm.said. Any slot can decode those, and DDL may hold passwords: so they are encrypted.
--- internal/base/sealed is the other side.
+-- internal/contract/sealed is the other side.
 
 -- The key, which is this node's own and has 244 random bits. No slot must see its row: that is written while the table is unlogged, and CLUSTER
 -- logs whole pages. SET LOGGED would log the row.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/sealed"
+	"mtm/internal/contract/sealed"
 )
 
 // unseal reads the content of a row of mtm.said as capture does.

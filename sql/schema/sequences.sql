@@ -3,10 +3,10 @@
 --
 -- A stepped sequence has 16 classes (mtm.MaxNodes). If it was created with START a ("anchor") and INCREMENT g ("grain"), node k owns
 --     a + (k-1)*g + n*16*g      for every integer n.
--- No ALTER changes that, so two nodes never give the same value, however far each has counted. START is the node's own too, because
+-- Only a deal changes that, so two nodes never give the same value, however far each has counted. START is the node's own too, because
 -- TRUNCATE ... RESTART IDENTITY goes back to it, and so is the bound to which a cycle wraps.
 --
--- Other files: what DDL does (sequences_ddl.sql), what a commit tells (drawn.sql), the first values (heads.sql), setval.sql,
+-- Other files: what DDL does (sequences_ddl.sql), what a commit tells (drawn.sql), deals.sql, the first values (heads.sql), setval.sql,
 -- monotonic.sql and blocks.sql.
 
 -- The mode for a session that has none. The gateway gives it to each at its start, also in the databases that do not have these settings.
@@ -38,14 +38,21 @@ $$;
 
 -- This node's role in a sequence that has a head (heads.sql).
 CREATE OR REPLACE FUNCTION mtm.owns_head(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN s.stepped AND s.mode = 'ascending' AND s.set_increment % 16 <> 0;
+RETURN s.stepped AND s.mode IN ('ascending', 'dense') AND s.set_increment = s.grain;
 CREATE OR REPLACE FUNCTION mtm.is_parked(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN s.stepped AND s.mode = 'ascending' AND s.set_increment % 16 = 0 AND div(s.set_start::numeric - s.user_start, s.set_increment) >= 1;
+RETURN s.stepped AND s.mode IN ('ascending', 'dense') AND s.set_increment <> s.grain AND div(s.set_start::numeric - s.user_start, s.set_increment) <> 0;
 CREATE OR REPLACE FUNCTION mtm.has_head(s mtm.sequences) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN mtm.owns_head(s) OR mtm.is_parked(s);
+
+-- Whether v comes after w, in the direction in which s counts.
+CREATE OR REPLACE FUNCTION mtm.is_beyond(s mtm.sequences, v numeric, w numeric) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN (v - w) * s.user_increment > 0;
+
+-- How far v lies behind the last multiple of step, in the direction of step.
+CREATE OR REPLACE FUNCTION mtm.phase(v numeric, step numeric) RETURNS numeric LANGUAGE sql IMMUTABLE RETURN mod(mod(v, step) + step, step);
 
 -- The first value from v on that is of this node's class.
 CREATE OR REPLACE FUNCTION mtm.class_value(s mtm.sequences, v numeric) RETURNS numeric LANGUAGE sql IMMUTABLE
-RETURN v + mod(mod(s.set_start - v, s.set_increment) + s.set_increment, s.set_increment);
+RETURN v + mtm.phase(s.set_start - v, s.set_increment);
 
 -- The first value from v on that is this node's. It may be out of range.
 CREATE OR REPLACE FUNCTION mtm.own_value(s mtm.sequences, v numeric) RETURNS numeric LANGUAGE sql IMMUTABLE
@@ -83,25 +90,43 @@ BEGIN
     PERFORM mtm.mark('enter'), mtm.change_state(jsonb_build_object('own', before)), mtm.mark('leave');
 END $$;
 
--- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
--- Users' event triggers that mtm.own_ddl would fire are disabled meanwhile, which no other transaction sees.
-CREATE OR REPLACE FUNCTION mtm.own_sequence(seq oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- Disables the users' event triggers that a command with this tag would fire even where session_replication_role is replica. No other
+-- transaction sees that. It returns their states by OID, for mtm.unmute_triggers.
+CREATE OR REPLACE FUNCTION mtm.mute_triggers(tag text) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     firing CONSTANT pg_event_trigger[] := ARRAY(SELECT e FROM pg_event_trigger e WHERE evtenabled IN ('A', 'R') AND left(evtname, 5) NOT IN ('!mtm_', '~mtm_')
-        AND starts_with(evtevent, 'ddl_command') AND coalesce('ALTER SEQUENCE' = ANY (evttags), true) ORDER BY oid);
+        AND (starts_with(evtevent, 'ddl_command') OR evtevent = 'table_rewrite' AND tag = 'ALTER TABLE') AND coalesce(tag = ANY (evttags), true) ORDER BY oid);
     t pg_event_trigger;
-    disabled pg_event_trigger[] := '{}';
+    disabled jsonb := '{}';
 BEGIN
     FOREACH t IN ARRAY firing LOOP
         PERFORM mtm.allow_writes('pg_event_trigger');
         UPDATE pg_event_trigger SET evtenabled = 'D' WHERE oid = t.oid AND evtenabled = t.evtenabled;
-        disabled := CASE WHEN FOUND THEN disabled || t ELSE disabled END;
+        disabled := CASE WHEN FOUND THEN disabled || jsonb_build_object(t.oid, t.evtenabled) ELSE disabled END;
     END LOOP;
-    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
-    FOREACH t IN ARRAY disabled LOOP
+    RETURN disabled;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.unmute_triggers(disabled jsonb) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    t record;
+BEGIN
+    IF disabled = '{}' THEN
+        RETURN;
+    END IF;
+    FOR t IN SELECT * FROM jsonb_each_text(disabled) LOOP
         PERFORM mtm.allow_writes('pg_event_trigger');
-        UPDATE pg_event_trigger SET evtenabled = t.evtenabled WHERE oid = t.oid;
+        UPDATE pg_event_trigger SET evtenabled = t.value WHERE oid = t.key::oid;
     END LOOP;
+END $$;
+
+-- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
+CREATE OR REPLACE FUNCTION mtm.own_sequence(seq oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    muted CONSTANT jsonb := mtm.mute_triggers('ALTER SEQUENCE');
+BEGIN
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
+    PERFORM mtm.unmute_triggers(muted);
 END $$;
 
 -- Writes a sequence's row of the catalog. ALTER would wait for all who use it, and fire event triggers.
@@ -114,6 +139,18 @@ BEGIN
         UPDATE pg_sequence SET seqincrement = step, seqstart = start, seqmin = low, seqmax = high WHERE seqrelid = seq;
     END IF;
 END $$;
+
+-- Gives this node the definition s, which differs from its present one only in what mtm derives.
+CREATE OR REPLACE FUNCTION mtm.store_sequence(s mtm.sequences) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE mtm.sequences SET (stepped, anchor, grain, set_increment, set_start, set_min, set_max) = (s.stepped, s.anchor, s.grain, s.set_increment, s.set_start, s.set_min, s.set_max)
+    WHERE seqid = s.seqid;
+    PERFORM mtm.write_sequence(s.seqid, s.set_increment, s.set_start, s.set_min, s.set_max);
+END $$;
+
+-- s as the user wrote it.
+CREATE OR REPLACE FUNCTION mtm.unstepped(s mtm.sequences) RETURNS mtm.sequences LANGUAGE sql IMMUTABLE
+RETURN ROW(s.seqid, false, s.anchor, s.grain, s.user_increment, s.user_start, s.user_min, s.user_max, s.user_increment, s.user_start, s.user_min, s.user_max, s.mode)::mtm.sequences;
 
 -- Fills stepped and set_* for this node. A sequence is as the user wrote it if it is off or dense, or has no room for the classes.
 --
@@ -133,10 +170,7 @@ BEGIN
     END IF;
     n := n + 1 - n % 2;
     step := 16 * n * abs(s.grain::numeric) * sign(s.user_increment::numeric);
-    s.set_increment := s.user_increment;
-    s.set_start := s.user_start;
-    s.set_min := s.user_min;
-    s.set_max := s.user_max;
+    s := mtm.unstepped(s);
     -- A dense one steps if the next leader would repeat what no commit has told it: a pool of ids, which outlasts a rollback, or an unlogged value.
     s.stepped := s.mode <> 'off' AND abs(step) <= least(s.user_max::numeric - s.user_min + 1, 9223372036854775807);
     IF s.stepped AND s.mode = 'dense' AND (cycles OR s.user_increment IN (1, -1)) THEN
@@ -169,7 +203,7 @@ BEGIN
         RETURN NULL;
     ELSIF place.called THEN
         target := CASE WHEN target = place.last OR s.set_increment = s.user_increment THEN target ELSE mtm.own_value(s, place.last::numeric + s.user_increment) END;
-        IF target <> place.last AND target = s.set_start AND (s.mode = 'dense' OR s.user_increment <> old.user_increment OR mtm.is_parked(s)) THEN
+        IF target <> place.last AND target = s.set_start AND (s.mode = 'dense' OR s.user_increment <> old.user_increment OR mtm.has_head(old) OR mtm.is_parked(s)) THEN
             RETURN target + s.set_increment; -- at its start it would look unused
         END IF;
         RETURN CASE WHEN target <> place.last AND target BETWEEN s.set_min AND s.set_max THEN target END;
@@ -194,18 +228,29 @@ DECLARE
     cat CONSTANT pg_sequence := (SELECT p FROM pg_sequence p WHERE seqrelid = seq);
     old CONSTANT mtm.sequences := mtm.known_sequence(cat, fresh);
     s mtm.sequences := mtm.defined_sequence(cat, old);
+    heads CONSTANT text := current_setting('mtm.sequence_heads', true);
+    shown CONSTANT jsonb := (mtm.state()).shown -> seq::text;
     target numeric;
     done text;
 BEGIN
+    IF shown IS NOT NULL THEN
+        PERFORM mtm.stand_back(old, cat);
+    END IF;
     IF fresh AND NOT mtm.is_empty('mtm.blocks') THEN
         DELETE FROM mtm.blocks WHERE seqid = seq; -- of a dropped sequence with the same oid
     END IF;
     s.mode := CASE WHEN mode = 'block' AND old.mode <> 'block' AND NOT (fresh AND mtm.may_block(s)) THEN 'step' ELSE mode END;
     IF s.mode = 'block' THEN
         s.stepped := true;
+    ELSIF mtm.is_shared(s, cat.seqcycle) AND (CASE WHEN fresh THEN mtm.is_dealt(s) ELSE NOT old.stepped AND (heads = 'bounded' OR old.mode = 'off' OR s = old) END) THEN
+        s := mtm.unstepped(s);
     ELSE
+        IF fresh AND heads = 'bounded' AND s.mode IN ('ascending', 'dense') THEN -- a copy by LIKE needs none of its source's classes
+            s.anchor := s.user_start;
+            s.grain := s.user_increment;
+        END IF;
         s := mtm.derive_sequence(s, cat.seqcycle, adopted => s.user_increment = old.user_increment AND old.user_increment = old.set_increment);
-        IF fresh AND current_setting('mtm.sequence_heads', true) = 'on' OR mtm.has_head(old) THEN
+        IF fresh AND heads IN ('on', 'bounded') OR mtm.has_head(old) THEN
             s := mtm.derive_head(old, s, cat, fresh);
         END IF;
     END IF;
@@ -222,11 +267,17 @@ BEGIN
     IF s.mode = 'block' THEN
         PERFORM mtm.set_block(old, s);
         RETURN;
+    ELSIF (CASE WHEN shown IS NOT NULL AND s.mode = old.mode THEN mtm.deal_after_alter(old, s, cat.seqcycle, shown) END) THEN
+        RETURN;
+    ELSIF mtm.is_parked(s) AND (CASE WHEN fresh THEN heads = 'bounded' ELSE mtm.last_returned(old) IS NULL AND (mtm.sequence_place(seq)).called END) THEN -- it waits
+        done := mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);
+        PERFORM setval(seq, s.set_start) WHERE fresh OR s.set_start <> old.set_start;
+        RETURN;
     ELSIF NOT fresh AND (s.set_increment <> old.set_increment OR mtm.sequence_target(old, s) IS NOT NULL) THEN
         PERFORM mtm.own_sequence(seq);
     END IF;
-    IF NOT fresh AND mtm.owns_head(old) AND old.set_start <> old.user_start THEN -- it was contested
-        PERFORM mtm.go_to(seq, old.set_start::numeric + old.user_increment) FROM mtm.sequence_place(seq) WHERE (old.set_start - next) * old.user_increment >= 0;
+    IF fresh AND mtm.owns_head(s) THEN
+        done := mtm.append_setting('mtm.dealt', format('(%s)', pg_relation_filenode(seq)));
     END IF;
     target := mtm.sequence_target(old, s);
     done := mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);

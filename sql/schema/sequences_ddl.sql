@@ -20,7 +20,8 @@ DECLARE
     any_option boolean; -- else only bounds of the node's own could be in the way
     bounds boolean;
     restarts boolean;
-    type_end numeric;
+    reshapes boolean;   -- it may change what a deal depends on
+    deals boolean;
     seq oid;
     s mtm.sequences;
 BEGIN
@@ -31,39 +32,43 @@ BEGIN
     bounds := words LIKE ANY ('{"% minvalue %","% maxvalue %"}');
     IF bounds AND current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.say_position(seqid, last, called) FROM (SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid -- all nodes check it against new bounds
-            JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND NOT mtm.owns_head(m)
+            JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND NOT mtm.may_deal(m)
                 AND mtm.is_followed(m) OFFSET 0) used,
             mtm.sequence_place(seqid) WHERE last <> set_start;
     END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
     restarts := words LIKE '% restart %';
-    type_end := mtm.narrowest_end(words);
-    IF NOT any_option AND NOT bounds AND NOT restarts AND type_end = 'Infinity' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+    reshapes := any_option OR bounds OR restarts OR words LIKE ANY (ARRAY['% cycle %', CASE tag WHEN 'ALTER SEQUENCE' THEN '% as %' ELSE '% type %' END]);
+    IF NOT reshapes AND mtm.is_empty('mtm.sequences_narrowed', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
-        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND restarts
-                OR (bounds OR restarts OR mtm.head_passes(m, type_end)) AND mtm.has_head(m))
+        WHERE CASE WHEN m.mode IN ('ascending', 'dense') AND reshapes THEN true
+                ELSE m.stepped AND NOT mtm.owns_head(m) AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block') END
             AND mtm.is_among(c.relname, words)
             AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
         ORDER BY 1
     LOOP
         PERFORM FROM mtm.blocks WHERE seqid = seq FOR UPDATE; -- an allocation moves the bounds
+        PERFORM FROM mtm.sequences WHERE seqid = seq FOR UPDATE; -- and so does a deal
         UPDATE pg_sequence SET seqcache = seqcache WHERE seqrelid = seq; -- not FOR UPDATE: with a savepoint, the WAL could show a later update as a deletion
         CONTINUE WHEN NOT FOUND;
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-        IF mtm.has_head(s) THEN
-            PERFORM mtm.show_head(seq, (bounds OR mtm.head_passes(s, type_end)) AND NOT restarts);
+        deals := mtm.may_deal(s);
+        IF deals THEN
+            PERFORM mtm.own_sequence(seq) FROM mtm.sequence_place(seq) WHERE restarts AND NOT called;
         ELSIF s.mode = 'block' AND restarts IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
-        ELSIF s.mode = 'dense' AND s.set_start <> s.user_start THEN -- this transaction may have set it to its start, where it would look unused
+        ELSIF s.mode = 'dense' AND s.set_start <> s.user_start AND NOT mtm.has_head(s) THEN -- this transaction may have set it to its start, where it would look unused
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq), pg_lock_status() l JOIN pg_class c ON c.oid = relation
             WHERE last = s.set_start AND relation = seq AND pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND NOT mtm.is_own(c.xmin);
         END IF;
+        PERFORM mtm.stand_aside(s) WHERE current_setting('mtm.ddl_replay', true) = 'on';
         PERFORM mtm.write_sequence(seq, s.user_increment, s.user_start, s.user_min, s.user_max);
         state.shown := coalesce(state.shown, '{}') || (SELECT jsonb_build_object(seq, CASE WHEN NOT called THEN last END) FROM mtm.sequence_place(seq));
+        PERFORM mtm.before_restart(s) WHERE deals AND restarts;
     END LOOP;
     PERFORM mtm.change_state(jsonb_build_object('shown', state.shown));
 END $$;
@@ -92,10 +97,10 @@ BEGIN
         IF FOUND THEN
             RETURN s;
         END IF;
-    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks') OR NOT mtm.is_empty('mtm.contested')) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
+    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.sequences_bounded', true)) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
         SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source,
             LATERAL (SELECT (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)) c (equal)
-        WHERE m.stepped AND (equal OR current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND mtm.has_head(m)
+        WHERE m.stepped AND (equal OR current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND m.mode IN ('ascending', 'dense')
                 AND (SELECT currtid2('pg_sequence', ctid) <> ctid FROM pg_sequence WHERE seqrelid = m.seqid))
             AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
             AND source.rel IN (SELECT unnest(ARRAY[relation, pg_partition_root(relation)::oid]) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel)
@@ -120,6 +125,19 @@ BEGIN
     s.user_max := CASE WHEN shown OR cat.seqmax <> s.set_max THEN cat.seqmax ELSE s.user_max END;
     s.user_start := greatest(s.user_min, least(s.user_max, CASE WHEN shown OR cat.seqstart <> s.set_start THEN cat.seqstart ELSE s.user_start END));
     RETURN s;
+END $$;
+
+-- The same for those that may get a deal, before the statement is said to be done: only until then does mtm.say_head overtake it.
+CREATE OR REPLACE FUNCTION mtm.settle_dealt() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    s mtm.sequences;
+BEGIN
+    FOR s IN SELECT m.* FROM jsonb_object_keys((mtm.state()).shown) shown JOIN mtm.sequences m ON seqid = shown::oid JOIN pg_sequence ON seqrelid = seqid
+        WHERE mtm.may_deal(m)
+    LOOP
+        PERFORM mtm.set_sequence(s.seqid, false, s.mode);
+        PERFORM mtm.change_state(jsonb_build_object('shown', (mtm.state()).shown - s.seqid::text));
+    END LOOP;
 END $$;
 
 -- For mtm.on_ddl.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // cluster is three nodes in three databases; DDL runs on all of them, as replication does it.
@@ -201,7 +201,7 @@ func TestSequencesThatWereThereBefore(t *testing.T) {
 	require.Equal(t, "1 33, 3 35, 5 37", c.next(t, "unused", 2))
 	require.Equal(t, "2200H, 32754 2200H, 32755 2200H", c.next(t, "small", 2))
 	require.Equal(t, "-33, -34, -35", c.next(t, "down", 1))
-	require.Equal(t, "1 17, 2 18, 99 3", c.next(t, "round", 2))
+	require.Equal(t, "99 100 1, 99 100 1, 99 100 1", c.next(t, "round", 3), "the nodes share a cycle, and follow each other's commits")
 }
 
 func TestAlterSequencesMendsSetval(t *testing.T) {

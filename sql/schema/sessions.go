@@ -1,21 +1,14 @@
 package schema
 
 import (
-	"context"
 	_ "embed"
 	"net/netip"
 
-	"github.com/jackc/pgx/v5"
-
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
 )
 
 //go:embed sessions.sql
 var sessionsSQL string
-
-// AskSessions is the question of mtm.sessions. The daemon calls PublishSessions, and answers NULL.
-const AskSessions = "sessions"
 
 // Session is the gateway's part of a row of mtm.sessions. A zero value that is omitted is NULL there.
 type Session struct {
@@ -28,9 +21,4 @@ type Session struct {
 	SSLCipher  string     `json:"ssl_cipher,omitempty"`
 	ClientDN   string     `json:"client_dn,omitempty"` // in printable ASCII, which every server encoding has
 	HBALine    int        `json:"hba_line,omitempty"`
-}
-
-// PublishSessions replaces the rows with which a Desk answers AskSessions in the database of conn.
-func PublishSessions(ctx context.Context, conn *pgx.Conn, sessions []Session) error {
-	return publishRows(ctx, conn, channel.Sessions, sessions)
 }

@@ -82,3 +82,29 @@ BEGIN
         EXIT WHEN after IS NULL;
     END LOOP;
 END $$;
+
+-- Fails if a server of postgres_fdw is gone from which the transaction has read, as its COMMIT would. To begin a scan in a subtransaction
+-- sends that server a SAVEPOINT, and reads no row. A server is left out if the caller can reach it only with another role's rights.
+CREATE OR REPLACE FUNCTION mtm.ping_foreign_servers() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    list CONSTANT regproc := (SELECT p.oid FROM pg_extension e JOIN pg_proc p ON p.pronamespace = extnamespace
+        WHERE extname = 'postgres_fdw' AND proname = 'postgres_fdw_get_connections' AND probin = '$libdir/postgres_fdw'
+            AND has_schema_privilege(extnamespace, 'USAGE') AND has_function_privilege(p.oid, 'EXECUTE'));
+    rel regclass;
+BEGIN
+    IF list IS NULL THEN
+        RETURN;
+    END IF;
+    FOR rel IN EXECUTE format($q$SELECT min(ftrelid) FROM pg_locks JOIN pg_foreign_table ON ftrelid = relation JOIN pg_foreign_server s ON s.oid = ftserver
+        WHERE pid = pg_backend_pid() AND srvname IN (SELECT server_name FROM %s()) AND has_any_column_privilege(ftrelid, 'SELECT') GROUP BY ftserver$q$, list)
+    LOOP
+        BEGIN
+            EXECUTE format('SELECT FROM ONLY %s LIMIT 0', rel);
+        EXCEPTION WHEN insufficient_privilege OR undefined_object OR SQLSTATE '2F003' THEN -- the role has no usable mapping
+        END;
+    END LOOP;
+END $$;
+
+-- Keeps the ROLLBACK that follows from advancing the session's replication origin.
+CREATE OR REPLACE FUNCTION mtm.forget_origin_position() RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS 'SELECT pg_replication_origin_xact_reset()';

@@ -1,4 +1,4 @@
--- mtmd changes each setting in a replicated transaction. The table is empty until every node runs a release that has it.
+-- mtmd changes each setting in a replicated transaction.
 --- Has the settings of the whole cluster. Query it in the [main database](glossary.md#main-database). Only `mtmd` writes it: change the
 --- settings with `mtmctl`.
 ---

@@ -12,8 +12,8 @@ DECLARE
 BEGIN
     SELECT mode = 'dense' AND NOT stepped, seqcycle,
         ((mtm.sequence_place(seq)).next - coalesce(t.value, v) - coalesce(NOT t.fits, called)::int * seqincrement) * seqincrement > 0 INTO followed, cycles, back
-    FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid, mtm.setval_target(seq, v, called) t
-    WHERE seqid = seq AND mtm.may_use(seq, 'UPDATE') AND v BETWEEN user_min AND user_max;
+    FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid, mtm.setval_target(seq, v, called) t
+    WHERE seqid = seq AND mtm.may_use(seq, 'UPDATE') AND v BETWEEN user_min AND user_max AND NOT mtm.may_reset(m);
     IF back AND NOT followed THEN
         RAISE WARNING 'setval sets sequence % back only on this node', seq USING HINT = 'To set it back on all nodes, use ALTER SEQUENCE ... RESTART.';
     ELSIF followed AND (back OR cycles) THEN
@@ -36,8 +36,11 @@ CREATE OR REPLACE FUNCTION mtm.say_position(seq oid, v bigint, called boolean, b
 BEGIN
     PERFORM mtm.must_send(), mtm.say('mtm.setval', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', v, 'called', called, 'back', back)::text)
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = seq;
-    PERFORM set_config('mtm.positions_told', right(format('%s(%s %s)', current_setting('mtm.positions_told', true), seq, (mtm.sequence_place(seq)).next), 10000), true);
+    PERFORM mtm.note_told(seq);
 END $$;
+
+CREATE OR REPLACE FUNCTION mtm.note_told(seq oid) RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config('mtm.positions_told', right(format('%s(%s %s)', current_setting('mtm.positions_told', true), seq, (mtm.sequence_place(seq)).next), 10000), true);
 
 -- For a worker. It stays ahead rather than abort a session that has looked at the sequence.
 CREATE OR REPLACE FUNCTION mtm.follow_set_back(schema text, name text, v bigint, called boolean) RETURNS void LANGUAGE plpgsql STRICT AS $$
@@ -51,7 +54,7 @@ END $$;
 
 -- What setval(seq, v, called) is to set here: the first value of this node's class that nextval() may give then. fits: there is one; else
 -- the end of the range, as given. An ascending sequence has given the first from v on instead, so its last value is not behind v.
--- NULL if the sequence is not stepped, or v not in its range.
+-- NULL if the sequence is not stepped, this node owns its head, or v is not in its range.
 CREATE OR REPLACE FUNCTION mtm.setval_target(seq oid, v bigint, called boolean, OUT value bigint, OUT fits boolean)
 LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -60,6 +63,10 @@ DECLARE
 BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq AND stepped AND mode <> 'block' AND v BETWEEN user_min AND user_max;
     IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    s := mtm.as_in_catalog(s);
+    IF mtm.owns_head(s) THEN
         RETURN;
     ELSIF mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- the transaction may have drawn so, and its commit must know
         PERFORM mtm.append_setting('mtm.set_astray', format('(%s)', seq)) WHERE NOT mtm.is_noted('mtm.set_astray', seq::text);
@@ -111,13 +118,13 @@ CREATE OR REPLACE FUNCTION mtm.is_block(seq oid) RETURNS boolean LANGUAGE sql ST
 AS $$ SELECT EXISTS (SELECT FROM mtm.blocks WHERE seqid OPERATOR(pg_catalog.=) seq) $$;
 
 -- setval() as clients call it, through the gateway. Functions in SQL, which PostgreSQL puts in place of the call: errors look as ever.
---- Sets a sequence like `setval`, but keeps this node on values that no other node uses. The other nodes [move beyond the
---- value](sequences.md#setval) at the commit. The caller needs `UPDATE` on the sequence.
+--- Sets a sequence like `setval`, but keeps this node on values that no other node uses. The other nodes
+--- [follow](sequences.md#setval) at the commit. The caller needs `UPDATE` on the sequence.
 ---
 --- Use it in functions, triggers and `DO` blocks, where a plain `setval` can make concurrent transactions fail with `40001`. In a top-level
 --- statement, the [gateway](glossary.md#gateway) turns `setval` into `mtm.setval`.
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint, called boolean) RETURNS bigint LANGUAGE sql VOLATILE AS $$
-    SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, called),
+    SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) OR mtm.set_by_deal(seq, v, called) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, called),
         coalesce((mtm.setval_target(seq, v, called)).value, v), coalesce(NOT (mtm.setval_target(seq, v, called)).fits, called)) END)
 $$;
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint) RETURNS bigint LANGUAGE sql VOLATILE AS $$ SELECT mtm.setval(seq, v, true) $$;
@@ -135,6 +142,8 @@ BEGIN
         RETURN;
     ELSIF s.mode = 'block' THEN
         UPDATE mtm.blocks SET first = NULL, last = NULL WHERE seqid = seq AND (v::numeric - first) * s.user_increment >= 0;
+    ELSIF mtm.owns_head(s) AND mtm.is_beyond(s, mtm.fence_of(s), next) THEN
+        NULL;
     ELSIF (called OR (s.mode = 'dense' AND s.stepped OR mtm.has_head(s)) AND v <> s.user_start) AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
         PERFORM mtm.follow_drawn(seq, v, NULL);
     END IF;
@@ -150,13 +159,15 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.lift_bounds(lift boolean, cycles boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    watched CONSTANT jsonb := nullif(current_setting('mtm.watched', true), ''); -- mtm.watch_sets and mtm.deal_sets have read these
     s mtm.sequences;
+    reads bigint;
     once boolean; -- the transaction has read the sequence's page once, so it has not drawn before
 BEGIN
     IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
         RETURN;
     END IF;
-    FOR s IN SELECT * FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max OR mode = 'block') AND mtm.may_use(seqid, 'UPDATE')
+    FOR s IN SELECT * FROM mtm.sequences WHERE ((set_min <> user_min OR set_max <> user_max) AND set_increment <> grain OR mode = 'block') AND mtm.may_use(seqid, 'UPDATE')
         AND (cycles OR mode = 'block') ORDER BY seqid
     LOOP
         IF s.mode <> 'block' AND lift THEN
@@ -168,11 +179,12 @@ BEGIN
             PERFORM mtm.open_block(seqid, next) FROM mtm.blocks WHERE seqid = s.seqid;
         END IF;
     END LOOP;
-    FOR s IN SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid WHERE NOT lift AND stepped
+    FOR s IN SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid WHERE NOT lift AND stepped AND NOT mtm.owns_head(m)
         AND seqid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock')
     LOOP
-        once := pg_stat_get_xact_blocks_fetched(s.seqid) = 1;
-        PERFORM mtm.append_setting('mtm.set_again', format('(%s)', s.seqid)) WHERE s.mode <> 'block' AND pg_stat_get_xact_blocks_fetched(s.seqid) > 2;
+        reads := pg_stat_get_xact_blocks_fetched(s.seqid) - CASE WHEN watched ? s.seqid::text THEN 2 ELSE 0 END;
+        once := reads = 1;
+        PERFORM mtm.append_setting('mtm.set_again', format('(%s)', s.seqid)) WHERE s.mode <> 'block' AND reads > 2;
         PERFORM mtm.return_to_class(s, true) FROM mtm.sequence_place(s.seqid) WHERE spare = 0 AND mtm.shares_values(s, last) AND mtm.may_use(s.seqid, 'UPDATE')
             AND (once OR NOT EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid))); -- else other nodes must go on meeting it here
         PERFORM mtm.append_setting('mtm.only_set', format('(%s %s)', s.seqid, mtm.returned_at(s.seqid))) WHERE FOUND AND once;

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"regexp"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // captureName is the application_name of mtmd's replication connection, by which PostgreSQL would choose it as a standby.

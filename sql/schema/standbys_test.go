@@ -12,7 +12,7 @@ func TestCaptureMustNotBeASynchronousStandby(t *testing.T) {
 		"*": true, `"*"`: true, "s1,*": true, "FIRST 1(s1, *)": true, `2 (s1, "MTM_Capture")`: true,
 	} {
 		r := CheckStandbys(names)
-		require.Equal(t, fatal, Failed([]CheckResult{r}), names)
+		require.Equal(t, fatal, !r.OK && r.Severity == Fatal, names)
 		require.Equal(t, names == "", r.OK, names)
 	}
 }

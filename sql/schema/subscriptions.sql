@@ -16,6 +16,7 @@ BEGIN
     FROM pg_event_trigger_ddl_commands() d JOIN pg_subscription s ON (s.tableoid, s.oid) = (d.classid, d.objid), mtm.subscribed_table(s.oid) rel
     WHERE rel IS NOT NULL AND (subenabled OR tg_tag = 'CREATE SUBSCRIPTION');
     IF FOUND AND mtm.restore_gateway() THEN
+        PERFORM mtm.hide_statements(); -- it has a connection string
         RAISE EXCEPTION 'subscription "%" cannot fill replicated table %', bad.subname, bad.rel USING ERRCODE = 'feature_not_supported',
             DETAIL = 'Its rows would reach this node only.',
             HINT = 'To move in, subscribe before mtmctl init-cluster or mtmctl databases add: see "From a hosted server" in migrate.md. '

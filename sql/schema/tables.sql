@@ -1,4 +1,4 @@
--- The tables of schema mtm. Run once, by Install. A later version changes them by a step in "migrations" (install.go).
+-- The tables of schema mtm. Run once, by Install. A later version changes them by a migration (migrate.go).
 
 CREATE SCHEMA mtm;
 GRANT USAGE ON SCHEMA mtm TO public;
@@ -49,6 +49,7 @@ CREATE TABLE mtm.sequences (
 );
 
 CREATE INDEX sequences_bounded ON mtm.sequences (seqid) WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block';
+CREATE INDEX sequences_narrowed ON mtm.sequences (seqid) WHERE (set_min <> user_min OR set_max <> user_max) AND set_increment <> grain OR mode = 'block';
 CREATE INDEX sequences_monotonic ON mtm.sequences (seqid) WHERE mode = 'monotonic';
 
 -- Sequences of mode block; blocks.sql.
@@ -117,7 +118,7 @@ CREATE UNLOGGED TABLE mtm.daemon_state (
     pid int NOT NULL,               -- the backend that holds the advisory lock
     version text NOT NULL,
     since timestamptz NOT NULL,
-    key bytea NOT NULL              -- empty; releases up to 0.6.0, which accept this version of the tables, store a key here
+    key bytea NOT NULL              -- empty; mtmd also writes this row into a schema that awaits its upgrade, and needs it
 );
 
 CREATE UNLOGGED TABLE mtm.node_state (

@@ -6,7 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // Analysis is what ANALYZE, or VACUUM with that option, collects statistics of.

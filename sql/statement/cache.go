@@ -6,8 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"mtm/internal/base/sqltoken"
-	"mtm/sql/internal/command"
+	"mtm/internal/pg/sqltoken"
 )
 
 // maxCached is the longest text that is remembered, in bytes.
@@ -38,7 +37,7 @@ const nameCost = 32
 func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
-		cost += entryCost + nameCost*s.Body.Notes.Names()
+		cost += entryCost + nameCost*s.Body.namesInEntries()
 		for _, names := range s.Body.Lists() {
 			cost += nameCost * len(*names)
 		}
@@ -105,7 +104,7 @@ func foldable(s *Statement) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(s.Body.Notes.Values, func(v command.Value) bool { return strings.ContainsAny(v.Name, "0123456789") })
+	return !slices.ContainsFunc(s.Body.Values, func(v Value) bool { return strings.ContainsAny(v.Name, "0123456789") })
 }
 
 func (c *Cache) add(e *entry) {

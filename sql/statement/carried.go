@@ -6,8 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/sql/internal/command"
+	"mtm/internal/pg/pgname"
 )
 
 // A session carries cursors and the values of currval() from one statement to the next, and a rollback does not restore them. Code that
@@ -40,8 +39,8 @@ type flow struct {
 	// skip is the last token of the current OPEN, or the cursor of the current FETCH, MOVE or CLOSE.
 	skip int
 	// inserted has the deeds that are inserts, in order. inserting is that of the current statement, if any.
-	inserted  []command.Insert
-	inserting *command.Insert
+	inserted  []Insert
+	inserting *Insert
 }
 
 // These bound the tokens before the cursor of a FETCH or MOVE, the INSERTs that are noted with one value, and the columns of each.
@@ -54,7 +53,7 @@ func (c *Code) readCarried(w words, depth int) {
 	}
 	f := flow{words: w, branches: [][]deed{nil}, done: map[deed]int{}, changed: map[string]bool{}, skip: -1}
 	var cursors []string // these two lists also have what the code has certainly made itself
-	var values []command.Value
+	var values []Value
 	for i := range w.Tokens {
 		f.follow(i)
 		f.followInsert(i)
@@ -73,12 +72,12 @@ func (c *Code) readCarried(w words, depth int) {
 			if values = append(values, w.valueRead(i)); name == "currval" && !constant || f.done[deed{name: sequence}] == 0 {
 				value := values[len(values)-1]
 				value.After = slices.Clone(f.inserted[max(len(f.inserted)-maxInserts, 0):])
-				c.Notes.Values = append(c.Notes.Values, value)
+				c.Values = append(c.Values, value)
 			}
 		}
 	}
 	if f.lost = f.lost || len(f.branches) > 1; f.lost {
-		c.Notes.Values = append(c.Notes.Values, values...)
+		c.Values = append(c.Values, values...)
 	}
 	if slices.ContainsFunc(cursors, func(name string) bool { return f.lost || f.changed[name] }) {
 		c.Effects |= Lingers
@@ -130,9 +129,9 @@ func (f *flow) followInsert(i int) {
 		switch columns, next := f.columnList(at + 1); {
 		case strings.Contains(f.nameAt(at), computedName):
 		case f.Is(next, t.Token_DEFAULT, t.Token_VALUES):
-			f.inserting = &command.Insert{Table: CodeName(f.nameAt(at))}
+			f.inserting = &Insert{Table: CodeName(f.nameAt(at))}
 		case f.At(next) == t.Token_VALUES && next > at+1:
-			f.inserting = &command.Insert{Table: CodeName(f.nameAt(at)), Columns: columns}
+			f.inserting = &Insert{Table: CodeName(f.nameAt(at)), Columns: columns}
 		}
 	}
 }
@@ -210,19 +209,19 @@ func (w words) sequenceAt(i int) (name string, constant bool) {
 }
 
 // valueRead describes the call of currval() or lastval() at token i.
-func (w words) valueRead(i int) command.Value {
+func (w words) valueRead(i int) Value {
 	if w.nameAt(i) == "lastval" {
-		return command.Value{Of: command.OfLastDraw}
+		return Value{Of: OfLastDraw}
 	}
-	source := command.OfSequence
+	source := OfSequence
 	name, constant := w.sequenceAt(i + 2)
 	if call := w.lastPart(i + 2); w.nameAt(call) == "pg_get_serial_sequence" &&
 		w.Is(call+1, '(', t.Token_SCONST, ',', t.Token_SCONST, ')', ')') {
-		source = command.OfTable
+		source = OfTable
 		name, constant = w.constant(call + 2)
 	}
 	if !constant || len(name) > pgname.MaxBytes || strings.Trim(CodeName(name), "0123456789") == "" || strings.Contains(name, computedName) {
-		return command.Value{Name: AnyName}
+		return Value{Name: AnyName}
 	}
-	return command.Value{Of: source, Name: CodeName(name)}
+	return Value{Of: source, Name: CodeName(name)}
 }

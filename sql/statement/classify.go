@@ -6,8 +6,8 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // words are the tokens of one statement, with what is often asked of them.
@@ -115,6 +115,8 @@ func classifyOther(w words, s *Statement, level int) {
 		s.Kind, s.Flags = Session, Temporary
 		if w.At(0) == t.Token_LISTEN {
 			s.Channel = identifier(w.Word(1))
+		} else if w.At(0) == t.Token_NOTIFY {
+			s.Flags |= Notifies
 		}
 	case t.Token_SET:
 		classifySet(w, s)
@@ -245,11 +247,6 @@ func mentions(w words, s *Statement) {
 		s.Flags |= ShowsReadOnly
 	}
 }
-
-// LargeObjects said why what writes large objects was refused.
-//
-// Deprecated: large objects are replicated.
-const LargeObjects = "large objects cannot be replicated"
 
 // unpreparable has the functions after which PostgreSQL does not prepare a transaction.
 var unpreparable = map[string]bool{"pg_notify": true, "pg_export_snapshot": true}

@@ -4,10 +4,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // maxNesting bounds how deep code is read inside of code: a DO in an EXECUTE in a function has three levels.
@@ -86,6 +87,7 @@ func (c *Code) read(w words, depth int) {
 			continue
 		}
 		c.readName(w, i)
+		c.Flags |= w.atCommit(i)
 		if c.readWrite(w, i); depth > 0 {
 			c.readPhrase(w, i, depth)
 		}
@@ -105,6 +107,19 @@ func (c *Code) read(w words, depth int) {
 		c.readCollisions(w)
 		c.readRoles(len(w.Tokens), w.Folded)
 	}
+}
+
+// atCommit returns the flag for token i, if that may give COMMIT work that can fail.
+func (w words) atCommit(i int) Flags {
+	switch {
+	case w.At(i) == t.Token_TRUNCATE:
+		return Truncates
+	case w.At(i) == t.Token_NOTIFY:
+		return RunsNotify
+	case w.Is(i, t.Token_COMMIT, t.Token_DELETE_P):
+		return EmptiesAtCommit
+	}
+	return 0
 }
 
 // readRoles notes whether n words of code, in lower case, may change what package globals describes. A GRANT on any other object fires event triggers.
@@ -160,8 +175,19 @@ func (c *Code) readName(w words, i int) {
 	}
 	switch {
 	case name == "nextval":
-		c.readNextval(w, i)
-	case name == "currval", name == "lastval", name == "setval":
+		sequence, named := c.readSequence(w, i, ')')
+		if sequence == "" {
+			c.Commands |= Unlisted
+		}
+		if !named {
+			c.Flags |= DrawsComputed
+		}
+	case name == "setval":
+		c.Commands |= OpensSequence
+		if _, named := c.readSequence(w, i, ','); !named {
+			c.Flags |= SetsComputed
+		}
+	case name == "currval", name == "lastval":
 		c.Commands |= OpensSequence
 	case name == "mtm" && w.At(i+1) == '.':
 		c.Commands |= Unlisted
@@ -184,21 +210,23 @@ func (c *Code) readName(w words, i int) {
 	}
 }
 
-// readNextval notes the sequence of the call at token i. Only a constant names one, such as 'shop.orders_id_seq'::regclass.
-func (c *Code) readNextval(w words, i int) {
+// readSequence notes the sequence of the call at token i, whose first argument ends with the token last. Only a constant names one, such as
+// 'shop.orders_id_seq'::regclass. The name is as CodeName gives it, or empty.
+func (c *Code) readSequence(w words, i int, last t.Token) (name string, named bool) {
 	name, constant := w.constant(i + 2)
 	end := i + 3
 	if w.At(end) == t.Token_TYPECAST && w.nameAt(end+1) == "regclass" {
 		end += 2
 	}
 	mayBeCut := len(name[strings.LastIndexByte(name, '.')+1:]) > pgname.MaxBytes || len(name) > pgname.MaxBytes && strings.Contains(name, `"`)
+	ascii := !strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf })
 	name = CodeName(name)
-	isOID := strings.Trim(name, "0123456789") == ""
-	if constant && w.At(i+1) == '(' && w.At(end) == ')' && !isOID && !mayBeCut && !strings.Contains(name, computedName) {
-		c.Names = append(c.Names, name)
-	} else {
-		c.Commands |= Unlisted
+	isOID := strings.Trim(name, "0123456789") == "" && (ascii || name != "")
+	if !constant || w.At(i+1) != '(' || w.At(end) != last || isOID || mayBeCut || strings.Contains(name, computedName) {
+		return "", false
 	}
+	c.Names = append(c.Names, name)
+	return name, true
 }
 
 // readWrite notes the table that a statement at token i changes.

@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"mtm/sql/internal/command"
 )
 
 var spellings = map[string]Effects{
@@ -86,8 +84,8 @@ func TestValuesThatCodeTakesOver(t *testing.T) {
 		"begin while a loop x := nextval('s'); end loop; x := lastval(); end":       "(currval)(last)",
 	} {
 		var values []string
-		for _, v := range ReadCode(source).Notes.Values {
-			text := map[command.Source]string{command.OfSequence: "(currval)", command.OfTable: "(serial)", command.OfLastDraw: "(currval)(last)"}[v.Of] + v.Name
+		for _, v := range ReadCode(source).Values {
+			text := map[Source]string{OfSequence: "(currval)", OfTable: "(serial)", OfLastDraw: "(currval)(last)"}[v.Of] + v.Name
 			for _, insert := range v.After {
 				text += ";" + strings.Join(append([]string{insert.Table}, insert.Columns...), " ")
 			}

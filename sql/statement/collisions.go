@@ -5,8 +5,6 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
-
-	"mtm/sql/internal/command"
 )
 
 // readCollisions notes what decides whether code that changes no row may still need another transaction's: its locking clauses that wait, and
@@ -24,7 +22,7 @@ func (c *Code) readCollisions(w words) {
 				c.noteInsert(w, table, []string{AnyName})
 			}
 		case w.waitsForRows(i):
-			c.Notes.Flags |= command.WaitsForRows
+			c.Flags |= WaitsForRows
 		}
 	}
 }
@@ -61,7 +59,7 @@ func (c *Code) readInsert(w words, table int) {
 }
 
 func (c *Code) noteInsert(w words, table int, columns []string) {
-	c.Notes.Inserts = append(c.Notes.Inserts, command.Insert{Table: c.codeName(w, table), Columns: columns})
+	c.Inserts = append(c.Inserts, Insert{Table: c.codeName(w, table), Columns: columns})
 }
 
 // columnList reads the names in the parenthesis at token i, and returns the token behind it. If there is no list of at most maxColumns plain

@@ -4,8 +4,8 @@ import (
 	"regexp"
 	"strings"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // Control is for a text that Split does not take. It reports whether that begins with a word of transaction control (or does not tell how it

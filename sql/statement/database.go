@@ -6,7 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // databaseCommand finds the start of DROP DATABASE and ALTER DATABASE without a lexer. A comment may hide the second word.
@@ -69,6 +69,15 @@ func (w words) altersProperties() bool {
 		return !w.Is(3, t.Token_SET, t.Token_TABLESPACE)
 	}
 	return !w.Has(t.Token_TABLESPACE) && !w.forbidsConnections()
+}
+
+// withoutResetTablespace leaves an ALTER DATABASE ... RESET TABLESPACE without options, so that it only checks the database and its owner.
+// There is no such setting. PostgreSQL notices that only in a database that has settings, and a replicated one always has the guard.
+func (w words) withoutResetTablespace() []Patch {
+	if len(w.Tokens) != 5 || !w.Is(3, t.Token_RESET, t.Token_TABLESPACE) {
+		return nil
+	}
+	return []Patch{{At: w.Tokens[3].Start, Len: len(w.Span(3, 4))}}
 }
 
 // forbidsConnections reports whether an ALTER DATABASE gives ALLOW_CONNECTIONS a value other than true.

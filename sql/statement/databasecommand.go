@@ -5,8 +5,8 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // DatabaseVerb says what a DatabaseCommand does.

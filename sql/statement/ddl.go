@@ -5,8 +5,8 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // classifyDDL is for statements on the catalog: which are for all nodes, which for this one, which for none.
@@ -34,6 +34,7 @@ func classifyDDL(w words, s *Statement) {
 	case t.Token_DATABASE, t.Token_TABLESPACE, t.Token_SUBSCRIPTION:
 		if w.altersProperties() {
 			s.Flags = Roles // only PostgreSQL knows whether that database is replicated
+			s.Hide = w.withoutResetTablespace()
 			return
 		}
 		s.Kind, s.Flags = Local, Unguarded

@@ -7,8 +7,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/sql/internal/command"
+	"mtm/internal/pg/pgname"
 )
 
 // Effects are what code may do that bears on how its transaction commits, and that PostgreSQL does not show. They are read from the code's
@@ -47,7 +46,7 @@ const (
 	Unlisted                           // it may use a relation that it does not name, or in a way that PostgreSQL's statistics do not count
 	OpensSequence                      // a call of currval(), lastval() or setval(), whose sequence is not among the names
 	SetsUnnamed                        // set_config() with a computed name, which may switch PostgreSQL's statistics off for a while
-	setsPath      = Commands(command.SetsPath)
+	SetsPath                           // it may change search_path or the role, if only for the transaction
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.
@@ -70,8 +69,13 @@ type Code struct {
 	Queried []string // the names that may be those of relations whose rows it reads
 	Scanned []string // the same for one INSERT, UPDATE, DELETE or MERGE, which never has parallel workers
 
-	Notes command.Notes // the gateway's own; it may change in any release
+	Flags   Flags    // only those that are declared for code
+	Inserts []Insert // its INSERT and COPY FROM
+	Values  []Value  // the sequence values that it may take over from an earlier statement
 }
+
+// Has reports whether all of f is set.
+func (c *Code) Has(f Flags) bool { return c.Flags&f == f }
 
 // Lists are all its lists of names, always in the same order.
 func (c *Code) Lists() [10]*[]string {
@@ -121,7 +125,7 @@ func notInName(r rune) bool {
 }
 
 func (c *Code) tidy() {
-	c.Notes.Tidy()
+	c.Inserts, c.Values = tidy(c.Inserts, compareInserts), TidyValues(c.Values)
 	for _, names := range c.Lists() {
 		slices.Sort(*names)
 		*names = slices.Clone(slices.Compact(*names))
@@ -134,6 +138,8 @@ func effects(w words, s *Statement) {
 	switch {
 	case w.At(0) == t.Token_IMPORT_P: // it opens a transaction on the foreign server
 		c.Effects = Unpreparable
+	case w.At(0) == t.Token_NOTIFY:
+		c.Flags = RunsNotify
 	case s.Kind == Savepoint && w.Has(t.Token_TO):
 		c.Effects = Undoes
 	case s.Kind == DDL && w.At(w.Find(t.Token_LARGE_P)+1) == t.Token_OBJECT_P:

@@ -57,26 +57,16 @@ var hidden = map[string]string{
 	"pg_replication_slots": `(SELECT %s* FROM pg_catalog.pg_replication_slots ` +
 		`WHERE slot_name OPERATOR(pg_catalog.!~) '^mtm(_|$)')`,
 	// The daemon of this database lives while it holds this lock (schema's status.sql).
-	"pg_locks":   `(SELECT %s* FROM pg_catalog.pg_locks WHERE classid OPERATOR(pg_catalog.<>) 1836346733 OR classid IS NULL)`,
-	"pg_tables":  `(SELECT %s* FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
-	"pg_views":   `(SELECT %s* FROM pg_catalog.pg_views WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
-	"pg_indexes": `(SELECT %s* FROM pg_catalog.pg_indexes WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
-	"pg_sequence": `(SELECT %sseqrelid, seqtypid, COALESCE(user_start, seqstart) AS seqstart, ` +
-		`COALESCE(user_increment, seqincrement) AS seqincrement, COALESCE(user_max, seqmax) AS seqmax, ` +
-		`COALESCE(user_min, seqmin) AS seqmin, seqcache, seqcycle FROM pg_catalog.pg_sequence p LEFT JOIN mtm.sequences m ` +
-		`ON m.seqid OPERATOR(pg_catalog.=) p.seqrelid AND m.stepped)`,
-	"pg_sequences": `(SELECT %ss.schemaname, s.sequencename, s.sequenceowner, s.data_type, COALESCE(m.user_start, s.start_value) AS start_value, ` +
-		`COALESCE(m.user_min, s.min_value) AS min_value, COALESCE(m.user_max, s.max_value) AS max_value, ` +
-		`COALESCE(m.user_increment, s.increment_by) AS increment_by, s.cycle, s.cache_size, s.last_value FROM pg_catalog.pg_sequences s LEFT JOIN ` +
-		stepped + ` ON m.nspname OPERATOR(pg_catalog.=) s.schemaname AND m.relname OPERATOR(pg_catalog.=) s.sequencename)`,
+	"pg_locks":     `(SELECT %s* FROM pg_catalog.pg_locks WHERE classid OPERATOR(pg_catalog.<>) 1836346733 OR classid IS NULL)`,
+	"pg_tables":    `(SELECT %s* FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
+	"pg_views":     `(SELECT %s* FROM pg_catalog.pg_views WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
+	"pg_indexes":   `(SELECT %s* FROM pg_catalog.pg_indexes WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
+	"pg_sequence":  "(SELECT %s" + sequenceMask.over("pg_catalog.pg_sequence") + ")",
+	"pg_sequences": "(SELECT %s" + sequencesMask.over("pg_catalog.pg_sequences") + ")",
 }
 
 // allTables is true of a publication p that was made FOR ALL TABLES, and is stored otherwise.
 const allTables = `EXISTS (SELECT FROM mtm.all_tables WHERE p.pubname OPERATOR(pg_catalog.=) ANY (publications))`
-
-// stepped are the sequences that count in steps of ours, by their names.
-const stepped = `(SELECT n.nspname, c.relname, q.* FROM mtm.sequences q JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) q.seqid ` +
-	`JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace WHERE q.stepped) m`
 
 // systemColumns are those that a client may ask a catalog for.
 var systemColumns = []string{"tableoid", "xmin"}
@@ -100,22 +90,55 @@ const hiddenIdentity = `(SELECT %soid, relname, relnamespace, reltype, reloftype
 	`relispartition, relrewrite, relfrozenxid, relminmxid, relacl, reloptions, relpartbound ` +
 	`FROM pg_catalog.pg_class WHERE relnamespace` + ownNamespace
 
-// hide finds the catalogs that a query reads in which rows of ours would show. Who names mtm asks for them. In a query with GROUP BY
-// only those of information_schema are hidden: it may rest on the primary key of a catalog.
+// hiding says how much of mtm is hidden from a statement. Each level includes those before it.
+type hiding uint8
+
+const (
+	hideDefinitions hiding = iota // the node's own parameters of sequences
+	hideInformation               // our rows in information_schema
+	hideCatalogs                  // our rows in pg_catalog
+)
+
+// covers reports whether the catalog of that name is replaced at this level.
+func (h hiding) covers(name string) bool {
+	return name == "pg_sequence" || name == "pg_sequences" || h == hideCatalogs && hidden[name] != ""
+}
+
+// hide finds the catalogs that a statement reads in which something of ours would show. Our rows are hidden only from a query, and who names mtm
+// asks for them. In a query with GROUP BY only those of information_schema are hidden: it may rest on the primary key of a catalog.
 func hide(w words, s *Statement) {
-	if s.Kind != Read || s.Has(OwnSchema) || w.At(0) == t.Token_EXPLAIN {
+	reads := s.Kind == Read && w.At(0) != t.Token_EXPLAIN || s.Kind == Write || s.Kind == Session && w.At(0) == t.Token_PREPARE
+	if !reads || s.Has(OwnSchema) || !w.namesCatalog() {
 		return
 	}
-	catalogs, information := false, false
+	if top, nested := w.lockingLevels(); top || len(nested) > 0 { // a mask has no rows to lock
+		return
+	}
+	level := hideCatalogs
+	switch {
+	case s.Kind != Read || slices.ContainsFunc(w.allWords(0), isOurs):
+		level = hideDefinitions
+	case w.Has(t.Token_GROUP_P, t.Token_GROUPING):
+		level = hideInformation
+	}
+	s.Hide = append(catalogsRead(w, level), w.maskParameters()...)
+	slices.SortFunc(s.Hide, func(a, b Patch) int { return a.At - b.At })
+}
+
+// namesCatalog reports whether w has a name that may be replaced.
+func (w words) namesCatalog() bool {
 	for i := range w.Tokens {
-		_, view := w.informationView(i)
-		catalogs, information = catalogs || hidden[w.nameAt(i)] != "", information || view != ""
+		switch name := w.nameAt(i); name {
+		case "":
+		case "information_schema", "repack", "columns", "sequences", parametersFunction:
+			return true
+		default:
+			if hidden[name] != "" {
+				return true
+			}
+		}
 	}
-	catalogs = catalogs && !w.Has(t.Token_GROUP_P, t.Token_GROUPING)
-	if !catalogs && !information || slices.ContainsFunc(w.allWords(0), isOurs) {
-		return
-	}
-	s.Hide = catalogsRead(w, catalogs)
+	return false
 }
 
 // setval has the statement's own calls of setval() run as mtm.setval(), which keeps a sequence in its node's class. Other calls are found
@@ -169,11 +192,11 @@ func (w words) nameAt(i int) (name string) {
 	return name
 }
 
-// shadowed are the names of hidden that the query gives to queries of its own, by WITH.
+// shadowed are the names that the query gives to queries of its own, by WITH.
 func (w words) shadowed() map[string]bool {
 	names := map[string]bool{}
 	for i := range w.Tokens {
-		if w.Among(i-1, t.Token_WITH, t.Token_RECURSIVE, ',') && hidden[w.nameAt(i)] != "" &&
+		if w.Among(i-1, t.Token_WITH, t.Token_RECURSIVE, ',') && w.nameAt(i) != "" &&
 			(w.At(i+1) == '(' || w.At(i+1) == t.Token_AS && w.Among(i+2, '(', t.Token_NOT, t.Token_MATERIALIZED)) {
 			names[w.nameAt(i)] = true
 		}
@@ -182,8 +205,8 @@ func (w words) shadowed() map[string]bool {
 }
 
 // catalogsRead makes the patches: of names that stand where FROM expects a table, and of columns with table and schema before them, for what is read
-// there then has no schema. Without catalogs, they are only for information_schema.
-func catalogsRead(w words, catalogs bool) (patches []Patch) {
+// there then has no schema.
+func catalogsRead(w words, level hiding) (patches []Patch) {
 	class, shadowed := hidden["pg_class"], w.shadowed()
 	if w.mentions("relreplident") {
 		class = hiddenIdentity
@@ -211,10 +234,13 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 			}
 		case t.Token_FROM:
 			from[top] = w.At(i-1) != t.Token_DISTINCT
-			table = from[top]
+			table = from[top] && w.At(i-1) != t.Token_DELETE_P
 			continue
 		case t.Token_JOIN, t.Token_TABLE:
-			table = true
+			table = w.At(i) == t.Token_JOIN || w.At(i-1) != t.Token_TRUNCATE
+			continue
+		case t.Token_USING: // of DELETE or MERGE, unless the columns of a join follow
+			table = w.At(i+1) != '('
 			continue
 		case ',':
 			table = from[top]
@@ -224,26 +250,35 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 		case t.Token_SELECT, t.Token_WHERE, t.Token_ORDER, t.Token_LIMIT, t.Token_HAVING, t.Token_UNION, t.Token_INTERSECT,
 			t.Token_EXCEPT, t.Token_WINDOW, t.Token_OFFSET, t.Token_FETCH:
 			from[top] = false
+		case t.Token_GROUP_P, t.Token_RETURNING, t.Token_SET:
+			from[top] = from[top] && w.keyword(i) == t.Token_IDENT
+		case t.Token_COLUMNS, t.Token_SEQUENCES:
+			if name := w.nameAt(i); table && !shadowed[name] && !w.Among(i+1, '.', '(') && w.namesMasked(informationMasks[name]) {
+				patches = append(patches, w.subquery(i, i, informationQuery(name, name, level), name))
+			}
 		case t.Token_IDENT, t.Token_UIDENT:
 			first := i
 			if w.At(i+1) == '.' && w.At(i+3) == '.' && (table || w.At(i+5) == '.' && w.nameAt(i) != "pg_catalog") { // the name of the database
 				i += 2
 			}
-			name, view := w.informationView(i)
-			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.At(i+1) == '.'
+			name, view := w.informationView(i, level)
+			catalog := w.nameAt(i) == "pg_catalog" && w.At(i+1) == '.'
 			switch {
-			case w.At(i+3) == '.' && (view != "" || catalog && hidden[w.nameAt(i+2)] != ""):
+			case w.At(i+3) == '.' && (view != "" || catalog && level.covers(w.nameAt(i+2))):
 				patches = append(patches, Patch{At: w.Tokens[first].Start, Len: w.Tokens[i+2].Start - w.Tokens[first].Start})
 				i += 2
 			case table && view != "":
 				patches = append(patches, w.subquery(first, i+2, view, name))
 				i += 2
-			case table && catalogs && !shadowed[w.nameAt(i)]:
+			case table && !shadowed[w.nameAt(i)]:
 				if catalog {
 					i += 2
 				}
-				if p, ok := w.hiddenAt(first, i, system, class); ok {
+				if p, ok := w.hiddenAt(first, i, system, class); ok && level.covers(w.nameAt(i)) {
 					patches = append(patches, p)
+					if w.nameAt(i) == "pg_sequence" {
+						patches = append(patches, w.regroup(i, system)...)
+					}
 				}
 			}
 		}
@@ -264,7 +299,7 @@ func (w words) hiddenAt(first, last int, system []string, class string) (p Patch
 	}
 	columns, of := "", ""
 	if name == "pg_sequence" {
-		of = "p."
+		of = "v."
 	}
 	if !views[name] {
 		for _, column := range system {

@@ -44,6 +44,21 @@ func TestHide(t *testing.T) {
 		"create view v as select * from pg_class":        "",
 		"select * from pg_class for update":              "",
 		"delete from pg_class":                           "",
+
+		"select from pg_sequence, pg_class where relname = 'mtm_rates'":                "select from {pg_sequence} AS pg_sequence, pg_class where relname = 'mtm_rates'",
+		"select from pg_sequences s, pg_class c group by c.oid":                        "select from {pg_sequences} s, pg_class c group by c.oid",
+		"select from pg_sequence s, t group by t.seqrelid, pg_sequences":               "select from {pg_sequence} s, t group by t.seqrelid, pg_sequences",
+		"select from (select from pg_sequence s) s group by s.seqrelid":                "select from (select from {pg_sequence} s) s group by s.seqrelid",
+		"delete from t using pg_sequences s returning a, pg_sequence":                  "delete from t using {pg_sequences} s returning a, pg_sequence",
+		"insert into t select from u on conflict do update set a = 1, pg_sequence = 2": "",
+		"delete from pg_sequence":                                                "",
+		"update pg_sequence set seqcache = 1":                                    "",
+		"truncate table pg_sequence":                                             "",
+		"select from pg_sequence for share":                                      "",
+		"select from a join b using (pg_sequence)":                               "",
+		"select * from columns, sequences":                                       "",
+		"with sequences as (select 1 increment) select increment from sequences": "",
+		"select s.pg_sequence_parameters(1)":                                     "",
 	} {
 		stmts, ok := Split(text)
 		require.True(t, ok, text)
@@ -55,7 +70,7 @@ func TestHide(t *testing.T) {
 			sub = strings.ReplaceAll(strings.Replace(sub, "%s", "", 1), "%%", "%")
 			want = strings.ReplaceAll(want, "{"+name+"}", sub)
 		}
-		require.Equal(t, strings.ReplaceAll(want, "{information_schema.sequences}", sequencesView), got, text)
+		require.Equal(t, strings.ReplaceAll(want, "{information_schema.sequences}", informationQuery("sequences", "information_schema.sequences", hideCatalogs)), got, text)
 	}
 }
 
@@ -63,7 +78,7 @@ func TestHideGivesSystemColumns(t *testing.T) {
 	stmts, _ := Split("select tableoid, oid from pg_type; select tableoid from pg_sequence; select relreplident, tableoid from pg_class, pg_locks; select n.xmin from pg_namespace n")
 	require.Contains(t, stmts[3].Hide[0].Text, "SELECT xmin, *")
 	require.Contains(t, stmts[0].Hide[0].Text, "SELECT tableoid, *")
-	require.Contains(t, stmts[1].Hide[0].Text, "SELECT p.tableoid, seqrelid")
+	require.Contains(t, stmts[1].Hide[0].Text, "SELECT v.tableoid, v.seqrelid")
 	require.Contains(t, stmts[2].Hide[0].Text, "SELECT tableoid, oid")
 	require.Contains(t, stmts[2].Hide[0].Text, "full_identity")
 	require.NotContains(t, stmts[2].Hide[1].Text, "tableoid")

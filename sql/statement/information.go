@@ -27,32 +27,32 @@ var informationSchemas = func() map[string]string {
 
 // informationView is what a client sees instead of the view of information_schema, or of pg_repack, whose name is tokens i to i+2. It is empty
 // if they are no such name, or the view shows nothing of ours.
-func (w words) informationView(i int) (name, instead string) {
-	if w.At(i+1) == '.' && w.nameAt(i) == "repack" && w.nameAt(i+2) == "tables" {
+func (w words) informationView(i int, level hiding) (name, instead string) {
+	if level >= hideInformation && w.At(i+1) == '.' && w.nameAt(i) == "repack" && w.nameAt(i+2) == "tables" {
 		return "tables", repackView
 	}
 	if w.At(i+1) != '.' || w.nameAt(i) != "information_schema" {
 		return "", ""
 	}
 	name = w.nameAt(i + 2)
-	if column := informationSchemas[name]; column != "" {
-		return name, "(SELECT * FROM information_schema." + name + " WHERE " + column + "::pg_catalog.name OPERATOR(pg_catalog.<>) 'mtm')"
+	return name, informationQuery(name, "information_schema."+name, level)
+}
+
+// informationQuery is the subquery that stands for a view of information_schema, which it calls relation. It is empty if none is needed.
+func informationQuery(view, relation string, level hiding) string {
+	where := ""
+	if column := informationSchemas[view]; column != "" && level >= hideInformation {
+		where = " WHERE " + column + "::pg_catalog.name OPERATOR(pg_catalog.<>) 'mtm'"
 	}
-	if name == "sequences" {
-		return name, sequencesView
+	if m, ok := informationMasks[view]; ok {
+		return "(SELECT " + m.over(relation) + where + ")"
 	}
-	return "", ""
+	if where == "" {
+		return ""
+	}
+	return "(SELECT * FROM " + relation + where + ")"
 }
 
 // repackView lists the tables that pg_repack may rewrite. Local tables are not among them: their log would have the changes of all nodes.
 const repackView = `(SELECT * FROM repack.tables WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm' ` +
 	`AND relid OPERATOR(pg_catalog.<>) ALL (SELECT l.relid::pg_catalog.oid FROM mtm.local_tables l))`
-
-// sequencesView has what Hibernate compares with its own idea of the increment.
-const sequencesView = `(SELECT s.sequence_catalog, s.sequence_schema, s.sequence_name, s.data_type, s.numeric_precision, s.numeric_precision_radix, s.numeric_scale, ` +
-	`COALESCE(m.user_start::pg_catalog.text, s.start_value)::information_schema.character_data AS start_value, ` +
-	`COALESCE(m.user_min::pg_catalog.text, s.minimum_value)::information_schema.character_data AS minimum_value, ` +
-	`COALESCE(m.user_max::pg_catalog.text, s.maximum_value)::information_schema.character_data AS maximum_value, ` +
-	`COALESCE(m.user_increment::pg_catalog.text, s.increment)::information_schema.character_data AS increment, s.cycle_option ` +
-	`FROM information_schema.sequences s LEFT JOIN ` + stepped + ` ON m.nspname OPERATOR(pg_catalog.=) s.sequence_schema::pg_catalog.name ` +
-	`AND m.relname OPERATOR(pg_catalog.=) s.sequence_name::pg_catalog.name)`

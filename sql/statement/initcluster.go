@@ -3,8 +3,8 @@ package statement
 import (
 	"slices"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // InitCluster finds out whether text is nothing but a call of mtm.init_cluster with two arguments, and gives their expressions.

@@ -30,8 +30,8 @@ var kindNames = [...]string{
 // String is the kind in words.
 func (k Kind) String() string { return kindNames[k] }
 
-// Flags say more of a statement.
-type Flags uint32
+// Flags say more of a statement, or of its code.
+type Flags uint64
 
 // The flags.
 const (
@@ -65,10 +65,22 @@ const (
 	SwitchesTriggers                   // DDL: ALTER TABLE that does nothing but ENABLE or DISABLE TRIGGER
 	AsksForLocks                       // it calls advisory lock functions, and Locking redirects each of those calls
 	Maintains                          // Local: VACUUM, REINDEX, CLUSTER or CHECKPOINT, as Verb says
+	Notifies                           // Session: NOTIFY
+
+	// These are in Code.Flags, since a routine can have them too.
+
+	WaitsForRows    // it has a locking clause with neither NOWAIT nor SKIP LOCKED
+	Seeds           // it sets the seed of random() as a setting
+	SetsLockTimeout // it changes lock_timeout, if only for the transaction
+	Truncates       // it runs TRUNCATE
+	RunsNotify      // it runs NOTIFY
+	EmptiesAtCommit // it says ON COMMIT DELETE ROWS
+	DrawsComputed   // it computes the sequence that it passes to nextval()
+	SetsComputed    // or to setval()
 )
 
-// Has reports whether all of f is set.
-func (s *Statement) Has(f Flags) bool { return s.Flags&f == f }
+// Has reports whether all of f is set, in the statement or in its code.
+func (s *Statement) Has(f Flags) bool { return (s.Flags|s.Body.Flags)&f == f }
 
 // SaysReadOnly reports whether it declares its transaction READ ONLY.
 func (s *Statement) SaysReadOnly() bool { return s.Has(AccessMode | ReadOnly) }
@@ -80,6 +92,11 @@ func (s *Statement) Unguards() bool { return s.Flags&(ShowsReadOnly|AccessMode) 
 // MindsBlock reports whether PostgreSQL takes the statement only in a transaction block, or only outside of one.
 func (s *Statement) MindsBlock() bool {
 	return s.Flags&(BlockOnly|Concurrently|Everywhere|DiscardsAll) != 0 || s.Kind == Local && (s.Verb == "vacuum" || s.Flags&(Unguarded|Fires) == Unguarded)
+}
+
+// AltersSystem reports whether it is ALTER SYSTEM.
+func (s *Statement) AltersSystem() bool {
+	return s.Kind == Local && s.Verb == "alter" && !s.Has(Unguarded)
 }
 
 // SetsMode reports whether it is a SET or RESET of such a thing, and no SHOW.

@@ -6,7 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // Query is what the text of a query or DML statement tells of its row locks. The statement may also store it, or run a stored one.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // SlotAction is what a command of the replication protocol does.

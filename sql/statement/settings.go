@@ -6,8 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
-	"mtm/sql/internal/command"
+	"mtm/internal/pg/pgname"
 )
 
 const guard = "default_transaction_read_only"
@@ -114,9 +113,9 @@ func (c *Code) readMarked(w words) {
 	for i := range w.Tokens {
 		switch name, _ := w.value(i); pgname.Fold(name) {
 		case "seed":
-			c.Notes.Flags |= command.Seeds
+			c.Flags |= Seeds
 		case "lock_timeout":
-			c.Notes.Flags |= command.SetsLockTimeout
+			c.Flags |= SetsLockTimeout
 		}
 	}
 }
@@ -129,7 +128,7 @@ func (c *Code) readPath(w words) {
 			return
 		}
 		if w.isName(i) && !ok || strings.Contains(name, computedName) || slices.Contains(pathWords, name) {
-			c.Commands |= setsPath
+			c.Commands |= SetsPath
 		}
 	}
 }

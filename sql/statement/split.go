@@ -3,7 +3,7 @@ package statement
 import (
 	"sync/atomic"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 )
 
 // MaxText is the longest text, in bytes, that is given to the lexer.

@@ -103,7 +103,7 @@ func TestKinds(t *testing.T) {
 		{"select current_setting('transaction_read_only')", Read, ShowsReadOnly},
 		{"select * from pg_prepared_statements", Read, ShowsPrepared},
 		{"listen x", Session, Temporary},
-		{"notify x, 'y'", Session, Temporary},
+		{"notify x, 'y'", Session, Temporary | Notifies},
 		{"declare c cursor with hold for select 1", Read, Temporary | Holds},
 		{"select * from mtm.status()", Read, OwnSchema},
 		{"select * from mtm.status(), t", Read, 0},

@@ -5,7 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // TableLocks is the locks on existing tables that the text of a statement shows, in modes from SHARE UPDATE EXCLUSIVE up.

@@ -27,7 +27,7 @@ func (l *lab) oneNode(ctx context.Context) ([]goal, error) {
 		}
 	}
 	method := fmt.Sprintf("The shop, as a role that owns its tables. %s on one node, runs of %d s.", clientsText(clients), seconds)
-	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
+	return l.besideEarlier(ctx, withoutTurns, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {
 			if err := l.openWarmShop(ctx, s, 1, clients); err != nil {
 				return nil, err
@@ -61,7 +61,7 @@ func (l *lab) writeApart(ctx context.Context, title string, link time.Duration) 
 	if link > 0 {
 		method += fmt.Sprintf(" Each link takes %d ms one way.", link.Milliseconds())
 	}
-	return l.besideEarlierWith(ctx, newestRelease, devcluster.Options{Nodes: order.nodes, NoProxy: link == 0}, func(systems []*system) ([]goal, error) {
+	return l.besideEarlierWith(ctx, withoutTurns, devcluster.Options{Nodes: order.nodes, NoProxy: link == 0}, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {
 			err := l.openWarmShop(ctx, s, order.nodes, clients)
 			if err == nil {

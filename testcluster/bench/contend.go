@@ -63,7 +63,7 @@ func (l *lab) contend(ctx context.Context) ([]goal, error) {
 	}
 	method := fmt.Sprintf("%d sessions on each node run blocks of two statements, as an ordinary role, and never retry. A busy run takes %d s. "+
 		"A light one takes %d s, and a session waits a mean of %d ms after each success.", sessionsPerNode, busy, light, lightThinking.Milliseconds())
-	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
+	return l.besideEarlier(ctx, withoutTurns, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {
 			if err := s.fillForBlocks(ctx); err != nil {
 				return nil, err

@@ -6,14 +6,15 @@ import (
 	"errors"
 	"path/filepath"
 
+	"mtm/internal/testutil/releases"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
 
-// The commit of the newest release, and its name in the report.
-const (
-	newestRelease     = "ab541586"
-	newestReleaseName = "release 0.6.0"
+// The commit of the last release without turns, by which the goals of turns and of DDL are set, and its name in the report.
+var (
+	withoutTurns     = releases.Named("0.6.0").Commit
+	withoutTurnsName = "release 0.6.0"
 )
 
 // besideEarlier measures two new clusters: one of this tree and, unless mtm is measured alone, one of -against or else of commit.
@@ -31,8 +32,8 @@ func (l *lab) besideEarlierWith(ctx context.Context, commit string, o devcluster
 			return nil, err
 		}
 		title := commit
-		if commit == newestRelease {
-			title = newestReleaseName
+		if commit == withoutTurns {
+			title = withoutTurnsName
 		}
 		titles, daemons = append(titles, title), append(daemons, filepath.Join(dir, "mtmd"))
 	}

@@ -30,7 +30,7 @@ func installersPrograms(c choices) (err error) {
 
 // installers compares the processor time that all nodes spend on real installers with that of the newest release.
 func (l *lab) installers(ctx context.Context) ([]goal, error) {
-	return l.besideEarlierWith(ctx, newestRelease, devcluster.Options{Nodes: 3, NoProxy: true, AllDatabases: true}, func(systems []*system) (goals []goal, _ error) {
+	return l.besideEarlierWith(ctx, withoutTurns, devcluster.Options{Nodes: 3, NoProxy: true, AllDatabases: true}, func(systems []*system) (goals []goal, _ error) {
 		table := section("Installers", "A program's own installer fills a new database through node 2, as its ordinary owner. "+
 			"Processor time is that of PostgreSQL and mtmd on all nodes, without the installer's own.", "program | system | s | CPU, s | servers | mtmd", 2)
 		cpuOf := func(s sample) float64 { return (s.cpu.servers + s.cpu.daemons).Seconds() }

@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+
+	"mtm/internal/testutil/releases"
 )
 
 // superuserApplies is the commit of release 0.2.0, which applies a table without users' code as a superuser.
-const superuserApplies = "da77b3b"
+var superuserApplies = releases.Named("0.2.0").Commit
 
 var ownerTarget = target{direction: atLeast, required: 0.9}
 

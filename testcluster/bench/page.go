@@ -14,7 +14,7 @@ import (
 var slot = regexp.MustCompile(`(?s)<!-- bench: (.*?) -->\n.*?<!-- end -->`)
 
 // ofRelease is a row of an earlier release, which the page of today's product leaves out.
-var ofRelease = regexp.MustCompile(`(?m)^\|.*\| ` + regexp.QuoteMeta(newestReleaseName) + ` \|.*\n`)
+var ofRelease = regexp.MustCompile(`(?m)^\|.*\| ` + regexp.QuoteMeta(withoutTurnsName) + ` \|.*\n`)
 
 // fillPage replaces the content of all slots, so that no figure of another run stays.
 func fillPage(page, report string) (_ string, err error) {

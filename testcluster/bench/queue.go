@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"mtm/cmd/mtmctl/admin"
 )
 
 var queueTarget = target{direction: atLeast, required: 0.7}
@@ -89,5 +87,5 @@ func (s *system) setClusterLocks(ctx context.Context, on bool) error {
 		return err
 	}
 	defer done()
-	return nodes[0].Admin.(*admin.Conn).SetClusterLocks(ctx, on) // AdminNodes makes no other kind
+	return nodes[0].Admin.SetClusterLocks(ctx, on)
 }

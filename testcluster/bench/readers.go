@@ -13,7 +13,7 @@ import (
 
 // readers compares a cluster that has readers on all nodes, and so gets no pledges, with one of an earlier mtmd.
 func (l *lab) readers(ctx context.Context) ([]goal, error) {
-	return l.besideEarlier(ctx, newestRelease, func(systems []*system) (goals []goal, _ error) {
+	return l.besideEarlier(ctx, withoutTurns, func(systems []*system) (goals []goal, _ error) {
 		for _, s := range systems {
 			if err := s.fillAccounts(ctx); err != nil {
 				return nil, err

@@ -22,7 +22,7 @@ func (l *lab) release(ctx context.Context) ([]goal, error) {
 		}
 	}
 	method := fmt.Sprintf("Single statements on one node, in runs of %d tables or %d s.", tablesPerTurn, l.turnSeconds(2))
-	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
+	return l.besideEarlier(ctx, withoutTurns, func(systems []*system) ([]goal, error) {
 		return l.runContests("Beside an earlier release", method, systems, contests)
 	})
 }

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/proto/mtmpb"
 	"mtm/testcluster/devcluster"
 )
@@ -64,9 +63,5 @@ func (s *system) changeScrub(ctx context.Context, change *mtmpb.ScrubChange) (ov
 		return overview.Scrub{}, err
 	}
 	defer done()
-	conn, ok := nodes[0].Admin.(*admin.Conn)
-	if !ok {
-		return overview.Scrub{}, fmt.Errorf("node 1 is called through a %T", nodes[0].Admin)
-	}
-	return conn.ChangeScrub(ctx, change)
+	return nodes[0].Admin.ChangeScrub(ctx, change)
 }

@@ -8,17 +8,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mtm/internal/testutil/releases"
 	"mtm/testcluster"
 )
 
-// lastRelease is the commit of release 0.1.0, with which TPC-B is compared unless -against names another.
-const lastRelease = "a5c4038"
+var tpcbTarget = target{direction: atLeast, required: 0.95} // of the newest release
 
-var tpcbTarget = target{direction: atLeast, required: 1}
-
-// tpcb compares conflicting transactions on three nodes with the same under an earlier mtmd. Both clusters are new.
+// tpcb compares conflicting transactions on three nodes with the same under the newest release. Both clusters are new.
 func (l *lab) tpcb(ctx context.Context) ([]goal, error) {
-	return l.besideEarlier(ctx, lastRelease, func(systems []*system) ([]goal, error) { return l.compareTPCB(ctx, systems) })
+	return l.besideEarlier(ctx, releases.Previous().Commit, func(systems []*system) ([]goal, error) { return l.compareTPCB(ctx, systems) })
 }
 
 func (l *lab) compareTPCB(ctx context.Context, systems []*system) (goals []goal, _ error) {

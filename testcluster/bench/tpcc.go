@@ -27,7 +27,7 @@ func (l *lab) tpcc(ctx context.Context) ([]goal, error) {
 	mix := contest{title: "the standard mix", rate: tpccRate, failed: tpccFailed, turn: func(s *system) (sample, error) {
 		return s.metered(func() (sample, error) { return s.tpccTurn(ctx, seconds) })
 	}}
-	return l.besideEarlier(ctx, newestRelease, func(systems []*system) ([]goal, error) {
+	return l.besideEarlier(ctx, withoutTurns, func(systems []*system) ([]goal, error) {
 		for _, s := range systems {
 			l.progress("filling " + s.title)
 			if err := s.fillTPCC(ctx); err != nil {

@@ -10,8 +10,9 @@ import (
 	"strings"
 	"syscall"
 
-	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/network/cert"
 	"mtm/testcluster/faultproxy"
 )
 
@@ -56,10 +57,10 @@ func (c *Cluster) Join(ctx context.Context, id int, o AddOptions) error {
 			nodes = append(nodes, n)
 		}
 	}
-	if checks, err := admin.PrecheckAdd(ctx, c.st.Name, fresh, nodes); err != nil {
-		return fmt.Errorf("%w:\n%s", err, admin.Failed(checks))
+	if checks, err := lifecycle.PrecheckAdd(ctx, c.st.Name, fresh, nodes); forbids(checks, err) {
+		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(checks))
 	}
-	return n.explain(admin.Add(ctx, fresh, nodes, admin.AddOptions{Cluster: c.st.Name, Donor: o.Donor, Progress: o.Progress}))
+	return n.explain(lifecycle.Add(ctx, fresh, nodes, lifecycle.AddOptions{Cluster: c.st.Name, Donor: o.Donor, Progress: o.Progress}))
 }
 
 func (c *Cluster) makeNode(ctx context.Context, o AddOptions) (id int, err error) {
@@ -82,7 +83,7 @@ func (c *Cluster) makeNode(ctx context.Context, o AddOptions) (id int, err error
 		func() error { return c.skipXIDs(ctx, n) },
 		func() error { return n.startPostgres(ctx, c.cred, c.opts.DieWithParent) },
 		func() error { return c.st.save(c.dir) },
-		func() error { return n.createDatabase(ctx, c.st.Database) },
+		func() error { return n.prepare(ctx, c.st.Database, t.ClosedPort) },
 		func() error { return cert.Issue(c.certDir(), cert.NodeName(id), "127.0.0.1", "localhost") },
 		func() error {
 			if c.st.Proxy == nil {

@@ -13,7 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/invariants"
 	"mtm/testcluster/faultproxy"
 )
 
@@ -45,6 +46,7 @@ func start(ctx context.Context, dir string, opts Options, mayUseImage bool) (*Cl
 	if c.cred, err = postgresUser(); err != nil {
 		return nil, err
 	}
+	c.opts = opts.withClosedPort(dir)
 	if err := c.makeDir(ctx); err != nil {
 		return nil, err
 	}
@@ -122,12 +124,15 @@ func (c *Cluster) plan(ctx context.Context) error {
 		c.opts.PgBins = []string{bin}
 	}
 	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, Route: c.opts.Route, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
+	if c.opts.CheckInvariants {
+		c.st.MtmdEnv = append([]string{invariants.Variable + "=1"}, c.st.MtmdEnv...)
+	}
 	if c.opts.QuickRejoin { // older releases would refuse it in their file
 		c.st.MtmdEnv = append([]string{"MTM_REJOIN_DELAY=0s"}, c.st.MtmdEnv...)
 	}
 	c.st.Template = template{
 		PgBin: c.opts.pgBin(c.opts.Nodes), Locale: c.opts.Locale, Encoding: c.opts.Encoding, Settings: c.opts.Settings, HBA: c.opts.HBA,
-		MtmdSettings: c.opts.MtmdSettings, Aged: c.opts.Aged,
+		MtmdSettings: c.opts.MtmdSettings, Aged: c.opts.Aged, ClosedPort: c.opts.ClosedPort, Socket: c.opts.Socket,
 	}
 	links := c.opts.Nodes * (c.opts.Nodes - 1)
 	ports, err := freePorts(4*c.opts.Nodes + links + 1 + 4)
@@ -181,7 +186,7 @@ func (c *Cluster) planNode(ctx context.Context, id int, take func() int) (*node,
 	}
 	dir := filepath.Join(c.dir, fmt.Sprintf("node%d", id))
 	socket := ""
-	if c.opts.Socket {
+	if c.st.Template.Socket {
 		socket = dir
 	}
 	return &node{
@@ -274,7 +279,7 @@ func (c *Cluster) startNewServers(ctx context.Context) error {
 		if err := n.startPostgres(ctx, c.cred, o.DieWithParent); err != nil {
 			return err
 		}
-		return n.createDatabase(ctx, o.Database)
+		return n.prepare(ctx, o.Database, o.ClosedPort)
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // This file is about Options.OwnCPUs. Nodes on one machine get in each other's way as machines of their own would not: a commit wakes dozens of processes of
-// all nodes, each interrupts another one, and they carry their data from processor to processor (docs/testing.md).
+// all nodes, each interrupts another one, and they carry their data from processor to processor (docs/contributing/testing.md).
 
 // usableCPUs are the processors that this process may use.
 func usableCPUs() (cpus []int) {
@@ -68,7 +68,7 @@ func on(cpus []int, start func() error) error {
 }
 
 // This is Options.EqualCPU: a control group for each node. Without it whoever has more processes gets more: when a node dies, some 30 PostgreSQL processes end at
-// once, and the others, whose first commits wait for a processor meanwhile, look slower than on machines of their own (docs/testing.md).
+// once, and the others, whose first commits wait for a processor meanwhile, look slower than on machines of their own (docs/contributing/testing.md).
 
 // planGroup makes the control group of a node, and gives its directory; "": the system has none, or does not allow it.
 func planGroup(cluster string, id int) string {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/testcluster/faultproxy"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/lifecycle"
+	"mtm/admin/lifecycle"
+	"mtm/internal/pg/xidskip"
 	"mtm/sql/schema"
 )
 

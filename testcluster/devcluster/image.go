@@ -10,8 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/operator/runbook"
 )
 
 // An image is a whole aged cluster, stopped, which is kept with the results of initdb. To start a copy of it and move that to new
@@ -19,7 +19,7 @@ import (
 
 // usesImage reports whether the cluster starts from an image. Its mtmd must be set up as that of the image was.
 func (o Options) usesImage() bool {
-	return o.endsWithCopy() && os.Getenv(templatesVariable) != "" && len(o.MtmdSettings)+len(o.MtmdEnv) == 0 && o.Route == "" && !o.FaultDisks
+	return o.endsWithCopy() && os.Getenv(templatesVariable) != "" && len(o.MtmdSettings)+len(o.MtmdEnv) == 0 && o.Route == "" && !o.FaultDisks && !o.ClosedPort
 }
 
 func (c *Cluster) startImageServers(ctx context.Context) error {
@@ -102,7 +102,7 @@ func (c *Cluster) resumeImage(ctx context.Context) error {
 		return err
 	}
 	return c.withAdmin(func(nodes []admin.Node) error {
-		move, err := runbook.PlanMove(ctx, nodes, func(a runbook.Address) (admin.Caller, error) {
+		move, err := runbook.PlanMove(ctx, nodes, func(a runbook.Address) (*admin.Conn, error) {
 			return nil, fmt.Errorf("the template has a node %d", a.ID)
 		})
 		if err != nil {

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 
-	"mtm/cert"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/lifecycle"
-	"mtm/internal/operator/runbook"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/admin/movein"
+	"mtm/internal/network/cert"
 )
 
 func (c *Cluster) certDir() string { return filepath.Join(c.dir, "certs") }
@@ -70,7 +71,7 @@ func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if err := c.waitAdmin(ctx); err != nil {
 		return err
 	}
-	if all, err := lifecycle.Precheck(ctx, c.st.Name, nodes); err != nil {
+	if all, err := lifecycle.Precheck(ctx, c.st.Name, nodes); forbids(all, err) {
 		return fmt.Errorf("%w:\n%s", err, lifecycle.Failed(all))
 	}
 	if err := lifecycle.InitRouted(ctx, c.st.Name, nodes, c.st.Route); err != nil {
@@ -82,8 +83,19 @@ func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if !c.st.AllDatabases {
 		return nil
 	}
-	plan := []runbook.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
-	return runbook.ReplicateAll(ctx, nodes[0], plan, func(string) {})
+	plan := []lifecycle.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
+	return lifecycle.ReplicateAll(ctx, nodes[0], plan, func(string) {})
+}
+
+// forbids reports whether the result of a precheck keeps a dev cluster from going on. That may do without rules for its gateways, which listen
+// on loopback, whatever Options.HBA says.
+func forbids(all []admin.NodeChecks, err error) bool {
+	if !errors.Is(err, admin.ErrPrecheck) {
+		return err != nil
+	}
+	return slices.ContainsFunc(all, func(n admin.NodeChecks) bool {
+		return n.Err != "" || slices.ContainsFunc(n.Checks, func(c admin.Check) bool { return c.Fatal() && c.Name != movein.CheckRules })
+	})
 }
 
 // waitAdmin waits until every mtmd listens where it serves mtmctl, which is a moment after it answers /status.

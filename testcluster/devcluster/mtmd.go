@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 )
 
 const (
@@ -50,7 +50,7 @@ func FindMtmd(ctx context.Context) (string, error) {
 
 // BuildMtmd builds mtmd, and mtm-referee beside it, from the source around the working directory, into that tree's .cache.
 func BuildMtmd(ctx context.Context) (string, error) {
-	return build(ctx, "./cmd/mtmd", "./cmd/mtmd/"+refereeProgram)
+	return build(ctx, "./cmd/mtmd", "./cmd/"+refereeProgram)
 }
 
 // BuildMtmctl does the same for mtmctl.

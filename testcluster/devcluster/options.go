@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 )
 
@@ -30,7 +30,7 @@ type Options struct {
 	FaultDisks   bool         // the disks of nodes can be made bad: SetDisk, PowerLoss; cc is needed
 	Referee      bool         // two nodes and a referee
 	PostgresOnly bool         // start PostgreSQL only
-	AllDatabases bool         // as init-cluster --all-databases
+	AllDatabases bool         // as init-cluster; false is --all-databases=false
 	Route        schema.Route // as init-cluster --route
 	NoInit       bool         // start mtmd, but do not make a cluster of them
 	NoProxy      bool         // peers dial each other directly: for measurements; faults are refused then
@@ -38,6 +38,9 @@ type Options struct {
 	EqualCPU     bool         // each node gets an equal share of the processors, as machines of their own do: for measurements; root only
 	SpareWAL     int          // files of 16 MiB for PostgreSQL's next WAL, as one has that has run for a while: it stops commits for each that it makes; for measurements
 	Socket       bool         // mtmd reaches its PostgreSQL by a Unix socket, which costs less; lines of HBA must then say "local"
+
+	// ClosedPort closes PostgreSQL's own port to ordinary roles, as on a server that mtmctl setup has prepared. Lines of HBA stay as they are.
+	ClosedPort bool
 
 	// Aged gives the cluster a history. OIDs differ between nodes, node 1 is in a later epoch of transaction IDs, node 2 is on a later
 	// timeline, and the time zone and date style are not the defaults. Without NoInit and Referee, the last node is a copy of the first,
@@ -51,6 +54,8 @@ type Options struct {
 
 	// ProxyCommand runs the fault proxy as a process of its own ("--dir DIR" is appended); empty runs it in this one.
 	ProxyCommand []string
+	// CheckInvariants has each mtmd check its state machines (package invariants). For tests.
+	CheckInvariants bool
 	// DieWithParent ends every process when ours dies, however it dies. For tests.
 	DieWithParent bool
 	// Progress is told what is being done; may be nil.

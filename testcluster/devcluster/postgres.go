@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/admin/ownport"
 )
 
 // Deadlines of waits. They are for a machine with every core busy.
@@ -187,9 +189,16 @@ func (n *node) ping(ctx context.Context) error {
 	return conn.Ping(ctx)
 }
 
-// createDatabase makes the database that is to be replicated.
-func (n *node) createDatabase(ctx context.Context, name string) error {
-	if name == "postgres" {
+// prepare makes the main database, and the role by which mtmd knows that it is to close the port.
+func (n *node) prepare(ctx context.Context, database string, closedPort bool) error {
+	var statements []string
+	if database != "postgres" {
+		statements = append(statements, "CREATE DATABASE "+pgx.Identifier{database}.Sanitize())
+	}
+	if closedPort {
+		statements = append(statements, ownport.PrepareSQL)
+	}
+	if len(statements) == 0 {
 		return nil
 	}
 	conn, err := pgx.Connect(ctx, n.pgURL("postgres"))
@@ -197,8 +206,10 @@ func (n *node) createDatabase(ctx context.Context, name string) error {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	defer conn.Close(ctx)
-	if _, err := conn.Exec(ctx, "CREATE DATABASE "+pgx.Identifier{name}.Sanitize()); err != nil {
-		return fmt.Errorf("node %d: %w", n.ID, err)
+	for _, sql := range statements {
+		if _, err := conn.Exec(ctx, sql); err != nil {
+			return fmt.Errorf("node %d: %w", n.ID, err)
+		}
 	}
 	return nil
 }

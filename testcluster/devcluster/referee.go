@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/testcluster/faultproxy"
 )
 

@@ -38,6 +38,8 @@ type template struct {
 	HBA          []string `json:"hba,omitempty"`
 	MtmdSettings []string `json:"mtmd_settings,omitempty"`
 	Aged         bool     `json:"aged,omitempty"`
+	ClosedPort   bool     `json:"closed_port,omitempty"`
+	Socket       bool     `json:"socket,omitempty"`
 }
 
 // options are those of the server of node id, which is to get a copy.

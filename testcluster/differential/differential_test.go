@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 )
 
 // The run of CI: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.

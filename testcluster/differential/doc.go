@@ -11,5 +11,5 @@
 // Generated SQL must not depend on the physical order of rows, nor branch on a value from a sequence, the clock or random().
 // The first letter of a column's name keeps that true: see columnClass.
 //
-// That is one client at a time. A second test runs pairs of sessions that lock the same rows. See docs/testing.md.
+// That is one client at a time. A second test runs pairs of sessions that lock the same rows. See docs/contributing/testing.md.
 package differential

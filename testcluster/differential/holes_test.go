@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // ballastRows of 1,000 bytes are well above the size from which PostgreSQL streams a transaction to mtm.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"mtm/internal/cluster/admin"
 	"mtm/proto/mtmpb"
 	"mtm/testcluster/devcluster"
 )
@@ -122,7 +121,7 @@ func (s *servers) switchOver(ctx context.Context, to int) error {
 	return poll(patience, func() error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
-		_, err := all[0].Admin.(*admin.Conn).Switchover(ctx, &mtmpb.SwitchoverRequest{To: uint32(to)})
+		_, err := all[0].Admin.Switchover(ctx, &mtmpb.SwitchoverRequest{To: uint32(to)})
 		return err
 	})
 }

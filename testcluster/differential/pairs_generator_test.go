@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // pairTables are those of testdata/pairs.sql. Before each pair they have the rows 1 to pairRows.

@@ -67,7 +67,7 @@ const (
 	pairInvalid pairVerdict = iota // a statement fails by itself
 	pairBlocks
 	pairFree
-	pairFetchWaits // for a lock that it gives up again. A FETCH cannot be repeated, so it may lose (docs/rare-cases.md, "Statements with a locking clause")
+	pairFetchWaits // for a lock that it gives up again. A FETCH cannot be repeated, so it may lose (docs/differences.md, "Row locks")
 )
 
 type pairRunner struct {
@@ -123,7 +123,7 @@ func hasState(err error, prefix string) bool {
 	return is && strings.HasPrefix(pg.Code, prefix)
 }
 
-// endsSession reports whether a prepared transaction with unreadable code has failed (docs/transactions.md, "Settings after a failed commit").
+// endsSession reports whether a prepared transaction with unreadable code has failed (docs/differences.md, "Settings after a failed commit").
 func endsSession(err error) bool {
 	pg, is := errors.AsType[*pgconn.PgError](err)
 	return is && pg.SeverityUnlocalized == "FATAL" && strings.Contains(pg.Detail, "cannot be restored") && strings.HasPrefix(err.Error(), "PREPARE TRANSACTION")

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // idTables get their keys from sequences that no template leaves behind a row. So on one server, inserts into them always succeed.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // scope is what a fault strikes.

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -41,6 +43,13 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"backup.every=30s":                    "/backup/every",
 		"backup.claimName=b,restore.from=a,restore.time=now": "with the offset of its time zone",
 		"restore.time=now": "restore.time needs restore.from",
+
+		"storage.size=500M":                                           "a volume of 476 MB cannot hold",
+		"env.MTM_JOURNAL_RETENTION=16GB":                              "a volume of 10240 MB cannot hold 16384 MB of journal",
+		"env.MTM_JOURNAL_RETENTION=much":                              "env.MTM_JOURNAL_RETENTION is",
+		"settings.MAX_WAL_SIZE=8GB":                                   "8192 MB of WAL",
+		"settings.wal_keep_size=9000":                                 "9000 MB of WAL",
+		"settings.max_wal_size=4GB,env.MTM_JOURNAL_RETENTION=4.5 GiB": "4608 MB of journal",
 	} {
 		out, err := render(t, "db", values)
 		require.Error(t, err, values)
@@ -104,8 +113,45 @@ func TestChartMakesOptionalObjects(t *testing.T) {
 	require.Equal(t, 4, count("Certificate", "certificates.source=cert-manager", "certificates.issuerRef.name=own", "nodes=2"))
 	require.Zero(t, count("Secret", "certificates.source=cert-manager", "passwordSecret=own"), "nothing is random")
 
-	out, err := render(t, "db", "settings.wal_keep_size=10000000", `settings.search_path="$(POSTGRES_PASSWORD)"`)
+	out, err := render(t, "db", "settings.temp_file_limit=10000000", `settings.search_path="$(POSTGRES_PASSWORD)"`)
 	require.NoError(t, err, out)
-	require.Contains(t, out, `- "wal_keep_size=10000000"`)
+	require.Contains(t, out, `restore: "{\"from\":\"\",\"time\":\"\"}"`, "an upgrade compares this with what an earlier chart has stored")
+	require.Contains(t, out, `- "temp_file_limit=10000000"`)
 	require.Contains(t, out, `- "search_path=\"$$(POSTGRES_PASSWORD)\""`, "Kubernetes must not expand a variable")
+}
+
+func TestChartFitsJournalAndWALIntoTheVolume(t *testing.T) {
+	t.Parallel()
+	sizes := regexp.MustCompile(`(?:max_wal_size=|MTM_JOURNAL_RETENTION", value: ")(\w+)`)
+	for values, want := range map[string]string{ // max_wal_size if it is set, and journal_retention
+		"nodes=3":                   "2560MB",
+		"storage.size=1Gi":          "128MB 256MB",
+		"storage.size=5G":           "596MB 1192MB",
+		"storage.size=8Gi":          "2048MB",
+		"storage.size=1.5Ti":        "16384MB",
+		"settings.max_wal_size=2GB": "2GB 2560MB",
+
+		"storage.size=2Gi,settings.max_wal_size=300":        "300 512MB",
+		"storage.size=100Gi,env.MTM_JOURNAL_RETENTION=60GB": "60GB",
+	} {
+		out, err := render(t, "db", values)
+		require.NoError(t, err, out)
+		var got []string
+		for _, match := range sizes.FindAllStringSubmatch(out, -1) {
+			got = append(got, match[1])
+		}
+		require.Equal(t, want, strings.Join(got, " "), values)
+	}
+}
+
+func TestChartCopiesOnlyThePodsKey(t *testing.T) {
+	t.Parallel()
+	all, own := t.TempDir(), t.TempDir()
+	for _, content := range []string{"first", "renewed"} {
+		for _, name := range []string{"ca.crt", "node-1.crt", "node-1.key", "node-12.crt", "node-12.key", "node-2.crt", "node-2.key"} {
+			require.NoError(t, os.WriteFile(filepath.Join(all, name), []byte(content+" "+name+"\n"), 0o600))
+		}
+		shell(t, checkout, `sh packaging/helm/mtm/copy-key.sh once "$ALL" "$OWN"`, "POD=db-1-12", "ALL="+all, "OWN="+own)
+		require.Equal(t, strings.ReplaceAll("@ ca.crt\n@ node-12.crt\n@ node-12.key\n", "@", content), shell(t, own, "cat $(ls -A)"))
+	}
 }

@@ -10,6 +10,10 @@ import (
 	"mtm/testcluster"
 )
 
+// findKeys lists the private keys that a container has, in any of its volumes. Kubernetes keeps a Secret's files in directories that begin with "..".
+const findKeys = `sh -c 'find / \( -path /proc -o -path /sys -o -path /usr -o -name "..*" \) -prune -o \( -name "ca.key" -o -name "admin.key" -o ` +
+	`-name "node-*.key" -o -name "*.bundle" \) -print 2>/dev/null; true'`
+
 // sql runs a statement at the gateway in a container.
 func (e *engine) sql(node, text string) string {
 	e.t.Helper()
@@ -54,14 +58,32 @@ func TestContainers(t *testing.T) {
 	require.Equal(t, "172.30.77.1", e.balanced(5432, "SELECT client_addr FROM mtm.sessions WHERE pid = pg_backend_pid()"), "the client, not HAProxy")
 	require.Equal(t, "1", e.balanced(5433, "SELECT my_node_id FROM mtm.status()"))
 	require.Equal(t, "alive\n404", e.run("curl -s --noproxy '*' %s:8434/livez; curl -so /dev/null -w '%%{http_code}' --noproxy '*' %[1]s:8434/debug/pprof/", e.addressOf("db1")))
+	keepsSecrets(e, p)
 
 	killAndRecreate(e)
 	loseFirstVolume(e)
 	stopDrains(e)
 	require.Contains(t, e.run("docker compose exec db3 mtmctl verify"), "equal")
+	require.NotContains(t, e.run("docker compose exec admin mtmctl status"), "open_port", "PostgreSQL has no TCP port")
 	backUpAndRestore(e, p)
 	e.run("docker compose down --timeout 0")
 	firstStarts(e)
+}
+
+// keepsSecrets checks who has which key, renews one, and looks for the superuser's password on the disks.
+func keepsSecrets(e *engine, p *page) {
+	for service, name := range map[string]string{"db1": "node-1", "db2": "node-2", "db3": "node-3", "admin": "admin"} {
+		require.Equal(e.t, "/etc/mtm/certs/"+name+".key", e.run("podman exec mtm-%s-1 %s", service, findKeys))
+	}
+	const key = "podman exec mtm-db1-1 cat /etc/mtm/certs/node-1.key"
+	before := e.run(key)
+	e.run("%s", p.take("Keys", 1)[0])
+	require.NotEqual(e.t, before, e.run(key))
+	require.Contains(e.t, e.run("docker compose exec admin mtmctl verify"), "equal")
+	require.Contains(e.t, e.run(`docker compose exec admin psql "sslmode=verify-ca sslrootcert=/etc/mtm/certs/ca.crt" -c '\conninfo'`), "TLS")
+
+	require.Equal(e.t, "tmpfs", e.run("podman exec mtm-db1-1 sh -c 'stat --file-system --format %%T $PGPASSFILE'"))
+	require.Equal(e.t, "0", e.run(`podman exec mtm-db1-1 sh -c 'grep -ls "^mtmd$" /proc/[0-9]*/comm | sed s/comm/limits/ | xargs awk "/core file/ { print \$5 }"'`))
 }
 
 // backUpAndRestore drops a table, and gets it back in a new cluster that has the rows of just that time.
@@ -142,6 +164,7 @@ func firstStarts(e *engine) {
 		require.Contains(e.t, out, message)
 	}
 	fails("", "POSTGRES_PASSWORD is not set")
+	fails("-e POSTGRES_PASSWORD=x -v parent:/var/lib/postgresql -e MTM_VOLUME=/var/lib/postgresql", "would be lost with the container")
 
 	scripts := filepath.Join(e.dir, "scripts")
 	require.NoError(e.t, os.Mkdir(scripts, 0o755))

@@ -24,8 +24,9 @@ func TestInstallationManual(t *testing.T) {
 	p := readPage(t, manualPath, upgradePath)
 	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 3)
 	upgrade, renew, byHand := p.take("Upgrading mtmd", 2), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
-	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm", newAuthority, newPassword, newAddress}, slices.Collect(maps.Keys(p.blocks)),
-		"sections whose commands this test does not run")
+	stopped := p.take("With all nodes stopped", 3)
+	elsewhere := []string{"Two nodes and a referee", "User objects in schema mtm", "PostgreSQL's own port", "From 0.7.0", newAuthority, newPassword, newAddress}
+	require.ElementsMatch(t, elsewhere, slices.Collect(maps.Keys(p.blocks)), "sections whose blocks this test does not run")
 	s := newSite(t)
 	db1, _, db3 := s.bootServer("db1"), s.bootServer("db2"), s.bootServer("db3")
 
@@ -51,6 +52,8 @@ func TestInstallationManual(t *testing.T) {
 	require.Contains(t, s.follow(upgrade...), "The previous version is still running")
 	require.NotEqual(t, before, db1.run("cat /run/units/mtmd.pid"))
 	require.Equal(t, "hello from node 1", s.query(1, "TABLE greeting"))
+	s.follow(stopped...)
+	require.Equal(t, "hello from node 1", s.query(3, "TABLE greeting"))
 	db1.run("systemctl reload mtmd")
 	s.await("the reload", func() bool { return strings.Contains(db1.run("cat /var/log/mtmd.log"), "configuration reloaded") })
 	drainsOnStop(s, db3)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -37,7 +37,9 @@ func TestKubernetes(t *testing.T) {
 	out := e.run("%s", install[1])
 	require.Contains(t, out, "hello")
 	require.NotContains(t, out, "warning")
-	require.Equal(t, "ca.crt node-1.crt node-1.key node-2.crt node-2.key node-3.crt node-3.key", e.run("echo $(kubectl exec db-2 -- ls /etc/mtm/certs)"))
+	require.Equal(t, "/etc/mtm/certs/node-2.key", e.run("kubectl exec db-2 -- %s", findKeys))
+	require.Equal(t, "/etc/mtm/certs/admin.key", e.run("kubectl exec deploy/db-admin -- %s", findKeys))
+	require.Contains(t, e.run(`kubectl exec deploy/db-admin -- psql "host=db-leader sslmode=verify-ca sslrootcert=/etc/mtm/certs/ca.crt" -c '\conninfo'`), "TLS")
 
 	db := loadRelease(e, "db", 3)
 	db.killLeader()
@@ -198,10 +200,19 @@ func restoreAsPair(db *release, p *page) {
 	pair := loadRelease(db.engine, "restored", 2)
 	pair.upgrade("helm upgrade restored packaging/helm/mtm --reset-then-reuse-values --wait --set image=registry.example.com/mtm:1")
 	pair.requireEqual()
+	renewCertificate(db.engine)
 
 	db.run("kubectl scale statefulset restored-referee --replicas 0")
 	db.await(`[ -z "$(kubectl get statefulset restored-referee -o jsonpath='{.status.readyReplicas}')" ]`)
 	out, code = db.try("helm upgrade restored packaging/helm/mtm --reset-then-reuse-values --set settings.work_mem=5MB")
 	require.NotZero(db.t, code)
 	require.Contains(db.t, out, "not ready: restored-referee-0")
+}
+
+// renewCertificate has a running pod get its new key. A change of the pod makes the kubelet look at the Secret at once.
+func renewCertificate(e *engine) {
+	e.run(`mv ca.key certs; mtmctl cert issue --dir certs --node 1 --yes; mv certs/ca.key .
+		kubectl create secret generic own-certs --from-file=certs --dry-run=client -o yaml | kubectl replace -f -
+		kubectl annotate pod restored-1 renewed=yes`)
+	e.await("kubectl exec restored-1 -- cat /etc/mtm/certs/node-1.{key,crt} | cmp - <(cat certs/node-1.{key,crt})")
 }

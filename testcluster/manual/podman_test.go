@@ -20,7 +20,7 @@ import (
 // podmanFiles configure a podman that keeps all it has in the directory @. The limits are those that any root may set.
 var podmanFiles = map[string]string{
 	"containers.conf": `[containers]
-default_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]
+default_ulimits = ["nofile=4096:4096", "nproc=4096:4096", "core=4096:4096"]
 log_driver = "k8s-file"
 [engine]
 runtime = "runc"

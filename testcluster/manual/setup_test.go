@@ -72,11 +72,11 @@ END
 
 	// The page's statements leave nothing for setup but the restart.
 	m.run("systemctl stop mtmd")
-	m.sql(`ALTER SYSTEM RESET ALL; DROP DATABASE "Shop's ""db"""; DROP ROLE mtm;`)
-	m.sql(byHand[0])
+	m.sql(`ALTER SYSTEM RESET ALL; DROP DATABASE "Shop's ""db"""; DROP ROLE mtm, mtm_direct;`)
+	m.sql(byHand[0] + "ALTER ROLE mtm PASSWORD 'chosen';")
 	m.run(`echo 'local all postgres peer
 ` + byHand[1] + `' >/etc/postgresql/*/main/pg_hba.conf
-		sed -i '/^postgres/d' /etc/mtm/mtmd.toml; grep ^postgres /usr/local/share/mtm/mtmd.toml >>/etc/mtm/mtmd.toml`)
+		sed -i '/^postgres/d' /etc/mtm/mtmd.toml; sed -n "/^postgres/s/password=''/password=chosen/p" /usr/local/share/mtm/mtmd.toml >>/etc/mtm/mtmd.toml`)
 	out = m.run("mtmctl setup")
 	require.Contains(t, out, "--no-block mtmd")
 	require.Contains(t, out, "reload, since it has changed")
@@ -107,8 +107,9 @@ func TestSetupOnAServerInUse(t *testing.T) {
 		return "PGPASSWORD=x psql -X -h db1 -p 5433 -U " + user + " " + database + " -wc ''"
 	}
 	m.run(login("legacy", "shop"))
-	for _, refused := range [][2]string{{"dba", "shop"}, {"clerk", "shop"}, {"legacy", "crm"}} {
-		m.fails(login(refused[0], refused[1]), 2, "hba_file")
+	m.run(login("legacy", "crm")) // by the rule for TLS, as on the server
+	for _, refused := range []string{login("dba", "shop"), login("clerk", "shop"), "PGSSLMODE=disable " + login("legacy", "crm")} {
+		m.fails(refused, 2, "hba_file")
 	}
 
 	// An installation of an older release has no rules.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // place is where a sample's statement stands.

@@ -7,5 +7,5 @@
 //   - The cluster refuses the statement, no node has changed, and the sample lists that refusal.
 //   - Only the session's node has changed, and the sample is listed as local.
 //
-// See docs/testing-sql.md.
+// See docs/contributing/testing-sql.md.
 package matrix

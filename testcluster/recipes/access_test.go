@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"crypto/tls"
 	"fmt"
 	"net"
 	"net/url"
@@ -11,9 +12,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/testcluster"
 )
 
@@ -45,7 +47,7 @@ func TestRestrictWhoMayConnect(t *testing.T) {
 	s.sh("export PGUSER=dba PGPASSWORD=secret")
 
 	earlier := c.Node(1).Connect()
-	s.refused(1, "user=dba sslmode=require", "server refused TLS")
+	s.admitted(1, "user=dba sslmode=verify-full channel_binding=require sslrootcert="+filepath.Join(c.Dev().Dir(), "certs", "ca.crt"))
 	s.reloading(1, "configuration reloaded", func() { s.next() })
 	s.refused(1, "user=postgres", `no entry of the gateway's hba_file for host "127.0.0.2", user "postgres"`)
 	s.refused(1, "user=app sslmode=disable", "28000")
@@ -61,6 +63,8 @@ func TestRestrictWhoMayConnect(t *testing.T) {
 
 	s.sessionsAreVisibleAsInPgStatActivity(app)
 	s.rulesHoldOnTheLeader()
+	s.revocationHoldsOnTheLeader()
+	s.certificatesAreFollowed()
 	s.verify()
 }
 
@@ -140,7 +144,7 @@ hostssl all all 127.0.0.0/30 trust' > /etc/mtm/hba.conf
 sed -i -e '1i hba_file = "/etc/mtm/hba.conf"' -e '1i client_tls_ca = "%[2]s"' \
 	-e '1i client_tls_cert = "/etc/mtm/server.crt"' -e '1i client_tls_key = "/etc/mtm/server.key"' /etc/mtm/mtmd.toml
 # on db1
-sed -i -e '1i client_tls_ca = "%[2]s"' -e '1i client_tls_channel_binding = true' /etc/mtm/mtmd.toml`, both, filepath.Join(s.certs, "ca.crt")))
+sed -i -e '1i client_tls_ca = "%[2]s"' /etc/mtm/mtmd.toml`, both, filepath.Join(s.certs, "ca.crt")))
 	s.reloading(1, "configuration reloaded", func() { s.writeRules(1, both+"host all app,secure,weak 127.0.0.0/30 scram-sha-256") })
 	s.reloading(2, "configuration reloaded", func() { s.sh("# on db2\nsystemctl reload mtmd") })
 	s.sh("mtmctl switchover 2")
@@ -171,4 +175,40 @@ systemctl restart mtmd`)
 	s.sh("mtmctl switchover 2") // the restart may have moved the leader
 	out := s.sh(`psql -At -h db1 -p 5433 -U secure -d "channel_binding=require" -c "` + mine + `"`)
 	require.Equal(s.t, "127.0.0.1 1 t 4\n", out)
+}
+
+// revocationHoldsOnTheLeader continues rulesHoldOnTheLeader. Only the leader's PostgreSQL has the list.
+func (s accessSite) revocationHoldsOnTheLeader() {
+	files := cert.In(s.certs, "certified")
+	login := fmt.Sprintf("user=certified sslmode=require mtm.route=leader sslcert=%s sslkey=%s", files.Cert, files.Key)
+	s.admitted(1, login)
+	s.sh(fmt.Sprintf(`# on db2
+(cd %s; : > index; printf '[ca]\ndefault_ca=d\n[d]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n' > cnf
+openssl ca -config cnf -cert ca.crt -keyfile ca.key -revoke certified.crt
+openssl ca -config cnf -cert ca.crt -keyfile ca.key -gencrl) > /var/lib/postgresql/15/main/ca.crl
+chown --reference /var/lib/postgresql/15/main /var/lib/postgresql/15/main/ca.crl
+echo "ssl_crl_file = 'ca.crl'" >> /var/lib/postgresql/15/main/postgresql.auto.conf
+systemctl reload postgresql`, s.certs))
+	require.EventuallyWithT(s.t, func(t *assert.CollectT) {
+		conn, err := s.connect(1, login)
+		if err == nil {
+			_ = conn.Close(s.t.Context())
+		}
+		require.ErrorContains(t, err, "certificate is revoked")
+	}, time.Minute, 10*time.Millisecond)
+}
+
+func (s accessSite) certificatesAreFollowed() {
+	shown := func() string {
+		return s.admitted(1, "user=app").PgConn().Conn().(*tls.Conn).ConnectionState().PeerCertificates[0].Subject.CommonName
+	}
+	s.sh(fmt.Sprintf("# on db1\ncp %s/db2.crt /etc/mtm/server.crt", s.certs))
+	require.Equal(s.t, "db1", shown())
+	own := cert.In(filepath.Join(s.c.Dev().Dir(), "certs"), "node-2")
+	s.sh(fmt.Sprintf("cp %s %[1]s.kept; echo half > %[1]s", own.Cert))
+	out := s.sh("mtmctl check || true")
+	require.Regexp(s.t, `node 1: cannot load the certificate in client_tls_cert: \S*server.crt`, out)
+	require.Regexp(s.t, `node 2: cannot load its certificate: .*node-2.crt`, out)
+	s.sh(fmt.Sprintf("mv %s.kept %[1]s\n# on db1\ncp %s/db2.key /etc/mtm/server.key", own.Cert, s.certs))
+	require.Equal(s.t, "db2", shown())
 }

@@ -63,7 +63,8 @@ func settingsReachAnAbsentNode(m *recipe) {
 
 func changesByHandAreNamed(m *recipe) {
 	m.sh("mtmctl switchover 2")
-	requireExit(m, `PGOPTIONS="-c mtm.route=leader" psql -h db1 -p 5433 -c "ALTER SYSTEM SET timezone = 'Europe/Rome'"`, 0, "has changed only node 2")
+	requireExit(m, `PGOPTIONS="-c mtm.route=leader" psql -h db1 -p 5433 -c "ALTER SYSTEM RESET geqo_effort"`, 0, "has changed only node 2")
+	m.sh(`psql -h db2 -p 5432 -c "ALTER SYSTEM SET timezone = 'Europe/Rome'"`)
 	requireExit(m, `psql -h db2 -p 5433 template1 -c "ALTER SYSTEM SET fsync = off"`, 0, "mtmctl config")
 	m.sh(`psql -h db2 -p 5432 -c "ALTER SYSTEM SET wal_level = replica" -c "ALTER SYSTEM SET app.key = hunter3" -c "SELECT pg_reload_conf()"`)
 	out := awaitOutput(m, "mtmctl status", "TimeZone: 'Asia/Tokyo' on nodes 1", "differ in the setting app.key", "fsync = off",

@@ -103,7 +103,7 @@ func TestDatabasesOutliveInterruptions(t *testing.T) {
 	for host, plan := range map[string]string{"db2": `includes   database "crm"\n  roll back  mtm-1-`, "db3": `roll back  mtm-1-.* in database "crm"`} {
 		in := fmt.Sprintf("-h %s -p 5432 -d crm", host)
 		require.Equal(t, "1", m.ask(fmt.Sprintf("-h %s -p 5432", host), "SELECT count(*) FROM pg_prepared_xacts"))
-		require.Regexp(t, plan, m.sh(fmt.Sprintf("mtmctl finish-restore --url 'host=%s port=5432' --yes", host)))
+		require.Regexp(t, plan, m.sh(fmt.Sprintf("mtmctl finish-restore --url 'host=%s port=5432' --yes --accept-missing-commits", host)))
 		require.Equal(t, "0|t", m.ask(in, "SELECT count(*), to_regnamespace('mtm') IS NULL FROM pg_prepared_xacts"))
 		require.Equal(t, "t", m.ask(in, "INSERT INTO contacts DEFAULT VALUES RETURNING (SELECT count(*) > 0 FROM contacts)"))
 	}

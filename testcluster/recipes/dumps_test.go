@@ -26,7 +26,7 @@ func TestMoveInAndRestore(t *testing.T) {
 	m, dumps := openShell(t, c), sectionsOf(t, "dumps.md")
 	m.blocks = slices.Concat(sectionsOf(t, "migrate.md")["From a hosted server"], dumps["A whole server"], dumps["One database"])
 	m.replace("host=old.example.com user=admin password=secret", "host=127.0.0.1 user=postgres port="+m.port(c.Node(3).PgURL()))
-	m.replace("--all-databases --cluster shop --cert-dir certs", "--cluster dev") // it opts in later
+	m.replace("--cluster shop --cert-dir certs", "--all-databases=false --cluster dev") // it opts in later
 	m.replace("--cert-dir certs", "")
 
 	moveInBySubscription(m)

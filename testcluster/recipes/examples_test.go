@@ -12,12 +12,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 	"mtm/testcluster"
 )
 
 // sqlPages are the pages whose sql blocks are run. Each page has a database of its own, in which its blocks run from top to bottom.
-var sqlPages = strings.Fields(`applications change-feeds databases ddl functions locks one-writer rare-cases roles sequences sessions sql
+var sqlPages = strings.Fields(`applications change-feeds databases ddl functions locks one-writer retries roles sequences sessions
 	sql-functions tables transactions`)
 
 // Three comments in a block have a meaning:

@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/backups"
+	"mtm/admin/backups"
 	"mtm/testcluster"
 )
 

@@ -101,7 +101,7 @@ func TestPoolsLeaveAnExcludedNode(t *testing.T) {
 	t.Parallel()
 	balancer := privateLoopback()
 	c := startShop(t, testcluster.Options{
-		HBA: []string{"host all app all scram-sha-256"}, MtmdSettings: []string{fmt.Sprintf("proxy_from=%q", balancer)},
+		HBA: []string{"host all app 127.0.0.1/32 scram-sha-256"}, MtmdSettings: []string{fmt.Sprintf("proxy_from=%q", balancer)},
 	})
 	m := openShell(t, c)
 	c.Node(1).Psql("CREATE ROLE app LOGIN PASSWORD 'its own'; CREATE TABLE visits (node int); GRANT ALL ON visits TO app")

@@ -36,7 +36,7 @@ func TestFreshCopy(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop"})
 	m, n := openRecipe(t, c, "Give a node a fresh copy"), c.Node(3)
-	n.Psql("CREATE UNLOGGED TABLE scratch (a int)")
+	n.Psql("CREATE TABLE scratch (a int); SELECT mtm.make_table_local('scratch')")
 	load := startTickets(t, c)
 	loose := load.runAhead(3)
 	n.KillMtmd()

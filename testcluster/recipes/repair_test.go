@@ -16,9 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
-	"mtm/internal/base/testsize"
+	"mtm/admin"
+	"mtm/internal/network/cert"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/testcluster"
@@ -122,8 +122,8 @@ func damageEveryKind(t *testing.T, c *testcluster.Cluster) {
 	bypass(t, c.Node(2), repairDamage)
 	bypass(t, c.Node(3), "UPDATE orders SET note = 'other' WHERE id = 5")
 	// A node decodes its WAL in order, so after a commit through its gateway it has recorded the incident.
-	c.Node(2).Psql(repairTriggers)
-	c.Node(3).Psql("COMMENT ON TABLE orders IS 'damaged'")
+	c.AsOperator().Node(2).Psql(repairTriggers)
+	c.AsOperator().Node(3).Psql("COMMENT ON TABLE orders IS 'damaged'")
 }
 
 func TestRepairRowsThatDiffer(t *testing.T) {
@@ -144,7 +144,7 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 		require.Contains(t, out, want)
 	}
 	require.NotContains(t, out, "node 3, table public.bag")
-	require.Equal(t, "stray", strings.TrimSpace(c.Node(2).Psql("SELECT note FROM orders WHERE id = 9")))
+	require.Equal(t, "stray", strings.TrimSpace(c.AsOperator().Node(2).Psql("SELECT note FROM orders WHERE id = 9")))
 	waitForIncidents(m)
 
 	m.answer = "yes\n"
@@ -181,7 +181,7 @@ func (s overtakenSource) Rows(ctx context.Context, ctids []string) ([][]byte, er
 func repairBehindCommits(t *testing.T, c *testcluster.Cluster) {
 	c.Node(1).Psql("CREATE TABLE raced (id int PRIMARY KEY, v text); INSERT INTO raced VALUES (1, 'right'), (2, 'right')")
 	bypass(t, c.Node(2), "UPDATE raced SET v = 'wrong'")
-	node := func(id int) *rowsync.Node { return logrep.NewRowSync(logrep.Config{DSN: c.Node(id).PgURL()}) }
+	node := func(id int) *rowsync.Node { return rowsync.New(logrep.Config{DSN: c.Node(id).PgURL()}) }
 	overtake := sync.OnceFunc(func() { c.Node(3).Psql("DELETE FROM raced WHERE id = 1") })
 	done, err := node(2).Repair(t.Context(), rowsync.Job{
 		Table: "public.raced", Progress: func(rowsync.Counts) {},
@@ -191,7 +191,7 @@ func repairBehindCommits(t *testing.T, c *testcluster.Cluster) {
 		},
 	})
 	require.NoError(t, err)
-	require.Equal(t, "2|right", strings.TrimSpace(c.Node(2).Psql("TABLE raced")))
+	require.Equal(t, "2|right", strings.TrimSpace(c.AsOperator().Node(2).Psql("TABLE raced")))
 	require.Equal(t, rowsync.Counts{Updated: 1}, done)
 }
 
@@ -203,7 +203,7 @@ func repairUnderLoad(t *testing.T, c *testcluster.Cluster, m *recipe, rows int) 
 	var added, deleted, commits atomic.Int64
 	var stop atomic.Bool
 	var clients errgroup.Group
-	for _, n := range c.Nodes() {
+	for _, n := range c.AsOperator().Nodes() { // node 2 is quarantined
 		conn := n.Connect()
 		clients.Go(func() error {
 			next := n.ID // each deletes its own rows, from the lower half
@@ -247,7 +247,7 @@ func repairUnderLoad(t *testing.T, c *testcluster.Cluster, m *recipe, rows int) 
 	require.Contains(t, []int{0, 6}, code)
 	require.Contains(t, out, "node 2, table public.ledger: 100 inserted, 0 updated, 0 deleted")
 	require.NotContains(t, out, "node 3, table")
-	for _, n := range c.Nodes() {
+	for _, n := range c.AsOperator().Nodes() {
 		require.Equal(t, fmt.Sprintf("%d|%d|%[2]d", int64(rows)+101-deleted.Load(), added.Load()),
 			strings.TrimSpace(n.Psql("SELECT count(*), sum(n), (SELECT sum(id) FROM ledger) FROM counters")), "node %d", n.ID)
 	}
@@ -319,7 +319,7 @@ func TestRepairHardCases(t *testing.T) {
 	})
 	step("a transaction is open on the table", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
 		bypass(t, c.Node(2), "DELETE FROM ring WHERE id = 1")
-		open, err := c.Node(2).Connect().Begin(t.Context())
+		open, err := c.AsOperator().Node(2).Connect().Begin(t.Context())
 		require.NoError(t, err)
 		_, err = open.Exec(t.Context(), "DELETE FROM ring WHERE id = 2")
 		require.NoError(t, err)

@@ -32,12 +32,11 @@ func TestRestartANode(t *testing.T) {
 	require.Equal(t, []int{1, 2}, pendingRestart(m))
 	for _, id := range []string{"1", "2"} {
 		load.awaitCommits()
-		block := strings.NewReplacer("drain 3", "drain "+id, "db3", "db"+id).Replace(config.blocks[1])
-		out := m.sh(block)
+		block := strings.NewReplacer("drain 3", "drain "+id, "db3", "db"+id).Replace(m.blocks[0])
+		out := m.sh(block + "mtmctl config show max_connections")
 		require.NotContains(t, out, "warning: ")
 		require.Regexp(t, "max_connections +"+id+" +400", out)
 	}
-	config.ran++
 	require.Empty(t, pendingRestart(m))
 	require.Regexp(t, "(?s)3 +64MB +node.*3 +16MB +cluster", config.next())
 	require.Contains(t, m.next(), "node 2 is online")
@@ -57,10 +56,14 @@ func TestDrainOnStopWithAReferee(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true, NoInit: true, MtmdSettings: []string{`drain_on_stop="20s"`}})
 	m := openShell(t, c)
 	m.sh(`psql -h db2 -p 5433 -c "SELECT mtm.init_cluster('db2:7433', '{db1:7433}')"`)
+	awaitReferee := func(node string) {
+		require.Eventually(t, func() bool { _, code := m.try("mtmctl drain --dry-run " + node); return code == 0 }, time.Minute, 100*time.Millisecond)
+	}
 	load := startRestartLoad(m)
+	awaitReferee("1")
 	m.sh("# on db1\nsystemctl restart mtmd\nmtmctl wait online")
 	load.awaitCommits()
-	require.Eventually(t, func() bool { _, code := m.try("mtmctl drain 2 --dry-run"); return code == 0 }, time.Minute, 100*time.Millisecond)
+	awaitReferee("2")
 	require.NotContains(t, m.sh("mtmctl drain 2"), "warning")
 	load.awaitCommits()
 	m.sh("mtmctl drain 2 --undo")

@@ -12,7 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/admin/overview"
+	"mtm/internal/network/cert"
 	"mtm/testcluster"
 )
 
@@ -196,9 +197,17 @@ func TestStatusNamesRareCauses(t *testing.T) {
 	m.sh("mtmctl wait healthy")
 
 	m.sh(`cp -a "$MTM_CERT_DIR" good; mtmctl cert init --dir other --cluster dev; mtmctl cert issue --dir other --node 3; cp other/node-3.* "$MTM_CERT_DIR"`)
+	m.awaitOutput("mtmctl check", 1, "3 of 3 nodes serve; node 3: cannot load its certificate: .*unknown authority")
+	m.sh(`cp good/node-3.* "$MTM_CERT_DIR"; mtmctl wait healthy`)
+
+	other := cert.In(filepath.Join(m.dir, "other"), "node-3") // mtmd starts only if it has their authority too
+	c.Node(3).StopMtmd()
+	c.Node(3).LaunchMtmd("MTM_TLS_CA="+other.CA, "MTM_TLS_CERT="+other.Cert, "MTM_TLS_KEY="+other.Key)
 	m.awaitOutput("mtmctl check", 1, "node 3: .*its certificate is refused .*unknown authority")
 	m.awaitOutput("mtmctl crosscheck", 3, "node 1 does not reach node 3 .*its certificate is refused")
-	m.sh(`cp good/node-3.* "$MTM_CERT_DIR"; mtmctl wait healthy`)
+	c.Node(3).KillMtmd()
+	c.Node(3).StartMtmd()
+	m.sh("mtmctl wait healthy")
 
 	m.sh("mtmctl drop-node 3")
 	m.awaitOutput("mtmctl status", 0, "node 3: This node was dropped")
@@ -206,19 +215,4 @@ func TestStatusNamesRareCauses(t *testing.T) {
 	m.awaitOutput("mtmctl check", 0, "^MTM OK - 2 of 2 nodes serve")
 	require.Contains(t, m.sh("mtmctl events --of 1 --kind membership"), "node 3 was dropped")
 	m.verify(1, 2)
-}
-
-func TestStatusOfAnOlderRelease(t *testing.T) {
-	testcluster.Long(t)
-	t.Parallel()
-	dir, err := testcluster.BuildRelease(t.Context(), testcluster.FirstRelease)
-	require.NoError(t, err)
-	c := testcluster.Start(t, testcluster.Options{Mtmd: filepath.Join(dir, "mtmd"), NoInit: true})
-	m := openShell(t, c)
-	m.sh(fmt.Sprintf("%s/mtmctl init-cluster --dev %s --cluster %s", dir, c.Dev().Dir(), c.Dev().Name()))
-	m.sh("mtmctl wait healthy")
-	require.Regexp(t, `(?m)^3 +online `, m.sh("mtmctl status"))
-	require.Contains(t, m.sh("mtmctl status --node 1=db1:7433"), "node 2: it was not asked, but is connected to node 1")
-	m.awaitOutput("mtmctl events", 1, "too old")
-	m.awaitOutput("mtmctl crosscheck", 3, "too old")
 }

@@ -17,13 +17,13 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-// TestTools runs other people's programs as the manual says, on one cluster. docs/testing-clusters.md lists the tools that have tests elsewhere.
+// TestTools runs other people's programs as the manual says, on one cluster. docs/contributing/testing-clusters.md lists the tools that have tests elsewhere.
 func TestTools(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	directory := privateLoopback()
 	o := testcluster.Options{NoProxy: true, HBA: []string{
-		fmt.Sprintf(`host all clerk all ldap ldapserver=%s ldapport=3890 ldapprefix="cn=" ldapsuffix=",cn=shop"`, directory),
+		fmt.Sprintf(`host all clerk 127.0.0.1/32 ldap ldapserver=%s ldapport=3890 ldapprefix="cn=" ldapsuffix=",cn=shop"`, directory),
 	}}
 	if hasExtension("pg_cron") {
 		o.Settings = []string{"shared_preload_libraries=pg_cron", "cron.database_name=cron"}
@@ -135,7 +135,7 @@ func useRails(m *recipe) {
 func usePgQ(m *recipe) {
 	m.needs("PgQ", hasExtension("pgq"))
 	queue := m.c.Node(2)
-	outbox, move, _ := strings.Cut(m.blockWith("rare-cases.md", "pgq.insert_event"), "\n")
+	outbox, move, _ := strings.Cut(m.blockWith("change-feeds.md", "pgq.insert_event"), "\n")
 	queue.Psql("CREATE EXTENSION pgq; GRANT pgq_admin TO app; SELECT pgq.create_queue('q'); SELECT pgq.register_consumer('q', 'c');" +
 		"SELECT pgq.set_queue_config('q', 'ticker_max_lag', '0.2 s'); SET ROLE app;" + outbox)
 	m.serve("pgqd", m.write("pgqd.ini", fmt.Sprintf(

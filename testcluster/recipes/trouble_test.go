@@ -109,7 +109,8 @@ func clearedIncident(t *testing.T, c *testcluster.Cluster, m *recipe) {
 
 func onlyCopy(t *testing.T, c *testcluster.Cluster, m *recipe) {
 	n := c.Node(3)
-	n.Psql("CREATE UNLOGGED TABLE scratch (a int); CREATE UNLOGGED TABLE emptied (a int)")
+	n.Psql("CREATE TABLE scratch (a int); CREATE TABLE emptied (a int); SELECT mtm.make_table_local('scratch'), mtm.make_table_local('emptied')")
+	n.Psql("ALTER TABLE scratch SET UNLOGGED")
 	n.Psql("INSERT INTO emptied VALUES (1); DELETE FROM emptied")
 	m.awaitOutput("mtmctl reinit 3 --dry-run", 0, "plan:")
 	n.Psql("INSERT INTO scratch VALUES (1)")
@@ -117,7 +118,7 @@ func onlyCopy(t *testing.T, c *testcluster.Cluster, m *recipe) {
 	bypass(t, n, "SELECT lo_from_bytea(0, 'contract')")
 	out := m.awaitOutput("mtmctl reinit 3 --yes", 4, `(?s)bypassed.*unlogged tables public.scratch\n.*--discard-local-data`)
 	require.NotContains(t, out, "public.emptied")
-	require.Equal(t, "1", n.Psql("SELECT count(*) FROM pg_largeobject_metadata"))
+	require.Equal(t, "1", c.AsOperator().Node(3).Psql("SELECT count(*) FROM pg_largeobject_metadata"))
 	m.awaitOutput("mtmctl reinit 3 --yes --discard-local-data", 0, "node 3 has a fresh copy")
 	require.Equal(t, "0", n.Psql("SELECT count(*) FROM pg_largeobject_metadata"))
 }

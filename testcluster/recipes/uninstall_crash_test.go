@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/uninstall"
+	"mtm/admin"
+	"mtm/operator/uninstall"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )
@@ -61,9 +61,7 @@ func TestUninstallContinuesAfterAFailureAtEachStep(t *testing.T) {
 	for _, step := range []string{"hold", "forget", "settle", "remove"} {
 		var servers []uninstall.Server
 		for _, n := range nodes {
-			conn, ok := n.Admin.(*admin.Conn)
-			require.True(t, ok)
-			servers = append(servers, uninstall.Server{Name: n.Peer, Uninstaller: conn.Uninstaller()})
+			servers = append(servers, uninstall.Server{Name: n.Peer, Uninstaller: n.Admin.Uninstaller()})
 		}
 		servers[0].Uninstaller = cutOff{servers[0].Uninstaller, step}
 		plan, err := uninstall.NewPlan(t.Context(), servers, uninstall.Options{Decisions: schema.Decisions{Commit: []string{"xa"}}, Progress: func(string) {}})
@@ -79,6 +77,6 @@ func TestUninstallContinuesAfterAFailureAtEachStep(t *testing.T) {
 	for id := 1; id <= 3; id++ {
 		m.requirePlain(id, want)
 	}
-	require.Equal(t, "2|2051", m.ask("-h db1 -p 5432", "SELECT count(*), nextval('tickets') FROM orders"))
+	require.Equal(t, "2|3", m.ask("-h db1 -p 5432", "SELECT count(*), nextval('tickets') FROM orders"))
 	m.sh("mtmctl verify --url 'host=db1 port=5432' --url 'host=db2 port=5432' --url 'host=db3 port=5432'")
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/internal/base/testsize"
+	"mtm/admin"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -43,7 +43,7 @@ const addSchema = `
 	SET TimeZone = 'America/Denver'; CREATE TABLE sale AS SELECT generate_series(timestamptz '2020-01-01', '2020-01-02', '1 hour') AS at;
 	CREATE INDEX ON sale (day_of(at)); ALTER TABLE sale OWNER TO clerk; RESET TimeZone;
 	CREATE UNLOGGED TABLE scratch (x int);
-	CREATE SEQUENCE few MAXVALUE 5; SELECT nextval('few');
+	CREATE SEQUENCE few MAXVALUE 5; CREATE SEQUENCE young; SELECT nextval('few'), nextval('young'), setval('shop.t_id_seq', (SELECT max(id) + 1600 FROM shop.t));
 	CREATE PUBLICATION theirs FOR TABLE keyless; CREATE PUBLICATION everything FOR ALL TABLES;
 	CREATE VIEW seen AS SELECT * FROM shop.t; GRANT SELECT ON seen TO staff;
 	CREATE TABLE child (id int PRIMARY KEY, t int REFERENCES shop.t); INSERT INTO child VALUES (1, 1);
@@ -105,6 +105,7 @@ func TestNodesAreAdded(t *testing.T) {
 			return db.QueryRow(t.Context(), `INSERT INTO shop.t (v) VALUES ('from the new node') RETURNING id`).Scan(&id)
 		})
 		require.Equal(t, node, 1+(id-1)%16, "its own class of numbers")
+		require.Equal(t, node-2, one[int](t, c.Node(node).Connect(), "SELECT nextval('young')"), "it takes the first values over")
 		require.Greater(t, one[int](t, c.Node(node).Connect(), "INSERT INTO ascending DEFAULT VALUES RETURNING id"), 5000)
 		execSQL(t, c.Node(1).Connect(), fmt.Sprintf("INSERT INTO ascending VALUES (%d)", 10000*node))
 		require.Greater(t, one[int](t, c.Node(node).Connect(), "INSERT INTO ascending DEFAULT VALUES RETURNING id"), 10000*node)
@@ -298,6 +299,17 @@ func TestNewNodeIsComparedWithAMember(t *testing.T) {
 	out, code = mtmctl(t, "resume", "--dev", c.Dev().Dir())
 	require.NotZero(t, code, out)
 	c.Node(2).WaitStatus("online")
+}
+
+// TestAddNodeInSQLAcceptsASettingThatMtmctlManages: the node that runs mtm.add_node() asks itself which settings the new one will get.
+func TestAddNodeInSQLAcceptsASettingThatMtmctlManages(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true})
+	operate(t, c, "config", "set", "bytea_output=escape")
+	id, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{NoJoin: true})
+	require.NoError(t, err)
+	require.Equal(t, id, one[int](t, c.Node(1).Connect(), "SELECT mtm.add_node($1)", "3="+c.Node(id).Info().Peer))
 }
 
 // addTwice adds node id, whose PostgreSQL db is connected to. Who asks for it goes when the copy is complete, and asks again before the node serves.

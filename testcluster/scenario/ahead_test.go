@@ -312,20 +312,3 @@ func aheadOriginKilled(x *largeTxn) {
 	x.c.WaitOnline()
 	x.requireRows(1)
 }
-
-// TestEarlyStartBesideAnOldNode: a node of release 0.1.0 gets a large transaction at its commit.
-func TestEarlyStartBesideAnOldNode(t *testing.T) {
-	testcluster.Long(t)
-	t.Parallel()
-	u := startRelease(t, testcluster.FirstRelease)
-	require.NoError(t, u.c.Dev().UseMtmd(t.Context(), u.mtmd))
-	for id := 1; id <= 2; id++ {
-		u.c.Node(id).StopMtmd()
-		u.c.Node(id).StartMtmd()
-		whole(t, u.c)
-	}
-	x := newLargeTxn(t, u.c, "mixed")
-	x.load(2)
-	x.commit(aheadRows + 1)
-	x.ended([]int{2}, apply.AheadAdopted)
-}

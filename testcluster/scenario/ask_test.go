@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -47,7 +47,7 @@ func outcomesAreAsked(t *testing.T, c *testcluster.Cluster) {
 	}
 	check()
 	// What changes nothing that is replicated leaves nothing in a journal: its outcome is forgotten, and with it that of all before it.
-	execSQL(t, db, "CREATE UNLOGGED TABLE asked_local (id int)")
+	execSQL(t, db, "CREATE TABLE asked_local (id int); SELECT mtm.make_table_local('asked_local')")
 	execSQL(t, db, "INSERT INTO asked_local VALUES (1)")
 	here := one[string](t, db, "SELECT mtm.last_gid()")
 	await(t, c, "that it is forgotten", func() error {
@@ -63,6 +63,7 @@ func outcomesAreAsked(t *testing.T, c *testcluster.Cluster) {
 		return nil
 	})
 	check()
+	execSQL(t, db, "DROP TABLE asked_local")
 }
 
 // leftInDoubt: with the origin and another node gone, a transaction is in doubt on the third, which says so; it is ended when they return,

@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/network/cert"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -188,10 +188,10 @@ func halfWay(t *testing.T, c *testcluster.Cluster, before []string) {
 	nodes, done, err := c.Dev().AdminNodes()
 	require.NoError(t, err)
 	defer done()
-	all, err := admin.Precheck(t.Context(), c.Dev().Name(), nodes)
-	require.NoError(t, err, admin.Failed(all))
+	all, err := lifecycle.Precheck(t.Context(), c.Dev().Name(), nodes)
+	require.NoError(t, err, lifecycle.Failed(all))
 	c.Node(3).KillMtmd()
-	err = admin.Init(t.Context(), c.Dev().Name(), nodes)
+	err = lifecycle.Init(t.Context(), c.Dev().Name(), nodes)
 	require.ErrorContains(t, err, "node 3")
 	require.ErrorContains(t, err, "could not be made part of the cluster")
 	require.Equal(t, before, catalogs(t, c))
@@ -271,6 +271,14 @@ func forge(t *testing.T, cfg *pgx.ConnConfig, change func([]byte) []byte) string
 		}
 	}()
 	return fmt.Sprintf("postgres://%s@%s/%s", cfg.User, l.Addr(), cfg.Database)
+}
+
+func TestInitClusterRefusesAnOpenGateway(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 1, NoInit: true, NoProxy: true, Socket: true, HBA: []string{"host all dba 127.0.0.1/32 reject"}})
+	out, code := mtmctl(t, "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name())
+	require.Equal(t, 4, code, out)
+	requireFailure(t, out, 1, "gateway_rules", "has the method reject", "hba_file")
 }
 
 // TestWrongConfigurationIsRefused proves that mtmd names the setting that is wrong and how to mend it, with exit code 2, and

@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 

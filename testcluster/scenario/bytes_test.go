@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -30,9 +30,10 @@ func TestAnyBytes(t *testing.T) {
 	execSQL(t, c.Node(1).Connect(), "CREATE DATABASE catalog")
 	other := c.In("catalog")
 
+	c.Node(3).KillMtmd()
+	awaitWithout(c.Node(2), c.Node(3))
 	listener := c.Node(2).Connect()
 	execSQL(t, listener, notUTF8("LISTEN c§"))
-	c.Node(3).KillMtmd()
 	for _, database := range []*testcluster.Cluster{c, other} {
 		database.Node(1).Psql(notUTF8(string(script)))
 	}

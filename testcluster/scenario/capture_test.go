@@ -23,7 +23,7 @@ func TestCaptureFaults(t *testing.T) {
 		run  func(*testing.T, *testcluster.Cluster)
 	}{
 		{"invalid bytes", invalidBytes}, {"a client's origin", clientOrigin}, {"slot and publication dropped", slotAndPublicationDropped},
-		{"an endless cursor at COMMIT", endlessCursor},
+		{"the progress of a client's origin", originProgress},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			c := c.For(t)
@@ -103,21 +103,16 @@ func slotAndPublicationDropped(t *testing.T, c *testcluster.Cluster) {
 	awaitNewSlot(t, c, pg, before)
 }
 
-func endlessCursor(t *testing.T, c *testcluster.Cluster) {
-	n := c.Node(1)
-	pg, db, other := n.ConnectPg(), n.Connect(), n.Connect()
-	execSQL(t, db, "BEGIN; INSERT INTO captured (v) VALUES ('with a cursor'); DECLARE c CURSOR WITH HOLD FOR SELECT pg_sleep(1000)")
-	committed := make(chan error, 1)
-	go func() { committed <- errOf(db.Exec(t.Context(), "COMMIT")) }()
-	await(t, c, "the cursor to run", func() error {
-		if one[int](t, pg, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == 0 {
-			return errors.New("it does not")
-		}
-		return nil
-	})
-	execSQL(t, other, "INSERT INTO captured (v) VALUES ('beside the cursor')")
-	require.NoError(t, <-committed)
-	require.Equal(t, 2, one[int](t, c.Node(2).Connect(), "SELECT count(*) FROM captured WHERE v LIKE '% cursor'"))
+// emitUnseen has an ordinary role emit messages, as the only writes of their transactions, by code that no statement names.
+func emitUnseen(t *testing.T, db *pgx.Conn, emit func(content string) string) {
+	execAll(t, db, "CREATE ROLE sender; GRANT CREATE ON SCHEMA public TO sender", "SET SESSION AUTHORIZATION sender",
+		`CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_logical_emit_message(true, ''outbox'', TG_ARGV[0]); RETURN NULL; END';
+		CREATE FUNCTION run(text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; END';
+		CREATE TABLE watched (id int PRIMARY KEY); CREATE TRIGGER tell AFTER UPDATE ON watched EXECUTE FUNCTION tell('trigger');
+		CREATE VIEW outgoing AS SELECT 1 AS id; CREATE TRIGGER tell INSTEAD OF INSERT ON outgoing FOR EACH ROW EXECUTE FUNCTION tell('view')`,
+		"UPDATE watched SET id = 1", "INSERT INTO outgoing VALUES (1)")
+	execSQL(t, db, "SELECT run($1)", "SELECT "+emit("dynamic"))
+	execAll(t, db, "CREATE FUNCTION pg_temp.own() RETURNS pg_lsn LANGUAGE sql RETURN "+emit("private"), "SELECT pg_temp.own()")
 }
 
 // TestClientMessages: a consumer on any node gets each of a client's messages once, whatever else its transaction did.
@@ -144,9 +139,11 @@ func TestClientMessages(t *testing.T) {
 	execSQL(t, db, "SELECT publish()")
 	execSQL(t, db, "CREATE TEMP TABLE scratch (a int)")
 	execSQL(t, db, "BEGIN; INSERT INTO scratch VALUES (1); SELECT "+emit("temporary")+"; COMMIT")
+	emitUnseen(t, c.Node(1).Connect(), emit)
+	execSQL(t, db, "SELECT run($1)", "INSERT INTO scratch SELECT 1 FROM "+emit("beside"))
 	for _, pg := range consumers {
 		got := one[[]string](t, pg, "SELECT array_agg(split_part(data, 'content:', 2)) FROM pg_logical_slot_get_changes('outbox', NULL, NULL) WHERE data ~ 'prefix: outbox'")
-		require.Equal(t, "rows alone bound block do function temporary", strings.Join(got, " "))
+		require.Equal(t, "rows alone bound block do function temporary trigger view dynamic private beside", strings.Join(got, " "))
 	}
 	requireNoViewRowsInFeeds(t, db, consumers)
 	requireOriginFiltersAreNamed(t, c.Node(2))

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -22,7 +22,8 @@ const catalogObjects = `CREATE ROLE somebody LOGIN; CREATE ROLE idle; CREATE ROL
 	CREATE TYPE state AS ENUM ('old'); CREATE TABLE t (id int PRIMARY KEY, up int REFERENCES t, note text); GRANT ALL ON t TO somebody;
 	CREATE TABLE theirs (id int PRIMARY KEY); ALTER TABLE theirs OWNER TO somebody;
 	CREATE FUNCTION coded() RETURNS int RETURN 1; ALTER FUNCTION coded OWNER TO coder;
-	CREATE UNLOGGED TABLE scratch (id serial PRIMARY KEY, note text); CREATE TABLE written (id serial PRIMARY KEY); GRANT ALL ON written, written_id_seq TO somebody;
+	CREATE TABLE scratch (id serial PRIMARY KEY, note text); SELECT mtm.make_table_local('scratch'); ALTER TABLE scratch SET UNLOGGED;
+	CREATE TABLE written (id serial PRIMARY KEY); GRANT ALL ON written, written_id_seq TO somebody;
 	CREATE FUNCTION run(text) RETURNS int LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; RETURN 1; END';
 	CREATE FUNCTION noop() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; CREATE EVENT TRIGGER theirs ON table_rewrite EXECUTE FUNCTION noop();
 	CREATE FUNCTION run_note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE NEW.note; RETURN NULL; END';
@@ -114,6 +115,19 @@ func temporaryObjectsKeepNoDDL(k catalogClient) {
 	} {
 		assert.ErrorContains(k.t, k.session(nil, "CREATE TEMP SEQUENCE s", sql), "cannot depend on temporary", sql)
 	}
+	const temporary = "CREATE TEMP SEQUENCE s; CREATE FUNCTION pg_temp.one() RETURNS int RETURN 1"
+	owner := catalogClient{t: k.t, c: k.c, role: "somebody"}
+	for _, sql := range []string{
+		`ALTER TABLE theirs ADD n int DEFAULT pg_temp.one()`,
+		`ALTER TABLE theirs ALTER id SET DEFAULT pg_temp.one()`,
+		`ALTER TABLE theirs ALTER id SET DEFAULT nextval('s')`,
+		`CREATE TABLE numbered (n int DEFAULT nextval('s'))`,
+	} {
+		assert.ErrorContains(k.t, owner.session(nil, temporary, sql), "cannot depend on temporary", sql)
+		assert.ErrorContains(k.t, owner.session(nil, temporary, inFunction(sql)), "cannot depend on temporary", sql)
+		assert.Error(k.t, owner.session(nil, temporary, "BEGIN", sql, "PREPARE TRANSACTION 'default'"), sql)
+	}
+	assert.NoError(k.t, owner.session(nil, temporary, "CREATE TEMP TABLE numbered (n int DEFAULT nextval('s'))"))
 	assert.NoError(k.t, k.session(nil, "CREATE TEMP TABLE own (a int)", "CREATE DOMAIN of_own AS own", "CREATE FUNCTION takes(own) RETURNS int RETURN 1"))
 
 	for _, sql := range []string{

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 
@@ -39,8 +39,9 @@ func checkQueries(t *testing.T, c *testcluster.Cluster) {
 	require.True(t, same("  SELECT id FROM accounts ORDER BY random() ; -- in any order"))
 	require.True(t, same("TABLE accounts"))
 	require.True(t, same("SELECT WHERE false"))
+	execSQL(t, db, "CREATE TABLE own (id int, q text); SELECT mtm.make_table_local('own')")
 	for _, n := range c.Nodes() { // rows that each node has for itself
-		execSQL(t, n.Connect(), fmt.Sprintf("CREATE UNLOGGED TABLE IF NOT EXISTS own (id int, q text); INSERT INTO own SELECT g, 'ä' FROM generate_series(1, 2000 + %d / 2) g", n.ID))
+		execSQL(t, n.Connect(), fmt.Sprintf("INSERT INTO own SELECT g, 'ä' FROM generate_series(1, 2000 + %d / 2) g", n.ID))
 	}
 	require.False(t, same("SELECT id AS q FROM own"))
 	require.Equal(t, []string{"the number of occurrences of row (2001) differs: node 2: 1, node 1: 0, node 3: 1"}, warnings)

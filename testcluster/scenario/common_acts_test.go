@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )

@@ -22,6 +22,9 @@ var operatorActs = map[string]func(task){
 	"The warning <word> of <nodes> has the cause and the remedy":                       noAct,
 	"See mtmctl status":                                                                noAct,
 	"Connect to another node, and see mtmctl status":                                   noAct,
+	"Retry the transaction":                                                            noAct,
+	"Short transactions conflict less often":                                           noAct,
+	"With mtm.turns = strict, transactions wait longer for each other":                 noAct,
 	"Try again":                     noAct,
 	"<word> shows who has the turn": noAct,
 	"Over slow links, use one writer, or set mtm.turns = off for programs that retry": noAct, // it only makes writes faster

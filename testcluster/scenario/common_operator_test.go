@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 	"mtm/testcluster"
 )
 

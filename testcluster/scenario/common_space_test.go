@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
+	"mtm/internal/testutil/testpg"
 	"mtm/testcluster"
 )
 

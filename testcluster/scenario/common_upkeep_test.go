@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/testcluster"
 )
 

@@ -22,8 +22,16 @@ func TestEveryDatabaseThatRunsIsCopied(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	execAll(t, c.Node(1).Connect(), strings.Split(hardToCopy, "\n\n")...)
+	onNode3 := func(sql string) {
+		db := c.In("template1").Node(3).ConnectPg()
+		execSQL(t, db, sql)
+		require.NoError(t, db.Close(t.Context()))
+	}
+	onNode3("CREATE ROLE dropped LOGIN") // as if the node had been away when the others dropped it
 
 	out := operate(t, c, "reinit", "3", "--yes")
+	require.Equal(t, "f", c.Node(3).Psql("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'dropped'"))
+	onNode3("DROP ROLE dropped")
 	require.Contains(t, out, `copying node 1: warning: the functions of unique index "public"."changed_key" give equal keys`)
 	require.Contains(t, out, "copying node 1: warning: rows of table public.parted_orphans violate its foreign key")
 

@@ -14,7 +14,8 @@ import (
 func TestDamagedDefinitionsAreMendedInPlace(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	runDamageSteps(t, testcluster.Options{}, definitionsOfEveryKind, rolesAndTheDatabase, rowsAndDefinitionsNeedEachOther, aLargeIndexIsMissing, onlyWhatACopyCuresIsCopied)
+	runDamageSteps(t, testcluster.Options{}, definitionsOfEveryKind, rolesAndTheDatabase, rowsAndDefinitionsNeedEachOther, applyKnowsWhatWasMended,
+		aLargeIndexIsMissing, onlyWhatACopyCuresIsCopied)
 }
 
 const definedObjects = `CREATE FUNCTION twice(n int, m int DEFAULT 2) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
@@ -58,13 +59,13 @@ func definitionsOfEveryKind(t *testing.T, c *testcluster.Cluster) {
 	bypassOn(t, c, 3, strayDefinitions)
 	bypassOn(t, c, 1, "CREATE INDEX another ON t (note)")
 	require.Contains(t, repairing(t, c, 4, "verify", "--repair-from", "3"), "in: definitions")
-	plan := repairing(t, c, 5, "repair", "--dry-run")
+	plan := repairing(t, c, 5, "repair", "--dry-run", "--trust", "2") // node 3 has lost privileges
 	require.Regexp(t, `^node \d, .*: to (create|change|drop)\n`, plan)
 	for _, line := range []string{"node 3, index public.doubled: to create", "node 3, table own.scratch: to drop", "node 1, index public.another: to drop"} {
 		require.Contains(t, plan, line)
 	}
 	require.NotContains(t, plan, "in place")
-	mendsInPlace(t, c, "repair")
+	mendsInPlace(t, c, "repair", "--trust", "2")
 	var saved []string
 	files, err := filepath.Glob(filepath.Join(dataDir(c.Node(3)), "replaced", "*"))
 	require.NoError(t, err)
@@ -93,7 +94,7 @@ func rolesAndTheDatabase(t *testing.T, c *testcluster.Cluster) {
 		ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO reader WITH GRANT OPTION; ALTER DEFAULT PRIVILEGES FOR ROLE shop GRANT EXECUTE ON FUNCTIONS TO PUBLIC`)
 	mendsInPlace(t, c, "repair")
 	bypassOn(t, c, 2, "ALTER ROLE postgres CONNECTION LIMIT 99")
-	require.Contains(t, repairing(t, c, 5, "repair"), "mtmd's role keeps its attributes")
+	require.Contains(t, repairing(t, c, 5, "repair", "--trust", "1"), "mtmd's role keeps its attributes")
 	bypassOn(t, c, 2, "ALTER ROLE postgres CONNECTION LIMIT -1")
 	mendsInPlace(t, c, "repair")
 	requireOnAll(t, c, "reads", "SELECT string_agg(description, ' ') FROM pg_shdescription WHERE classoid = 'pg_authid'::regclass")
@@ -108,6 +109,18 @@ func rowsAndDefinitionsNeedEachOther(t *testing.T, c *testcluster.Cluster) {
 	require.NotContains(t, mendsInPlace(t, c, "repair"), "not repaired")
 	runAsShop(t, c.Node(1), "UPDATE codes SET code = code * 5")
 	requireOnAll(t, c, "-5", "SELECT sum(code)::text FROM codes")
+}
+
+// Node 2 applies a row while it lacks the trigger, and so caches that it has none to turn off.
+func applyKnowsWhatWasMended(t *testing.T, c *testcluster.Cluster) {
+	execSQL(t, c.Node(1).Connect(), `CREATE TABLE counted (id int PRIMARY KEY, times int NOT NULL DEFAULT 0);
+		CREATE FUNCTION count_up() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.times = NEW.times + 1; RETURN NEW; END';
+		CREATE TRIGGER counting BEFORE INSERT ON counted FOR EACH ROW EXECUTE FUNCTION count_up(); ALTER TABLE counted ENABLE ALWAYS TRIGGER counting`)
+	bypassOn(t, c, 2, "DROP TRIGGER counting ON counted")
+	execSQL(t, c.Node(1).Connect(), "INSERT INTO counted VALUES (1)")
+	mendsInPlace(t, c, "repair")
+	execSQL(t, c.Node(1).Connect(), "INSERT INTO counted VALUES (2)")
+	requireOnAll(t, c, "1 1", "SELECT string_agg(times::text, ' ' ORDER BY id) FROM counted")
 }
 
 func aLargeIndexIsMissing(t *testing.T, c *testcluster.Cluster) {

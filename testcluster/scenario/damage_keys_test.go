@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 	"mtm/testcluster"
 )
 
@@ -88,8 +88,9 @@ func keysOfEveryShape(t *testing.T, c *testcluster.Cluster) {
 		CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 		CREATE TABLE named (id int PRIMARY KEY, name text COLLATE caseless UNIQUE); INSERT INTO named VALUES (1, 'old');
 		CREATE TABLE naming (name char(9) `+collate+` CONSTRAINT renamed REFERENCES named (name));
-		CREATE TABLE host (id int8 PRIMARY KEY); CREATE UNLOGGED TABLE guest (id int2 CONSTRAINT unlogged REFERENCES host);
+		CREATE TABLE host (id int8 PRIMARY KEY);
 		INSERT INTO "Pa'rent" VALUES (2.00, 'sad', 'x'); INSERT INTO child VALUES ('x', 'sad', 2), ('y', NULL, 7)`)
+	leaveUnlogged(t, c.Node(1), "shop", "CREATE UNLOGGED TABLE guest (id int2 CONSTRAINT unlogged REFERENCES host)")
 	bypassOn(t, c, 3, `DELETE FROM child; UPDATE "Pa'rent" SET n = 2.0; INSERT INTO "Pa'rent" VALUES (5, 'sad', 'x'); INSERT INTO tree VALUES (8, NULL), (9, 8)`)
 	repairing(t, c, 0, "repair") // 2.00 is 2, a NULL needs no parent, and the rows of the tree go together
 

@@ -18,9 +18,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/base/testsize"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/process/retry"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 

@@ -8,11 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/network/cert"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )
@@ -37,7 +38,10 @@ func runDamageSteps(t *testing.T, o testcluster.Options, steps ...func(*testing.
 	o.NoProxy, o.Settings = true, []string{"autovacuum=off"}
 	c := testcluster.Start(t, o)
 	c.ExcuseIncidents("")
-	execSQL(t, c.Node(1).Connect(), "CREATE ROLE shop LOGIN; GRANT CREATE ON SCHEMA public TO shop")
+	execSQL(t, c.Node(1).Connect(), "CREATE ROLE shop LOGIN IN ROLE mtm_admin; GRANT CREATE ON SCHEMA public TO shop")
+	if o.Route != schema.RouteLeader { // the steps read and write on damaged nodes, and an operator's session is never routed
+		c = c.AsOperator()
+	}
 	operate(t, c, "scrub", "pace", "--percent", "100")
 	for i, step := range steps {
 		passed := t.Run(fmt.Sprint(i+1), func(t *testing.T) {
@@ -156,7 +160,8 @@ func twoNodesLoseAViewsPage(t *testing.T, c *testcluster.Cluster) {
 
 // theRowsCannotBePutBack: once rebuilt, nodes 1 and 3 show no damage, and still lack the rows.
 func theRowsCannotBePutBack(t *testing.T, c *testcluster.Cluster) {
-	runAsShop(t, c.Node(1), `CREATE UNLOGGED TABLE refused (id int); CREATE FUNCTION guard(int) RETURNS int IMMUTABLE LANGUAGE sql
+	runAsShop(t, c.Node(1), `CREATE TABLE refused (id int); SELECT mtm.make_table_local('refused');
+		CREATE FUNCTION guard(int) RETURNS int IMMUTABLE LANGUAGE sql
 		AS 'SELECT $1 / (1 - count(*)::int) FROM public.refused WHERE id = $1'; CREATE INDEX ON t (guard(id))`)
 	lost := c.Node(1).Psql("SELECT id FROM t WHERE ctid = '(5,1)'")
 	for _, id := range []int{1, 3} {
@@ -284,7 +289,13 @@ func theLeaderIsQuarantined(t *testing.T, c *testcluster.Cluster) {
 	damagePage(t, c, 2, garbled, "t", "t", 5) // the election passes over node 1
 	awaitLeader(3)
 	scrubPass(t, c)
-	awaitHealth(t, c, 200, 200, 200)
+	awaitHealth(t, c, 503, 503, 200)
+	require.Equal(t, "3|200", c.Node(1).Psql("SELECT (SELECT my_node_id FROM mtm.status()), count(*) FROM t"), "a quarantined node relays its clients")
+	local, err := pgx.ParseConfig(c.Node(1).URL())
+	require.NoError(t, err)
+	local.RuntimeParams["mtm.route"] = "local"
+	_, err = pgx.ConnectConfig(t.Context(), local)
+	require.Equal(t, "57P03", sqlState(err), "%v", err)
 	repairing(t, c, 0, "repair")
 	requireOnAll(t, c, "200", "SELECT count(*)::text FROM t")
 }

@@ -59,7 +59,7 @@ func dumpAndRestore(t *testing.T, c *testcluster.Cluster) {
 	}
 
 	psql(nothing, stock.PgURL(), "-f", "testdata/dump/shop.sql")
-	want := dump(stock.PgURL())
+	want := strings.ReplaceAll(dump(stock.PgURL()), "CREATE UNLOGGED ", "CREATE ") // a cluster with many writers logs every table
 	require.Contains(t, want, "CREATE MATERIALIZED VIEW")
 	dir := t.TempDir()
 	script, custom, directory := filepath.Join(dir, "script"), filepath.Join(dir, "custom"), filepath.Join(dir, "directory")

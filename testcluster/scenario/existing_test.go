@@ -33,7 +33,8 @@ func TestAnExistingDatabaseBecomesACluster(t *testing.T) {
 		}
 		return nil
 	})
-	require.Contains(t, out, "pg_terminate_backend", "who is connected already is told of")
+	require.Contains(t, out, "warn  direct_sessions", "who is connected already is told of")
+	require.Error(t, before.Ping(t.Context()), "and is ended")
 	c.Node(1).WaitStatus("online")
 	execSQL(t, c.Node(1).Connect(), `UPDATE keyless SET v = 2; CREATE VIEW health AS SELECT * FROM mtm.status()`)
 	db := c.Node(1).Connect()

@@ -243,7 +243,7 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 }
 
 // awaitCalmDisk waits until no sync has been slow for ten seconds. A virtual machine that gives freed memory back to its host, as after an
-// earlier test, stalls its disk for 0.3 s every two seconds meanwhile (docs/testing.md).
+// earlier test, stalls its disk for 0.3 s every two seconds meanwhile (docs/contributing/testing.md).
 func awaitCalmDisk(t *testing.T) {
 	f, err := os.CreateTemp(t.TempDir(), "")
 	require.NoError(t, err)

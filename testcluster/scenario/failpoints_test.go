@@ -10,14 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
 
 // failPoints reads the names of the steps from mtmd's source, so that none is forgotten here.
 func failPoints(t *testing.T) []string {
-	text, err := os.ReadFile("../../internal/node/fault/failpoint.go")
+	text, err := os.ReadFile("../../daemon/fault/failpoint.go")
 	require.NoError(t, err)
 	list := regexp.MustCompile(`(?s)var failPoints = \[\]string\{(.*?)\n\}`).FindSubmatch(text)
 	require.NotNil(t, list)

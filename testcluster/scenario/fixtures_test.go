@@ -68,5 +68,6 @@ func TestWhatFrameworksDo(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("fixtures switch triggers", func(t *testing.T) { switchesTriggers(t, c.For(t)) })
 	t.Run("information_schema", func(t *testing.T) { hidesOwnObjects(t, c.For(t)) })
+	t.Run("definitions of sequences", func(t *testing.T) { showsDefinitions(t, c.For(t)) })
 	t.Run("a long answer", func(t *testing.T) { retriesLongAnswers(t, c.For(t)) })
 }

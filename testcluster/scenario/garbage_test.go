@@ -20,7 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/cert"
+	"mtm/internal/network/cert"
 	"mtm/testcluster"
 )
 

@@ -29,6 +29,8 @@ func TestGatewayWithSchemaAndPeers(t *testing.T) {
 			{alter + " SET default_transaction_read_only = off", ""},
 			{"BEGIN; " + alter + " SET default_transaction_read_only TO true; COMMIT", "25006"},
 			{alter + " RESET ALL", ""},
+			{alter + " RESET TABLESPACE", ""},
+			{"BEGIN; " + alter + " RESET TABLESPACE; COMMIT", ""},
 			{"DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = on', current_database()); END $$", "25006"},
 			{"DO $$ BEGIN EXECUTE concat('" + alter + " SET default_transaction', '_read_only = off'); END $$", ""},
 			{alter + " SET default_transaction_read_only = on", "25006"},

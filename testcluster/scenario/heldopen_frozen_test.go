@@ -12,10 +12,15 @@ import (
 
 // openCommitFreezes: the node can commit nothing before that backend has, so it leaves the cluster until then.
 func openCommitFreezes(t *testing.T, c *testcluster.Cluster) {
-	db, other := c.Node(1).Connect(), c.Node(1).Connect()
-	execSQL(t, other, "CREATE TABLE open_frozen (n int PRIMARY KEY)")
-	execAll(t, db, "BEGIN", "INSERT INTO open_frozen VALUES (1)", "DECLARE c CURSOR WITH HOLD FOR SELECT pg_sleep(3600)")
-	answer := commitUntil(t, c, db, "PgSleep")
+	m, other := newMover(t, c), c.Node(1).Connect()
+	defer m.drop(t)
+	db := m.db
+	execAll(t, other, "CREATE TABLE open_frozen (n int PRIMARY KEY)", "GRANT ALL ON open_frozen TO mover")
+	far := m.readUnseen(t)
+	execSQL(t, db, "INSERT INTO open_frozen VALUES (1)")
+	require.NoError(t, syscall.Kill(far, syscall.SIGSTOP))
+	defer func() { _ = syscall.Kill(far, syscall.SIGCONT) }()
+	answer := commitUntil(t, c, db, "Extension", "PostgresFdwGetResult")
 	pid := int(db.PgConn().PID())
 	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()

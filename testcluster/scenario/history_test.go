@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/xidskip"
+	"mtm/internal/pg/xidskip"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
@@ -181,6 +181,10 @@ func TestUnloggedRowsLastForOneTerm(t *testing.T) {
 
 	execAll(t, first.Connect(), "ALTER DATABASE shop SET mtm.route = leader", fill)
 	execSQL(t, shop.Connect(), fill)
+	out, code := mtmctl(t, "route", "local", "--dev", c.Dev().Dir())
+	require.NotZero(t, code)
+	require.Contains(t, out, `the main database has unlogged tables, whose rows are not replicated: public."cart %s", public.login.`)
+	execAll(t, first.Connect(), "ALTER EVENT TRIGGER audit DISABLE", "ALTER TABLE login SET LOGGED", `ALTER TABLE "cart %s" SET LOGGED`)
 	operate(t, c, "route", "local")
 	switchOver(t, c, 2)
 	switchOver(t, c, 1)

@@ -15,7 +15,8 @@ import (
 // A commit asks only about the sequences and tables that its code reaches. These are ways to one that the code does not name.
 
 // reachedSchema is made anew for each way. Its functions and its domain each insert ten rows into the table drawn.
-const reachedSchema = `CREATE SCHEMA %[1]s; SET search_path = %[1]s; CREATE SEQUENCE s; CREATE TABLE plain (n int); CREATE TABLE drawn (id bigint DEFAULT nextval('s'), n int);
+// Its sequence is beyond the first values, which the other nodes need not follow.
+const reachedSchema = `CREATE SCHEMA %[1]s; SET search_path = %[1]s; CREATE SEQUENCE s; SELECT setval('s', 1601); CREATE TABLE plain (n int); CREATE TABLE drawn (id bigint DEFAULT nextval('s'), n int);
 	CREATE FUNCTION draw() RETURNS int LANGUAGE plpgsql AS 'BEGIN INSERT INTO drawn (n) SELECT generate_series(1, 10); RETURN 1; END';
 	CREATE FUNCTION draws() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM draw(); RETURN NULL; END'; CREATE DOMAIN d AS int CHECK (draw() > 0);`
 

@@ -49,12 +49,23 @@ func idsOfTenants(t *testing.T, c *testcluster.Cluster) {
 	}
 	r := reached{t, c, c.Node(1).Connect(), "tenant1"}
 	r.run(tenantFunctions + "CREATE TABLE settled (n int)|" + define.String())
+	r.run("SELECT setval('tenant1.s', 1601)") // beyond the first values, which the other nodes need not follow
 	for _, way := range waysToATenant {
 		r.run("SET search_path = tenant2")
 		r.requireFollowed(way, func() { r.run(way) })
 	}
 
 	// A sequence that the session has used before still has counts, but is not on the path.
+	const third = "SELECT last_value FROM tenant3.s"
+	r.run("SELECT setval('tenant3.s', 1601)")
+	before := one[int](t, c.Node(2).ConnectPg(), third)
 	r.run("SET search_path = tenant2|BEGIN|SELECT nextval('tenant3.s')|ROLLBACK|" + drawTen)
-	require.Nil(t, one[*int](t, c.Node(2).Connect(), "SELECT pg_sequence_last_value('tenant3.s')"), "another tenant's sequence was looked at")
+	require.Equal(t, before, one[int](t, c.Node(2).ConnectPg(), third), "another tenant's sequence was looked at")
+
+	other := c.Node(2).Connect()
+	for _, first := range []string{"SET search_path = tenant4; INSERT INTO drawn", "SET search_path = tenant5; INSERT INTO drawn", "INSERT INTO tenant6.drawn"} {
+		execSQL(t, other, first+" DEFAULT VALUES")
+	}
+	require.Equal(t, []int{1, 1, 1}, one[[]int](t, other, "SELECT ARRAY[(SELECT id FROM tenant4.drawn), (SELECT id FROM tenant5.drawn), (SELECT id FROM tenant6.drawn)]"))
+	require.Equal(t, 1, one[int](t, c.Node(1).ConnectPg(), "SELECT last_value FROM tenant7.s"), "another tenant's first values were asked for")
 }

@@ -38,9 +38,12 @@ func TestIDsAscend(t *testing.T) {
 		CREATE FUNCTION reset(bigint) RETURNS bigint LANGUAGE sql AS 'SELECT setval(''orders_id_seq'', $1)'; CREATE TABLE numbered (n bigint);
 		CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM nextval(''late''); RETURN NULL; END';
 		CREATE CONSTRAINT TRIGGER number AFTER INSERT ON numbered INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION number()`)
-	for _, sql := range []string{newOrder, "INSERT INTO lines DEFAULT VALUES RETURNING id", `SELECT nextval('"Bare one"')`,
-		"SELECT -nextval('down')", "TABLE next_viewed", "SELECT max(nextval('unlogged')) FROM generate_series(1, 100)"} {
-		require.IsIncreasing(t, inTurn(t, sessions, sql), sql)
+	for range 2 { // in the first values, and beyond them
+		for _, sql := range []string{newOrder, "INSERT INTO lines DEFAULT VALUES RETURNING id", `SELECT nextval('"Bare one"')`,
+			"SELECT -nextval('down')", "TABLE next_viewed", "SELECT max(nextval('unlogged')) FROM generate_series(1, 100)"} {
+			require.IsIncreasing(t, inTurn(t, sessions, sql), sql)
+		}
+		execSQL(t, sessions[2], `SELECT nextval(s) FROM unnest('{orders_id_seq,lines_id_seq,"\"Bare one\"",down,viewed,late}'::regclass[]) s, generate_series(1, 1100)`)
 	}
 
 	execSQL(t, sessions[2], "INSERT INTO orders SELECT FROM generate_series(1, 5000)")
@@ -62,20 +65,26 @@ func TestIDsAscend(t *testing.T) {
 	sendEach(t, sessions[2], "BEGIN", "INSERT INTO orders SELECT FROM generate_series(1, 100)", "DISCARD SEQUENCES", "COMMIT")
 	requireOnAll(t, c, "true", notBehind)
 
+	late := one[int64](t, sessions[2], "SELECT nextval('late')")
 	execSQL(t, sessions[2], "SELECT nextval('late') FROM generate_series(1, 9); DISCARD SEQUENCES")
-	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), int64(8*16))
+	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), late+8*16)
 
 	execSQL(t, sessions[2], "INSERT INTO numbered SELECT generate_series(1, 10)")
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
 
 	newSequencesCount(t, sessions)
 	headsAllowNarrowBounds(t, sessions)
-	restartForgetsAnOverrun(t, sessions)
+	newIncrementSparesDrawnValues(t, sessions)
+	oneAlterDealsTwice(t, sessions)
+	cyclesUseTheirRange(t, sessions)
 	headsFireNoEventTrigger(t, c.Node(1).Connect(), sessions)
 	headsEndWithoutErrors(t, sessions)
-	smallSequence(t, sessions)
 	sequencesMoveByEffect(t, sessions)
+	smallSequence(t, sessions)
+	sharedDrawsAreTold(t, c, sessions)
+	ticketsTakeTurns(t, c)
 	setvalWarnsIfPeersStayAhead(t, c.Node(1), sessions[1])
+	otherAltersDealNothing(t, c.Node(1).Connect())
 	idsByEveryWay(t, c)
 	idsOfTenants(t, c)
 	idsAfterChanges(t, c)
@@ -146,7 +155,7 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 
 	const cached = "SELECT nextval('tiny_cached')"
 	sendEach(t, sessions[0], "CREATE SEQUENCE tiny_cached MAXVALUE 15 CACHE 2", "BEGIN", cached, "ROLLBACK")
-	require.Equal(t, []int{1, 2, 3}, []int{one[int](t, sessions[1], cached), one[int](t, sessions[1], cached), one[int](t, sessions[0], cached)})
+	require.Equal(t, []int{3, 4, 5}, []int{one[int](t, sessions[1], cached), one[int](t, sessions[1], cached), one[int](t, sessions[0], cached)})
 }
 
 // oneWriter is a cluster with route leader, and what its last commit has got.
@@ -244,20 +253,24 @@ func TestOneWriter(t *testing.T) {
 		"ALTER TABLE empty SET LOGGED", "ALTER SEQUENCE wide INCREMENT 1", "ALTER SEQUENCE unused INCREMENT 1")
 	execAll(t, c.Node(1).Connect(), importSchema, "SELECT resync(900, true)", "SELECT resync(70, false)", "CREATE TABLE countries (id serial)",
 		"INSERT INTO countries SELECT FROM generate_series(1, 2000); ALTER SEQUENCE countries_id_seq INCREMENT 50")
+	undone := drawDenseInVain(t, c)
 	operate(t, c, "switchover", "2")
 	w.goesOn(1, 2)
+	undone.requireNotRepeated(t, c)
 	require.Equal(t, 70, one[int](t, c.Node(1).Connect(), newImported), "set back in a function")
 	require.GreaterOrEqual(t, one[int](t, c.Node(1).Connect(), "SELECT nextval('countries_id_seq')"), 2050, "drawn and altered at once")
 	execAll(t, c.Node(1).Connect(), "ALTER TABLE staged SET LOGGED")                                                          // on a node that has not drawn
-	for sequence, first := range map[string]int{"staged_id_seq": 35, "empty_id_seq": 1, "wide": 7, "unused": 1, "owned": 2} { // they step no more
+	for sequence, first := range map[string]int{"staged_id_seq": 35, "empty_id_seq": 1, "wide": 2, "unused": 1, "owned": 2} { // they step no more
 		got := one[[]int](t, c.Node(1).Connect(), "SELECT array_agg(nextval('"+sequence+"')) FROM generate_series(1, 2)")
 		require.Equal(t, []int{first, first + 1}, got, sequence)
 	}
 	require.NotEqual(t, pool, one[int64](t, c.Node(1).Connect(), "SELECT nextval('pools')"))
 	require.NotEqual(t, unlogged, one[int64](t, c.Node(1).Connect(), "SELECT nextval('unlogged')"))
 
+	lost := drawAndRollBack(t, c.Node(1).Connect(), "SELECT nextval('vain')")
 	c.Node(2).KillMtmd()
 	w.goesOn(3, 1, 3) // whichever passes the transaction IDs first
+	require.Equal(t, lost+1, one[int](t, c.Node(3).Connect(), "SELECT nextval('vain')"), "rolled back before the leader failed")
 	execVisiting(t, c.Node(3), "SELECT setval('back', 15)")
 	c.Node(2).StartMtmd()
 	c.WaitOnline()
@@ -275,6 +288,8 @@ func TestOneWriter(t *testing.T) {
 	w.id = one[int64](t, c.Node(added).ConnectPg(), "SELECT last_value FROM orders_id_seq")
 	require.GreaterOrEqual(t, w.id, int64(1004))
 	w.goesOn(2, added)
+
+	leavingLeaderTells(t, c, added)
 
 	aside := connectAs(t, c.Node(3), "postgres", map[string]string{"mtm.route": "local"}, nil)
 	require.Equal(t, 3, servedBy(t, aside))

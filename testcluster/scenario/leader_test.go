@@ -262,22 +262,6 @@ func leaderIsKilled(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
-// requireNoClusterLocksYet: the setting cannot be turned on beside a node of the last release.
-func (u *upgrade) requireNoClusterLocksYet() {
-	out, code := mtmctl(u.t, "cluster-locks", "on", "--dev", u.c.Dev().Dir())
-	require.Equal(u.t, 1, code, out)
-	require.Regexp(u.t, "node 2: .* its mtmd is too old", out)
-	requireClusterLocks(u.t, u.c, false)
-}
-
-// turnOnClusterLocks: an upgraded cluster has neither the setting nor a leader until its operator asks for them.
-func (u *upgrade) turnOnClusterLocks() {
-	requireClusterLocks(u.t, u.c, false)
-	operate(u.t, u.c, "cluster-locks", "on")
-	requireClusterLocks(u.t, u.c, true)
-	require.Equal(u.t, "node 1 is the leader\n", operate(u.t, u.c, "switchover"))
-}
-
 func addedNodeHasTheSettings(t *testing.T, c *testcluster.Cluster) {
 	id, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
 	require.NoError(t, err)

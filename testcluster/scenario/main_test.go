@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 
@@ -69,9 +69,9 @@ func TestServerMovesIn(t *testing.T) {
 		require.Zero(t, code, out)
 		return out
 	}
-	require.Regexp(t, `(?s)sequences: .*doc_id_seq.*procedures: .*batch.*not replicated: crm`, ctl("init-cluster", "--cluster", c.Dev().Name(), "--dry-run"))
+	require.Regexp(t, `(?s)sequences: .*doc_id_seq.*procedures: .*batch.*not replicated: crm`, ctl("init-cluster", "--cluster", c.Dev().Name(), "--all-databases=false", "--dry-run"))
 	dryRunNamesObstacles(t, c)
-	ctl("init-cluster", "--cluster", c.Dev().Name())
+	ctl("init-cluster", "--cluster", c.Dev().Name(), "--all-databases=false")
 	c.Node(1).WaitStatus("online")
 	require.Contains(t, ctl("status"), "node 1: these databases are not replicated: crm, cron, wiki")
 	out, code := mtmctl(t, "databases", "add", "--all", "--cert-dir", filepath.Join(c.Dev().Dir(), "certs"), "--node", "1="+c.Node(1).Info().Peer)
@@ -124,7 +124,7 @@ func TestServerMovesIn(t *testing.T) {
 	}
 }
 
-// dryRunNamesObstacles: what would stop init-cluster --all-databases half way is named for all databases at once, with their differences.
+// dryRunNamesObstacles: what would stop init-cluster half way is named for all databases at once, with their differences.
 func dryRunNamesObstacles(t *testing.T, c *testcluster.Cluster) {
 	home, cron := c.Node(1).ConnectPg(), c.In("cron").Node(1).ConnectPg()
 	execAll(t, cron, "CREATE SCHEMA mtm AUTHORIZATION legacy CREATE VIEW version AS SELECT 1 / (pg_backend_pid() * 0) AS version", // nobody may read it
@@ -134,7 +134,7 @@ func dryRunNamesObstacles(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, home, "ALTER DATABASE wiki ALLOW_CONNECTIONS false")
 	execSQL(t, c.Node(2).ConnectPg(), "CREATE DATABASE crm")
 	execSQL(t, c.In("crm").Node(2).ConnectPg(), "CREATE TABLE own ()")
-	out, code := mtmctl(t, "init-cluster", "--all-databases", "--dry-run", "--cluster", c.Dev().Name(), "--dev", c.Dev().Dir())
+	out, code := mtmctl(t, "init-cluster", "--dry-run", "--cluster", c.Dev().Name(), "--dev", c.Dev().Dir())
 	require.Equal(t, 4, code, out)
 	for _, want := range []string{
 		`warn  sequences: database "crm": `, `FAIL  name_mtm: database "cron"`, `FAIL  valid_indexes: database "cron": invalid indexes: public.failed`,
@@ -151,7 +151,7 @@ func dryRunNamesObstacles(t *testing.T, c *testcluster.Cluster) {
 // TestRolesThatDrift: a session in another database changes roles on one node, where no guard and no capture sees it.
 func TestRolesThatDrift(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, Database: "shop", HBA: []string{"host all app all md5"}})
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, Database: "shop", HBA: []string{"host all app 127.0.0.1/32 md5"}})
 	verify := []string{"verify", "--dev", c.Dev().Dir(), "--quiet", "--settle", "200ms"}
 	execAll(t, c.Node(1).Connect(), "CREATE ROLE app LOGIN PASSWORD 'first'; CREATE ROLE staff PASSWORD 'staff'; CREATE ROLE gone IN ROLE staff",
 		"GRANT staff TO app; ALTER ROLE app SET search_path = a, \"B c\"", "SET ROLE app", "ALTER ROLE app PASSWORD 'right'")

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -164,42 +163,34 @@ func rowsAreThere(t *testing.T, c *testcluster.Cluster) {
 	require.NoError(t, g.Wait())
 }
 
-// notificationsOfARestartedNode: a node that was killed tells and is told again when it is back.
+// notificationsOfARestartedNode: listeners outlive a node that is drained and restarted, and end with one that is killed while it has clients.
 func notificationsOfARestartedNode(t *testing.T, c *testcluster.Cluster) {
-	first, other := listenOn(c.Node(1), "back"), listenOn(c.Node(3), "back")
-	db := c.Node(3).Connect()
-	gone := listenOn(c.Node(2), "back")
-	execSQL(t, db, "NOTIFY back, 'all'")
-	for _, l := range []*listener{first, other, gone} {
-		l.hears(t, "back=all")
+	all := []*listener{listenOn(c.Node(1), "back"), listenOn(c.Node(3), "back")}
+	tell := func(payload string) {
+		execSQL(t, c.Node(2).Connect(), "NOTIFY back, '"+payload+"'")
 	}
+	tell("before")
+	operate(t, c, "drain", "2")
+	c.Node(2).StopMtmd()
+	c.Node(2).StartMtmd()
+	c.WaitOnline()
+	tell("after")
+	for _, l := range all {
+		l.hears(t, "back=before", "back=after")
+	}
+
+	other := c.Node(1).Connect()
 	c.Node(2).Kill()
-	await(t, c, "a commit without node 2", func() error {
-		_, err := db.Exec(t.Context(), "CREATE TABLE IF NOT EXISTS back (id int)")
-		return err
-	})
-	execSQL(t, db, "NOTIFY back, 'without 2'")
-	first.hears(t, "back=without 2")
-	other.hears(t, "back=without 2")
+	for _, l := range all {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		_, err := l.WaitForNotification(ctx)
+		cancel()
+		require.Equal(t, "57P01", sqlState(err), "node %d: %v", l.node, err)
+	}
+	execSQL(t, other, "SELECT") // it does not listen
+	again := listenOn(c.Node(1), "back")
 	c.Node(2).Start()
-	c.Node(2).WaitStatus("online")
-	again := listenOn(c.Node(2), "back")
-	execSQL(t, db, "NOTIFY back, 'with 2'")
-	for _, l := range []*listener{again, first, other} {
-		l.hears(t, "back=with 2")
-	}
-	// What node 2 itself says comes from when it has heard again who listens.
-	two := c.Node(2).Connect()
-	heard := make(chan string)
-	go func() { heard <- first.next(t) }()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for said := ""; said == ""; {
-		execSQL(t, two, "NOTIFY back, 'of 2'")
-		select {
-		case said = <-heard:
-			require.Equal(t, "back=of 2", said)
-		case <-tick.C:
-		}
-	}
+	c.WaitOnline()
+	tell("back")
+	again.hears(t, "back=back")
 }

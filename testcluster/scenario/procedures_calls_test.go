@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testsize"
+	"mtm/internal/testutil/testsize"
 	"mtm/testcluster"
 )
 
@@ -211,7 +211,7 @@ func lostConflictsAre40001(t *testing.T, c *testcluster.Cluster, db *batcher) {
 	t.Helper()
 	execSQL(t, db.Conn, `CREATE TABLE contested AS SELECT 0 n; ALTER TABLE contested ADD id int PRIMARY KEY DEFAULT 1;
 		CREATE PROCEDURE contest() LANGUAGE plpgsql AS 'BEGIN COMMIT; UPDATE contested SET n = n + 1; COMMIT; END';
-		CREATE UNLOGGED TABLE runs ();
+		CREATE TABLE runs (); SELECT mtm.make_table_local('runs');
 		CREATE PROCEDURE count_run() LANGUAGE plpgsql AS 'BEGIN PERFORM FROM contested FOR UPDATE; INSERT INTO runs DEFAULT VALUES; COMMIT; END'`)
 	var lost, won, runs atomic.Int64
 	var clients sync.WaitGroup

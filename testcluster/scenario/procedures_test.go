@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/testpg"
+	"mtm/internal/testutil/testpg"
 	"mtm/testcluster"
 )
 

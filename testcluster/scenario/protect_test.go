@@ -37,7 +37,7 @@ func roleNamedMtm(t *testing.T, c *testcluster.Cluster) {
 
 func resetScripts(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
-	const tables = " FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema')"
+	const tables = " FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema') ORDER BY schemaname, tablename"
 	for _, commands := range []string{
 		"format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema)'",
 		"format('TRUNCATE %I.%I CASCADE', schemaname, tablename)" + tables,

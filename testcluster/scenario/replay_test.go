@@ -64,7 +64,7 @@ var replayCases = []replayCase{
 		"CREATE TEMP TABLE map AS VALUES ('a', 10), ('b', 20)",
 		"CREATE FUNCTION pg_temp.conv(text) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT column2 FROM map WHERE column1 = $1'",
 		"ALTER TABLE t ALTER v TYPE int USING pg_temp.conv(v) + 1, ADD w int CHECK (w > 0)",
-		"ALTER TABLE t ADD x int NOT NULL DEFAULT pg_temp.conv('b')", "ALTER TABLE t ALTER x DROP DEFAULT",
+		"ALTER TABLE t ADD x int NOT NULL DEFAULT pg_temp.conv('b'); ALTER TABLE t ALTER x DROP DEFAULT",
 	}, "SELECT string_agg(t::text, '' ORDER BY id) FROM t", "(1,11,,20)(2,21,,20)"},
 	{"a function whose body names a temporary table", []string{
 		"CREATE TEMP TABLE x (k int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT k FROM x'",
@@ -266,6 +266,7 @@ func otherEffectsAreRefused(t *testing.T, c *testcluster.Cluster) {
 		execSQL(t, db, "ROLLBACK")
 	}
 	direct(c.Node(2).ConnectPg(), "ALTER TABLE model ALTER a TYPE int; DROP VIEW on_base; DROP TABLE present")
+	operate(t, c, "verify", "--quiet", "--clear-incidents") // which ends the quarantine of node 2
 	for _, n := range c.Nodes() {
 		require.Equal(t, "(1)0", one[string](t, n.Connect(), "SELECT concat(base, to_regclass('copy'), to_regclass('present'), (SELECT count(*) FROM witness)) FROM base"))
 	}

@@ -73,6 +73,7 @@ func TestTripwire(t *testing.T) {
 		{"verify", w.verify, compared},
 		{"scrub", w.scrub, compared},
 		{"repair", w.repair, compared + " row"},
+		{"an unlogged table", w.setUnlogged, ""},
 		{"advise", w.advise, ""},
 		{"maintain", w.maintain, "index statistics"},
 		{"reinit", w.reinit, "index"},
@@ -106,6 +107,14 @@ func (w *tripwire) setUp(t *testing.T) {
 	runParagraphs(t, url, w.scripts(t))
 	w.writeRows(t, openSession(t, url, "alice"), 2)
 	w.newRuns(t) // the superuser's own DDL has run probes
+}
+
+// setUnlogged gives the database one writer for a moment: init-cluster has made the table logged.
+func (w *tripwire) setUnlogged(t *testing.T) {
+	admin := w.c.Node(1).Connect()
+	execSQL(t, admin, "ALTER DATABASE shop SET mtm.route = leader")
+	execSQL(t, w.as(t, "alice", 1), "ALTER TABLE own.unlogged SET UNLOGGED")
+	execSQL(t, admin, "ALTER DATABASE shop RESET mtm.route")
 }
 
 // scripts returns the SQL that makes the probes.

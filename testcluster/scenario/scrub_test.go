@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
+	"mtm/internal/process/retry"
 	"mtm/testcluster"
 )
 
@@ -105,6 +105,7 @@ func TestTheScrubFindsWhatDiffers(t *testing.T) {
 	operate(t, c, "repair", "--yes", "--settle", "200ms")
 	awaitCheck(t, c, `^MTM OK`)
 
+	db = shop.Node(1).Connect() // the quarantine has ended the last one
 	execAll(t, db, stallsTheScrub...)
 	require.NoError(t, db.Close(t.Context()))
 	operate(t, c, "scrub", "start")

@@ -58,7 +58,7 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 	execAll(t, sessions[1], "CREATE SEQUENCE daily MAXVALUE 99 CYCLE; CREATE FUNCTION new_day() RETURNS bigint RETURN setval('daily', 1, false)")
 	for _, reset := range []string{"DO $$ BEGIN PERFORM setval('daily', 1, false); END $$", "SELECT new_day()"} {
 		execAll(t, sessions[1], "SELECT nextval('daily')", reset)
-		require.Equal(t, 2, one[int](t, sessions[1], "SELECT nextval('daily')"), reset)
+		require.Equal(t, 1, one[int](t, sessions[2], "SELECT nextval('daily')"), reset)
 	}
 	require.Equal(t, "22003", stateOf(t, sessions[1], "SELECT setval('daily', 100)"))
 
@@ -94,7 +94,7 @@ func setvalWarnsIfPeersStayAhead(t *testing.T, n *testcluster.Node, peer *pgx.Co
 			require.Empty(t, warnings, "%s by %d: none of these goes back", mode, sign)
 
 			set(1, false)
-			if mode == "block" {
+			if mode == "block" || mode == "ascending" {
 				require.Empty(t, warnings)
 			} else {
 				require.Equal(t, []string{"WARNING: setval sets sequence public.ticket back only on this node"}, warnings, "%s by %d", mode, sign)
@@ -112,6 +112,7 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 	t.Helper()
 	const set, insert = "PERFORM setval('keyless_id_seq', max(id)) FROM keyless;", "INSERT INTO keyless DEFAULT VALUES;"
 	execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, "CREATE TABLE keyless (id serial)", "RESET mtm.sequence_mode", insert) // node 2 is not the first to draw
+	execSQL(t, sessions[0], "SELECT setval('keyless_id_seq', 1601)")                                                                // beyond the first values
 	for _, code := range []string{set + insert, set + insert + set, set + "INSERT INTO keyless SELECT FROM generate_series(1, 33);"} {
 		do := "DO $$ BEGIN " + code + " END $$"
 		execAll(t, sessions[1], "DELETE FROM keyless", insert)

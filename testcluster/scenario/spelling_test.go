@@ -46,7 +46,7 @@ var speltCases = []replayCase{
 	{"what is temporary", []string{
 		"CREATE TEMP TABLE x (k int PRIMARY KEY); CREATE FUNCTION pg_temp.f() RETURNS int IMMUTABLE RETURN 3",
 		"CREATE~TABLE pg_temperature (~LIKE~x INCLUDING ALL)", "CREATE~TABLE u (LIKE pg_temp~.~x)", "INSERT INTO pg_temperature VALUES (1)",
-		`ALTER~TABLE pg_temperature ADD a int DEFAULT "pg_temp"~.~f()`, "ALTER~TABLE #~.~pg_temperature ALTER a DROP DEFAULT",
+		`ALTER~TABLE pg_temperature ADD a int DEFAULT "pg_temp"~.~f(); ALTER~TABLE #~.~pg_temperature ALTER a DROP DEFAULT`,
 		"CREATE~POLICY p ON x", "DROP~POLICY p ON x", "DROP TABLE pg_temp.x, u",
 	}, "SELECT concat(p, to_regclass('u')) FROM pg_temperature p", "(1,3)"},
 	{"a privilege that is spelt like a kind of object", []string{"CREATE ROLE #_r", "GRANT~TEMP ON~DATABASE #database TO #_r"},
@@ -87,4 +87,5 @@ func plainCastSendsNoRows(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, "2", one[string](t, peer, "SELECT v::text FROM widened"))
 	execSQL(t, db, "ALTER TABLE widened ALTER v TYPE bigint USING v + 10")
 	require.Equal(t, "11", one[string](t, peer, "SELECT v::text FROM widened"))
+	operate(t, c, "verify", "--quiet", "--clear-incidents") // which ends the quarantine of node 2
 }

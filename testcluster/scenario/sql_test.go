@@ -17,8 +17,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/admin"
+	"mtm/admin/lifecycle"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -44,10 +45,12 @@ func TestOneCluster(t *testing.T) {
 		{"the COMMIT of what is held open waits", openCommitWaits},
 		{"a backend freezes in the COMMIT of what is held open", openCommitFreezes},
 		{"a client hangs up in the COMMIT of what is held open", openCommitIsLeft},
+		{"a foreign server commits all of a transaction or none", foreignTables},
 		{"status and nodes on all", statusOnAll},
 		{"numbers drawn in blocks come once", blockSequences},
 		{"foreign keys with PERIOD or generated columns", unusualForeignKeys},
 		{"settings that DDL depends on", settingsOfDDL},
+		{"ALTER SYSTEM", alterSystemIsShared},
 		{"a SET to the same value travels", setToTheSameValue},
 		{"the gateway's own settings do not travel", pinnedSettingsStay},
 		{"the tuning of DDL travels", tuningTravels},
@@ -680,7 +683,7 @@ func initTwice(t *testing.T, c *testcluster.Cluster) {
 	nodes, done, err := c.Dev().AdminNodes()
 	require.NoError(t, err)
 	defer done()
-	require.ErrorIs(t, admin.Init(t.Context(), c.Dev().Name(), nodes), admin.ErrMember, "the nodes refuse a caller that skips the checks")
+	require.ErrorIs(t, lifecycle.Init(t.Context(), c.Dev().Name(), nodes), admin.ErrMember, "the nodes refuse a caller that skips the checks")
 	require.Equal(t, before, catalogs(t, c))
 	c.WaitOnline()
 }

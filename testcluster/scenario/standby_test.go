@@ -13,10 +13,16 @@ import (
 
 // followStandbyHint runs the statements that mtmctl status proposes for n.
 func followStandbyHint(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) {
-	pattern := fmt.Sprintf(`\nnode %d: its commits wait .*\[standby_wait\]\n  hint: .* run (.*;) and then (.*;)\n`, n.ID)
-	status := statusText(t, c)
-	require.Regexp(t, pattern, status)
-	execAll(t, n.ConnectPg(), regexp.MustCompile(pattern).FindStringSubmatch(status)[1:]...)
+	pattern := regexp.MustCompile(fmt.Sprintf(`\nnode %d: its commits wait .*\[standby_wait\]\n  hint: .* run (.*;) and then (.*;)\n`, n.ID))
+	var hint []string
+	await(t, c, "the hint", func() error { // it needs a statement that has waited for a second, so it pauses when one ends
+		status := statusText(t, c)
+		if hint = pattern.FindStringSubmatch(status); hint == nil {
+			return fmt.Errorf("got %s", status)
+		}
+		return nil
+	})
+	execAll(t, n.ConnectPg(), hint[1:]...)
 }
 
 func TestAHangingStandbyIsNamed(t *testing.T) {

@@ -70,20 +70,20 @@ func setvalOnOneNode(t *testing.T, c *testcluster.Cluster) {
 		require.NoError(t, err)
 	}
 	require.Equal(t, 1, one[int](t, c.Node(2).Connect(), "INSERT INTO counted (node) VALUES (0) RETURNING id / $1", past+3000))
-	// Back: the own node goes there, the others stay, and ids do not meet.
+	// Back: all nodes go there.
 	execSQL(t, c.Node(3).Connect(), "DELETE FROM counted; SELECT setval('counted_id_seq', 1, false), setval('down', -500), setval('cached', 500)")
-	for _, n := range slices.Backward(c.Nodes()) { // node 3 first: the commits of the others move it forward again
+	for _, n := range slices.Backward(c.Nodes()) {
 		db := n.Connect()
 		execSQL(t, db, "INSERT INTO counted (node) SELECT $1 FROM generate_series(1, 300)", n.ID)
 		require.True(t, one[bool](t, db, "SELECT nextval('down') < -500 AND nextval('cached') > 500"))
 		require.Equal(t, "22003", sqlState(errOf(db.Exec(t.Context(), "SELECT setval('down', 5)"))))
 	}
-	require.Equal(t, 2048+3, one[int](t, c.Node(1).Connect(), "SELECT min(id) FROM counted WHERE node = 3"), "its series begins behind the head")
+	require.Equal(t, []int{1, 900}, one[[]int](t, c.Node(1).Connect(), "SELECT ARRAY[min(id), max(id)] FROM counted"))
 
 	execAll(t, c.Node(1).Connect(), "SET mtm.sequence_heads = off", "CREATE SEQUENCE headless", "SELECT setval('headless', 9000)") // as of an older release
 	db := c.Node(3).Connect()
 	execSQL(t, db, "SELECT setval('headless', 1, false)")
-	require.Equal(t, 3, one[int](t, db, "SELECT nextval('headless')"))
+	require.Equal(t, 1, one[int](t, db, "SELECT nextval('headless')"))
 }
 
 func errOf[T any](_ T, err error) error { return err }

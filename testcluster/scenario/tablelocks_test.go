@@ -212,8 +212,8 @@ func tableLocksAreReleased(t *testing.T, c lockedCluster) {
 // A reader on node 2 would keep each of these statements waiting, if it locked the table there.
 func tableLocksLeaveOut(t *testing.T, c lockedCluster) {
 	db, reader := c.Node(1).Connect(), c.Node(2).Connect()
-	sendEach(t, db, "CREATE TABLE guarded (id int PRIMARY KEY); CREATE UNLOGGED TABLE scratch (id int); CREATE TABLE own (id int PRIMARY KEY); CREATE ROLE stranger",
-		"SELECT mtm.make_table_local('own')")
+	sendEach(t, db, "CREATE TABLE guarded (id int PRIMARY KEY); CREATE TABLE scratch (id int); CREATE TABLE own (id int PRIMARY KEY); CREATE ROLE stranger",
+		"SELECT mtm.make_table_local('own'), mtm.make_table_local('scratch')", "ALTER TABLE scratch SET UNLOGGED")
 	sendEach(t, reader, "BEGIN", "SELECT FROM guarded, scratch, own")
 	sendEach(t, db, "BEGIN", "LOCK scratch, own", "COMMIT", "SET ROLE stranger")
 	for _, sql := range []string{"BEGIN; LOCK guarded", "TRUNCATE guarded", "ALTER TABLE guarded ADD v int", "DROP INDEX guarded_pkey"} {

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -118,7 +118,7 @@ func ownWords(t *testing.T, c *testcluster.Cluster) {
 	}
 	for _, n := range c.Nodes() {
 		require.Greater(t, ofNode[int](t, n, "SELECT last_value::int FROM own.s"), 90000, "node %d", n.ID)
-		require.True(t, ofNode[bool](t, n, "SELECT NOT is_called AND last_value = set_start FROM bosses, mtm.sequences WHERE seqid = 'bosses'::regclass"), "node %d", n.ID)
+		require.True(t, ofNode[bool](t, n, "SELECT is_called = mtm.is_parked(m) AND last_value = set_start FROM bosses, mtm.sequences m WHERE seqid = 'bosses'::regclass"), "node %d", n.ID)
 	}
 	execSQL(t, root, "GRANT pg_read_all_data, pg_write_all_data TO mallory; DROP SEQUENCE bosses; DROP TABLE theirs")
 	for _, sql := range []string{

@@ -153,7 +153,7 @@ func openTransactionLapses(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, open, becomeLong)
 	err := execIn(t.Context(), other, true, "SELECT bump(9)")
 	require.Equal(t, "40001", sqlState(err))
-	require.Contains(t, detailOf(err), "It had its node's turn")
+	require.Contains(t, detailOf(err), "but not for one that has been open for long")
 	execAll(t, other, "SET mtm.turns = off")
 	require.Contains(t, detailOf(execIn(t.Context(), other, true, "SELECT bump(9)")), "because mtm.turns is off")
 	execAll(t, open, "COMMIT")

@@ -6,117 +6,78 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testutil/releases"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
 
-// release060 is the commit of release 0.6.0.
-const release060 = "ab541586"
-
-// releasedSchema is the version of the SQL schema that each release installs.
-var releasedSchema = map[string]int{
-	testcluster.FirstRelease: 3, testcluster.Release020: 6, testcluster.Release030: 7, testcluster.Release040: 8, testcluster.Release050: 8,
-	release060: 8,
-}
+// This file has the workload and the checks that the tests of upgrades share.
 
 // upgrade is a cluster on its way from a release to this tree.
 type upgrade struct {
 	t        *testing.T
 	c        *testcluster.Cluster
 	load     *load
-	release  string // its commit
+	release  releases.Release
+	released string // the directory of its programs
 	mtmd     string // of this tree
 	upgraded map[int]bool
 	schemas  []string // that write has made
 
-	alsoWrite func(*testcluster.Node) // what write adds for this release, if anything
+	hasArchive bool   // see addArchive
+	writers    string // since then, a digit for the node of each write
 }
 
-// TestUpgradeFromFirstRelease: a cluster that release 0.1.0 made is upgraded node by node while clients write. Old and new
-// nodes commit each other's transactions, and catch up from each other.
-func TestUpgradeFromFirstRelease(t *testing.T) {
-	testcluster.Long(t)
-	t.Parallel()
-	u := startRelease(t, testcluster.FirstRelease)
-	c := u.c
-	execAll(t, c.Node(1).Connect(), releasedState...)
-	execSQL(t, c.Node(1).Connect(), "CREATE TABLE mtm.orders (id serial PRIMARY KEY, node int)")
-	for _, n := range c.Nodes() {
-		execSQL(t, n.Connect(), "INSERT INTO mtm.orders VALUES ($1, $1)", n.ID)
-	}
-	u.load.start(t)
-	u.write(1)
-
-	c.Node(1).StopMtmd()
-	u.write(2)
-	u.startUpgraded(1) // catches up from old nodes
-	u.write(1, 3)
-	u.requireNothingLost()
-	u.requireMisplaced("1") // the old nodes cannot tell
-	u.requireNoClusterLocksYet()
-	u.load.start(t)
-
-	c.Node(2).KillMtmd() // the new mtmd ends what the old one left undecided
-	u.write(1)
-	u.startUpgraded(2)
-
-	c.Node(3).StopMtmd()
-	u.write(2)
-	u.restartReleased(3) // catches up from new nodes
-	u.write(3)
-	u.requireNothingLost()
-
-	c.Node(3).StopMtmd()
-	u.startUpgraded(3)
-	u.write(3)
-	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'")
-	u.requireNothingLost()
-	u.requireMisplaced("1, 2, 3")
-	u.moveMisplaced()
-	u.turnOnClusterLocks()
-	u.load.check(t, c)
-	u.requireReleasedState()
-	u.addDatabase()
-	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
-	require.Zero(t, code, out)
-}
-
-func startRelease(t *testing.T, release string) *upgrade {
+func startRelease(t *testing.T, release releases.Release) *upgrade {
 	mtmd, err := devcluster.BuildMtmd(t.Context())
 	require.NoError(t, err)
-	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, release, "mtmd"), NoInit: true, NoProxy: true})
-	runReleasedMtmctl(t, release, "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name())
-	c.WaitOnline()
-	l := newLoad(t, c, 1)
-	l.bursts = true
-	return &upgrade{t: t, c: c, load: l, release: release, mtmd: mtmd, upgraded: map[int]bool{}}
-}
-
-func released(t *testing.T, release, program string) string {
-	dir, err := testcluster.BuildRelease(t.Context(), release)
+	released, err := testcluster.BuildRelease(t.Context(), release.Commit)
 	require.NoError(t, err)
-	return filepath.Join(dir, program)
+	c := testcluster.Start(t, testcluster.Options{Mtmd: filepath.Join(released, "mtmd"), NoInit: true, NoProxy: true})
+	u := &upgrade{t: t, c: c, release: release, released: released, mtmd: mtmd, upgraded: map[int]bool{}}
+	u.runReleasedMtmctl("init-cluster", "--cluster", c.Dev().Name())
+	c.WaitOnline()
+	u.load = newLoad(t, c, 1)
+	u.load.bursts = true
+	return u
 }
 
-func runReleasedMtmctl(t *testing.T, release string, args ...string) {
-	t.Helper()
-	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), args...).CombinedOutput()
-	require.NoError(t, err, "%s", out)
+func (u *upgrade) runReleasedMtmctl(args ...string) {
+	u.t.Helper()
+	out, err := exec.CommandContext(u.t.Context(), filepath.Join(u.released, "mtmctl"), append(args, "--dev", u.c.Dev().Dir())...).CombinedOutput()
+	require.NoError(u.t, err, "%s", out)
 }
 
-func (u *upgrade) startUpgraded(id int) {
-	u.upgraded[id] = true
-	u.start(id, u.mtmd)
-	if releasedSchema[u.release] != schema.SchemaVersion {
+// startUpgraded starts stopped nodes with the mtmd of this tree.
+func (u *upgrade) startUpgraded(nodes ...int) {
+	for _, id := range nodes {
+		u.upgraded[id] = true
+	}
+	u.start(u.mtmd, nodes...)
+	for _, id := range nodes {
 		u.awaitLog(id, "upgraded schema mtm")
 	}
+}
+
+// start returns when the whole cluster is online, and each node has committed for the load.
+func (u *upgrade) start(mtmd string, nodes ...int) {
+	require.NoError(u.t, u.c.Dev().UseMtmd(u.t.Context(), mtmd))
+	for _, id := range nodes {
+		u.c.Node(id).StartMtmd()
+	}
+	whole(u.t, u.c)
+	for _, n := range u.c.Nodes() {
+		require.Equal(u.t, !u.upgraded[n.ID], strings.Contains(string(n.Status().Raw), `"version":"`+u.release.Commit+`"`), "node %d", n.ID)
+	}
+	u.load.awaitProgress(u.t, u.c, 2)
 }
 
 func (u *upgrade) awaitLog(id int, text string) {
@@ -129,16 +90,6 @@ func (u *upgrade) awaitLog(id int, text string) {
 	})
 }
 
-func (u *upgrade) restartReleased(id int) { u.start(id, released(u.t, u.release, "mtmd")) }
-
-func (u *upgrade) start(id int, mtmd string) {
-	require.NoError(u.t, u.c.Dev().UseMtmd(u.t.Context(), mtmd))
-	u.c.Node(id).StartMtmd()
-	whole(u.t, u.c)
-	require.Equal(u.t, !u.upgraded[id], strings.Contains(string(u.c.Node(id).Status().Raw), `"`+u.release+`"`))
-	u.load.awaitProgress(u.t, u.c, 2)
-}
-
 // releasedState is what an old cluster keeps in schema mtm and in its journals.
 var releasedState = []string{
 	"CREATE TABLE keyless (a int); INSERT INTO keyless VALUES (1), (1)",
@@ -147,48 +98,20 @@ var releasedState = []string{
 	"SET mtm.sequence_mode = block", "CREATE TABLE dense (id serial PRIMARY KEY)", "RESET mtm.sequence_mode",
 	"INSERT INTO rising DEFAULT VALUES", "INSERT INTO dense DEFAULT VALUES",
 	"CREATE TABLE pending (a int PRIMARY KEY)",
+	`CREATE ROLE keeper; CREATE FUNCTION is_even(a int) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN a % 2 = 0; END';
+		CREATE TABLE kept (a int CHECK (is_even(a))); ALTER FUNCTION is_even OWNER TO keeper; ALTER TABLE kept OWNER TO keeper`,
+	"INSERT INTO kept VALUES (2)", // peers apply it with the rights of keeper
 	"BEGIN", "INSERT INTO pending VALUES (1)", "PREPARE TRANSACTION 'before the upgrade'",
 }
 
 func (u *upgrade) requireReleasedState() {
 	for _, n := range u.c.Nodes() {
-		execAll(u.t, n.Connect(), "INSERT INTO cache VALUES (1)", "UPDATE keyless SET a = a + 1", "INSERT INTO rising DEFAULT VALUES", "INSERT INTO dense DEFAULT VALUES")
+		execAll(u.t, n.Connect(), "INSERT INTO cache VALUES (1)", "UPDATE keyless SET a = a + 1", "UPDATE kept SET a = a + 2",
+			"INSERT INTO rising DEFAULT VALUES", "INSERT INTO dense DEFAULT VALUES")
 	}
 	for _, n := range u.c.Nodes() {
-		require.Equal(u.t, "1 8 4 4 1", one[string](u.t, n.Connect(), `SELECT concat_ws(' ', (SELECT count(*) FROM cache), (SELECT sum(a) FROM keyless),
-			(SELECT count(*) FROM rising), (SELECT count(*) FROM dense), (SELECT count(*) FROM pending))`), "node %d", n.ID)
-	}
-}
-
-// requireMisplaced: verify and the log name the user's table in schema mtm, and nothing of mtm's own.
-func (u *upgrade) requireMisplaced(nodes string) {
-	u.load.finish()
-	out, code := mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms")
-	require.Equal(u.t, 5, code, out)
-	lines := strings.Split(strings.TrimSpace(out), "\n")
-	require.Equal(u.t, "user object in schema mtm, not replicated: table mtm.orders (on nodes "+nodes+")", lines[0], out)
-	require.Len(u.t, lines, 4, out) // with the advice, the summary and the error
-	u.awaitLog(1, "user objects in schema mtm are not replicated or dumped: table mtm.orders. ")
-}
-
-// moveMisplaced runs the manual's recipe, with each "-h dbN -p 5433 -U mtm shop" replaced by the address of that node.
-func (u *upgrade) moveMisplaced() {
-	manual, err := os.ReadFile("../../docs/upgrade.md")
-	require.NoError(u.t, err)
-	recipe := regexp.MustCompile("(?s)## User objects in schema mtm.*?```sh\n(.*?)```").FindSubmatch(manual)
-	require.NotNil(u.t, recipe)
-	cmd := exec.CommandContext(u.t.Context(), "bash", "-ec", `psql() { command "$PSQL" -X -d "${!2}" "${@:8}"; }; `+string(recipe[1]))
-	cmd.Dir, cmd.Env = u.t.TempDir(), append(os.Environ(), "PSQL="+testcluster.Program(u.c.Node(1).Info().PgBin, "psql"))
-	for _, n := range u.c.Nodes() {
-		cmd.Env = append(cmd.Env, fmt.Sprintf("db%d=%s", n.ID, n.URL()))
-	}
-	out, err := cmd.CombinedOutput()
-	require.NoError(u.t, err, "%s", out)
-	for _, n := range u.c.Nodes() {
-		execSQL(u.t, n.Connect(), "INSERT INTO public.orders (node) VALUES ($1)", n.ID+3)
-	}
-	for _, n := range u.c.Nodes() {
-		require.Equal(u.t, []int{1, 2, 3, 4, 5, 6}, one[[]int](u.t, n.Connect(), "SELECT array_agg(node ORDER BY node) FROM public.orders"))
+		require.Equal(u.t, "1 8 8 4 4 1", one[string](u.t, n.Connect(), `SELECT concat_ws(' ', (SELECT count(*) FROM cache), (SELECT sum(a) FROM keyless),
+			(SELECT a FROM kept), (SELECT count(*) FROM rising), (SELECT count(*) FROM dense), (SELECT count(*) FROM pending))`), "node %d", n.ID)
 	}
 }
 
@@ -207,8 +130,8 @@ var upgradeWrites = []string{
 	"CREATE TABLE #.gone (a int); INSERT INTO #.gone VALUES (1); TRUNCATE #.gone; ALTER TABLE #.gone RENAME TO emptied",
 }
 
-// upgradedWrites are what only a new origin gets right. Old peers must follow it.
-var upgradedWrites = []string{
+// laterWrites are what the origins of early releases got wrong.
+var laterWrites = []string{
 	`BEGIN; SAVEPOINT s; DROP TABLE #.emptied; INSERT INTO #.t (v) SELECT md5(i::text) FROM generate_series(1, 6000) i; ROLLBACK TO s;
 		UPDATE #.u SET n = n WHERE id = 1; COMMIT`,
 	"CREATE UNIQUE INDEX CONCURRENTLY ON #.copied (i)", "CREATE INDEX CONCURRENTLY brief ON #.copied (r)", "DROP INDEX CONCURRENTLY #.brief",
@@ -220,15 +143,17 @@ func (u *upgrade) write(nodes ...int) {
 		name := fmt.Sprintf("by%d_%d", id, len(u.schemas))
 		u.schemas = append(u.schemas, name)
 		statements := upgradeWrites
-		if u.upgraded[id] {
-			statements = append(statements[:len(statements):len(statements)], upgradedWrites...)
+		if u.upgraded[id] || u.release.AtLeast("0.7.0") {
+			statements = slices.Concat(statements, laterWrites)
 		}
 		db := u.c.Node(id).Connect()
 		for _, sql := range statements {
 			execSQL(u.t, db, strings.ReplaceAll(sql, "#", name))
 		}
-		if u.alsoWrite != nil {
-			u.alsoWrite(u.c.Node(id))
+		if u.hasArchive {
+			execVisiting(u.t, u.c.Node(id), fmt.Sprintf("SELECT lo_put(7, %d, '%d')", len(u.writers), id))
+			execVisiting(u.t, u.c.In("archive").Node(id), fmt.Sprintf("INSERT INTO writers (node) VALUES (%d)", id))
+			u.writers += strconv.Itoa(id)
 		}
 	}
 }
@@ -242,4 +167,61 @@ func (u *upgrade) requireNothingLost() {
 			require.Equal(u.t, "6000 5999 10 6000 0 3 t", one[string](u.t, db, strings.ReplaceAll(summary, "#", name)), "schema %s on node %d", name, n.ID)
 		}
 	}
+	if u.hasArchive {
+		requireContent(u.t, u.c, 7, []byte(u.writers))
+		requireOnAll(u.t, u.c.In("archive"), u.writers, "SELECT string_agg(node::text, '' ORDER BY id) FROM writers")
+	}
+}
+
+// addArchive makes write also change a large object, and insert into another database, whose ids ascend.
+func (u *upgrade) addArchive() {
+	execAll(u.t, u.c.Node(1).Connect(), "CREATE DATABASE archive", "SELECT lo_create(7)")
+	u.runReleasedMtmctl("databases", "add", "archive")
+	execVisiting(u.t, u.c.In("archive").Node(1), "CREATE TABLE writers (id serial PRIMARY KEY, node int)")
+	u.hasArchive = true
+}
+
+// requireUpgraded checks a cluster whose nodes all run this tree, and whose load has finished.
+func (u *upgrade) requireUpgraded() {
+	u.requireSchemas()
+	u.requireNothingLost()
+	requireClusterLocks(u.t, u.c, true)
+	u.load.check(u.t, u.c)
+	u.requireReleasedState()
+	u.requireSequenceMode(u.release.SequenceModes()[0])
+	u.addDatabase()
+	requireVerified(u.t, u.c)
+}
+
+// requireSchemas checks that each node has the schema of the mtmd that it runs.
+func (u *upgrade) requireSchemas() {
+	for _, n := range u.c.Nodes() {
+		want := u.release.Schema
+		if u.upgraded[n.ID] {
+			want = schema.SchemaVersion
+		}
+		require.Equal(u.t, want, one[int](u.t, n.ConnectPg(), "SELECT version FROM mtm.version"), "node %d", n.ID)
+	}
+}
+
+// requireSequenceMode checks that an upgraded cluster keeps its mode of new sequences, and that no client can change that setting.
+func (u *upgrade) requireSequenceMode(mode string) {
+	db := u.c.Node(1).Connect()
+	execSQL(u.t, db, "CREATE SEQUENCE after_the_upgrade")
+	require.Equal(u.t, mode, one[string](u.t, db, "SELECT mode FROM mtm.sequences WHERE seqid = 'after_the_upgrade'::regclass"))
+	if mode == "ascending" {
+		require.Equal(u.t, "1 2", one[string](u.t, db, "SELECT nextval('after_the_upgrade') || ' ' || nextval('after_the_upgrade')"))
+	}
+	const guard = "SELECT (tgqual IS NULL)::text FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard'"
+	requireOnAll(u.t, u.c, "true", guard)
+}
+
+// addDatabase replicates one that node 2 has had to itself.
+func (u *upgrade) addDatabase() {
+	reports := u.c.In("reports")
+	execSQL(u.t, u.c.Node(2).Connect(), "CREATE DATABASE reports")
+	execVisiting(u.t, reports.Node(2), "CREATE TABLE months (id serial PRIMARY KEY)", "INSERT INTO months DEFAULT VALUES")
+	operate(u.t, u.c, "databases", "add", "reports")
+	execVisiting(u.t, reports.Node(3), "INSERT INTO months DEFAULT VALUES")
+	requireOnAll(u.t, reports, "2", "SELECT count(*)::text FROM months")
 }

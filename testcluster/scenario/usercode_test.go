@@ -14,8 +14,8 @@ import (
 
 // These tests have an ordinary role's code misbehave on one healthy node.
 
-// hookSQL makes hook(int), which runs the statement that the node's own unlogged table holds, if any.
-const hookSQL = `CREATE UNLOGGED TABLE orders (statement text);
+// hookSQL makes hook(int), which runs the statement that the node's own local table holds, if any.
+const hookSQL = `CREATE TABLE orders (statement text); SELECT mtm.make_table_local('orders');
 	CREATE FUNCTION obey() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE coalesce((SELECT statement FROM public.orders), ''); END $$;
 	CREATE FUNCTION hook(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM public.obey(); RETURN n; END $$`
 
@@ -99,7 +99,8 @@ func failsInAnyPlace(t *testing.T, h hooked) {
 		"CREATE TABLE child (id int REFERENCES parent)",
 		"CREATE TABLE counted (id int PRIMARY KEY)", "INSERT INTO counted VALUES (1)", "CREATE STATISTICS s ON (id + hook(1)) FROM counted",
 		"CREATE TABLE parts (id int) PARTITION BY LIST (hook(id))", "CREATE TABLE part PARTITION OF parts FOR VALUES IN (1)",
-		"CREATE TABLE emptied (id int PRIMARY KEY)", "CREATE UNLOGGED TABLE follower (id int REFERENCES emptied)", "CREATE INDEX ON follower ((id + hook(1)))")
+		"CREATE TABLE emptied (id int PRIMARY KEY)")
+	leaveUnlogged(t, h.c.Node(1), "app", "CREATE UNLOGGED TABLE follower (id int REFERENCES emptied); CREATE INDEX ON follower ((id + hook(1)))")
 	h.order(t, raise("XX001"))
 	for _, sql := range []string{
 		"INSERT INTO child VALUES (1)", "UPDATE counted SET id = 2", "INSERT INTO parts VALUES (1)", "TRUNCATE emptied CASCADE",

@@ -46,7 +46,7 @@ func TestValuesStayWithThoseWhoMayReadThem(t *testing.T) {
 			RAISE USING MESSAGE = v, DETAIL = v, HINT = v, ERRCODE = left(v, 5), SCHEMA = v, TABLE = v, CONSTRAINT = v; END $$`)
 	var guests []*pgx.Conn
 	for _, n := range c.Nodes() {
-		guests = append(guests, connectAs(t, n, "guest", nil, nil))
+		guests = append(guests, connectAs(t, n, "guest", map[string]string{"application_name": "mtmctl verify"}, nil)) // which a quarantine lets read
 	}
 	out, code := mtmctl(t, "pause", "--dev", c.Dev().Dir())
 	require.Zero(t, code, out)

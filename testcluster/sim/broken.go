@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about members that cannot apply what the others can, and about members that return with a backlog.

@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // recentCommits is how many of a node's last commits a transaction that begins there is known to have seen.

@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // record is what an observer who sees everything knows of a transaction.
@@ -33,7 +33,7 @@ type record struct {
 	forcedAbort   bool // … and the last one was to abort it
 }
 
-// checker asserts S1 to S9 of docs/design.md at each effect, and at the end.
+// checker asserts S1 to S9 of docs/contributing/design.md at each effect, and at the end.
 type checker struct {
 	w     *world
 	txns  map[mtm.GID]*record
@@ -97,10 +97,9 @@ func (c *checker) durable(n *node, rec mtm.Record) {
 }
 
 // told: n says how gid ended, for good: in its journal, to another node, or to a client who asks. Nobody may ever say otherwise.
-// Without elections a member that lost what it had decided says "aborted" for a moment.
 func (c *checker) told(n *node, gid mtm.GID, commit bool) {
 	r := c.txns[gid]
-	if r == nil || len(r.images) == 0 || !c.w.elections || n.lost {
+	if r == nil || len(r.images) == 0 || n.lost {
 		return
 	}
 	if commit {
@@ -283,13 +282,10 @@ func (c *checker) acknowledged(n *node, gid mtm.GID) {
 	if c.w.forcer != nil {
 		r.owed = c.stillMembers(gid)
 	}
-	lacking := c.w.all.Minus(r.committed)
-	if c.w.elections {
-		lacking = 0
-		for _, o := range c.w.nodes {
-			if o.readable() && !r.committed.Has(o.id) && !o.brain.Pledged() {
-				lacking = lacking.With(o.id)
-			}
+	var lacking mtm.NodeSet
+	for _, o := range c.w.nodes {
+		if o.readable() && !r.committed.Has(o.id) && !o.brain.Pledged() {
+			lacking = lacking.With(o.id)
 		}
 	}
 	if lacking != 0 {

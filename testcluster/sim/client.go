@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // client runs one transaction after the other, each on a node of its choice.
@@ -50,7 +50,7 @@ func (c *client) begin() {
 	} else if waited := w.turns.nodeOf(c); waited != nil {
 		n = waited
 	}
-	if !n.alive || !n.pg.up || w.elections && !n.readable() {
+	if !n.alive || !n.pg.up || !n.readable() {
 		w.turns.end(c, false)
 		w.after(w.between(5*ms, 60*ms)+w.locks.pause(c), c.begin)
 		return

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // In a third of the runs the rows lie in several databases. A transaction stays in one, which its payload must name wherever it is applied.

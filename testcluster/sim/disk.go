@@ -1,6 +1,6 @@
 package main
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // disk is the journal: records that are appended, and durable after a sync.
 type disk struct {
@@ -18,21 +18,8 @@ func (d *disk) sync() []mtm.Record {
 	return fresh
 }
 
-// shorten: what precedes a checkpoint that is durable is not replayed any more. With elections it is kept for nodes
-// that have to recover.
-func (d *disk) shorten(i int, keep bool) {
-	if keep {
-		d.base = i
-		return
-	}
-	d.dropBefore(i)
-}
-
-// dropBefore removes what precedes a checkpoint that is durable.
-func (d *disk) dropBefore(i int) {
-	d.records = append([]mtm.Record(nil), d.records[i:]...)
-	d.durable -= i
-}
+// shorten: what precedes a checkpoint that is durable is not replayed any more. It is kept for nodes that have to recover.
+func (d *disk) shorten(i int) { d.base = i }
 
 // crash loses the unsynced tail, or all of it but a few records that happened to reach the disk.
 func (d *disk) crash(w *world) {

@@ -5,7 +5,6 @@
 //
 //	go run ./testcluster/sim -seeds 20000            run seeds 1 to 20000, exit 1 at the first violation
 //	go run ./testcluster/sim -seed 4711 -trace       run one seed and print what happens
-//	go run ./testcluster/sim -elections              with generations that change, exclusion, leases and recovery
 //	go run ./testcluster/sim -referee                two nodes and a referee, which fails too
 //	go run ./testcluster/sim -force                  a majority is lost for good, and a quorum is forced (force.go)
 //	go run ./testcluster/sim -mode duel              only one kind of trouble (plan.go lists them)
@@ -15,10 +14,10 @@
 // effects of the loop (before any single record, sync, message, action or answer), or in storms around a precommit. In
 // the second the faults end; in some runs one node stays away, and the others must end what is in doubt; then everything
 // restarts, clients finish, and all must come to rest within a bounded time. The assertions (S1 to S9 of
-// docs/design.md, see check.go) are made at each effect and at the end. Every mtmd crash loses the journal's unsynced
+// docs/contributing/design.md, see check.go) are made at each effect and at the end. Every mtmd crash loses the journal's unsynced
 // tail, or all but a few records of it.
 //
-// In two of five runs with elections, clients also take cluster-wide locks (locks.go), and in another fifth turns (turns.go).
+// In two of five runs, clients also take cluster-wide locks (locks.go), and in another fifth turns (turns.go).
 // In six of seven, transactions leave in groups or
 // commit in one round trip (group.go).
 //

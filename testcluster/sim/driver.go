@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strconv"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // act does what the drivers do.
@@ -105,7 +105,7 @@ func (n *node) apply(a coordinator.Apply) {
 	}
 	x := n.pg.begin(false)
 	x.gid = a.GID
-	x.atMark = w.elections && n.brain != nil && a.GID.Gen < n.brain.Status().Generation.Num
+	x.atMark = n.brain != nil && a.GID.Gen < n.brain.Status().Generation.Num
 	x.stmts = n.statements(a.GID, images)
 	x.finished = func() { n.pg.prepare(x, nil) }
 	x.ended = func(e end) {

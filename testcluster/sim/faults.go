@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // pointSynced is the moment after an fsync, for traps.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file loses a majority for good, and has an operator force a quorum, as mtmctl force-quorum does, while the other faults go on.

@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file says what must hold across a forced quorum. Among the kept nodes that is S1 to S9, as if the lost ones had never been.

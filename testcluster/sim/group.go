@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about groups and about commits in one round trip: which runs have them, what the drivers do, and what must hold.
@@ -25,23 +25,19 @@ var groupPlants = []string{plantVotesIgnored, plantLateVote, plantOfferEarly, pl
 // shortcuts says how a run uses groups and one round trip.
 type shortcuts struct {
 	groups, oneTrip bool
-	old             mtm.NodeID // knows neither before its second start; 0: none
-	wary            int        // Config.Wary
-	linger          uint64     // Config.Linger
-	crowd           bool       // many clients prefer one node, and seldom meet
+	wary            int    // Config.Wary
+	linger          uint64 // Config.Linger
+	crowd           bool   // many clients prefer one node, and seldom meet
 }
 
 // setShortcuts leaves one run in seven without them, and all with a fault planted elsewhere.
 func (w *world) setShortcuts() {
 	planted := slices.Contains(groupPlants, w.plant) || slices.Contains(steadyPlants, w.plant) || slices.Contains(pledgePlants, w.plant)
-	if !w.elections || !planted && (w.plant != "" || w.seed%7 == 0) {
+	if !planted && (w.plant != "" || w.seed%7 == 0) {
 		return
 	}
 	s := &w.shortcuts
 	s.groups, s.oneTrip, s.wary = planted || w.chance(0.9), planted || w.chance(0.8), pick(w.rng, 0, 0, 1, 4)
-	if !planted && w.chance(0.1) {
-		s.old = 2
-	}
 	s.linger = pick[uint64](w.rng, 10, 100, 100)
 	if s.crowd = w.chance(0.5) || w.plant == plantHalfGroup; s.crowd {
 		w.plan.clients, w.keys, w.txns = 14, pick(w.rng, 16, 60, 200), (w.txns+1)/2
@@ -72,14 +68,10 @@ func (n *node) lateOffer(to mtm.NodeID) {
 	}
 }
 
-func (s shortcuts) knownTo(n *node) bool { return n.id != s.old || n.life > 1 }
-
 func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
-	if s.knownTo(n) {
-		cfg.OneTrip, cfg.Wary, cfg.Linger = s.oneTrip, s.wary, s.linger
-		if s.groups {
-			cfg.Joiner = joiner{n}
-		}
+	cfg.OneTrip, cfg.Wary, cfg.Linger = s.oneTrip, s.wary, s.linger
+	if s.groups {
+		cfg.Joiner = joiner{n}
 	}
 	p := &cfg.Plant
 	p.VotesIgnored, p.VoteAfterPromise, p.OfferEarly = n.w.plant == plantVotesIgnored, n.w.plant == plantLateVote, n.w.plant == plantOfferEarly

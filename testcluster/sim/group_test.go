@@ -5,14 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Runs must have groups that commit, groups that are taken apart, and votes that are acceptances, else nothing of them is tested.
 func TestRunsHaveGroupsAndOffers(t *testing.T) {
 	together, apart, votes := 0, 0, 0
 	for seed := uint64(1); seed <= 60; seed++ {
-		w := newWorld(seed, options{elections: true})
+		w := newWorld(seed, options{})
 		w.play()
 		require.NoError(t, w.failure)
 		for _, r := range w.check.txns {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
+	"mtm/internal/mtm"
 )
 
 // Faults of the lock manager.

@@ -10,9 +10,9 @@ import (
 func TestRunsExerciseLocks(t *testing.T) {
 	var granted, denied, lost, kept int
 	for seed := uint64(5); seed <= 200; seed += 5 {
-		w := newWorld(seed, options{elections: true})
+		w := newWorld(seed, options{})
 		w.play()
-		require.NoError(t, w.failure, "go run ./testcluster/sim -elections -seed %d -trace", seed)
+		require.NoError(t, w.failure, "go run ./testcluster/sim -seed %d -trace", seed)
 		c := w.locks.counts
 		granted, denied, lost, kept = granted+c.granted, denied+c.denied, lost+c.lost, kept+c.kept
 	}

@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // node is one machine: a PostgreSQL and the mtmd beside it, each of which can crash alone.
@@ -44,7 +44,7 @@ type node struct {
 	readAt   uint64 // when a client last came
 
 	breakage breakage
-	met      [mtm.MaxNodes + 1]coordinator.PeerUp // last, in any life
+	checker  coordinator.Checker
 
 	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
 	superseded   bool   // it knows that, durably
@@ -85,17 +85,12 @@ func (n *node) start() {
 	w.steady.configure(n, &cfg)
 	n.pg.endAll() // nothing of the earlier life may prepare after this
 	cfg.Recovered = n.pg.recovered
-	if w.elections && w.user == 0 && n.life > 1 && w.chance(0.1) {
+	if w.user == 0 && n.life > 1 && w.chance(0.1) {
 		n.pg.slot.lost = true
 	}
 	cfg.NoSlot = n.pg.slot.lost
 	n.pg.slot.restarted()
-	n.brain = coordinator.New(cfg)
-	for _, peer := range n.met {
-		if peer.Node != 0 && cfg.CarryFor > 0 {
-			n.brain.Remember(peer)
-		}
-	}
+	n.brain, n.checker = coordinator.New(cfg), coordinator.Checker{}
 	for _, r := range n.disk.records[n.disk.base:] {
 		n.brain.Replay(r)
 	}
@@ -103,7 +98,7 @@ func (n *node) start() {
 	held, committed := n.pg.preparedGIDs(), n.pg.fateOf(n.brain.Open())
 	w.tracef("n%d START life %d, journal of %d records, prepared %v", n.id, n.life, len(n.disk.records), held)
 	n.cleanSpills()
-	n.brain.Start(held, committed...)
+	n.brain.Start(0, held, committed...)
 	w.net.restarted(n.id)
 	n.pg.slot.reconnect()
 	n.tick(n.life)
@@ -142,7 +137,7 @@ func (n *node) crash() {
 		w.after(w.between(1*ms, 60*ms), n.start)
 		return
 	}
-	if w.elections && w.chance(w.longAway) {
+	if w.chance(w.longAway) {
 		w.after(w.between(300*ms, 2500*ms), n.start)
 		return
 	}
@@ -204,10 +199,6 @@ func (n *node) received(m mtm.Message) {
 		p.Payload.Spill = n.newSpill(int(p.Payload.Size))
 		m.Body = p
 	}
-	if b, ok := m.Body.(mtm.Heartbeat); ok && (!n.w.steady.on || !n.w.shortcuts.knownTo(n) && !n.w.calm) { // an older release measures and grants nothing
-		b.Lease, b.Echo = 0, 0
-		m.Body = b
-	}
 	n.push(coordinator.Received{Message: m})
 }
 
@@ -233,12 +224,20 @@ func (n *node) turn() {
 		n.w.traceEvent(n, ev)
 		n.brain.Step(ev)
 	}
+	n.holds(n.checker.Check(n.brain))
 	n.watchPledges()
 	if n.lost {
 		n.lostTurn()
 	}
 	n.inbox = append(n.inbox[:0], n.inbox[k:]...)
 	n.hand()
+}
+
+// holds takes the result of a state machine's own check. A planted fault is left to the checks of the guarantees, which it is to test.
+func (n *node) holds(err error) {
+	if err != nil && n.w.plant == "" {
+		n.w.fail("n%d: %v", n.id, err)
+	}
 }
 
 // checkpointChance is that of a checkpoint in a step. One in every step is a fault, and ends with the others: a node grants no long lease while a
@@ -310,7 +309,7 @@ func (n *node) write() {
 	n.w.after(n.w.between(50, n.w.fsync)+n.lag(sickJournal), n.unlessFrozen(func() {
 		if n.alive && n.life == life && n.synced() {
 			if mark >= 0 {
-				n.disk.shorten(mark, n.w.elections)
+				n.disk.shorten(mark)
 			}
 			n.release(batch)
 		}
@@ -342,9 +341,6 @@ func (n *node) freeze(d uint64) {
 
 // readable reports whether the gateway may answer a read now.
 func (n *node) readable() bool {
-	if !n.w.elections {
-		return true
-	}
 	if !n.alive || n.lost || n.brain == nil || !n.pg.up || n.frozen > n.w.now {
 		return false
 	}

@@ -3,8 +3,8 @@ package main
 import (
 	"strings"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about planned work: nodes that step out of the generation in a lull, and come back.
@@ -19,30 +19,30 @@ const plantQuietEarly = "quiet-early"
 // lullMax is Config.Lull, in milliseconds.
 const lullMax = 1000
 
-// setLulls gives lulls to mode rolling, and to every other run with elections and without a planted fault.
+// setLulls gives lulls to mode rolling, and to every other run without a planted fault.
 func (w *world) setLulls() {
 	if w.mode == modeRolling {
 		w.plan = plan{
-			mode: modeRolling, plant: w.plant, elections: true, hasReferee: w.hasReferee, streamed: w.streamed,
+			mode: modeRolling, plant: w.plant, hasReferee: w.hasReferee, streamed: w.streamed,
 			nodes: w.plan.nodes, clients: 2 * w.plan.nodes, txns: 40, keys: 12, faultsUntil: 4 * second,
 			delay: min(w.delay, 5*ms), fsync: min(w.fsync, 2*ms), tick: w.tick, waitLoc: w.waitLoc, spill: w.spill, empty: w.empty,
 			compact: w.compact, batch: w.batch, limit: w.limit, reserve: w.reserve, resolve: w.resolve, repeat: w.repeat,
 		}
 		w.hasReferee = w.hasReferee || w.plan.nodes == 2
 	}
-	if w.mode == modeRolling || w.elections && w.plant == "" && w.seed%2 == 1 {
+	if w.mode == modeRolling || w.plant == "" && w.seed%2 == 1 {
 		w.lull = lullMax
 	}
 }
 
-// roll takes the next node out once all are online.
+// roll takes the next node out once all are online, and a referee has seen that, as mtmctl drain does.
 func (w *world) roll(turn int) {
 	w.after(w.between(20*ms, 200*ms), func() {
 		if w.calm {
 			return
 		}
 		for _, n := range w.nodes {
-			if !n.alive || n.brain.Status().Online != w.all {
+			if !n.alive || n.brain.Status().Online != w.all || w.hasReferee && w.referee.rules.State().Floor == 0 {
 				w.roll(turn)
 				return
 			}

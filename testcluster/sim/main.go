@@ -23,10 +23,9 @@ func main() {
 	plant := flag.String("plant", "", "fault to plant: "+strings.Join(allPlants, ", "))
 	mode := flag.String("mode", "", "what goes wrong: "+strings.Join(slices.Compact(slices.Clone(modes)), ", ")+", "+modeAmnesia+", "+modeRolling+", "+modeSteady+"; empty: by the seed")
 	nodes := flag.Int("nodes", 0, "1 to 16; 0: mostly three, sometimes two, four or five")
-	referee := flag.Bool("referee", false, "two nodes and a referee; -elections is implied")
-	members := flag.Bool("members", false, "nodes are added and dropped: 3, 4, 5, 3; -elections is implied")
-	force := flag.Bool("force", false, "a majority is lost for good, and a quorum is forced; -elections is implied")
-	elections := flag.Bool("elections", false, "the generation changes: members are excluded, recover and come back")
+	referee := flag.Bool("referee", false, "two nodes and a referee")
+	members := flag.Bool("members", false, "nodes are added and dropped: 3, 4, 5, 3")
+	force := flag.Bool("force", false, "a majority is lost for good, and a quorum is forced")
 	workers := flag.Int("workers", runtime.NumCPU(), "seeds run at a time")
 	flag.Parse()
 	debug.SetGCPercent(gcPercent)
@@ -45,7 +44,7 @@ func main() {
 	if one {
 		first, count = *seed, 1
 	}
-	o := options{nodes: *nodes, elections: *elections, referee: *referee, members: *members, force: *force, plant: *plant, mode: *mode}
+	o := options{nodes: *nodes, referee: *referee, members: *members, force: *force, plant: *plant, mode: *mode}
 	if *trace {
 		o.trace = os.Stdout
 		*workers = 1
@@ -71,9 +70,6 @@ func main() {
 		}
 		if *referee {
 			again += " -referee"
-		}
-		if *elections {
-			again += " -elections"
 		}
 		if *nodes != 0 {
 			again += fmt.Sprintf(" -nodes %d", *nodes)

@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file changes the configured nodes while all else goes on: 3, 4, 5 and back to 3, living and dead ones dropped.
@@ -26,7 +26,7 @@ const (
 // setMembers makes the run one with changes.
 func (w *world) setMembers() {
 	w.awayChance = 0
-	w.leaveEvery = 0 // many a node would be stopped while it is added, and its addition undone: see docs/testing.md
+	w.leaveEvery = 0 // many a node would be stopped while it is added, and its addition undone: see docs/contributing/testing.md
 	w.plan.txns += 4
 	w.operator = &operator{w: w, fresh: mtm.Nodes(4, 5)}
 	list := []mtm.NodeID{4, 5}

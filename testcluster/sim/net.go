@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // network carries messages between live nodes and tells them, as dmq would, who is in reach. Each message takes its
@@ -131,9 +131,7 @@ func (t *network) look(i, j mtm.NodeID, d uint64) {
 		t.broken[i][j] = false
 		if inc := w.node(j).life; up && t.told[i][j] != inc {
 			t.told[i][j] = inc
-			knows := w.shortcuts.knownTo(w.node(j))
-			n.met[j] = coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0 || w.turns.on, Groups: knows, OneTrip: knows, Carry: knows, Pledges: knows, Outvotes: knows}
-			n.push(n.met[j])
+			n.push(coordinator.PeerUp{Node: j, Incarnation: inc})
 		}
 	})
 }

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about transactions that PostgreSQL cannot prepare. Their session holds them open, so they are lost with it,

@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 type opKind int

@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is how the fake PostgreSQL crashes, and what is left of sessions whose mtmd is gone.

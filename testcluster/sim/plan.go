@@ -18,7 +18,7 @@ const (
 	plantNoPromise = "checkpoint-forgets" // a checkpoint has no promises
 )
 
-// Those that need elections.
+// Those of elections and recovery.
 const (
 	plantNoLease   = "no-lease"              // reads are answered without a lease
 	plantVote      = "vote-forgotten"        // the disk loses a synced vote in a crash
@@ -99,7 +99,6 @@ type plan struct {
 	awayChance      float64 // that one node comes back later than the others
 	plant           string
 
-	elections   bool
 	freezeEvery uint64  // mean time between freezes of a process; 0: none
 	streamed    float64 // chance that PostgreSQL cannot prepare a transaction
 	leaveEvery  uint64  // mean time between orderly stops; 0: none
@@ -179,7 +178,7 @@ func (p *plan) setFaults(r *rand.Rand) {
 
 func (p plan) config() coordinator.Config {
 	return coordinator.Config{
-		Elections: p.elections, RecoverAfter: 300, RestBytes: 10, Lull: p.lull, Referee: p.hasReferee,
+		RecoverAfter: 300, RestBytes: 10, Lull: p.lull, Referee: p.hasReferee,
 		MaxInFlight: p.limit, Reserve: p.reserve, Retransmit: p.repeat, ResolveAfter: p.resolve, ForgetEvery: 50,
 		Plant: coordinator.Plant{
 			MajorityPrepare: p.plant == plantMajority,
@@ -207,10 +206,9 @@ func (p plan) config() coordinator.Config {
 	}
 }
 
-// setElections draws what only runs with elections have. The lease stands to the time in which the loss of a peer is
+// setAbsences draws the faults that get a node excluded. The lease stands to the time in which the loss of a peer is
 // noticed as in production.
-func (p *plan) setElections(r *rand.Rand) {
-	p.elections = true
+func (p *plan) setAbsences(r *rand.Rand) {
 	p.faultsUntil = uint64(1500+r.IntN(2500)) * ms
 	p.txns += 6 + r.IntN(12)
 	p.freezeEvery = pick[uint64](r, 0, 400*ms, 1*second)

@@ -25,7 +25,7 @@ func pledgePlant(name string) coordinator.PledgePlant {
 // withReaders completes an Applied as the event loop does. One run in five has no pledges, as if all nodes had readers.
 func (n *node) withReaders(ev coordinator.Event) coordinator.Event {
 	a, ok := ev.(coordinator.Applied)
-	if !ok || n.w.seed%5 == 4 || !n.w.shortcuts.knownTo(n) {
+	if !ok || n.w.seed%5 == 4 {
 		return ev
 	}
 	a.NoReaders = !slices.ContainsFunc(n.sessions, func(c *client) bool { return c.x != nil && c.x.state == xactActive })

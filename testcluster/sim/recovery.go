@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file does what the drivers do for recovery: reading a journal for a node that is behind, and committing what
@@ -81,7 +81,7 @@ type outcomeAnswer struct {
 // gives another run for it.
 func (n *node) askOutcome() []coordinator.Action {
 	w := n.w
-	if !w.elections || len(w.check.gids) == 0 || w.curious.IntN(4) != 0 {
+	if len(w.check.gids) == 0 || w.curious.IntN(4) != 0 {
 		return nil
 	}
 	gid := w.check.gids[len(w.check.gids)-1-w.curious.IntN(min(8, len(w.check.gids)))]

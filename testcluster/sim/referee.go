@@ -1,9 +1,9 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
 // referee is the third, data-less machine of a two-node cluster. Questions and answers are lost, late, repeated and out

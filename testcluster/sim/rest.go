@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // unrest says what still keeps the run from its end, or "".
@@ -45,25 +45,6 @@ func (w *world) unrestWithout(away *node) string {
 		}
 		if why := n.unrest(away.id); why != "" {
 			return fmt.Sprintf("n%d %s while n%d is away", n.id, why, away.id)
-		}
-	}
-	return ""
-}
-
-// inDoubt says what the nodes other than away have not ended, though a majority of them is there.
-func (w *world) inDoubt(away *node) string {
-	for _, n := range w.nodes {
-		if n == away {
-			continue
-		}
-		if !n.alive || !n.pg.up {
-			return fmt.Sprintf("n%d is down", n.id)
-		}
-		if len(n.pg.prepared) > 0 {
-			return fmt.Sprintf("n%d holds %v prepared while n%d is away", n.id, n.pg.preparedGIDs(), away.id)
-		}
-		if st := n.brain.Status(); st.Undecided != 0 {
-			return fmt.Sprintf("n%d has %d undecided while n%d is away", n.id, st.Undecided, away.id)
 		}
 	}
 	return ""

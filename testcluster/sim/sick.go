@@ -1,8 +1,8 @@
 package main
 
 import (
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file has the slow faults of mode steady. Each lasts until the calm.

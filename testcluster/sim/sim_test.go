@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testsize"
 )
 
 func TestFiveNodesHoldAllInvariants(t *testing.T) {
@@ -26,26 +26,13 @@ func TestRunsRepeatEventByEvent(t *testing.T) {
 		require.Equal(t, err1, err2)
 		require.True(t, bytes.Equal(first.Bytes(), second.Bytes()), "seed %d", seed)
 		require.NotZero(t, first.Len())
-		first.Reset()
-		second.Reset()
-		_, err1 = run(seed, options{trace: &first, elections: true})
-		_, err2 = run(seed, options{trace: &second, elections: true})
-		require.Equal(t, err1, err2)
-		require.True(t, bytes.Equal(first.Bytes(), second.Bytes()), "seed %d with elections", seed)
 	}
 }
 
 // Nodes whose journals begin at a checkpoint made a moment ago die just after they promised, and are back at once.
 func TestAmnesiaHoldsAllInvariants(t *testing.T) {
-	for _, elections := range []bool{false, true} {
-		_, _, seed, err := runMany(1, 80, 2, options{mode: modeAmnesia, elections: elections})
-		require.NoError(t, err, "go run ./testcluster/sim -mode amnesia -seed %d -trace, elections: %v", seed, elections)
-	}
-}
-
-func TestElectionsOfFiveHoldAllInvariants(t *testing.T) {
-	_, _, seed, err := runMany(1, 40, 2, options{elections: true, nodes: 5})
-	require.NoError(t, err, "go run ./testcluster/sim -elections -nodes 5 -seed %d -trace", seed)
+	_, _, seed, err := runMany(1, 160, 2, options{mode: modeAmnesia})
+	require.NoError(t, err, "go run ./testcluster/sim -mode amnesia -seed %d -trace", seed)
 }
 
 // With a referee each of the nodes must have gone on alone, and commits been made so, else nothing is tested.
@@ -81,11 +68,11 @@ func TestMembersHoldAllInvariants(t *testing.T) {
 	require.Equal(t, 60*4, changes)
 }
 
-// With elections a run must exclude members and take them back, else nothing is tested.
-func TestRunsWithElectionsExcludeAndRecover(t *testing.T) {
+// A run must exclude members and take them back, else nothing is tested.
+func TestRunsExcludeAndRecover(t *testing.T) {
 	recovered, highest := 0, uint64(0)
 	for seed := uint64(1); seed <= 30; seed++ {
-		w := newWorld(seed, options{elections: true})
+		w := newWorld(seed, options{})
 		w.play()
 		require.NoError(t, w.failure)
 		for _, n := range w.nodes {
@@ -104,8 +91,8 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 	testsize.Long(t)
 	// The search for a rare one begins at a seed that shows it. If a change has moved that, the search goes on, and the log names the next.
 	first := map[string]uint64{
-		"order-lost": 2729, "open-not-confirmed": 2152, "referee-cleared-early": 1965, "lease-as-asked": 1262, "left-and-serves": 654, "abort-soft": 447,
-		"returns-unready": 32,
+		"order-lost": 867, "open-not-confirmed": 7107, "referee-cleared-early": 1427, "lease-as-asked": 309, "left-and-serves": 484, "abort-soft": 212,
+		"vote-after-promise": 820, "checkpoint-forgets": 525,
 	}
 	for _, plant := range allPlants {
 		t.Run(plant, func(t *testing.T) {
@@ -135,9 +122,9 @@ func TestRunsCommitAndFail(t *testing.T) {
 }
 
 // A cancel that comes while the first part of an announcement is being prepared ends the second, as logrep's monitor does,
-// which repeats it (seed 174 of -elections -nodes 5).
+// which repeats it (seed 174 of -nodes 5).
 func TestCancelBetweenTheTwoPartsOfAnAnnouncementIsNotLost(t *testing.T) {
-	w := newWorld(3, options{elections: true})
+	w := newWorld(3, options{})
 	require.NotZero(t, w.user)
 	n := w.nodes[0]
 	n.alive, n.busy = true, true // it has no brain, and takes no turn

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about losses of capture: the slot is dropped, or the publication of a database is changed, at any moment.
@@ -29,7 +29,7 @@ type publication struct {
 
 // slotEvery is about how often a loss happens; 0: never in this run.
 func (w *world) slotEvery() uint64 {
-	if w.elections && (w.plant == "" && w.seed%4 == 1 || w.plant == plantForgetsLoss || w.plant == plantAuditWaits) {
+	if w.plant == "" && w.seed%4 == 1 || w.plant == plantForgetsLoss || w.plant == plantAuditWaits {
 		return 400 * ms
 	}
 	return 0

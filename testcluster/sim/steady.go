@@ -3,14 +3,14 @@ package main
 import (
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/generations"
+	"mtm/internal/mtm"
 )
 
 // This file is about S11, and about long distances: which runs have them, and what must hold.
 
-// modeSteady has a minority of sick nodes (sick.go), and clients without conflicts on the others. One run in four with elections has it.
+// modeSteady has a minority of sick nodes (sick.go), and clients without conflicts on the others. One run in four has it.
 const modeSteady = "steady"
 
 // Faults of coordinator.CarryPlant and generations.LeasePlant, and one of the loop.
@@ -22,7 +22,6 @@ const (
 	plantTellsAborted = "waiting-part-aborted"
 	plantOwnGen       = "parts-of-groups-generation"
 	plantMixedGens    = "parts-of-two-generations"
-	plantWithOld      = "carried-past-old-node"
 	plantLostAborts   = "lost-peer-aborts"
 	plantAsConflict   = "refusal-as-conflict"
 
@@ -35,7 +34,7 @@ const (
 var (
 	leasePlants  = []string{plantAsAsked, plantForgotten, plantShortened, plantGrantEarly}
 	steadyPlants = append([]string{
-		plantSentAsPart, plantUndecided, plantSurvivors, plantNoDonor, plantTellsAborted, plantOwnGen, plantMixedGens, plantWithOld, plantLostAborts, plantAsConflict,
+		plantSentAsPart, plantUndecided, plantSurvivors, plantNoDonor, plantTellsAborted, plantOwnGen, plantMixedGens, plantLostAborts, plantAsConflict,
 		plantNoMajority, plantUnready,
 	}, leasePlants...)
 )
@@ -73,8 +72,7 @@ type trial struct {
 
 // steadyOptions completes o for a seed.
 func steadyOptions(seed uint64, o options) options {
-	o.elections = o.elections || o.mode == modeSteady || slices.Contains(steadyPlants, o.plant)
-	drawn := o.elections && o.mode == "" && o.plant == "" && !o.force && !o.members && seed/16%4 == 3
+	drawn := o.mode == "" && o.plant == "" && !o.force && !o.members && seed/16%4 == 3
 	if drawn || o.plant == plantLostAborts || o.plant == plantAsConflict || o.plant == plantNoMajority || o.plant == plantUnready {
 		o.mode = modeSteady
 	}
@@ -84,11 +82,8 @@ func steadyOptions(seed uint64, o options) options {
 // setSteady leaves two runs in seven without it, and all with a fault planted elsewhere.
 func (w *world) setSteady() {
 	s, lease := &w.steady, slices.Contains(leasePlants, w.plant)
-	if s.on = w.mode == modeSteady || slices.Contains(steadyPlants, w.plant) || w.elections && w.plant == "" && w.seed%7 > 1; !s.on {
+	if s.on = w.mode == modeSteady || slices.Contains(steadyPlants, w.plant) || w.plant == "" && w.seed%7 > 1; !s.on {
 		return
-	}
-	if w.plant == plantWithOld || w.plant == plantAsAsked {
-		w.shortcuts.old = 2
 	}
 	if w.mode != modeRolling && s.trial.sickness == "" && w.chance(0.1) || lease {
 		s.far, s.oneWay = pick(w.rng, mtm.Nodes(1), mtm.Nodes(2), mtm.Nodes(1, 2, 3, 4, 5)), w.between(20*ms, 150*ms)
@@ -110,9 +105,9 @@ func (w *world) planSickness() {
 	if w.chance(0.1) || s.trial.sickness != "" || w.plant == plantUnready {
 		s.sickAt, lasts = s.warm+2*second+20*s.oneWay, steadyWithin
 	}
-	w.shortcuts.old, w.shortcuts.crowd = 0, false
+	w.shortcuts.crowd = false
 	w.plan = plan{
-		mode: modeSteady, plant: w.plant, elections: true, hasReferee: nodes == 2, shortcuts: w.shortcuts, lull: lullMax, drift: w.drift,
+		mode: modeSteady, plant: w.plant, hasReferee: nodes == 2, shortcuts: w.shortcuts, lull: lullMax, drift: w.drift,
 		nodes: nodes, clients: 4, txns: 1 << 20, keys: 8, faultsUntil: s.sickAt + lasts,
 		delay: min(w.delay, 2*ms), fsync: min(w.fsync, 2*ms), tick: 20 * ms, waitLoc: w.waitLoc,
 		compact: w.compact / 10, batch: w.batch, limit: 100, reserve: w.reserve, resolve: 100, repeat: 1000,
@@ -131,7 +126,7 @@ func (w *world) planSickness() {
 }
 
 func (s *steady) configure(n *node, cfg *coordinator.Config) {
-	if !s.on || !n.w.shortcuts.knownTo(n) {
+	if !s.on {
 		return
 	}
 	cfg.CarryFor, cfg.SlowAfter, cfg.Slow, cfg.Rejoin = carryFor, 50, generations.ExcludeAlways, 20
@@ -143,7 +138,7 @@ func (s *steady) configure(n *node, cfg *coordinator.Config) {
 	cfg.Plant.Outvote = coordinator.OutvotePlant{NoMajority: is(plantNoMajority), Unready: is(plantUnready)}
 	cfg.Plant.Carry = coordinator.CarryPlant{
 		SentAsPart: is(plantSentAsPart), Undecided: is(plantUndecided), Survivors: is(plantSurvivors), NoDonor: is(plantNoDonor),
-		TellsAborted: is(plantTellsAborted), OwnGen: is(plantOwnGen), MixedGens: is(plantMixedGens), WithOld: is(plantWithOld),
+		TellsAborted: is(plantTellsAborted), OwnGen: is(plantOwnGen), MixedGens: is(plantMixedGens),
 		LostAborts: is(plantLostAborts), AsConflict: is(plantAsConflict),
 	}
 }

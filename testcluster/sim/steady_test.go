@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // Runs must have commits that outlive a switch, and nodes that are excluded although they answer, else nothing of S11 is tested.

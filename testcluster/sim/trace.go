@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // body writes a message, a record, an action or an event so that a person can read it.

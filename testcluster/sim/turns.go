@@ -3,10 +3,10 @@ package main
 import (
 	"fmt"
 
-	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
 )
 
 // Faults of turns.
@@ -174,6 +174,7 @@ func (l *turnWorkload) blocked(c *client, waits bool) {
 
 // carry carries out the machine's output.
 func (l *turnWorkload) carry(on *turnNode) {
+	on.n.holds(on.Check())
 	r, n, key := on.Ready(), on.n, turns.Key(mtm.HomeDatabase)
 	if r.Withdraw {
 		n.push(coordinator.WithdrawLock{Ticket: on.ticket})

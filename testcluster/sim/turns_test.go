@@ -5,16 +5,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
 )
 
 // Transactions must meet every standing, else nothing is tested.
 func TestRunsExerciseTurns(t *testing.T) {
 	count := map[turns.Standing]int{}
 	for seed := uint64(2); seed <= 300; seed += 5 {
-		w := newWorld(seed, options{elections: true})
+		w := newWorld(seed, options{})
 		w.play()
-		require.NoError(t, w.failure, "go run ./testcluster/sim -elections -seed %d -trace", seed)
+		require.NoError(t, w.failure, "go run ./testcluster/sim -seed %d -trace", seed)
 		for standing, n := range w.turns.count {
 			count[standing] += n
 		}

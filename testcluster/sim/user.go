@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 // This file is about transactions that users prepare and end later, from any node. The brain knows nothing of them: each is

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // world is one run.
@@ -42,15 +42,14 @@ type world struct {
 
 // options of a run, from flags.
 type options struct {
-	nodes     int
-	plant     string
-	mode      string
-	elections bool
-	referee   bool
-	members   bool
-	force     bool
-	trial     trial
-	trace     io.Writer
+	nodes   int
+	plant   string
+	mode    string
+	referee bool
+	members bool
+	force   bool
+	trial   trial
+	trace   io.Writer
 }
 
 // run plays one seed and returns the violation it found, if any, and how many events it took.
@@ -65,14 +64,13 @@ func newWorld(seed uint64, o options) *world {
 	if o.force = o.force || slices.Contains(forcePlants, o.plant); o.force && o.nodes == 0 && !o.referee {
 		o.nodes, o.referee = forceNodes(seed, o.plant)
 	}
-	o.elections = o.elections || o.force
 	o.referee = o.referee || slices.Contains(refereePlants, o.plant)
 	if o.referee {
-		o.nodes, o.elections = 2, true
+		o.nodes = 2
 	}
 	o.members = o.members || slices.Contains(memberPlants, o.plant)
 	if o.members {
-		o.nodes, o.elections = firstNodes, true
+		o.nodes = firstNodes
 	}
 	if o.plant == plantQuietEarly {
 		o.mode = modeRolling
@@ -80,16 +78,12 @@ func newWorld(seed uint64, o options) *world {
 	if o.plant == plantOneTripMany {
 		o.nodes = 5
 	}
-	o.elections = o.elections || slices.Contains(groupPlants, o.plant) || slices.Contains(pledgePlants, o.plant)
 	if o.plant == plantNoPromise {
 		o.mode = modeAmnesia
 	}
 	o = steadyOptions(seed, o)
 	w := &world{seed: seed, rng: rng, curious: rand.New(rand.NewPCG(seed, 1)), plan: newPlan(rng, nodesFor(seed, o.nodes), o.plant, o.mode), out: o.trace}
-	if o.elections || o.mode == modeRolling || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) ||
-		slices.Contains(turnPlants, o.plant) {
-		w.setElections(rng)
-	}
+	w.setAbsences(rng)
 	if o.referee {
 		w.setReferee(rng)
 	}
@@ -104,18 +98,18 @@ func newWorld(seed uint64, o options) *world {
 	w.steady.trial = o.trial
 	w.setSteady()
 	w.users = newUsers()
-	if w.elections && !o.members && !o.force && w.mode != modeSteady && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
+	if !o.members && !o.force && w.mode != modeSteady && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25
 	}
 	w.locks.w = w
-	if w.elections && (o.plant == "" && seed%5 < 2 || o.plant == plantNoDonor) && w.mode != modeSteady || slices.Contains(lockPlants, o.plant) {
+	if (o.plant == "" && seed%5 < 2 || o.plant == plantNoDonor) && w.mode != modeSteady || slices.Contains(lockPlants, o.plant) {
 		w.locks.chance = 0.6
 		if w.shortcuts.crowd {
 			w.locks.chance = 0.15 // its clients would wait for each other
 		}
 	}
 	w.turns.init(w)
-	if w.turns.on = w.elections && o.plant == "" && seed%5 == 2 && w.mode != modeSteady || slices.Contains(turnPlants, o.plant); w.turns.on && seed%3 == 1 {
+	if w.turns.on = o.plant == "" && seed%5 == 2 && w.mode != modeSteady || slices.Contains(turnPlants, o.plant); w.turns.on && seed%3 == 1 {
 		w.locks.chance = 0.15
 	}
 	w.check = newChecker(w)
@@ -227,10 +221,7 @@ func (w *world) beginCalm() {
 		w.waitFor(120*second, w.unrest, w.end)
 		return
 	}
-	why := func() string { return w.inDoubt(away) }
-	if w.elections {
-		why = func() string { return w.unrestWithout(away) }
-	}
+	why := func() string { return w.unrestWithout(away) }
 	if w.hasReferee {
 		why = func() string { return w.unrestAlone(away) }
 	}

@@ -14,7 +14,6 @@ import (
 
 const (
 	stepVet         = "vet"
-	stepAPI         = "apidiff"
 	stepClusters    = "clusters"
 	stepRaceUnits   = "race-units"
 	stepRaceCluster = "race-cluster"
@@ -28,13 +27,13 @@ const (
 
 var (
 	// Each test of clusterPackages is a job.
-	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/manual testcluster/matrix testcluster/recipes testcluster/scenario " + programsPackage)
+	clusterPackages = strings.Fields("testcluster testcluster/differential testcluster/ids testcluster/manual testcluster/matrix testcluster/recipes testcluster/scenario " + programsPackage)
 
 	// Each of slowUnits has jobs of its own. PostgreSQL does most of their work.
 	slowUnits = strings.Fields("logrep sql/schema sql/gateway logrep/capture")
 
 	// pureUnits use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
-	pureUnits = strings.Fields(". coordinator coordinator/locks generations sql/statement sql/gateway/internal/plan sql/gateway/internal/session")
+	pureUnits = strings.Fields("internal/mtm coordinator coordinator/locks generations sql/statement sql/gateway/internal/plan sql/gateway/internal/session")
 
 	// versionTests are repeated on other versions of PostgreSQL, whose catalogs and WAL differ. After a slash comes a pattern of subtests.
 	versionTests = strings.Fields("TestCoreSQL TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit TestReferenceTable TestALoginTriggerLocksNobodyOut TestNodesStayAlike " +
@@ -58,9 +57,8 @@ func catalog(tests []test) []job {
 		{step: "format", class: background, tier: always, command: "idly formatted"},
 		{step: "simulator", class: background, tier: always, command: "idly scripts/sim.sh"},
 		{step: "simulator-long", class: shared, tier: inTurn, command: "more_seeds", guess: guessLong},
-		{step: stepVet, class: shared, tier: inTurn, command: "env GOGC=400 go vet ./...", guess: guessUsual},
+		{step: stepVet, class: shared, tier: inTurn, command: "env GOGC=400 go vet -cgocall=false ./...", guess: guessUsual}, // scripts/lint.sh says why
 		{step: "site", class: shared, tier: inTurn, command: "make -s docs", guess: time.Minute},
-		{step: stepAPI, class: shared, tier: inTurn, command: "scripts/apidiff.sh", guess: guessLong},
 	}
 	for i := range jobs {
 		jobs[i].name = jobs[i].step

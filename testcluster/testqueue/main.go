@@ -1,4 +1,4 @@
-// Testqueue selects and runs the jobs of scripts/test.sh. The file tiers.go says which jobs a target has, and docs/testing.md explains
+// Testqueue selects and runs the jobs of scripts/test.sh. The file tiers.go says which jobs a target has, and docs/contributing/testing.md explains
 // the tiers. Its working directory must be the top of the repository.
 //
 //	testqueue run -target TARGET -dir DIRECTORY [flags]   runs the jobs of a target of make

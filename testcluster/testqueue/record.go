@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // record is what this machine remembers of each job, by the job's name.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/base/durable"
+	"mtm/internal/process/durable"
 )
 
 // outcome is how a job ended.

@@ -95,7 +95,7 @@ func urgencyByPath(path string, j job) urgency {
 	switch {
 	case strings.HasSuffix(path, "_test.go") && j.step != stepVet: // changedTests knows more exactly what such a file changes
 		return waiting
-	case strings.HasSuffix(path, ".go") && (j.step == stepVet || j.step == stepAPI):
+	case strings.HasSuffix(path, ".go") && j.step == stepVet:
 		return named
 	}
 	u := waiting

@@ -139,8 +139,9 @@ func TestTheCommitChoosesWhereANewMachineBegins(t *testing.T) {
 		}
 		require.Equal(t, first("a"), first("a"))
 		reached := map[string]bool{}
-		for i := range 200 { // real commits are hashes; similar texts would choose similar places
-			for _, name := range first(fmt.Sprintf("%x", sha256.Sum256([]byte{byte(i)}))) {
+		// Real commits are hashes; similar texts would choose similar places. A long job fits only from a few places.
+		for i := 0; i < 10*len(c.jobs) && len(reached) < len(c.jobs); i++ {
+			for _, name := range first(fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, i)))) {
 				reached[name] = true
 			}
 		}

@@ -1,7 +1,6 @@
 package pgmonitor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,13 +12,14 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/movein"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
-	"mtm/internal/pgconf"
+	"mtm/admin/movein"
+	"mtm/admin/overview"
+	"mtm/admin/ownport"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 	"mtm/sql/schema"
 )
 
@@ -37,6 +37,7 @@ const (
 type advisor struct {
 	ofServer, ofClients findings
 	ofPublications      publicationsLook
+	ofUnlogged          unloggedLook
 	ofSubscriptions     findings
 	ofSettings          findings
 	ofLimits            findings
@@ -82,7 +83,7 @@ func raise(kind overview.WarningKind, messages []string) (all []overview.Warning
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
 func (mon *Monitor) Warnings() []overview.Warning {
 	a := &mon.advisor
-	return slices.Concat(a.ofSettings.list(), a.ofServer.list(), a.ofSubscriptions.list(), a.ofPublications.list(), a.ofClients.list(), a.ofLimits.list())
+	return slices.Concat(a.ofSettings.list(), a.ofServer.list(), a.ofSubscriptions.list(), a.ofPublications.list(), a.ofUnlogged.list(), a.ofClients.list(), a.ofLimits.list())
 }
 
 // look is one of the things that the advisor does in turn. One that fails changes nothing, and keeps no other from its turn.
@@ -90,7 +91,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtHorizons, mon.lookAtCollations, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtLimits, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
+	looks := []look{mon.lookAtHorizons, mon.lookAtCollations, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtLimits, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications, mon.lookAtUnlogged}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 
@@ -140,7 +141,7 @@ func passes(err error) bool {
 
 // lookForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.
 func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
-	home := schema.Database{ID: mtm.HomeDatabase, Name: cmp.Or(conn.Config().Database, conn.Config().User)}
+	home := schema.Database{ID: mtm.HomeDatabase, Name: pgpool.DatabaseOf(&conn.Config().Config)}
 	before, err := mon.cfg.Replicated(ctx) // and again afterwards: one may be created, renamed or dropped meanwhile
 	if err != nil {
 		return err
@@ -172,6 +173,14 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 			kind = causeMD5
 		}
 		warnings = append(warnings, kind.New(f.Detail+". "+f.Fix, ""))
+	}
+	port, err := ownport.Read(ctx, conn, server)
+	if err != nil {
+		return err
+	}
+	if open := port.Openings(); len(open) > 0 {
+		warnings = append(warnings, causeOpenPort.New("PostgreSQL's own port admits ordinary roles, whose writes there stay on one node: "+
+			ownport.Describe(open)+". "+ownport.Fix, ""))
 	}
 	mon.advisor.ofClients.note(warnings, mon.cfg.Log)
 	mon.advisor.notices.Store(&notices)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
-	"mtm/internal/pgconf"
+	"mtm/admin/overview"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/pgpool"
 )
 
 // An index is sorted by the collations that its server had when it was built. Under another version of the operating system's library it
@@ -49,15 +49,15 @@ type collation struct {
 const collationsHint = "On a direct connection, run REINDEX DATABASE, and then ALTER DATABASE ... REFRESH COLLATION VERSION or ALTER COLLATION ... REFRESH VERSION. " +
 	`See "Upgrade the operating system" in the manual.`
 
-// misorderedError keeps the node out of the cluster.
-type misorderedError struct{ changes []string }
+// MisorderedError keeps the node out of the cluster.
+type MisorderedError struct{ changes []string }
 
-func (e *misorderedError) Error() string {
+func (e *MisorderedError) Error() string {
 	return "its indexes may not find their rows, because the operating system has changed " + strings.Join(e.changes[:min(len(e.changes), 5)], ", ")
 }
 
 // Hint is the way out.
-func (*misorderedError) Hint() string { return collationsHint }
+func (*MisorderedError) Hint() string { return collationsHint }
 
 // collations is what the last looks have found.
 type collations struct {
@@ -73,7 +73,7 @@ type collationChanges struct{ stopping, warning []string }
 // misordered says why the node must not serve; nil: it may.
 func (mon *Monitor) misordered() error {
 	if found := mon.collations.found.Load(); found != nil && len(found.stopping) > 0 {
-		return &misorderedError{found.stopping}
+		return &MisorderedError{found.stopping}
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (mon *Monitor) Collations() []overview.Warning {
 	if found == nil || len(found.warning) == 0 {
 		return nil
 	}
-	return []overview.Warning{causeCollation.New((&misorderedError{found.warning}).Error(), collationsHint)}
+	return []overview.Warning{causeCollation.New((&MisorderedError{found.warning}).Error(), collationsHint)}
 }
 
 // lookAtCollations is the advisor's look. A server takes a new library only when it starts, but it may read new locales at any time.

@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
-// This file decides whether PostgreSQL has everything that the journal counts on. docs/design.md ("An older copy") has the argument.
+// This file decides whether PostgreSQL has everything that the journal counts on. docs/contributing/design.md ("An older copy") has the argument.
 //
 // A stamp is the index of a durable journal record, which mtmd has committed in PostgreSQL. A server with stamp n has all that had happened in it
 // when record n was written. The records after n must each be borne out by something else in the server.
@@ -85,7 +85,7 @@ type claims struct {
 }
 
 func newClaims(self mtm.NodeID) *claims {
-	core := coordinator.New(coordinator.Config{ID: self, Elections: true})
+	core := coordinator.New(coordinator.Config{ID: self})
 	return &claims{self: self, core: core, txns: map[mtm.GID]*claim{}, forgotten: map[mtm.NodeID]uint64{}}
 }
 

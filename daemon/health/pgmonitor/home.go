@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/node/store"
+	"mtm/daemon/store"
 )
 
 const homeSQL = `SELECT oid, datname::text, to_regnamespace('mtm') IS NOT NULL, coalesce((SELECT datname::text FROM pg_database WHERE oid = $1), '')

@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	ctl "mtm/admin"
+	"mtm/admin/overview"
+	"mtm/internal/mtm"
 )
 
 // This file warns of what grows until it stops all writes: WAL that mtm's slot keeps or that is not archived, and the age of transaction IDs.

@@ -1,6 +1,6 @@
 package pgmonitor
 
-import "mtm/internal/cluster/overview"
+import "mtm/admin/overview"
 
 // The warnings that this package raises.
 var (
@@ -65,6 +65,12 @@ var (
 		Excerpt: `"hba_file is not set"`,
 		Meaning: "The gateway has no access rules, and admits clients that `pg_hba.conf` would refuse on a direct connection.",
 		Remedy:  "Write rules, or run `mtmctl setup` on that machine to derive them from `pg_hba.conf`.",
+	})
+	causeOpenPort = overview.DeclareCause(overview.Declaration{
+		Cause: "open_port", Page: "setup.md#postgresqls-own-port",
+		Excerpt: `"PostgreSQL's own port admits ordinary roles"`,
+		Meaning: "A line of `pg_hba.conf` lets ordinary roles into a replicated database on a direct connection, where a write can stay on one node.",
+		Remedy:  "Point their programs at the gateway. Then remove the line, or run `mtmctl setup` on that machine.",
 	})
 	causeMD5 = overview.DeclareCause(overview.Declaration{
 		Cause: "md5_passwords", Page: "setup.md#the-same-by-hand",

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 )
 
 // PostgreSQL lets a superuser pass a database's CONNECTION LIMIT, but counts that session against it. So mtmd's sessions take the places of clients.

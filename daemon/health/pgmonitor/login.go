@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/logrep"
 )
 

@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
+	"mtm/admin/overview"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/public"
 )
 
 // This file names the cause for which PostgreSQL takes no login.

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
+	"mtm/daemon/localpg"
+	"mtm/internal/process/retry"
+	"mtm/logrep/capture"
 )
 
 var taskNote = retry.Task{Failure: "could not persist the journal position in PostgreSQL", Hint: retry.SeePostgres, Slow: true}
@@ -23,7 +23,7 @@ var taskLook = retry.Task{Failure: "could not check for sessions that block logi
 // does not say that PostgreSQL is dead, but that it is of no use. It is waited for as long as it takes: a session that waits for a lock stays when we leave it.
 type lookout struct {
 	connect func(context.Context) (*pgx.Conn, error)
-	capture *logrep.Capture
+	capture *capture.Capture
 	admit   func(context.Context, *pgconn.PgConn) error
 	due     func() bool                            // a note
 	note    func(context.Context, *pgx.Conn) error // has PostgreSQL keep how far the journal is

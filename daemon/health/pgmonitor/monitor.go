@@ -10,17 +10,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/admin/movein"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/movein"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
-	"mtm/logrep"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
+	"mtm/logrep/capture"
 	"mtm/sql/schema"
 )
 
@@ -35,13 +35,15 @@ type Config struct {
 	Peek    func(context.Context, func(*pgx.Conn) error) error // lends a session that is open already
 	Silence time.Duration                                      // heartbeat_recv_timeout: PostgreSQL may pause for as long
 
-	Ends   func(context.Context) ([]mtm.Ended, error)      // logrep.PeekEnds
+	Ends   func(context.Context) ([]mtm.Ended, error)      // capture.PeekEnds
 	Undone func(prepared []mtm.GID, recovered uint64) bool // engine.Engine.Undone
 
 	Incident func(text string) // records that the nodes may differ
 	Gateway  func() movein.Gateway
 	Status   func() *coordinator.Status
 	Excluded func() []string // the databases that are local on purpose
+
+	FollowTLS func(context.Context, *pgx.Conn) error // reads the settings and files for TLS, so that their faults show without a client
 
 	Reloaded func()                    // PostgreSQL has read its configuration files
 	PerNode  func(setting string) bool // it differs between nodes on purpose
@@ -100,7 +102,7 @@ func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, 
 
 // Hooks is how the Monitor acts on the node.
 type Hooks struct {
-	Capture     *logrep.Capture
+	Capture     *capture.Capture
 	Stuck       func() error                           // why the node cannot commit although PostgreSQL answers
 	Suspend     func(error)                            // PostgreSQL is unavailable
 	Resume      func()                                 // it is back
@@ -146,7 +148,20 @@ func (mon *Monitor) Parts(h Hooks, guard *contain.Guard) []func(context.Context)
 	logins := &loginTest{try: mon.tryLogin, away: func() bool { return mon.Outage() != nil }, tell: h.Logins, log: mon.cfg.Log, verdict: &mon.noLogin}
 	return []func(context.Context) error{
 		watch.Run, look.Run, guard.Job("the test of logins", logins.Run), guard.Job("the search for causes", mon.findCauses),
-		guard.Job(AdvisorJob, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }),
+		guard.Job(AdvisorJob, func(ctx context.Context) error { return mon.advise(ctx, mon.withTLS(h.Check)) }),
+	}
+}
+
+// withTLS adds FollowTLS to a look that other parts of mtmd supply.
+func (mon *Monitor) withTLS(check look) look {
+	if mon.cfg.FollowTLS == nil {
+		return check
+	}
+	return func(ctx context.Context, conn *pgx.Conn) error {
+		if err := mon.cfg.FollowTLS(ctx, conn); err != nil {
+			return err
+		}
+		return check(ctx, conn)
 	}
 }
 

@@ -9,11 +9,11 @@ import (
 	"maps"
 	"time"
 
-	"mtm"
 	"mtm/coordinator/journal"
+	"mtm/daemon/store"
 	"mtm/dmq"
-	"mtm/internal/base/logkey"
-	"mtm/internal/node/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/sql/schema"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/coordinator/journal"
-	"mtm/internal/node/store"
+	"mtm/daemon/store"
 	"mtm/sql/schema"
 )
 

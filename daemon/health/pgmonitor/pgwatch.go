@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/localpg"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 	pgRetry    = 20 * time.Millisecond // between two attempts to reach one that is away
 
 	// pgLocked is how long PostgreSQL may do nothing that needs its catalogs before this node leaves the cluster, whose commits wait for it. Before that, what is
-	// in the way gives way (logrep.Capture.Attend).
+	// in the way gives way (capture.Capture.Attend).
 	pgLocked = 12 * time.Second
 	// pgLockedEnd is how long until all that clients of this node do is ended, too. PostgreSQL cannot end what is prepared while VACUUM FULL has locked pg_class,
 	// and so waits for it for ever. Who rewrites that much of the catalogs does it on a direct connection.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/cluster/overview"
-	"mtm/internal/pgconf"
+	"mtm/admin/overview"
+	"mtm/internal/pg/pgconf"
 	"mtm/sql/schema"
 )
 

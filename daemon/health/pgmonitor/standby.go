@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/overview"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 )
 
 // This file finds out that a node's commits wait for a synchronous standby. PostgreSQL shows only what a process waits for at the moment, and

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Unusable reports whether err says that PostgreSQL does not hold the copy that the journal belongs to: it is another server or an

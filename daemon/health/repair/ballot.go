@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/rowdigest"
-	"mtm/internal/cluster/majority"
+	"mtm/admin/majority"
+	"mtm/internal/compare/rowdigest"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )

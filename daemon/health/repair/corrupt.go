@@ -8,11 +8,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
+	"mtm/admin"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
 )
 
 // An index can answer every read, and still fail a write: a B-tree whose inner page has lost a link, for one. No comparison finds that, so the

@@ -10,18 +10,18 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/callpb"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/definitions"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/localpg"
+	"mtm/admin"
+	"mtm/admin/definitions"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/anybytes"
+	"mtm/proto/mtmpb"
 )
 
-// Definitions has the methods of callpb.CallsServer that repair definitions. Only operators may call them.
+// Definitions has the methods of mtmpb.CallsServer that repair definitions. Only operators may call them.
 type Definitions struct{ svc *Service }
 
 // Definitions returns them.
@@ -30,7 +30,7 @@ func (svc *Service) Definitions() Definitions { return Definitions{svc} }
 var errNoOperator = status.Error(codes.PermissionDenied, "only the admin certificate may call that")
 
 // ReadDefinitions describes the objects that req lists.
-func (d Definitions) ReadDefinitions(ctx context.Context, req *callpb.ObjectDefinitions) (*callpb.ObjectDefinitions, error) {
+func (d Definitions) ReadDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.ObjectDefinitions, error) {
 	var which definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
@@ -47,11 +47,11 @@ func (d Definitions) ReadDefinitions(ctx context.Context, req *callpb.ObjectDefi
 		return nil, admin.Refusal(err)
 	}
 	text, err := anybytes.MarshalForPeer(have)
-	return &callpb.ObjectDefinitions{Json: text}, err
+	return &mtmpb.ObjectDefinitions{Json: text}, err
 }
 
 // MendDefinitions makes objects on this node what another node has described.
-func (d Definitions) MendDefinitions(ctx context.Context, req *callpb.ObjectDefinitions) (*callpb.MendedDefinitions, error) {
+func (d Definitions) MendDefinitions(ctx context.Context, req *mtmpb.ObjectDefinitions) (*mtmpb.MendedDefinitions, error) {
 	var want definitions.Description
 	if !admin.FromOperator(ctx) {
 		return nil, errNoOperator
@@ -59,12 +59,12 @@ func (d Definitions) MendDefinitions(ctx context.Context, req *callpb.ObjectDefi
 		return nil, admin.Refusal(err)
 	}
 	if err := d.svc.mendDefinitions(ctx, want); errors.Is(err, blocking.ErrBusy) {
-		return &callpb.MendedDefinitions{Busy: true}, nil
+		return &mtmpb.MendedDefinitions{Busy: true}, nil
 	} else if err != nil {
 		return nil, admin.Refusal(err)
 	}
 	d.svc.cfg.Log.Info("repaired definitions", events.Key, overview.EventRepair, "count", len(want.Objects))
-	return &callpb.MendedDefinitions{}, nil
+	return &mtmpb.MendedDefinitions{}, nil
 }
 
 func (svc *Service) mendDefinitions(ctx context.Context, want definitions.Description) error {
@@ -89,7 +89,7 @@ func (svc *Service) mendDefinitions(ctx context.Context, want definitions.Descri
 			}
 		}
 	}
-	return definitions.Mend(ctx, conn, want, svc.cfg.Logrep().Catalog.Changing)
+	return definitions.Mend(ctx, conn, want, svc.cfg.ChangingCatalog)
 }
 
 // saveDropped uses COPY, which plans nothing, and so runs no code of the table's owner.

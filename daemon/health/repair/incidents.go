@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -15,15 +16,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/durable"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/node/events"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/admin/verify"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
+	"mtm/internal/process/durable"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
+	"mtm/internal/text/public"
 	"mtm/proto/mtmpb"
 )
 
@@ -44,7 +45,11 @@ type record struct {
 	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
 
 	Scrubbed uint64 `json:"scrubbed,omitempty"` // so many of the last incidents are the scrub's
-	Damaging uint64 `json:"damaging,omitempty"` // the number of the last incident that has shown the node's data to be wrong
+	Damaging uint64 `json:"damaging,omitempty"` // as DamagingIn[mtm.EveryDatabase]; releases up to 0.7.0 wrote it
+
+	// DamagingIn has the number of the last incident that has shown the node's data in a database to be wrong, unless that is cleared. The map is
+	// replaced, never changed.
+	DamagingIn map[mtm.DatabaseID]uint64 `json:"damaging_in,omitempty"`
 
 	// Tables are those in which a fault was found on this node, since all incidents were last cleared. Reading an index can hide its fault from
 	// the next comparison, and a rebuild does.
@@ -60,26 +65,42 @@ type Incidents struct {
 	log     *slog.Logger
 	writing sync.Mutex
 	now     atomic.Pointer[record] // readers do not wait for the disk
+	news    chan struct{}          // capacity 1
 }
 
 // OpenIncidents reads the record in dataDir. A record that cannot be read counts as an incident, because it may have held one.
 func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
-	in := &Incidents{path: filepath.Join(dataDir, incidentsFile), log: log}
+	in := &Incidents{path: filepath.Join(dataDir, incidentsFile), log: log, news: make(chan struct{}, 1)}
 	var r record
 	data, err := os.ReadFile(in.path)
 	if err == nil {
 		err = anybytes.Unmarshal(data, &r)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		r = record{Total: 1, Last: fmt.Sprintf("unknown, because %s cannot be read: %v", in.path, err), At: time.Now()}
+		r = record{Total: 1, Last: fmt.Sprintf("unknown, because %s cannot be read: %v", in.path, err), At: time.Now(), Damaging: 1}
 	}
+	if r.Damaging > r.Cleared {
+		r.damage(mtm.EveryDatabase, r.Damaging)
+	}
+	r.Damaging = 0
 	r.Last = public.Older(r.Last)
 	in.now.Store(&r)
 	return in
 }
 
-// Record adds an incident: a write that has bypassed the gateway.
+// Record adds an incident: this node has data that the others lack, and that an operator may want to keep. It damages no database.
 func (in *Incidents) Record(text string) { _ = in.add(&mtmpb.Drift{What: text}, "") }
+
+// RecordBypass adds an incident: a write in the database has bypassed the gateway, so the node has data there that the cluster never committed.
+func (in *Incidents) RecordBypass(database mtm.DatabaseID, text string) {
+	_ = in.add(&mtmpb.Drift{What: text, Damaged: true, Database: new(uint64(database))}, "")
+}
+
+// RecordReplay adds an incident: while the node caught up, DDL had another effect in the database than at its origin.
+func (in *Incidents) RecordReplay(database mtm.DatabaseID, text string) {
+	in.log.Error("incident: recovery has found a difference", events.Key, overview.EventIncident, "what", text, "repair", verify.RunRepair)
+	_ = in.add(&mtmpb.Drift{What: text, Repair: verify.RunRepair, Damaged: true, Database: new(uint64(database))}, "its recovery")
+}
 
 // RecordDrift adds an incident: a difference that the scrub has confirmed.
 func (in *Incidents) RecordDrift(d *mtmpb.Drift) {
@@ -101,10 +122,42 @@ func (svc *Service) recordFault(t admin.SuspectTable, finder, fault string) erro
 	return in.add(&mtmpb.Drift{What: what, Repair: verify.RunRepair, Damaged: t.Damaged, Table: admin.EncodeSuspectTable(t)}, finder)
 }
 
-// Damaged reports whether an incident that was not cleared has shown the node's data to be wrong.
-func (in *Incidents) Damaged() bool {
-	r := in.now.Load()
-	return r.Damaging > r.Cleared
+// Damaged lists the databases in which an incident that was not cleared has shown the node's data to be wrong, in no order.
+func (in *Incidents) Damaged() []mtm.DatabaseID {
+	if damaging := in.now.Load().DamagingIn; len(damaging) > 0 {
+		return slices.Collect(maps.Keys(damaging))
+	}
+	return nil
+}
+
+// News receives after an incident was added or cleared. It has one reader.
+func (in *Incidents) News() <-chan struct{} { return in.news }
+
+// announce makes r the record that readers see.
+func (in *Incidents) announce(r record) {
+	in.now.Store(&r)
+	select {
+	case in.news <- struct{}{}:
+	default:
+	}
+}
+
+func (r *record) damage(database mtm.DatabaseID, number uint64) {
+	damaging := map[mtm.DatabaseID]uint64{}
+	maps.Copy(damaging, r.DamagingIn)
+	damaging[database] = number
+	r.DamagingIn = damaging
+}
+
+// databaseOf gives the database that d is about.
+func databaseOf(d *mtmpb.Drift) mtm.DatabaseID {
+	if d.Database != nil {
+		return mtm.DatabaseID(d.GetDatabase())
+	}
+	if database, found := databaseOfTable(d); found {
+		return database
+	}
+	return mtm.EveryDatabase
 }
 
 // showDamageIn reports whether an incident that was not cleared has found a table's pages damaged.
@@ -127,12 +180,12 @@ func (in *Incidents) add(d *mtmpb.Drift, finder string) error {
 		r.Scrubbed = 0
 	}
 	if d.GetDamaged() {
-		r.Damaging = r.Total
+		r.damage(databaseOf(d), r.Total)
 	}
 	if t := admin.SuspectTableOf(d.GetTable()); t.Table != "" && !slices.Contains(r.Tables, t) && len(r.Tables) < maxTables {
 		r.Tables = append(slices.Clip(r.Tables), t)
 	}
-	in.now.Store(&r)
+	in.announce(r)
 	err := in.save(r)
 	if err != nil {
 		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
@@ -159,7 +212,7 @@ func (in *Incidents) Once(end mtm.LSN, report func()) {
 
 var kindIncidents = overview.Declare(overview.Declaration{
 	Section: overview.OfCluster, Code: overview.CodeIncidents, Severity: overview.Critical, Page: "repair.md#repair-rows-that-differ",
-	Meaning: "The node has an incident: a write on a direct connection was not replicated, or the scrub has found a difference.",
+	Meaning: "The node has an incident: a write on a direct connection was not replicated, or the scrub or a recovery has found a difference.",
 	Remedy:  "Run `mtmctl repair`.",
 })
 
@@ -209,10 +262,12 @@ func (in *Incidents) clear(upTo uint64) (record, error) {
 	if r.Cleared = upTo; upTo == r.Total {
 		r.Tables = nil
 	}
+	r.DamagingIn = maps.Clone(r.DamagingIn)
+	maps.DeleteFunc(r.DamagingIn, func(_ mtm.DatabaseID, number uint64) bool { return number <= upTo })
 	if err := in.save(r); err != nil {
 		return r, err
 	}
-	in.now.Store(&r)
+	in.announce(r)
 	in.log.Info("incidents cleared", events.Key, overview.EventRepair, "count", count)
 	return r, nil
 }

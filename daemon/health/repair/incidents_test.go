@@ -10,7 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/proto/mtmpb"
 )
 
 func TestOnlyIncidentsThatWereSeenAreCleared(t *testing.T) {
@@ -36,6 +37,38 @@ func TestOnlyIncidentsThatWereSeenAreCleared(t *testing.T) {
 		in.Record("third")
 		require.Len(t, in.Problems(), 1)
 	})
+}
+
+func TestDamageIsKeptByDatabaseUntilItIsCleared(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	in := OpenIncidents(dir, log)
+	in.Record("large objects of an older release")
+	in.RecordDrift(&mtmpb.Drift{What: "no majority", Repair: "repair", Database: new(uint64(1))})
+	require.Empty(t, in.Damaged())
+	in.RecordBypass(2, "a direct write")
+	in.RecordReplay(3, "DDL")
+	in.RecordDrift(&mtmpb.Drift{What: "outvoted", Repair: "repair", Damaged: true, Database: new(uint64(mtm.HomeDatabase))})
+	in = OpenIncidents(dir, log)
+	require.ElementsMatch(t, []mtm.DatabaseID{0, 2, 3}, in.Damaged())
+	_, err := in.clear(4)
+	require.NoError(t, err)
+	require.Equal(t, []mtm.DatabaseID{0}, OpenIncidents(dir, log).Damaged())
+	in.RecordDrift(&mtmpb.Drift{What: "by a scrub of release 0.7.0", Repair: "repair", Damaged: true})
+	require.ElementsMatch(t, []mtm.DatabaseID{0, mtm.EveryDatabase}, in.Damaged())
+}
+
+func TestARecordOfRelease070Opens(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	for text, want := range map[string][]mtm.DatabaseID{
+		`{"total":3,"cleared":1,"damaging":2}`: {mtm.EveryDatabase}, `{"total":3,"cleared":2,"damaging":2}`: nil,
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, incidentsFile), []byte(text), 0o600))
+		in := OpenIncidents(dir, log)
+		require.Equal(t, want, in.Damaged())
+		_, err := in.clear(3)
+		require.NoError(t, err)
+		require.Empty(t, OpenIncidents(dir, log).Damaged())
+	}
 }
 
 func TestADamagedRecordIsAnIncident(t *testing.T) {

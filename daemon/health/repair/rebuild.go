@@ -9,16 +9,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/blocking"
-	"mtm/internal/base/damage"
-	"mtm/internal/base/indexprobe"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
+	"mtm/admin"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/localpg"
+	"mtm/internal/compare/damage"
+	"mtm/internal/compare/indexprobe"
+	"mtm/internal/pg/blocking"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )
@@ -86,7 +85,7 @@ func (svc *Service) rebuild(ctx context.Context, table string) error {
 	} else if err != nil {
 		return err
 	}
-	discard := func() error { return logrep.NewRowSync(svc.cfg.Logrep()).DiscardUnreadable(ctx, r.name) }
+	discard := func() error { return rowsync.New(svc.cfg.Logrep()).DiscardUnreadable(ctx, r.name) }
 	if r.large {
 		err = r.concurrently(ctx, discard)
 		svc.cfg.TidyIndexes()

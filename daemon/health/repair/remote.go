@@ -5,11 +5,9 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/internal/mtm"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )
@@ -55,9 +53,6 @@ func (r *remote) receive(ctx context.Context) (*mtmpb.ReadTableResponse, error) 
 }
 
 func (r *remote) explain(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("on node %d: %w", r.node, admin.ErrTooOld)
-	}
 	return fmt.Errorf("on node %d: %s", r.node, status.Convert(err).Message())
 }
 

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/base/copytext"
-	"mtm/internal/base/durable"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/internal/compare/copytext"
+	"mtm/internal/process/durable"
 	"mtm/logrep/pgoutput"
 )
 

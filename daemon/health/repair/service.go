@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
 	"mtm/logrep"
 	"mtm/proto/mtmpb"
 	"mtm/sql/notify"
@@ -40,6 +40,9 @@ type Config struct {
 	Quarantine  *Quarantine
 	TidyIndexes func() // drops what a failed REINDEX CONCURRENTLY has left
 	Log         *slog.Logger
+
+	// ChangingCatalog is called before the commit of DDL that is not replicated, and its result afterwards.
+	ChangingCatalog func() (ended func())
 }
 
 // Service implements the gRPC service Repair.

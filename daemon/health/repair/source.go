@@ -9,8 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/cluster/admin"
-	"mtm/logrep"
+	"mtm/admin"
 	"mtm/logrep/rowsync"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
@@ -44,7 +43,7 @@ func (svc *Service) read(ctx context.Context, stream readStream) error {
 		return err
 	}
 	defer release()
-	node := logrep.NewRowSync(svc.cfg.Logrep())
+	node := rowsync.New(svc.cfg.Logrep())
 	if first.GetSalvage() {
 		node = node.Salvaging()
 	}

@@ -11,12 +11,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/majority"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/logrep"
+	"mtm/admin"
+	"mtm/admin/majority"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )
@@ -109,7 +108,7 @@ func (svc *Service) voteWithPeers(ctx context.Context, v admin.Vote, progress fu
 		}
 		defer func() { _ = conns[id].Close() }()
 	}
-	node, last := logrep.NewRowSync(svc.cfg.Logrep()), &ballot{}
+	node, last := rowsync.New(svc.cfg.Logrep()), &ballot{}
 	job := rowsync.Job{Table: v.Table, Progress: progress}
 	replaced := &replacedRows{dataDir: svc.cfg.DataDir}
 	defer replaced.close(svc.cfg.Log, job.Table)

@@ -3,8 +3,8 @@ package reporting
 import (
 	"time"
 
-	"mtm/internal/base/backups"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/backups"
+	"mtm/admin/overview"
 )
 
 // backupProblems warns of the base backups that a container takes of the node with that data_dir.

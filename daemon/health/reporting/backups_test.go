@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/backups"
-	"mtm/internal/cluster/overview"
+	"mtm/admin/backups"
+	"mtm/admin/overview"
 )
 
 func TestWarningsOfBackups(t *testing.T) {

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/public"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/node/store"
+	ctl "mtm/admin"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/public"
 )
 
 // TellFailedStart is Reporter.Exiting for an mtmd that could not open its journal. peers overrides the stored addresses.

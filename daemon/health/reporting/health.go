@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"slices"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 // checks are the routes for load balancers. Each answers 200 if the node serves, is not quarantined, and its function agrees, else 503.

@@ -1,15 +1,17 @@
 package reporting
 
 import (
+	"context"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
+	"mtm/admin/overview"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 )
 
 func TestHealthPortHasOnlyChecks(t *testing.T) {
@@ -36,4 +38,15 @@ func TestHealthPortHasOnlyChecks(t *testing.T) {
 	core.lease.Store(true)
 	requireCodes("isolated", map[string]int{"/healthz": 200, "/primary": 200, "/replica": 503})
 	requireCodes("404 page not found", map[string]int{"/debug/pprof/": 404, "/status": 404, "/metrics": 404, "/": 404})
+}
+
+func TestProfilesAreForThisMachine(t *testing.T) {
+	serve := onlyLocal(func(http.ResponseWriter, *http.Request) {})
+	ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)})
+	for from, code := range map[string]int{"127.0.0.1:1": 200, "[::1]:1": 200, "192.0.2.1:1": 200, "192.0.2.2:1": 403, "[fe80::2%eth0]:1": 403} {
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/debug/pprof/", nil)
+		r.RemoteAddr = from
+		serve(w, r)
+		require.Equal(t, code, w.Code, from)
+	}
 }

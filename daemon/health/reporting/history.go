@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/process/retry"
 )
 
 // watchEvery is how often disks, warnings and the referee are looked at.

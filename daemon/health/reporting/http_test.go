@@ -11,10 +11,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 )
 
 // TestIsolatedNodeWithALeaseServes reads: so it is during mtmctl pause, while a node is restarted.

@@ -1,6 +1,6 @@
 package reporting
 
-import "mtm/internal/cluster/overview"
+import "mtm/admin/overview"
 
 // The warnings that this package raises.
 var (
@@ -56,7 +56,7 @@ var (
 			"differ](repair.md#repair-rows-that-differ).",
 	})
 	kindStorage = overview.Declare(overview.Declaration{
-		Section: overview.OfCommits, Code: "storage_errors", Page: "design.md#confirming-a-fault",
+		Section: overview.OfCommits, Code: "storage_errors", Page: "contributing/design.md#confirming-a-fault",
 		Meaning: "A client's statement failed, and a check has confirmed that a table's or index's file is missing, damaged or read-only, or that its tablespace is full.",
 		Remedy:  "See PostgreSQL's log. If data is damaged, run [`mtmctl repair`](repair.md#repair-rows-that-differ).",
 	})

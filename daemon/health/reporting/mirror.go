@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 	"mtm/sql/schema"
 )
 

@@ -11,7 +11,7 @@ import (
 	"net/http"
 	"sync"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 // This file renders the cluster's overview as a read-only HTML page.

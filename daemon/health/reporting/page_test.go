@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 func serve(t *testing.T, o overview.Overview, method, path string) *httptest.ResponseRecorder {

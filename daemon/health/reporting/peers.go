@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/public"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/store"
+	ctl "mtm/admin"
+	"mtm/admin/overview"
+	"mtm/daemon/engine"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/text/public"
 )
 
 const (
@@ -60,14 +60,17 @@ func (rep *Reporter) collect(ctx context.Context) overview.Overview {
 		}
 		return ctl.Ask(ctx, rep.dialer, mtm.NodeID(t.ID), ctl.NoLimit, func(ctx context.Context, conn *ctl.Conn) (json.RawMessage, error) {
 			status, err := conn.Status(ctx)
-			if err == nil && !t.Referee {
-				theirs, _ := conn.Events(ctx, eventsAsked) // an older release has none
-				status, theirs = publicOf(status, theirs)
+			if err != nil || t.Referee {
+				return status, err
+			}
+			status, hasPublicEvents := overview.Public(status)
+			if hasPublicEvents {
+				theirs, _ := conn.Events(ctx, eventsAsked) // the status is worth showing without them
 				mu.Lock()
 				defer mu.Unlock()
 				events = append(events, theirs...)
 			}
-			return status, err
+			return status, nil
 		})
 	})
 	o := overview.Compute(answers, time.Now())

@@ -7,13 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/admin/overview"
+	"mtm/admin/verify"
 	"mtm/coordinator"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/daemon/health/pgmonitor"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/text/public"
 )
 
 const aloneDetail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
@@ -31,7 +32,7 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, check()...)
 	}
 	if rep.damage() == overview.Quarantined {
-		w := kindQuarantined.New("it is quarantined: it is neither leader nor donor, and load balancers send it no clients", verify.RunRepair)
+		w := kindQuarantined.New("it is quarantined: it refuses clients where its data is wrong, and is neither leader nor donor", verify.RunRepair)
 		if !slices.ContainsFunc(all, needsRepair) {
 			w.Hint = "That ends with the cause, which another warning of this node names."
 		}
@@ -58,25 +59,19 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, rep.cfg.Warnings()...)
 	}
 	if w := rep.seen.certificate.Load(); w != nil {
-		all = append(all, certificateProblems(rep.cfg.NodeID, w.End(), time.Now())...)
+		all = append(all, certificateProblems(rep.cfg.NodeID, w.End(), w.Refused(), time.Now())...)
 	}
 	return all
 }
 
 func needsRepair(w overview.Warning) bool { return w.Code == overview.CodeIncidents }
 
-// hintedError knows its way out.
-type hintedError interface {
-	error
-	Hint() string
-}
-
 func outageHint(err error) string {
 	if hint := causeHint(err); hint != "" {
 		return hint
 	}
-	if hinted, is := errors.AsType[hintedError](err); is {
-		return hinted.Hint()
+	if misordered, is := errors.AsType[*pgmonitor.MisorderedError](err); is {
+		return misordered.Hint()
 	}
 	if errors.Is(err, context.DeadlineExceeded) { // it runs, so it cannot be started
 		return "Check the load and the disks of its machine. If PostgreSQL's processes are stopped, send them SIGCONT; else kill them, and start PostgreSQL."
@@ -122,7 +117,7 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 	return nil
 }
 
-func certificateProblems(id mtm.NodeID, expiry, now time.Time) []overview.Warning {
+func certificateProblems(id mtm.NodeID, expiry time.Time, refused error, now time.Time) []overview.Warning {
 	hint := overview.RenewalHint(cert.NodeName(int(id))) + " If the authority expires too, replace that instead."
-	return overview.Certificate{What: "its certificate", End: expiry, Hint: hint}.Warnings(now)
+	return overview.Certificate{What: "its certificate", End: expiry, Hint: hint, Refused: refused}.Warnings(now)
 }

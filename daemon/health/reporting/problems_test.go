@@ -13,13 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/public"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/events"
+	"mtm/daemon/engine"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
+	"mtm/internal/text/public"
 )
 
 // fixedCore is a state machine with a given status.
@@ -80,7 +80,7 @@ func severities(warnings []overview.Warning) (all string) {
 func TestThresholds(t *testing.T) {
 	now := time.Now()
 	for days, want := range map[int]string{31: "", 29: "warning", 6: "critical", -1: "critical"} {
-		require.Equal(t, want, severities(certificateProblems(1, now.AddDate(0, 0, days), now)), "%d days", days)
+		require.Equal(t, want, severities(certificateProblems(1, now.AddDate(0, 0, days), nil, now)), "%d days", days)
 	}
 }
 
@@ -140,16 +140,12 @@ func TestAStuckTaskQuotesNoValue(t *testing.T) {
 		"Mend it. The log of this node's mtmd has the full error.")}, rep.retryProblems())
 }
 
-func TestThePageQuotesNoValueOfAnOlderNode(t *testing.T) {
-	const text = "it fails, for 5 s: ERROR: secret (SQLSTATE 22012)"
-	status, history := publicOf([]byte(`{"gen_num":18446744073709551615,"problems":[{"message":"`+text+`"}]}`), []overview.Event{{Message: text}})
-	require.JSONEq(t, `{"gen_num":18446744073709551615,"problems":[{"message":"it fails, for 5 s: division_by_zero (SQLSTATE 22012)"}]}`, string(status))
-	require.NotContains(t, history[0].Message, "secret")
-
+func TestTheStatusSaysThatItIsPublic(t *testing.T) {
 	own, err := json.Marshal(reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1))).Report())
 	require.NoError(t, err)
-	_, history = publicOf(own, []overview.Event{{Message: text}})
-	require.Equal(t, text, history[0].Message, "a node of this release has chosen what to show")
+	shown, events := overview.Public(own)
+	require.JSONEq(t, string(own), string(shown))
+	require.True(t, events)
 }
 
 func TestHintsFollowTheCause(t *testing.T) {

@@ -11,17 +11,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/logrep"
+	"mtm/sql/channel"
 	"mtm/sql/schema"
 )
 
@@ -127,6 +127,16 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 			return err
 		}
 	}
+	online := &onlineRecorder{rep: p.rep, conn: conn}
+	record := func() error {
+		if p.history == nil { // one database tells it for the whole server
+			return nil
+		}
+		return online.step(ctx, *last)
+	}
+	if err := record(); err != nil {
+		return err
+	}
 	shown()
 	p.rep.noteServer(conn)
 	mirror := &eventMirror{rep: p.rep, conn: conn}
@@ -151,7 +161,11 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 				continue
 			}
 			said, late = time.Now(), false
-			err = p.publish(ctx, conn, s)
+			if err = record(); err == nil {
+				err = p.publish(ctx, conn, s)
+			}
+		case <-online.due:
+			err = record()
 		case <-alive.C:
 			alive.Reset(retry.Until(time.Second))
 			if late || last.ID != 0 && p.shown != p.cluster() { // or a node was moved
@@ -249,7 +263,7 @@ type Report struct {
 
 	Drain string `json:"drain,omitempty"` // draining or drained
 
-	PublicErrors bool `json:"public_errors"` // its warnings and events quote no value; releases up to 0.5.0 lack it
+	PublicErrors bool `json:"public_errors"` // its warnings and events quote no value; see overview.Public
 	overview.Details
 }
 

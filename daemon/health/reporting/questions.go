@@ -6,9 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/channel"
-	"mtm/internal/base/lockholders"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/lockholders"
+	"mtm/sql/channel"
 )
 
 // questions are those that sessions of PostgreSQL ask, while their answers are sought.

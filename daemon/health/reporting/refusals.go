@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strconv"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 var refusedCommits = metrics.DeclareCounter("mtm_refused_commits_total",

@@ -2,16 +2,17 @@ package reporting
 
 import (
 	"log/slog"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/metrics"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/localpg"
+	"mtm/daemon/metrics"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 	"mtm/logrep"
 )
 
@@ -39,6 +40,7 @@ type Config struct {
 	Registry *prometheus.Registry
 	Connect  localpg.ConnectFunc
 	Revival  *logrep.Revival
+	Silence  time.Duration // heartbeat_recv_timeout: after so long the others go on without a frozen node
 	Log      *slog.Logger
 
 	ClusterLocks func() bool

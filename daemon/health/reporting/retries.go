@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/base/public"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/localpg"
+	"mtm/admin/overview"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/text/public"
 )
 
 // maxRetryError is how many bytes of a task's error are shown.

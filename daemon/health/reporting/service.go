@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/cert"
-	"mtm/internal/base/public"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
+	ctl "mtm/admin"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
+	"mtm/internal/text/public"
 	"mtm/proto/mtmpb"
 )
 
@@ -99,7 +99,7 @@ func (s monitoringServer) ReportExit(ctx context.Context, req *mtmpb.ReportExitR
 	if id == 0 {
 		return nil, status.Errorf(codes.PermissionDenied, "only a node can report its exit, not %q", name)
 	}
-	failure := public.Older(req.GetError())
+	failure := public.Older(req.GetError()) // a node that is too old for a link can still make this call
 	failure = strings.ToValidUTF8(failure[:min(len(failure), maxFailure)], "")
 	// A service manager restarts a failing mtmd again and again.
 	if last := s.rep.lastExit(id); failure != "" && (last == nil || last.failure != failure) {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"time"
 
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/metrics"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/metrics"
+	"mtm/daemon/store"
 )
 
 var (
@@ -21,7 +21,7 @@ var (
 		"How much longer the labelled node must be stable before it may rejoin; 0 unless it is [kept out](glossary.md#kept-out).", "node").Sampled()
 	commitHang = metrics.DeclareGauge("mtm_commit_hang_seconds",
 		"How long this node's commits have been waiting for the labelled node, once that is [long enough for a "+
-			"warning](alerts.md#slow-commits); otherwise 0.", "node").Sampled()
+			"warning](troubleshooting.md#slow-commits); otherwise 0.", "node").Sampled()
 )
 
 var kindSlowTurns = overview.Declare(overview.Declaration{

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 func TestCommitsThatHangAreAProblem(t *testing.T) {

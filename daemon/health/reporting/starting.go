@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"mtm/cert"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/remote"
+	"mtm/internal/network/cert"
+	"mtm/internal/network/remote"
+	"mtm/internal/process/logkey"
 	"mtm/proto/mtmpb"
 )
 

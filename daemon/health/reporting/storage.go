@@ -7,14 +7,15 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/damage"
-	"mtm/internal/base/fulldisk"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/base/selfcheck"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/disks"
-	"mtm/internal/node/localpg"
+	"mtm/admin/overview"
+	"mtm/daemon/disks"
+	"mtm/daemon/localpg"
+	"mtm/internal/compare/damage"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/fulldisk"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/selfcheck"
+	"mtm/internal/process/retry"
 )
 
 const (
@@ -28,13 +29,15 @@ const (
 type StorageErrors struct {
 	suspects  chan suspect
 	confirmed atomic.Pointer[time.Time]
-	full      atomic.Bool // the last fault was a lack of space
+	full      atomic.Bool   // the last fault was a lack of space
+	database  atomic.Uint64 // of the last fault
 }
 
 type suspect struct {
 	selfcheck.Suspicion
-	connect localpg.ConnectFunc
-	record  func(context.Context) // is called in place of a check; may be nil
+	database mtm.DatabaseID
+	connect  localpg.ConnectFunc
+	record   func(context.Context) // is called in place of a check; may be nil
 }
 
 // NewStorageErrors makes one, which checks nothing before Run.
@@ -42,10 +45,10 @@ func NewStorageErrors() *StorageErrors {
 	return &StorageErrors{suspects: make(chan suspect, storageQueue)}
 }
 
-// Suspect takes the error of a client of the database that connect opens. It does not block. If PostgreSQL has found an index corrupt, Run
+// Suspect takes the error of a client of database, which connect opens. It does not block. If PostgreSQL has found an index corrupt, Run
 // passes the message to corrupt.
-func (s *StorageErrors) Suspect(connect localpg.ConnectFunc, corrupt func(context.Context, string), err error) {
-	one := suspect{Suspicion: selfcheck.Suspect(err), connect: connect}
+func (s *StorageErrors) Suspect(database mtm.DatabaseID, connect localpg.ConnectFunc, corrupt func(context.Context, string), err error) {
+	one := suspect{Suspicion: selfcheck.Suspect(err), database: database, connect: connect}
 	if message, is := damage.CorruptIndex(err); is {
 		one.record = func(ctx context.Context) { corrupt(ctx, message) }
 	} else if !one.IsFile() {
@@ -72,6 +75,7 @@ func (s *StorageErrors) Run(ctx context.Context) error {
 		if one.record != nil {
 			one.record(ctx)
 		} else if fault := one.fault(ctx); fault != nil {
+			s.database.Store(uint64(one.database))
 			s.full.Store(fulldisk.Is(fault))
 			s.confirmed.Store(new(time.Now()))
 			last, again = one, time.After(storageAgain)
@@ -101,8 +105,13 @@ func (s suspect) fault(ctx context.Context) error {
 // Forget ends the warning after a repair. If the file is still damaged, the next check renews it.
 func (s *StorageErrors) Forget() { s.confirmed.Store(nil) }
 
-// Damaged reports whether a check has lately found damage.
-func (s *StorageErrors) Damaged() bool { return s.recent() && !s.full.Load() }
+// Damaged lists the database in which a check has lately found damage, if any.
+func (s *StorageErrors) Damaged() []mtm.DatabaseID {
+	if !s.recent() || s.full.Load() {
+		return nil
+	}
+	return []mtm.DatabaseID{mtm.DatabaseID(s.database.Load())}
+}
 
 // Full reports whether a check has lately failed for lack of space.
 func (s *StorageErrors) Full() bool { return s.recent() && s.full.Load() }

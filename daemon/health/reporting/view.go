@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
+	"mtm/admin"
+	"mtm/admin/overview"
 )
 
 // view is what the template reads.

@@ -3,10 +3,10 @@ package scrub
 import (
 	"fmt"
 
-	"mtm"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/node/store"
+	"mtm/admin/overview"
+	"mtm/admin/verify"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 )
 
 // maxDrifts bounds the incidents of one step.
@@ -23,7 +23,10 @@ type drift struct {
 // drifts are the incidents in the result of a step.
 func (t *turn) drifts(r *verify.Result) (all []drift) {
 	for _, d := range r.Definitions {
-		if !d.IsWatched() {
+		switch {
+		case d.OfGrantors() && !d.Undecided: // no vote: the nodes that release 0.7.0 has copied may be the majority, and are the wrong ones
+			all = append(all, drift{on: t.nodes.All(), what: "the nodes differ in the " + t.name(d.Kind+" "+d.Name)})
+		case !d.IsWatched():
 			all = append(all, t.vote("the definition of "+t.name(d.Kind+" "+d.Name), d)...)
 		}
 	}

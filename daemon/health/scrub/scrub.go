@@ -11,13 +11,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/health/repair"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/health/repair"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -114,7 +114,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		pause := retry.Until(lookEvery)
 		if err != nil {
 			informedIn = 0 // no turn follows the last of a pass, which could tell a node that has missed it
-			if pause = failurePause; !errors.Is(err, admin.ErrTooOld) && s.isStillIn(status) && !s.state().GetOrders().GetPaused() {
+			if pause = failurePause; s.isStillIn(status) && !s.state().GetOrders().GetPaused() {
 				taskScrub.Failed(s.cfg.Log, err)
 			}
 		}

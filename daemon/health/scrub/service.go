@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/health/repair"
+	"mtm/admin"
+	"mtm/daemon/health/repair"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/process/contain"
 	"mtm/proto/mtmpb"
 )
 

@@ -11,13 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
-	"mtm/internal/base/contain"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/remote"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/contain"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 )
 

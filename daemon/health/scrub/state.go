@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/network/remote"
 	"mtm/proto/mtmpb"
 )
 

@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/protobuf/proto"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/admin/verify"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/verify"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -217,7 +217,7 @@ func (t *turn) align(ctx context.Context) error {
 func (t *turn) report(ctx context.Context, d drift) error {
 	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
 	defer cancel()
-	incident := &mtmpb.Drift{What: d.what, Repair: verify.RunRepair, Damaged: d.damaged}
+	incident := &mtmpb.Drift{What: d.what, Repair: verify.RunRepair, Damaged: d.damaged, Database: new(uint64(t.database.ID))}
 	if d.table != "" {
 		incident.Table = &mtmpb.SuspectTable{Database: uint64(t.database.ID), DatabaseName: t.database.Name, Table: d.table, Damaged: d.damaged}
 	}

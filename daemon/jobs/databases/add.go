@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/proto"
+	"mtm/admin"
+	"mtm/admin/ownport"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
 	"mtm/sql/schema"
 )
 
@@ -64,7 +64,7 @@ func (r *Registry) checkNodes() (generation uint64, _ error) {
 	if r.cfg.Adding() {
 		return 0, errors.New("a node is being added: wait until it is online")
 	}
-	return r.cfg.Core.AllHave(proto.FeatureDatabases)
+	return r.cfg.Core.AllOnline()
 }
 
 // Add replicates a database of this node, unless it is replicated already.
@@ -156,6 +156,9 @@ func (a *arrangement) add(ctx context.Context) error {
 	if err := a.noteAddition(ctx); err != nil {
 		return err
 	}
+	if err := ownport.CloseIfPrepared(ctx, a.conn, o.Name); err != nil {
+		return err
+	}
 	if err := a.vacate(ctx, o.Name); err != nil {
 		return err
 	}
@@ -186,6 +189,9 @@ func (a *arrangement) copy(ctx context.Context) error {
 		return err
 	}
 	if err := a.cfg.Fill(ctx, *o); err != nil {
+		return err
+	}
+	if err := ownport.CloseIfPrepared(ctx, a.conn, o.Name); err != nil {
 		return err
 	}
 	if err := a.vacate(ctx, o.Name); err != nil {

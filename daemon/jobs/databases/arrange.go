@@ -10,14 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/hidden"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep/payload"
 	"mtm/sql/schema"
 )
 
@@ -46,7 +46,7 @@ type arrangement struct {
 func (r *Registry) Arrange(ctx context.Context, gid mtm.GID, text string) (done func(), err error) {
 	var order schema.DatabaseOrder
 	if err := anybytes.Unmarshal([]byte(text), &order); err != nil {
-		return nil, fmt.Errorf("%w: an order about a database: %w", logrep.ErrPayload, err)
+		return nil, fmt.Errorf("%w: an order about a database: %w", payload.ErrPayload, err)
 	}
 	conn, err := r.orderSession(ctx)
 	if err != nil {

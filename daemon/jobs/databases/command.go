@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
-	"mtm/internal/node/localpg"
-	"mtm/sql/gateway"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
+	"mtm/sql/gateway/api"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )
@@ -32,7 +32,7 @@ func (r *Registry) Concerns() bool {
 }
 
 // Run implements gateway.Databases.
-func (r *Registry) Run(ctx context.Context, c gateway.DatabaseCommand) (taken bool, _ *mtm.Error) {
+func (r *Registry) Run(ctx context.Context, c api.DatabaseCommand) (taken bool, _ *mtm.Error) {
 	run := r.order
 	if c.Restores != 0 && c.Refusal == nil {
 		if !r.cfg.IsNode() {
@@ -49,7 +49,7 @@ func (r *Registry) Run(ctx context.Context, c gateway.DatabaseCommand) (taken bo
 }
 
 // order is Run in its turn.
-func (r *Registry) order(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand) (taken bool, _ error) {
+func (r *Registry) order(ctx context.Context, conn *pgx.Conn, c api.DatabaseCommand) (taken bool, _ error) {
 	order, err := r.orderFor(ctx, conn, c)
 	if order == nil {
 		return err != nil, err
@@ -130,7 +130,7 @@ func failure(code, format, name string) *mtm.Error {
 }
 
 // orderFor makes PostgreSQL's own checks. The order is nil if the command is about this node alone.
-func (r *Registry) orderFor(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand) (*schema.DatabaseOrder, error) {
+func (r *Registry) orderFor(ctx context.Context, conn *pgx.Conn, c api.DatabaseCommand) (*schema.DatabaseOrder, error) {
 	if c.Unreadable {
 		return nil, errUnreadable
 	}
@@ -187,7 +187,7 @@ func (r *Registry) checkName(s subject) error {
 	return nil
 }
 
-func (r *Registry) orderToCreate(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand, s subject) (*schema.DatabaseOrder, error) {
+func (r *Registry) orderToCreate(ctx context.Context, conn *pgx.Conn, c api.DatabaseCommand, s subject) (*schema.DatabaseOrder, error) {
 	settings, err := schema.ReadSettings(ctx, conn) // not from the cache, which may be older
 	replicated := settings.AllDatabases() || c.Restores != 0 && slices.Contains(settings.DroppedDatabases(), s.Name)
 	if err != nil || !replicated || s.Name == defaultTemplate || slices.Contains(settings.LocalDatabases(), s.Name) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

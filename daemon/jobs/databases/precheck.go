@@ -6,15 +6,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/hidden"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/pg/hidden"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/schema"
 )
 
 // This file finds out, without changing anything, whether databases can be added, and what they will do otherwise then.
 
-const leaveOutFix = "Or keep it local: run mtmctl databases exclude in a cluster without --all-databases, and then mtmctl databases add --all."
+const leaveOutFix = "Or keep it local: run init-cluster with --all-databases=false, then mtmctl databases exclude, and then mtmctl databases add --all."
 
 // Precheck looks at all databases beside the home, on a node that is in no cluster yet. occupied are those that are not empty.
 func (r *Registry) Precheck(ctx context.Context) (checks []schema.CheckResult, occupied []string, err error) {

@@ -9,10 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/hidden"
-	"mtm/sql/gateway"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
+	"mtm/internal/text/anybytes"
+	"mtm/sql/gateway/api"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )
@@ -41,18 +41,20 @@ var (
 )
 
 // OwnsRole reports whether mtm depends on the role of that name.
-func (r *Registry) OwnsRole(name string) bool { return name == schema.AdminRole || name == r.role() }
+func (r *Registry) OwnsRole(name string) bool {
+	return name == schema.AdminRole || name == schema.DirectRole || name == r.role()
+}
 
 // restore is one statement of a dump. Its methods give an error with SQLSTATE 00000 or 01000 for a notice or a warning.
 type restore struct {
 	*Registry
-	gateway.DatabaseCommand
+	api.DatabaseCommand
 	conn      *pgx.Conn // in the home
 	settings  schema.Settings
 	superuser bool // the client's role
 }
 
-func (r *Registry) restore(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand) (taken bool, err error) {
+func (r *Registry) restore(ctx context.Context, conn *pgx.Conn, c api.DatabaseCommand) (taken bool, err error) {
 	s := restore{Registry: r, DatabaseCommand: c, conn: conn}
 	if s.settings, err = schema.ReadSettings(ctx, conn); err != nil {
 		return true, err

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 )
 
 // Services are the gRPC services of one database, by name. It implements grpc.ServiceRegistrar.

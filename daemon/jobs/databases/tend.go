@@ -10,12 +10,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/hidden"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/logrep"
+	"mtm/admin"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/hidden"
+	"mtm/internal/process/retry"
+	"mtm/logrep/capture"
 	"mtm/sql/schema"
 )
 
@@ -117,7 +117,7 @@ func (r *Registry) sweepEverywhere(ctx context.Context, conn *pgx.Conn) {
 
 // RunWatcher has each database decoded in which the log shows a transaction that no Capture has seen, until ctx ends. So a write on a
 // direct connection is an incident there too. home is the Capture of the home.
-func (r *Registry) RunWatcher(ctx context.Context, home *logrep.Capture) error {
+func (r *Registry) RunWatcher(ctx context.Context, home *capture.Capture) error {
 	var turns sync.WaitGroup
 	defer turns.Wait()
 	var decoding sync.Map // of mtm.DatabaseID

@@ -7,10 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 )
 
 // mtmd's sessions in a database linger for minutes after their last use. Meanwhile they must give way to whoever needs their connections, their WAL

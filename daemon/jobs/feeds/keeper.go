@@ -13,12 +13,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/settings"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )

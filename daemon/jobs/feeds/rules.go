@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // place is one copy of the data. A node that is reinitialized, or dropped and added again, has another.

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 )
 

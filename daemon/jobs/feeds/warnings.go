@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"mtm/internal/cluster/overview"
+	"mtm/admin/overview"
 )
 
 var (

@@ -9,21 +9,18 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 	"mtm/sql/statement"
 )
 
 // memberPatience is for how long a member's build may keep failing for reasons other than the statement, unless the member is excluded.
 const memberPatience = 30 * time.Second
 
-func (svc *Service) request(x gateway.HiddenIndex) *mtmpb.HiddenIndex {
+func (svc *Service) request(x api.HiddenIndex) *mtmpb.HiddenIndex {
 	return &mtmpb.HiddenIndex{
 		Id: x.ID, Origin: uint32(svc.cfg.NodeID), Pid: x.PID, Schema: x.Schema, Table: x.Table, Text: x.Text, Role: x.Role,
 		SessionUser: x.SessionUser, SearchPath: x.SearchPath, Settings: x.Settings, LockTimeoutMs: x.LockTimeout.Milliseconds(),
@@ -46,8 +43,8 @@ const (
 	excluded // it is asked again if it returns in time
 )
 
-// Build implements gateway.Indexes. A node that becomes a member meanwhile is asked too.
-func (svc *Service) Build(ctx context.Context, x gateway.HiddenIndex) (release func(), failure *mtm.Error) {
+// Build implements api.Indexes. A node that becomes a member meanwhile is asked too.
+func (svc *Service) Build(ctx context.Context, x api.HiddenIndex) (release func(), failure *mtm.Error) {
 	calls, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	release = func() { cancel(); wg.Wait() }
@@ -106,9 +103,6 @@ func (svc *Service) buildOn(ctx context.Context, node mtm.NodeID, x *mtmpb.Hidde
 			return nil
 		})
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			tell(answer{node: node, state: ready})
-			return
 		case verdict != nil && verdict.state == failed:
 			return
 		case verdict != nil || failingSince.IsZero():
@@ -136,7 +130,7 @@ var hiddenName = regexp.MustCompile(`_mtm_build_[0-9a-f]{16}`)
 // the table yet, and refuses the replicated transaction if the definition is wrong there.
 func (svc *Service) judge(node mtm.NodeID, x *mtmpb.HiddenIndex, r *mtmpb.IndexResult) *answer {
 	own := node == svc.cfg.NodeID
-	if r.GetCode() == "" || !own && gateway.RejectsDefinition(r.GetCode()) {
+	if r.GetCode() == "" || !own && api.RejectsDefinition(r.GetCode()) {
 		return &answer{node: node, state: ready}
 	}
 	e := &mtm.Error{Code: r.GetCode(), Msg: r.GetMessage(), Detail: r.GetDetail(), Hint: r.GetHint()}
@@ -166,8 +160,8 @@ func (svc *Service) callBuild(ctx context.Context, node mtm.NodeID, x *mtmpb.Hid
 	})
 }
 
-// Drop implements gateway.Indexes. A node that fails here drops the index later, by itself.
-func (svc *Service) Drop(ctx context.Context, x gateway.HiddenIndex) {
+// Drop implements api.Indexes. A node that fails here drops the index later, by itself.
+func (svc *Service) Drop(ctx context.Context, x api.HiddenIndex) {
 	admin.Each(svc.members(), func(node mtm.NodeID) error {
 		ctx, stop := svc.whileMember(ctx, node)
 		defer stop()

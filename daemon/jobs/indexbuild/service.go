@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 )
 
@@ -39,7 +39,7 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// Service implements gateway.Indexes, and answers other nodes. It is safe for concurrent use.
+// Service implements api.Indexes, and answers other nodes. It is safe for concurrent use.
 type Service struct {
 	cfg Config
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 )
 
 type fixedCore struct {

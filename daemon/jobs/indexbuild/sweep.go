@@ -10,12 +10,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/demand"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/demand"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 )
 
 var taskSweep = retry.Task{

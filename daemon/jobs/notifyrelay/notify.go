@@ -11,13 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/members/membership"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/daemon/localpg"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/notify"
 )
 
@@ -48,6 +48,7 @@ type Nodes interface {
 // Core orders notifications after the commits that they follow (engine.Engine).
 type Core interface {
 	Status() *coordinator.Status
+	LeaseHeld() bool
 	HaveNow(context.Context) (notify.Position, error)
 	Caught(context.Context, notify.Position) error
 }
@@ -61,14 +62,15 @@ type Config struct {
 	Connect  localpg.ConnectFunc
 	Lost     prometheus.Counter // of notifications that may not have arrived
 	Log      *slog.Logger
-	AnyBytes func() bool // see notify.Config
+	// EndListeners ends the sessions that listen to one of channels, and returns their number.
+	EndListeners func(channels []string) int
 }
 
 // New makes a Relay. It starts no goroutine.
 func New(cfg Config) Relay {
 	calls := &notifyCalls{nodes: cfg.Nodes, database: cfg.Database, conns: map[mtm.NodeID]*notifyConn{}}
 	return Relay{calls: calls, Relay: notify.New(notify.Config{
-		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log, AnyBytes: cfg.AnyBytes,
+		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Notify) },
 		Peers: func() mtm.NodeSet {
 			if r, err := cfg.Nodes.Roster(); err == nil {
@@ -81,6 +83,12 @@ func New(cfg Config) Relay {
 				return s.Generation.Members
 			}
 			return 0
+		},
+		Serves: cfg.Core.LeaseHeld,
+		Missed: func(channels []string) {
+			if n := cfg.EndListeners(channels); n > 0 {
+				cfg.Log.Warn("ended sessions that may have missed a notification", "sessions", n)
+			}
 		},
 		Call: calls.call, Have: cfg.Core.HaveNow, Caught: cfg.Core.Caught, Lost: func(n int) { cfg.Lost.Add(float64(n)) },
 	})}

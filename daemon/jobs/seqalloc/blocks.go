@@ -13,12 +13,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 )
 
 var taskAllocate = retry.Task{Failure: "could not allocate a sequence range", Hint: retry.SeePostgres, Level: slog.LevelDebug}
@@ -29,6 +29,7 @@ type Commits interface {
 	Permit(ctx context.Context, age uint64) (mtm.GID, error)
 	Prepared(gid mtm.GID, err *mtm.Error, unknown bool)
 	Wait(ctx context.Context, gid mtm.GID) *mtm.Error
+	Cancel(gid mtm.GID)
 }
 
 // Config is what Blocks needs.
@@ -62,9 +63,7 @@ type Blocks struct {
 	needed chan struct{} // closed by need
 	need   func()
 
-	heads      heads
-	headOrders chan headOrder
-	brief      sync.Mutex // held while a head is asked for in a session of its own
+	errands chan errand
 }
 
 // reservation asks for n numbers of a sequence, at once.
@@ -86,20 +85,23 @@ func (q blockEnd) ask(ctx context.Context, conn *pgx.Conn) (is bool, err error) 
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(e.Code, "22") { // data exception
 		return false, nil
 	}
+	if is && err == nil {
+		err = q.leaveSpent(ctx, conn)
+	}
 	return is, err
 }
 
 // New makes Blocks. It starts no goroutine.
 func New(cfg Config) *Blocks {
 	b := &Blocks{cfg: cfg, wanted: make(chan chan struct{}), ends: make(chan blockEnd), orders: make(chan reservation), needed: make(chan struct{})}
-	b.headOrders = make(chan headOrder)
+	b.errands = make(chan errand)
 	if b.need = sync.OnceFunc(func() { close(b.needed) }); !cfg.OnDemand {
 		b.need()
 	}
 	return b
 }
 
-// Look finds out, in another task's session, whether the database has got a sequence of mode block, or a contested head. See Config.OnDemand.
+// Look finds out, in another task's session, whether the database has got a sequence of mode block. See Config.OnDemand.
 func (b *Blocks) Look(ctx context.Context, conn *pgx.Conn) error {
 	select {
 	case <-b.needed:
@@ -107,7 +109,7 @@ func (b *Blocks) Look(ctx context.Context, conn *pgx.Conn) error {
 	default:
 	}
 	var has bool
-	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.blocks) OR EXISTS (SELECT FROM mtm.contested)").Scan(&has)
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.blocks)").Scan(&has)
 	if has {
 		b.need()
 	}
@@ -163,10 +165,8 @@ func askBlocks[Q, A any](ctx context.Context, b *Blocks, asked chan<- Q, q Q, an
 
 // Run draws until ctx ends; a PostgreSQL that is away is tried again.
 func (b *Blocks) Run(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-b.needed:
+	if err := b.runErrands(ctx); err != nil {
+		return err
 	}
 	for {
 		err := b.session(ctx)
@@ -216,13 +216,10 @@ func (b *Blocks) session(ctx context.Context) error {
 			}
 			r.done <- failure
 			continue
-		case order := <-b.headOrders:
-			answer, err := b.carryOut(ctx, conn, order)
-			if err != nil {
-				close(order.done)
-				return err
+		case run := <-b.errands:
+			if run(ctx, conn); conn.IsClosed() {
+				return errSessionLost
 			}
-			order.done <- answer
 			continue
 		case done := <-b.wanted:
 			waiting = append(waiting, done)
@@ -327,6 +324,14 @@ func (b *Blocks) fill(ctx context.Context, conn *pgx.Conn, r reservation) (failu
 // draw is one transaction of the whole cluster, in which the query draws, and says in drawn whether it did. failure: it was not committed, or nobody
 // knows; err: the session is of no use.
 func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, drawn *bool, query string, args ...any) (failure *mtm.Error, err error) {
+	return commitThrough(ctx, b.cfg.Commits, conn, func(tx pgx.Tx) (bool, error) {
+		err := tx.QueryRow(ctx, query, args...).Scan(drawn)
+		return *drawn, err
+	})
+}
+
+// commitThrough runs work in a transaction, and commits that on all nodes if work says so. Its results are those of draw.
+func commitThrough(ctx context.Context, commits Commits, conn *pgx.Conn, work func(pgx.Tx) (bool, error)) (failure *mtm.Error, err error) {
 	tx, err := conn.BeginTx(ctx, drawing)
 	if err != nil {
 		return nil, err
@@ -336,13 +341,12 @@ func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, drawn *bool, query st
 			tx.Rollback(context.WithoutCancel(ctx)) //nolint:errcheck // the session is broken then
 		}
 	}()
-	if err := tx.QueryRow(ctx, query, args...).Scan(drawn); err != nil {
+	if commit, err := work(tx); err != nil {
 		return refusedDraw(err)
-	}
-	if !*drawn {
+	} else if !commit {
 		return nil, nil
 	}
-	gid, err := b.cfg.Commits.Permit(ctx, 0)
+	gid, err := commits.Permit(ctx, 0)
 	if err != nil {
 		var e *mtm.Error
 		if errors.As(err, &e) {
@@ -353,12 +357,12 @@ func (b *Blocks) draw(ctx context.Context, conn *pgx.Conn, drawn *bool, query st
 	_, err = conn.PgConn().Exec(ctx, `SELECT pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait='); `+gid.SQL("PREPARE TRANSACTION")).ReadAll()
 	if err != nil {
 		failure, err := refusedDraw(err)
-		b.cfg.Commits.Prepared(gid, failure, err != nil)
+		commits.Prepared(gid, failure, err != nil)
 		return failure, err
 	}
-	b.cfg.Commits.Prepared(gid, nil, false)
+	commits.Prepared(gid, nil, false)
 	fault.Point("numbers-prepared")
-	return b.cfg.Commits.Wait(ctx, gid), nil
+	return commits.Wait(ctx, gid), nil
 }
 
 // refusedDraw tells an error of PostgreSQL's from the end of the session.

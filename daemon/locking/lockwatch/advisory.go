@@ -4,14 +4,12 @@ import (
 	"context"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
 )
 
-// listedLocks is a lock manager that can also list the locks of other nodes.
+// listedLocks implements api.OtherLocks.
 type listedLocks struct {
-	gateway.Locks
 	w        *Watcher
 	database mtm.DatabaseID
 }

@@ -7,12 +7,11 @@ import (
 	"slices"
 	"sync"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
+	"mtm/admin"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -105,10 +104,7 @@ func (p *peers) list(ctx context.Context, id mtm.NodeID, database mtm.DatabaseID
 	if conn != nil {
 		_ = conn.Close()
 	}
-	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return nil, errors.New("its release of mtmd does not list locks")
-	case err != nil:
+	if err != nil {
 		return nil, errors.New(status.Convert(err).Message())
 	}
 	return locks, nil

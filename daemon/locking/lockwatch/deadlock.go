@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/proto/mtmpb"
 )
 

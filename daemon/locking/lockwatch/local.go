@@ -4,17 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator/locks"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/proto/mtmpb"
 )
 
@@ -68,7 +69,7 @@ func (w *Watcher) addGatewayWaits(n *mtmpb.NodeLocks) {
 	for _, s := range n.Sessions {
 		text, behind := w.cfg.Sessions().Waiting(int32(s.Pid))
 		if text != "" {
-			s.Query = printable(fmt.Sprintf("%.256s", text))
+			s.Query = printable(beforePassword(fmt.Sprintf("%.256s", text)))
 		}
 		if behind != nil {
 			row := &mtmpb.LockRow{Source: mtmpb.LockSource_LOCK_SOURCE_RETRY, Pid: s.Pid, Locktype: "retry", Blockers: []*mtmpb.LockProcess{processOf(behind.Of)}}
@@ -231,6 +232,12 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 func scanSession(from pgx.CollectableRow) (*mtmpb.LockSession, error) {
 	s := &mtmpb.LockSession{}
 	err := from.Scan(&s.Pid, &s.Database, &s.Usename, &s.ApplicationName, &s.Query)
-	s.Database, s.Usename, s.ApplicationName, s.Query = printable(s.Database), printable(s.Usename), printable(s.ApplicationName), printable(s.Query)
+	s.Database, s.Usename, s.ApplicationName, s.Query = printable(s.Database), printable(s.Usename), printable(s.ApplicationName), printable(beforePassword(s.Query))
 	return s, err
 }
+
+// passwordOnward matches the word password where a constant or a connection string's value may follow, and the rest.
+var passwordOnward = regexp.MustCompile(`(?is)(password)(?:\s*(?:['$/-]|e'|u&')|=).*`)
+
+// beforePassword cuts a query short, which is sent to other nodes and reaches mtm.locks through a file.
+func beforePassword(query string) string { return passwordOnward.ReplaceAllString(query, "$1 ...") }

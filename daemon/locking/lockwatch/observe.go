@@ -5,19 +5,24 @@ import (
 	"errors"
 	"sync"
 
-	"mtm"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // Observe wraps the calls in which the gateway's sessions wait for other nodes, so that the waits are measured and searched for deadlocks.
 // The lock manager's driver observes its own. Observe also lets the sessions of the database list the locks of other nodes.
-func (w *Watcher) Observe(cfg *gateway.Config, database mtm.DatabaseID) {
-	reserve, await := cfg.Reserve, cfg.AwaitWinner
-	cfg.Reserve = func(pid int32) gateway.Reservation { return observedReservation{reserve(pid), w} }
-	cfg.Locks = listedLocks{cfg.Locks, w, database}
+func (w *Watcher) Observe(cfg *gateway.DatabaseConfig, database mtm.DatabaseID) {
+	reserve := cfg.Reserve
+	cfg.Reserve = func(pid int32) api.Reservation { return observedReservation{reserve(pid), w} }
+	cfg.OtherLocks = listedLocks{w, database}
 	cfg.Indexes = observedIndexes{cfg.Indexes, w}
-	cfg.AwaitWinner = func(ctx context.Context, winner mtm.Winner) error {
+}
+
+// ObserveWinners is Observe for gateway.Config.AwaitWinner.
+func (w *Watcher) ObserveWinners(await func(context.Context, mtm.Winner) error) func(context.Context, mtm.Winner) error {
+	return func(ctx context.Context, winner mtm.Winner) error {
 		defer w.waiting(metrics.WaitRetry)()
 		return await(ctx, winner)
 	}
@@ -33,7 +38,7 @@ func (w *Watcher) waiting(kind metrics.LockWait) (done func()) {
 }
 
 type observedReservation struct {
-	gateway.Reservation
+	api.Reservation
 	w *Watcher
 }
 
@@ -43,11 +48,11 @@ func (r observedReservation) Lock(ctx context.Context, step int, tables []mtm.Ta
 }
 
 type observedIndexes struct {
-	gateway.Indexes
+	api.Indexes
 	w *Watcher
 }
 
-func (i observedIndexes) Build(ctx context.Context, x gateway.HiddenIndex) (release func(), failure *mtm.Error) {
+func (i observedIndexes) Build(ctx context.Context, x api.HiddenIndex) (release func(), failure *mtm.Error) {
 	defer i.w.waiting(metrics.WaitIndex)()
 	ctx, done := i.w.indexes.begin(ctx, x.PID)
 	defer done()
@@ -60,7 +65,7 @@ func (i observedIndexes) Build(ctx context.Context, x gateway.HiddenIndex) (rele
 }
 
 // Drop has no error for a victim: the index is gone for its client already, and only the wait ends.
-func (i observedIndexes) Drop(ctx context.Context, x gateway.HiddenIndex) {
+func (i observedIndexes) Drop(ctx context.Context, x api.HiddenIndex) {
 	defer i.w.waiting(metrics.WaitIndex)()
 	ctx, done := i.w.indexes.begin(ctx, x.PID)
 	defer done()

@@ -3,10 +3,10 @@ package lockwatch
 import (
 	"time"
 
-	"mtm"
 	"mtm/coordinator/locks"
-	"mtm/internal/base/turns"
-	"mtm/internal/node/engine"
+	"mtm/coordinator/turns"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

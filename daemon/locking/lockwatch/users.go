@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
-// OldestUser returns gateway.Config.OldestUser for a database. A node that does not answer is left out.
+// OldestUser returns gateway.DatabaseConfig.OldestUser for a database. A node that does not answer is left out.
 func (w *Watcher) OldestUser(database mtm.DatabaseID) func(context.Context, []mtm.TableName) time.Duration {
 	return func(ctx context.Context, tables []mtm.TableName) (oldest time.Duration) {
 		wanted := objectsOf(tables)

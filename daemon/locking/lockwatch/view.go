@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
+	"mtm/sql/channel"
 	"mtm/sql/schema"
 )
 

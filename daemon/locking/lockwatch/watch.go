@@ -10,17 +10,18 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/metrics"
+	"mtm/daemon/engine"
+	"mtm/daemon/localpg"
+	"mtm/daemon/metrics"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // Core is the state machine and its drivers, as engine.Engine offers them.
@@ -35,7 +36,7 @@ type Core interface {
 // Sessions are this node's clients, as gateway.Server offers them.
 type Sessions interface {
 	RetryWaits() map[int32]mtm.Winner
-	Waiting(pid int32) (text string, behind *gateway.Precedence)
+	Waiting(pid int32) (text string, behind *api.Precedence)
 	EndRetryWait(pid int32, cause *mtm.Error) bool
 	Doom(pid int32, rival gateway.Rival) bool
 }

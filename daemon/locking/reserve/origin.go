@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // briefCall bounds a call that waits for no lock. A node that takes longer loses its reservation.
@@ -36,12 +36,12 @@ type hold struct {
 	cancel context.CancelFunc
 }
 
-// Begin implements gateway.Config.Reserve.
-func (svc *Service) Begin(pid int32) gateway.Reservation {
+// Begin implements gateway.DatabaseConfig.Reserve.
+func (svc *Service) Begin(pid int32) api.Reservation {
 	return &reservation{svc: svc, pid: pid, holds: map[*link]*hold{}}
 }
 
-// Lock implements gateway.Reservation. If the members change while it waits, it goes on waiting on the new ones.
+// Lock implements api.Reservation. If the members change while it waits, it goes on waiting on the new ones.
 func (r *reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
 	encoded := make([]*mtmpb.ReservedTable, len(tables))
 	for i, t := range tables {
@@ -84,7 +84,7 @@ func (r *reservation) lockOn(ctx context.Context, l *link, h *hold, req *mtmpb.R
 		answer, err = h.client.Lock(call, req)
 	}
 	if err != nil && ctx.Err() == nil {
-		level := slog.LevelDebug // an older release, or a lost link, which is logged elsewhere
+		level := slog.LevelDebug // a lost link is logged elsewhere
 		if status.Code(err) == codes.ResourceExhausted {
 			level = slog.LevelWarn
 		}
@@ -121,7 +121,7 @@ func (r *reservation) open(ctx context.Context, l *link, h *hold) error {
 	return nil
 }
 
-// Keep implements gateway.Reservation.
+// Keep implements api.Reservation.
 func (r *reservation) Keep(steps int) {
 	r.tell(func(ctx context.Context, h *hold) error {
 		_, err := h.client.Lock(ctx, &mtmpb.ReserveRequest{Id: h.id, Step: uint32(steps)})
@@ -132,7 +132,7 @@ func (r *reservation) Keep(steps int) {
 	})
 }
 
-// Bind implements gateway.Reservation.
+// Bind implements api.Reservation.
 func (r *reservation) Bind(gid mtm.GID) {
 	r.tell(func(ctx context.Context, h *hold) error {
 		_, err := h.client.Bind(ctx, &mtmpb.BindRequest{Id: h.id, Gid: gid.String()})

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/apply"
 	"mtm/proto/mtmpb"
 )

@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"sync"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
+	"mtm/internal/mtm"
 	"mtm/logrep/apply"
 	"mtm/proto/mtmpb"
 )

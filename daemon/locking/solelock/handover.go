@@ -3,7 +3,7 @@ package solelock
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // The key follows the turn at writing. While nodes take turns, only one of them runs statements with a locking clause at a time, so each can be

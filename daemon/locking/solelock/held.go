@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
+	"mtm/admin"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -35,7 +35,7 @@ func (l *Lease) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.
 	return answer, nil
 }
 
-// HeldElsewhere implements gateway.SoleLocker.
+// HeldElsewhere implements api.SoleLocker.
 func (l *Lease) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID {
 	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(l.cfg.Core.Status(), heldLimit))
 	defer cancel()

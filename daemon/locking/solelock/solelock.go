@@ -15,13 +15,13 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 // Core is the state machine, as engine.Engine offers it.
 type Core interface {
 	Status() *coordinator.Status
-	Locks() gateway.Locks
+	Locks() api.Locks
 	LockState(context.Context) (engine.LockState, error)
 }
 
@@ -48,7 +48,7 @@ type Config struct {
 	Dial   admin.Dialer
 }
 
-// Lease is this node's hold on the key. It implements gateway.SoleLocker, and is safe for concurrent use.
+// Lease is this node's hold on the key. It implements api.SoleLocker, and is safe for concurrent use.
 type Lease struct {
 	mtmpb.UnimplementedRowLocksServer
 	cfg   Config
@@ -93,7 +93,7 @@ func (l *Lease) generation() mtm.Generation {
 	return mtm.Generation{}
 }
 
-// Alone implements gateway.SoleLocker.
+// Alone implements api.SoleLocker.
 func (l *Lease) Alone(note func()) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -105,7 +105,7 @@ func (l *Lease) Alone(note func()) bool {
 	return true
 }
 
-// Join implements gateway.SoleLocker.
+// Join implements api.SoleLocker.
 func (l *Lease) Join(ctx context.Context) *mtm.Error {
 	if l.holds() {
 		return nil
@@ -223,7 +223,7 @@ func (l *Lease) keepAsking(ctx context.Context) {
 	}
 }
 
-// askOthers asks the other members at once. It ignores errors: a node that cannot be asked is excluded soon, or is too old to have the key.
+// askOthers asks the other members at once. It ignores errors: a node that cannot be asked is excluded soon.
 func (l *Lease) askOthers(ctx context.Context, limit time.Duration, ask func(context.Context, *admin.Conn) error) {
 	l.cfg.Dial.Broadcast(ctx, l.generation().Members.Without(l.cfg.NodeID), limit, ask)
 }

@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
-	"mtm/sql/gateway"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
 // taken is a lock manager in which another node has the key until shared is closed.
@@ -24,12 +24,12 @@ type taken struct {
 }
 
 type takenLocks struct {
-	gateway.Locks
+	api.Locks
 	shared chan struct{}
 }
 
 func (c *taken) Status() *coordinator.Status { return c.status.Load() }
-func (c *taken) Locks() gateway.Locks        { return c.locks }
+func (c *taken) Locks() api.Locks            { return c.locks }
 
 func (c *taken) elect(num uint64, members mtm.NodeSet) {
 	c.status.Store(&coordinator.Status{Generation: mtm.Generation{Num: num, Members: members}})
@@ -68,7 +68,7 @@ func TestAMemberThatReturnsIsAskedToShare(t *testing.T) {
 
 // free is a lock manager that grants everything, and counts the exclusive locks that are held.
 type free struct {
-	gateway.Locks
+	api.Locks
 	exclusive int
 }
 
@@ -78,7 +78,7 @@ type freeCore struct {
 }
 
 func (freeCore) Status() *coordinator.Status { return nil }
-func (c freeCore) Locks() gateway.Locks      { return c.locks }
+func (c freeCore) Locks() api.Locks          { return c.locks }
 
 func (f *free) Acquire(context.Context, int32, mtm.LockKey, mtm.LockMode, bool) (bool, *mtm.Error) {
 	f.exclusive++

@@ -8,14 +8,14 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/events"
+	"mtm/daemon/engine"
+	"mtm/daemon/events"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 )
 

@@ -2,13 +2,13 @@ package drain
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/cluster/admin"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -24,9 +24,7 @@ func (svc *Service) survey(ctx context.Context) (stay mtm.NodeSet, obstacle stri
 	asked := s.Generation.Configured.Without(svc.cfg.NodeID)
 	states := admin.Each(asked, func(id mtm.NodeID) *mtmpb.DrainState {
 		state, err := admin.Ask(ctx, svc.cfg.Dial, id, askWait, func(ctx context.Context, conn *admin.Conn) (*mtmpb.DrainState, error) { return conn.DrainState(ctx) })
-		if errors.Is(err, admin.ErrTooOld) { // it cannot be draining; for the rest, this node's view must do
-			return &mtmpb.DrainState{Online: s.Online.Has(id), RefereeReachable: svc.refereeReachable()}
-		} else if err != nil {
+		if err != nil {
 			return nil
 		}
 		return state
@@ -40,10 +38,8 @@ func (svc *Service) survey(ctx context.Context) (stay mtm.NodeSet, obstacle stri
 	return judge(*s, svc.cfg.Core.Referee() != nil, others)
 }
 
-func (svc *Service) refereeReachable() bool {
-	r := svc.cfg.Core.Referee()
-	return r != nil && r.Reachable
-}
+// mayGrant reports whether the referee could let this node go on alone. A new one grants nothing until it has seen both nodes online.
+func mayGrant(r *engine.RefereeReport) bool { return r != nil && r.Reachable && r.Floor > 0 }
 
 // judge is survey, given this node's status and what the others have answered.
 func judge(s coordinator.Status, hasReferee bool, others map[mtm.NodeID]*mtmpb.DrainState) (stay mtm.NodeSet, obstacle string) {
@@ -67,7 +63,7 @@ func judge(s coordinator.Status, hasReferee bool, others map[mtm.NodeID]*mtmpb.D
 	case stay.IsMajorityOf(configured), pair && referee:
 		return stay, ""
 	case pair:
-		return stay, fmt.Sprintf("node %d does not reach the referee, which it needs to go on alone", stay.IDs()[0])
+		return stay, fmt.Sprintf("node %d does not reach the referee, which it needs to go on alone, or the referee has yet to see both nodes online", stay.IDs()[0])
 	}
 	obstacle = fmt.Sprintf("the nodes that stay online, %v, are no majority of %v", stay, configured)
 	if draining != 0 {

@@ -1,8 +1,8 @@
 package drain
 
 import (
-	"mtm"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 // A node that is not online lets clients log in, and fails their statements. From a drain until it is online again it refuses the login

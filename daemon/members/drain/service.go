@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
 	"mtm/proto/mtmpb"
 )
 
@@ -51,7 +51,7 @@ func (svc *Service) state() *mtmpb.DrainState {
 	a := svc.last()
 	state := &mtmpb.DrainState{
 		Stage: a.stage, Sessions: uint32(svc.cfg.Sessions().Undrained()), Interrupted: uint32(a.interrupted), Obstacle: a.obstacle,
-		Online: svc.online(), CommitsAborted: a.hurried, Leader: svc.cfg.Router.Leader() == svc.cfg.NodeID, RefereeReachable: svc.refereeReachable(),
+		Online: svc.online(), CommitsAborted: a.hurried, Leader: svc.cfg.Router.Leader() == svc.cfg.NodeID, RefereeReachable: mayGrant(svc.cfg.Core.Referee()),
 	}
 	if s := svc.cfg.Core.Status(); s != nil {
 		state.Member, state.Paused = s.Generation.Members.Has(svc.cfg.NodeID), s.Held

@@ -1,10 +1,10 @@
-package quorum
+package forcequorum
 
 import (
-	"mtm"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 )
 
 var (

@@ -1,13 +1,13 @@
-package quorum
+package forcequorum
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
 )
 
 func TestARefereeOfAnotherEpochIsAProblem(t *testing.T) {

@@ -1,4 +1,4 @@
-package quorum
+package forcequorum
 
 import (
 	"context"
@@ -8,16 +8,16 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/admin/overview"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/events"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/daemon/engine"
+	"mtm/daemon/events"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/referee"
 )
 

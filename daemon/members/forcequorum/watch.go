@@ -1,14 +1,14 @@
-package quorum
+package forcequorum
 
 import (
 	"context"
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/referee"
 )
 

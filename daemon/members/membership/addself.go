@@ -15,16 +15,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
+	"mtm/admin"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
 	"mtm/dmq"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
-	"mtm/logrep"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/initcopy"
+	"mtm/logrep/slots"
 	"mtm/sql/schema"
 )
 
@@ -38,6 +38,7 @@ type AddRequest struct {
 	Conninfo string       `json:"conninfo"`
 	Donors   []store.Node `json:"donors"` // tried in turn
 	Jobs     int          `json:"jobs"`   // tables that are copied at once; 0: 4
+	Former   bool         `json:"former"` // the server has been this node
 }
 
 // AddProgress is what add tells, again and again.
@@ -203,6 +204,9 @@ func (mgr *Manager) copyFrom(ctx context.Context, req AddRequest, from store.Nod
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // nothing is lost
+	if err := admitDonor(ctx, conn); err != nil {
+		return err
+	}
 	a := &adder{mgr: mgr, req: req, from: from, donor: conn, tell: tell, said: AddProgress{Donor: int(from.ID)}}
 	if old != nil {
 		a.state, a.resume, a.again = *old, !again, again
@@ -213,7 +217,7 @@ func (mgr *Manager) copyFrom(ctx context.Context, req AddRequest, from store.Nod
 	if err := mgr.saveAdding(&a.state); err != nil {
 		return err
 	}
-	ask := CopyRequest{NodeID: mgr.cfg.NodeID, Settings: true, Databases: true, AllTables: true}
+	ask := CopyRequest{NodeID: mgr.cfg.NodeID, previousFlags: allPreviousFlags, Deals: true}
 	if a.resume {
 		ask.Copy = a.state.Copy
 	}
@@ -608,7 +612,7 @@ func (a *adder) become(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := logrep.CreateSlot(ctx, mgr.cfg.Logrep()); err != nil {
+	if _, err := slots.CreateSlot(ctx, mgr.cfg.Logrep()); err != nil {
 		return err
 	}
 	fault.Point("add-swapped")
@@ -624,8 +628,14 @@ func (a *adder) become(ctx context.Context) error {
 		Seed: &store.Seed{Generation: a.start.Generation, Have: a.start.Have},
 	}
 	strangers, err := a.target.AlignRoles(ctx, a.start.What) // last: it cannot be undone
+	if err == nil && a.req.Former {                          // the cluster may have dropped them while the node was away
+		err = a.target.LockOut(ctx, strangers)
+	}
 	if err != nil {
 		return fmt.Errorf("synchronize roles with node %d: %w", a.from.ID, err)
+	}
+	if strangers, err = mgr.closeCopyPort(ctx, strangers); err != nil {
+		return err
 	}
 	if len(strangers) > 0 {
 		mgr.cfg.Log.Warn("keeping roles that do not exist on the other nodes", "roles", strangers)

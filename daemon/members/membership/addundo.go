@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/retry"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
-	"mtm/logrep"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/process/retry"
 	"mtm/logrep/initcopy"
+	"mtm/logrep/slots"
 )
 
 var taskTidy = retry.Task{
@@ -72,7 +72,7 @@ func (mgr *Manager) undoAdd(ctx context.Context) error {
 		return mgr.undoJoin(ctx)
 	}
 	var pg *pgconn.PgError
-	if err := logrep.DropSlot(ctx, mgr.cfg.Logrep()); err != nil && !(errors.As(err, &pg) && pg.Code == "3D000") {
+	if err := slots.DropSlot(ctx, mgr.cfg.Logrep()); err != nil && !(errors.As(err, &pg) && pg.Code == "3D000") {
 		return err
 	}
 	t, err := initcopy.NewTarget(ctx, mgr.cfg.Postgres)

@@ -1,8 +1,8 @@
 package membership
 
 import (
-	"mtm"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
 )
 
 // Dial prepares to call another node of the running cluster as this one.

@@ -11,12 +11,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/store"
+	"mtm/admin"
+	"mtm/daemon/fault"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -25,18 +25,18 @@ import (
 
 // CopyRequest is what the new node asks for.
 type CopyRequest struct {
-	NodeID   mtm.NodeID       `json:"node_id"`
-	Copy     string           `json:"copy"`     // which copy; of method copy: one to go on with, empty: a new one
-	Section  initcopy.Section `json:"section"`  // of copy_schema
-	Piece    initcopy.Piece   `json:"piece"`    // of copy_rows, copy_digest
-	Settings bool             `json:"settings"` // of copy: the new node can keep the settings of the cluster
+	NodeID  mtm.NodeID       `json:"node_id"`
+	Copy    string           `json:"copy"`    // which copy; of method copy: one to go on with, empty: a new one
+	Section initcopy.Section `json:"section"` // of copy_schema
+	Piece   initcopy.Piece   `json:"piece"`   // of copy_rows, copy_digest
 
-	Databases bool           `json:"databases"`          // of copy: … and the databases beside the home
-	AllTables bool           `json:"all_tables"`         // of copy: … and Adaptations.AllTables
-	Only      string         `json:"only,omitempty"`     // of copy: the name of a database that is being added, and is all that is wanted
-	Database  mtm.DatabaseID `json:"database,omitempty"` // of Only, Section and Piece
+	Deals    bool           `json:"deals"`              // of copy: the new node takes deals of sequences
+	Only     string         `json:"only,omitempty"`     // of copy: the name of a database that is being added, and is all that is wanted
+	Database mtm.DatabaseID `json:"database,omitempty"` // of Only, Section and Piece
 
 	Rehearsal bool `json:"rehearsal,omitempty"` // of copy: it may be for a guest, ends no other copy, and is not resumed
+
+	previousFlags
 }
 
 // copyStart is what the new node is told first.
@@ -156,17 +156,11 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 		case <-time.After(copyPause):
 		}
 	}
-	if len(start.Adaptations.Settings) > 0 && !req.Settings {
-		src.Close()
-		return nil, fmt.Errorf("node %d would lose the cluster's settings: %w", req.NodeID, admin.ErrTooOld)
-	}
-	if len(start.Others) > 0 && !req.Databases {
-		src.Close()
-		return nil, fmt.Errorf("node %d would lack all databases but one: %w", req.NodeID, admin.ErrTooOld)
-	}
-	if start.publishesAllTables() && !req.AllTables {
-		src.Close()
-		return nil, fmt.Errorf("on node %d, a publication FOR ALL TABLES would lack later schemas: %w", req.NodeID, admin.ErrTooOld)
+	if !req.Deals {
+		if err := mgr.admitPrevious(req); err != nil {
+			src.Close()
+			return nil, err
+		}
 	}
 	start.Copy, start.Nodes = rand.Text(), r.now.Load().Nodes
 	text, err := anybytes.MarshalForPeer(start)
@@ -342,13 +336,4 @@ func copyStream(ctx context.Context, from watcher, method string, req CopyReques
 // watcher calls a method that answers with many parts (admin.Conn).
 type watcher interface {
 	Watch(ctx context.Context, method string, in any, each func([]byte) error) error
-}
-
-// publishesAllTables reports whether one of its databases has a publication FOR ALL TABLES.
-func (s *copyStart) publishesAllTables() bool {
-	count := len(s.Adaptations.AllTables)
-	for _, other := range s.Others {
-		count += len(other.Adaptations.AllTables)
-	}
-	return count > 0
 }

@@ -9,15 +9,16 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/cluster/movein"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
-	"mtm/logrep"
+	"mtm/admin"
+	"mtm/admin/movein"
+	"mtm/admin/ownport"
+	"mtm/daemon/fault"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/xidskip"
+	"mtm/logrep/slots"
 	"mtm/referee"
 	"mtm/sql/schema"
 )
@@ -211,7 +212,13 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 		return errors.Join(err, mgr.endFounding()) // it leaves nothing behind
 	}
 	fault.Point("init-installed")
-	err = mgr.createSlot(ctx, conn)
+	err = mgr.shutOutDirectWriters(ctx, conn)
+	if err == nil {
+		err = mgr.createSlot(ctx, conn)
+	}
+	if err == nil {
+		err = mgr.endDirectSessions(ctx, conn) // one that was logging in meanwhile
+	}
 	if err == nil {
 		err = mgr.cfg.Store.SavePostgresMark(nil)
 	}
@@ -259,7 +266,7 @@ func (mgr *Manager) undoJoin(ctx context.Context) error {
 		return err
 	}
 	mgr.RefuseClients(nil)
-	if err := logrep.DropSlot(ctx, mgr.cfg.Logrep()); err != nil {
+	if err := slots.DropSlot(ctx, mgr.cfg.Logrep()); err != nil {
 		return err
 	}
 	conn, err := mgr.cfg.Connect(ctx, pgpool.Leave)
@@ -268,6 +275,9 @@ func (mgr *Manager) undoJoin(ctx context.Context) error {
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	if err := schema.Uninstall(ctx, conn); err != nil {
+		return err
+	}
+	if err := ownport.Open(ctx, conn); err != nil {
 		return err
 	}
 	return mgr.endFounding()

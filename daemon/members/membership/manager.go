@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
-	"mtm/cert"
+	"mtm/admin/movein"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
-	"mtm/internal/cluster/movein"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 	"mtm/referee"
@@ -43,6 +43,7 @@ type Config struct {
 	Journal       *journal.Journal
 	Store         *store.Store
 	Core          Core
+	Deals         func() bool               // reports whether all nodes take deals of sequences; may be nil
 	Positions     func() initcopy.Positions // of the sequences of an earlier node in this data_dir; may be nil
 	Gateway       func() movein.Gateway
 
@@ -57,6 +58,7 @@ type Config struct {
 // Manager changes which nodes belong to the cluster, this one included. It is safe for concurrent use.
 type Manager struct {
 	cfg     Config
+	clients func() []int32                        // of SetClients
 	joined  chan struct{}                         // tells the daemon to stop waiting for a cluster
 	waits   atomic.Bool                           // between BeginWait and StartMember
 	adding  sync.Mutex                            // held while this node is being added

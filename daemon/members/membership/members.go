@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/node/store"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
 )
 
 // This file is about changes of the configured nodes.

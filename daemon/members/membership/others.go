@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/hidden"
+	"mtm/internal/pg/hidden"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -26,7 +26,7 @@ func (mgr *Manager) FillDatabase(ctx context.Context, order schema.DatabaseOrder
 		return err
 	}
 	defer a.release(ctx, donor)
-	return a.fill(ctx, CopyRequest{NodeID: mgr.cfg.NodeID, Databases: true, AllTables: true, Only: order.Name, Database: order.ID}, a.loadOthers)
+	return a.fill(ctx, CopyRequest{NodeID: mgr.cfg.NodeID, previousFlags: allPreviousFlags, Deals: true, Only: order.Name, Database: order.ID}, a.loadOthers)
 }
 
 // checkOthers fails before anything is copied if one of them could not get its name.

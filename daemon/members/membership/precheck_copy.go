@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/admin"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/durable"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/fault"
-	"mtm/internal/node/store"
+	"mtm/admin"
+	"mtm/daemon/fault"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/durable"
+	"mtm/internal/process/retry"
 	"mtm/logrep/initcopy"
 )
 
@@ -147,7 +147,7 @@ func (r *Rehearser) Rehearse(ctx context.Context, req admin.RehearseRequest, tel
 	}}
 	mgr.cfg.Log.Info("rehearsing a copy", "donor", req.Donor, "database", scratch.Database)
 	err = run.room.guard(ctx, func(ctx context.Context) error {
-		return run.fill(ctx, CopyRequest{NodeID: mgr.cfg.NodeID, Settings: true, Databases: true, AllTables: true, Rehearsal: true}, run.load)
+		return run.fill(ctx, CopyRequest{NodeID: mgr.cfg.NodeID, previousFlags: allPreviousFlags, Deals: true, Rehearsal: true}, run.load)
 	})
 	switch {
 	case errors.Is(err, errNoRoom):

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/base/durable"
-	"mtm/internal/base/retry"
+	"mtm/internal/process/durable"
+	"mtm/internal/process/retry"
 )
 
 // This file keeps a rehearsal from filling a disk of a node that may be serving clients.

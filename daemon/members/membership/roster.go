@@ -9,12 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/store"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
 )
 
 // This file keeps the list of nodes: who they are and where they are reached. It is no matter of votes (generations say who

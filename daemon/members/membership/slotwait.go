@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/logrep"
+	"mtm/logrep/slots"
 	"mtm/sql/schema"
 )
 
@@ -38,7 +38,7 @@ func slotBlockers(ctx context.Context, conn *pgx.Conn) (schema.CheckResult, erro
 func (mgr *Manager) createSlot(ctx context.Context, conn *pgx.Conn) error {
 	limited, cancel := context.WithTimeout(ctx, slotLimit)
 	defer cancel()
-	_, err := logrep.CreateSlot(limited, mgr.cfg.Logrep())
+	_, err := slots.CreateSlot(limited, mgr.cfg.Logrep())
 	if err == nil || !errors.Is(limited.Err(), context.DeadlineExceeded) {
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/mtm"
 	"mtm/logrep/conninfo"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

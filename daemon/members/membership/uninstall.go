@@ -10,13 +10,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
-	"mtm"
+	ctl "mtm/admin"
+	"mtm/admin/teardown"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/cluster/teardown"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/store"
+	"mtm/daemon/localpg"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/schema"
 )
 

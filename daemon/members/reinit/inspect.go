@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	ctl "mtm/internal/cluster/admin"
+	ctl "mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/health/repair"
+	ctl "mtm/admin"
+	"mtm/daemon/health/repair"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -12,11 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/node/localpg"
+	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/initcopy"
 )
 

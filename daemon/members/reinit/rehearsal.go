@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/members/membership"
+	ctl "mtm/admin"
+	"mtm/daemon/members/membership"
+	"mtm/internal/mtm"
 	"mtm/logrep/conninfo"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

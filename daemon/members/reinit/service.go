@@ -8,11 +8,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
+	ctl "mtm/admin"
 	"mtm/coordinator"
-	ctl "mtm/internal/cluster/admin"
-	"mtm/internal/members/membership"
-	"mtm/internal/node/store"
+	"mtm/daemon/members/membership"
+	"mtm/daemon/store"
+	"mtm/internal/mtm"
 	"mtm/logrep/initcopy"
 )
 

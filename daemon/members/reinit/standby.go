@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/cert"
+	ctl "mtm/admin"
 	"mtm/dmq"
-	ctl "mtm/internal/cluster/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/proto/mtmpb"
 )
 

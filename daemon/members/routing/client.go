@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"net/netip"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/hba"
 )
 
 // firstChunk has a client's first packet, and what the leader needs to apply its own rules to it and to authenticate it.
-func firstChunk(packet []byte, c gateway.Client) *mtmpb.SessionChunk {
+func firstChunk(packet []byte, c api.Client) *mtmpb.SessionChunk {
 	chunk := &mtmpb.SessionChunk{Data: packet, Client: c.Addr.String(), Trusted: c.Trusted, Method: string(c.Method)}
 	if c.TLS != nil {
 		chunk.Tls = &mtmpb.SessionTLS{Version: uint32(c.TLS.Version), Cipher: uint32(c.TLS.Cipher), Binding: c.TLS.Binding}
@@ -24,8 +24,8 @@ func firstChunk(packet []byte, c gateway.Client) *mtmpb.SessionChunk {
 }
 
 // clientOf reads the first chunk that node via has sent.
-func clientOf(chunk *mtmpb.SessionChunk, via mtm.NodeID) (c gateway.Client, err error) {
-	c = gateway.Client{Via: via, Trusted: chunk.GetTrusted(), Method: hba.Method(chunk.GetMethod())}
+func clientOf(chunk *mtmpb.SessionChunk, via mtm.NodeID) (c api.Client, err error) {
+	c = api.Client{Via: via, Trusted: chunk.GetTrusted(), Method: hba.Method(chunk.GetMethod())}
 	if chunk.GetClient() != "" {
 		if c.Addr, err = netip.ParseAddrPort(chunk.GetClient()); err != nil {
 			return c, fmt.Errorf("the client's address: %w", err)
@@ -35,7 +35,7 @@ func clientOf(chunk *mtmpb.SessionChunk, via mtm.NodeID) (c gateway.Client, err 
 	if state == nil {
 		return c, nil
 	}
-	c.TLS = &gateway.ClientTLS{Version: uint16(state.GetVersion()), Cipher: uint16(state.GetCipher())}
+	c.TLS = &api.ClientTLS{Version: uint16(state.GetVersion()), Cipher: uint16(state.GetCipher())}
 	if len(state.GetBinding()) > 0 {
 		c.TLS.Binding = state.GetBinding()
 	}

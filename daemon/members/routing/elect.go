@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/engine"
-	"mtm/internal/node/settings"
+	"mtm/admin"
+	"mtm/daemon/engine"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
-	"mtm/internal/node/engine"
+	"mtm/daemon/engine"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 )
 
 // handOverWait is how long new routed sessions wait for those of a leader that is drained. Transactions of two leaders could conflict.
@@ -82,7 +82,8 @@ var taskLeave = retry.Task{
 // As the leader it takes no new session: those wait for the next one.
 func (r *Router) SetLeaving(on bool) { r.leaving.Store(on) }
 
-// HandOver makes one of to the leader, if this node is. Sessions that are still in a transaction after a short wait finish it here.
+// HandOver makes one of to the leader, if this node is. Sessions that are still in a transaction after a short wait finish it here, unless
+// they use a dense sequence.
 func (r *Router) HandOver(ctx context.Context, to mtm.NodeSet) error {
 	r.switching.Lock()
 	defer r.switching.Unlock()
@@ -109,6 +110,9 @@ func (r *Router) HandOver(ctx context.Context, to mtm.NodeSet) error {
 // resign sets resigning, which lets no further transaction commit as the leader's, and waits for those that do. So the next leader has
 // followed their sequences before it draws. A cluster whose route has never been leader has no dense ones, and need not wait to the end.
 func (r *Router) resign(ctx context.Context) error {
+	if r.cfg.EndDraws != nil {
+		r.cfg.EndDraws(ctx) // only the leader tells of dense sequences
+	}
 	r.resigning.Store(true)
 	release, err := r.cfg.Core.Quiesce(ctx, engine.CallLimit(r.cfg.Core.Status(), drainLimit))
 	if err == nil {

@@ -7,11 +7,12 @@ import (
 	"net"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
+	"mtm/sql/gateway/api"
 )
 
 // This file is the side of the node that a client dialed. Each session has a connection of its own to the leader, so that one client that
@@ -56,7 +57,7 @@ func (r *Router) openRelay(ctx context.Context, leader mtm.NodeID, route gateway
 	return gateway.Route{
 		Term: route.Term,
 		Done: func() { up.close(); route.Done() },
-		Relay: func(ctx context.Context, client net.Conn, packet []byte, about gateway.Client) {
+		Relay: func(ctx context.Context, client net.Conn, packet []byte, about api.Client) {
 			stop := func() { up.close(); _ = client.Close() }
 			defer context.AfterFunc(ctx, stop)()
 			defer context.AfterFunc(route.Term, func() { time.AfterFunc(termGrace, stop) })()

@@ -12,13 +12,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
+	"mtm/admin"
 	"mtm/coordinator"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/admin"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/settings"
+	"mtm/daemon/localpg"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )
@@ -65,7 +65,10 @@ type Config struct {
 	Stirred   func() <-chan struct{}                       // gives a channel that is closed when Core.Status changes; nil: the Router never rests
 	Damaged   func() (nodes mtm.NodeSet, quarantined bool) // whose data is known to be wrong; nil: none
 	Full      func() (nodes mtm.NodeSet, minority bool)    // those with a full disk; nil: none
-	Log       *slog.Logger
+	// EndDraws keeps the routed sessions from further values of dense sequences, and tells the other nodes of those that they have. It
+	// waits for a limited time. It may be nil.
+	EndDraws func(context.Context)
+	Log      *slog.Logger
 }
 
 // Router implements gateway.Router. It is safe for concurrent use.

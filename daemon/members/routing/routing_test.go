@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/settings"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"

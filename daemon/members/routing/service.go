@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/remote"
-	"mtm/internal/cluster/admin"
+	"mtm/admin"
+	"mtm/internal/mtm"
+	"mtm/internal/network/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

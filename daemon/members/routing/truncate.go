@@ -11,10 +11,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/node/localpg"
-	"mtm/internal/node/settings"
+	"mtm/daemon/localpg"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	unreplicated "mtm/internal/pg/unlogged"
 	"mtm/sql/schema"
 )
 
@@ -34,10 +35,7 @@ const (
 			FROM (SELECT 'TRIGGER', tgname, tgenabled FROM pg_trigger WHERE tgrelid = c.oid
 				UNION ALL SELECT 'RULE', rulename, ev_enabled FROM pg_rewrite WHERE ev_class = c.oid) f (kind, name, fires)
 			WHERE fires IN ('A', 'R')) code
-		WHERE c.relkind = 'r' AND c.relpersistence = 'u' AND c.relnamespace <> 'mtm'::regnamespace AND c.oid NOT IN (SELECT relid::oid FROM mtm.local_tables)
-			AND 'leader' = coalesce((SELECT lower(option_value) FROM pg_db_role_setting, pg_options_to_table(setconfig)
-				WHERE setrole = 0 AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) AND lower(option_name) = 'mtm.route'
-				ORDER BY setdatabase DESC LIMIT 1), $1)`
+		WHERE ` + unreplicated.TableSQL + ` AND 'leader' = coalesce(` + unreplicated.RouteSQL + `, $1)`
 
 	// evictSQL ends the sessions of clients that write or lock rows of table $1, and with $3 those that read it.
 	evictSQL = `SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity a WHERE backend_type = 'client backend' AND datname = current_database()

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/settings"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
+	"mtm/internal/text/anybytes"
 )
 
 // Rows of unlogged tables stay on the leader that wrote them, and must not return when it leads again. So a node empties those tables

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/node/settings"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
 )
 
 type notes map[string][]byte

@@ -10,14 +10,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
-	"mtm/internal/base/xidskip"
-	"mtm/internal/cluster/overview"
-	"mtm/internal/node/events"
-	"mtm/internal/node/settings"
-	"mtm/sql/gateway"
+	"mtm/admin/overview"
+	"mtm/daemon/events"
+	"mtm/daemon/settings"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/xidskip"
+	"mtm/internal/process/retry"
+	"mtm/sql/gateway/api"
 	"mtm/sql/schema"
 )
 
@@ -200,8 +200,8 @@ func serves(seen schema.Settings) bool {
 	return seen.Route() != schema.RouteLeader || seen.XIDRange().Leader == seen.Leader()
 }
 
-// Writer implements gateway.Config.Writer.
-func (r *Router) Writer() (w gateway.Writer) {
+// Writer implements gateway.DatabaseConfig.Writer.
+func (r *Router) Writer() (w api.Writer) {
 	w.Leads = r.Leader() == r.cfg.NodeID && !r.resigning.Load()
 	seen := r.cfg.Settings.Current().Settings
 	if seen.Route() != schema.RouteLeader {

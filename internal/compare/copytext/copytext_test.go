@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/copytext"
+	"mtm/internal/compare/copytext"
 )
 
 func FuzzAValueSurvives(f *testing.F) {

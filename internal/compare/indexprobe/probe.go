@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/printed"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // A statement may take minPatience, and a second more for each bytesPerSecond of its table.

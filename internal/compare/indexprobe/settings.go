@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/printed"
+	"mtm/internal/mtm"
 )
 
 // Settings are values by the names of settings, in lower case. None of them changes how a definition that PostgreSQL has printed is read.

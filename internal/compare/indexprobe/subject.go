@@ -15,8 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/printed"
+	"mtm/internal/mtm"
 )
 
 //go:embed subjects.sql

@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/printed"
+	"mtm/internal/compare/printed"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 )
 
 // A walk reads entries of a B-tree in their order, and looks at the rows to which they lead. An entry that leads to a row with another key

@@ -8,30 +8,30 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-var errUntrusted = errors.New("it may run an ordinary role's code, and this database has no schema mtm, or one of 0.5.0 or older, to run that with the role's rights")
+var errUntrusted = errors.New("it may run an ordinary role's code, and this database has no schema mtm, or an outdated one, to run that with the role's rights")
 
 // Reader runs queries of users' tables in one session, which has only pg_catalog on its search_path.
 type Reader struct {
 	conn    *pgx.Conn
-	lends   bool // a superuser's session that has mtm.read_as
-	current bool // that function has the role parse the query too
+	lends   bool // a superuser's session, in a database whose schema mtm can read with other roles' rights
 	exposed bool // a superuser's session, in a database where ordinary roles have code
 
 	serverPath string // see mtm.server_path
 }
 
-const sessionSQL = `SELECT 'read_as' = ANY (routines), 'parse_as' = ANY (routines),
+// sessionSQL selects Reader.lends and Reader.exposed. A version of mtm.read_as without mtm.parse_as parses with the session's rights, and is not used.
+const sessionSQL = `SELECT super AND EXISTS (SELECT FROM pg_proc JOIN pg_roles o ON o.oid = proowner
+		WHERE proname = 'parse_as' AND pronamespace = to_regnamespace('mtm') AND rolsuper),
 	super AND EXISTS (SELECT FROM pg_roles WHERE NOT rolsuper AND oid IN (SELECT proowner FROM pg_proc UNION SELECT typowner FROM pg_type WHERE typtype = 'd'))
-FROM (SELECT current_setting('is_superuser')::boolean) s (super), LATERAL (SELECT ARRAY(SELECT proname FROM pg_proc JOIN pg_roles o ON o.oid = proowner
-	WHERE proname IN ('read_as', 'parse_as') AND pronamespace = to_regnamespace('mtm') AND rolsuper AND super)) r (routines)`
+FROM (SELECT current_setting('is_superuser')::boolean) s (super)`
 
 // NewReader finds out what the session can do.
 func NewReader(ctx context.Context, conn *pgx.Conn) (*Reader, error) {
 	r := &Reader{conn: conn}
-	err := conn.QueryRow(ctx, sessionSQL).Scan(&r.lends, &r.current, &r.exposed)
+	err := conn.QueryRow(ctx, sessionSQL).Scan(&r.lends, &r.exposed)
 	if err == nil && r.lends {
 		err = conn.QueryRow(ctx, "SELECT mtm.server_path()").Scan(&r.serverPath)
 	}
@@ -75,7 +75,7 @@ func (r *Reader) Table(name string) Table { return Table{r, name} }
 // Pin must be called before expressions are printed for Read. It keeps the table's definition, and the meaning of the names in it.
 func (t Table) Pin(ctx context.Context) (err error) {
 	switch r := t.reader; {
-	case r.current:
+	case r.lends:
 		_, err = r.conn.Exec(ctx, "SELECT mtm.pin_definition($1::text::regclass)", pgx.QueryExecModeExec, t.name)
 	case r.exposed:
 		err = errUntrusted

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
 )
 
 var errLost = errors.New("lost")

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/rowdigest"
+	"mtm/internal/compare/rowdigest"
 	"mtm/testcluster"
 )
 

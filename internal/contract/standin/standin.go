@@ -17,7 +17,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Keys returns the keys of the gate and the sign for a lock in its mode.

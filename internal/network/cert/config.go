@@ -4,11 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
-	"os"
 	"path/filepath"
-	"sync"
-	"time"
 )
 
 // Files says where one side's certificates lie.
@@ -30,26 +26,18 @@ func (f Files) Owner() (name, cluster string, err error) {
 	if err != nil {
 		return "", "", err
 	}
-	var state tls.ConnectionState
-	for _, der := range s.now.cert.Certificate {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			return "", "", fmt.Errorf("cert: %s: %w", f.Cert, err)
-		}
-		state.PeerCertificates = append(state.PeerCertificates, c)
-	}
-	invalid := x509.CertificateInvalidError{}
-	err = s.verify(state, "", x509.ExtKeyUsageServerAuth)
-	if err != nil && !(errors.As(err, &invalid) && invalid.Reason == x509.Expired) {
+	id := s.current()
+	if err := id.verifySelf("", x509.ExtKeyUsageServerAuth); err != nil && !isExpiry(err) {
 		return "", "", err
 	}
-	return PeerName(state)
+	name, cluster = nameOf(id.cert.Leaf)
+	return name, cluster, nil
 }
 
 // ServerConfig is for listeners: the client must show a certificate of the cluster's authority. Files that change
 // are read again, for the next connection; while they cannot be used the old ones stay.
 func ServerConfig(f Files) (*tls.Config, error) {
-	s, err := newStore(f)
+	s, err := sharedStore(f)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +50,7 @@ func ServerConfig(f Files) (*tls.Config, error) {
 		SessionTicketsDisabled: true, // each connection proves itself anew
 	}
 	base.VerifyConnection = func(cs tls.ConnectionState) error {
-		return s.verify(cs, "", x509.ExtKeyUsageClientAuth)
+		return s.current().verify(cs.PeerCertificates, "", x509.ExtKeyUsageClientAuth)
 	}
 	return base, nil
 }
@@ -71,7 +59,7 @@ func ServerConfig(f Files) (*tls.Config, error) {
 // empty the caller sets tls.Config.ServerName, a host name, in a clone; without any, connections fail. Verification is done by
 // VerifyConnection: who replaces that function must call it.
 func ClientConfig(f Files, serverName string) (*tls.Config, error) {
-	s, err := newStore(f)
+	s, err := sharedStore(f)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +79,7 @@ func ClientConfig(f Files, serverName string) (*tls.Config, error) {
 			if name == "" {
 				return errors.New("cert: no server name to verify")
 			}
-			return s.verify(cs, name, x509.ExtKeyUsageServerAuth)
+			return s.current().verify(cs.PeerCertificates, name, x509.ExtKeyUsageServerAuth)
 		},
 	}, nil
 }
@@ -101,108 +89,13 @@ func PeerName(cs tls.ConnectionState) (name, cluster string, err error) {
 	if len(cs.PeerCertificates) == 0 {
 		return "", "", errors.New("cert: the peer presented no certificate")
 	}
-	subject := cs.PeerCertificates[0].Subject
-	if len(subject.Organization) > 0 {
-		cluster = subject.Organization[0]
-	}
-	return subject.CommonName, cluster, nil
+	name, cluster = nameOf(cs.PeerCertificates[0])
+	return name, cluster, nil
 }
 
-// loaded is one consistent reading of the files.
-type loaded struct {
-	cert  *tls.Certificate
-	pool  *x509.CertPool
-	stamp [3]stamp
-	end   time.Time // see ChainEnd
-}
-
-type stamp struct {
-	mod  time.Time
-	size int64
-}
-
-// store reads the files again when they have changed.
-type store struct {
-	files Files
-	mu    sync.Mutex
-	now   loaded
-}
-
-func newStore(f Files) (*store, error) {
-	s := &store{files: f}
-	first, err := s.load()
-	if err != nil {
-		return nil, err
+func nameOf(c *x509.Certificate) (name, cluster string) {
+	if len(c.Subject.Organization) > 0 {
+		cluster = c.Subject.Organization[0]
 	}
-	s.now = first
-	return s, nil
-}
-
-func (s *store) current() loaded {
-	now, _ := s.refresh()
-	return now
-}
-
-// refresh reads the files again when they have changed. The error says why the old ones stay in use.
-func (s *store) refresh() (loaded, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	stamps, err := s.stamps()
-	if err != nil || stamps == s.now.stamp {
-		return s.now, err
-	}
-	fresh, err := s.load()
-	if err == nil {
-		s.now = fresh
-	}
-	return s.now, err
-}
-
-func (s *store) stamps() (all [3]stamp, err error) {
-	for i, path := range []string{s.files.CA, s.files.Cert, s.files.Key} {
-		info, err := os.Stat(path)
-		if err != nil {
-			return all, fmt.Errorf("cert: %w", err)
-		}
-		all[i] = stamp{mod: info.ModTime(), size: info.Size()}
-	}
-	return all, nil
-}
-
-// load takes the stamps first: a change during the reading is seen the next time.
-func (s *store) load() (l loaded, err error) {
-	if l.stamp, err = s.stamps(); err != nil {
-		return loaded{}, err
-	}
-	pair, err := tls.LoadX509KeyPair(s.files.Cert, s.files.Key)
-	if err != nil {
-		return loaded{}, fmt.Errorf("cert: %s: %w", s.files.Cert, err)
-	}
-	text, err := os.ReadFile(s.files.CA)
-	if err != nil {
-		return loaded{}, fmt.Errorf("cert: %w", err)
-	}
-	l.pool = x509.NewCertPool()
-	if !l.pool.AppendCertsFromPEM(text) {
-		return loaded{}, fmt.Errorf("cert: %s contains no certificate", s.files.CA)
-	}
-	l.cert, l.end = &pair, ChainEnd(&pair, l.pool)
-	return l, nil
-}
-
-func (s *store) verify(cs tls.ConnectionState, name string, usage x509.ExtKeyUsage) error {
-	if len(cs.PeerCertificates) == 0 {
-		return errors.New("cert: the peer presented no certificate")
-	}
-	between := x509.NewCertPool()
-	for _, c := range cs.PeerCertificates[1:] {
-		between.AddCert(c)
-	}
-	_, err := cs.PeerCertificates[0].Verify(x509.VerifyOptions{
-		Roots: s.current().pool, Intermediates: between, DNSName: name, KeyUsages: []x509.ExtKeyUsage{usage},
-	})
-	if err != nil {
-		return fmt.Errorf("cert: certificate of %q: %w", cs.PeerCertificates[0].Subject.CommonName, err)
-	}
-	return nil
+	return c.Subject.CommonName, cluster
 }

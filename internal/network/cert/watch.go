@@ -2,7 +2,7 @@ package cert
 
 import (
 	"context"
-	"fmt"
+	"crypto/tls"
 	"log/slog"
 	"time"
 )
@@ -21,10 +21,23 @@ type Watch struct {
 	failed string    // the last change that could not be used
 }
 
-// NewWatch reads the files, as ServerConfig does.
+// NewWatch reads the files, as ServerConfig does. From then on, the process uses one reading of them for all its connections.
 func NewWatch(f Files, log *slog.Logger) (*Watch, error) {
-	s, err := newStore(f)
-	return &Watch{store: s, log: log}, err
+	s, err := sharedStore(f)
+	if err != nil {
+		return nil, err
+	}
+	watched.Store(f, s)
+	return &Watch{store: s, log: log}, nil
+}
+
+// Certificate is the one that is in use.
+func (w *Watch) Certificate() *tls.Certificate { return w.store.current().cert }
+
+// Refused says why the files as they are now are not in use. It is nil if they are.
+func (w *Watch) Refused() error {
+	_, err := w.store.refresh()
+	return err
 }
 
 // Expiry is when the certificate that is in use ends.
@@ -48,8 +61,8 @@ func (w *Watch) look(now time.Time) {
 	used, err := w.store.refresh()
 	failed := ""
 	if err != nil {
-		stamps, _ := w.store.stamps()
-		failed = fmt.Sprint(stamps, err)
+		text, _ := ReadFile(w.store.files.Cert)
+		failed = string(text) + err.Error()
 	}
 	if failed != "" && failed != w.failed {
 		w.log.Warn("the changed certificate files cannot be used; the previous certificates remain in use", "error", err)

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 )
 
 // Marshal is proto.Marshal for a message whose strings may have any bytes, as names and keys in SQL_ASCII do.

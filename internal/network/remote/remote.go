@@ -21,8 +21,7 @@ const (
 	// ServerWait is how long a server waits for the answer to a ping, or for the acknowledgement of data.
 	ServerWait = 5 * time.Second
 
-	// A side that has heard nothing for its quiet time pings, and waits for the answer. The server pings first: those of release 0.2.0
-	// and before hang up on a client that pings often.
+	// A side that has heard nothing for its quiet time pings, and waits for the answer. The server pings first.
 	serverQuiet             = 10 * time.Second
 	clientQuiet, clientWait = 12 * time.Second, 8 * time.Second
 )

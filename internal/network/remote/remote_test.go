@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -54,18 +53,11 @@ func (c cable) Close() error {
 	return c.Conn.Close()
 }
 
-// The servers of earlier releases differ in that they allow a client one ping in five minutes.
-func TestALongCallLastsUntilThePeerIsSilent(t *testing.T) {
-	for name, policy := range map[string]grpc.ServerOption{
-		"this release": grpc.EmptyServerOption{}, "earlier releases": grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{}),
-	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { longCall(t, policy) }) })
-	}
-}
+func TestALongCallLastsUntilThePeerIsSilent(t *testing.T) { synctest.Test(t, longCall) }
 
-func longCall(t *testing.T, policy grpc.ServerOption) {
+func longCall(t *testing.T) {
 	l, served, called := bufconn.Listen(1<<16), make(chan time.Time, 1), make(chan error, 1)
-	server := NewServer(0, policy, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+	server := NewServer(0, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		<-s.Context().Done()
 		served <- time.Now()
 		return nil

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/net/nettest"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/base/socket"
+	"mtm/internal/network/socket"
 )
 
 // eachPair runs test on the two wrapped ends of a TCP connection, and of a Unix one.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/base/socket"
+	"mtm/internal/network/socket"
 )
 
 // eachQuiet runs test on a quiet TCP connection and on a quiet Unix one. drained gets the other end.

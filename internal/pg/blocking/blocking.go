@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/retry"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/retry"
 )
 
 const (

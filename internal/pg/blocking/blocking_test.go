@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/blocking"
+	"mtm/internal/pg/blocking"
 	"mtm/testcluster"
 )
 

@@ -5,7 +5,7 @@ package fulldisk
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Code is PostgreSQL's SQLSTATE for a full disk.

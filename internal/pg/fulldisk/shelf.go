@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // mtmd may not write in PostgreSQL's directories, so PostgreSQL writes the pieces there, by COPY. That takes no WAL and no transaction ID.

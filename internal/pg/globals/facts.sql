@@ -10,8 +10,9 @@ WITH roles AS (:roles), databases AS (
     SELECT 'role', r.oid, 'ROLE', r.oid, rolname::text, '', :options, NULL::oid, false, false, false, false, r.oid::int8,
         to_jsonb(r) - '{oid,xmin}'::text[], 'pg_authid'::regclass::oid, r.xmin
     FROM roles r WHERE rolname !~ '^pg_'
-    UNION ALL -- Before PostgreSQL 16, a membership has no options of its own but ADMIN, and its grantor means nothing.
-    SELECT 'member', m.member, 'ROLE', m.roleid, r.rolname, '', '', CASE WHEN j ? 'oid' THEN m.grantor END, m.admin_option,
+    UNION ALL -- Before PostgreSQL 16, a membership has no options of its own but ADMIN, and its grantor means nothing. Later, that of
+    -- any superuser's is the bootstrap superuser, whose name may differ between servers.
+    SELECT 'member', m.member, 'ROLE', m.roleid, r.rolname, '', '', CASE WHEN j ? 'oid' THEN nullif(m.grantor, 10) END, m.admin_option,
         coalesce((j ->> 'inherit_option')::boolean, e.rolinherit), coalesce((j ->> 'set_option')::boolean, true), false, (j ->> 'oid')::int8, NULL, m.tableoid, m.xmin
     FROM pg_auth_members m JOIN roles r ON r.oid = m.roleid JOIN roles e ON e.oid = m.member, to_jsonb(m) j
     UNION ALL -- A list is taken apart, because with SET FROM CURRENT any role can store any text in it.
@@ -20,7 +21,7 @@ WITH roles AS (:roles), databases AS (
         to_jsonb(CASE WHEN is_list THEN coalesce(list.names, '""') ELSE raw END), s.tableoid, s.xmin
     FROM (SELECT *, tableoid, xmin FROM pg_db_role_setting WHERE setdatabase = 0 OR setdatabase = ANY (:databases) OFFSET 0) s
         LEFT JOIN databases d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) raw,
-        CAST(name = ANY ('{local_preload_libraries,search_path,session_preload_libraries,temp_tablespaces}') AS boolean) is_list,
+        CAST(name = ANY (:split) AS boolean) is_list,
         LATERAL (SELECT string_agg(quote_literal(item), ', ' ORDER BY n), string_agg(quote_ident(item), ', ' ORDER BY n)
             FROM regexp_matches(CASE WHEN is_list THEN raw END, :item, 'g') WITH ORDINALITY x (m, n),
                 concat(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"')
@@ -38,7 +39,10 @@ WITH roles AS (:roles), databases AS (
     UNION ALL -- The bootstrap superuser has all privileges on parameters anyway.
     SELECT 'grant', g.grantee, o.class, o.objid, o.object, g.privilege, '', nullif(g.grantor, o.owner), g.grantable, false, false, g.grantee = o.owner, g.age,
         NULL, o.catalog, o.wrote
-    FROM objects o, aclexplode(nullif(o.acl, '{}')) WITH ORDINALITY g (grantor, grantee, privilege, grantable, age) WHERE o.class <> 'PARAMETER' OR g.grantee <> 10
+    FROM objects o, -- aclexplode would decompress a stored array again for each of its entries
+        aclexplode(nullif(ARRAY(SELECT entry FROM unnest(o.acl) WITH ORDINALITY e (entry, n) GROUP BY entry ORDER BY min(n)), '{}'))
+            WITH ORDINALITY g (grantor, grantee, privilege, grantable, age)
+    WHERE o.class <> 'PARAMETER' OR g.grantee <> 10
 )
 SELECT f.kind, coalesce(r.rolname::text, '') AS role, f.class, f.object COLLATE "default", f.name COLLATE "default", f.value COLLATE "default",
     f.passes, f.inherits, f.sets, coalesce(g.rolname::text, '') AS grantor, coalesce(f.age, 0) AS age, f.of_owner, f.stored,

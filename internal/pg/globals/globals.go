@@ -1,8 +1,8 @@
 // Package globals describes what belongs to a server and not to one database: roles with their memberships and settings, the properties of
 // databases, and the privileges on tablespaces and parameters. PostgreSQL has no event triggers for these.
 //
-// One query gives the facts (facts.sql), and one turns two sets of facts into statements (statements.sql). Neither needs schema mtm, which wraps
-// both in functions. They need a search_path that no ordinary role can write to.
+// One query gives the facts (facts.sql), and one turns two sets of facts into statements (statements.sql). Between servers, a third then aligns
+// the grantors (grantors.sql). None needs schema mtm, which wraps them in functions. They need a search_path that no ordinary role can write to.
 package globals
 
 import (
@@ -13,18 +13,32 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/text/anybytes"
 )
 
 var (
 	//go:embed facts.sql
 	factsSQL string
-	// StatementsSQL turns two sets of facts into statements.
-	//
 	//go:embed statements.sql
-	StatementsSQL string
+	statementsSQL string
+	//go:embed lists.sql
+	listsSQL string
 )
+
+// splitLists are the settings whose facts have a literal for each item. Nodes of all releases digest those facts, so this never grows: ListsSQL finds
+// the other lists.
+const splitLists = "'{local_preload_libraries,search_path,session_preload_libraries,temp_tablespaces}'"
+
+// StatementsSQL returns the query that turns two sets of facts into statements. lists is an SQL expression for what ListsSQL has found in the second.
+func StatementsSQL(lists string) string { return strings.Replace(statementsSQL, ":lists", lists, 1) }
+
+// ListsSQL returns a block of PL/pgSQL that finds the lists among facts, an SQL expression. It ends with the statement result, which reads the variable
+// lists.
+func ListsSQL(facts, result string) string {
+	return strings.NewReplacer("(:facts)", "("+facts+")", ":split", splitLists, ":result", result).Replace(listsSQL)
+}
 
 // Catalogs are those that the facts come from.
 var Catalogs = []string{
@@ -48,11 +62,12 @@ const (
 // Class is the type of a fact's object, as a keyword of SQL. It is empty for a setting in all databases.
 type Class string
 
-// The classes that are alike on all nodes. The query also gives TABLESPACE.
+// The classes. Each node has its own tablespaces.
 const (
-	OfRole      Class = "ROLE"
-	OfDatabase  Class = "DATABASE"
-	OfParameter Class = "PARAMETER"
+	OfRole       Class = "ROLE"
+	OfDatabase   Class = "DATABASE"
+	OfParameter  Class = "PARAMETER"
+	OfTablespace Class = "TABLESPACE"
 )
 
 // ConnectionLimit is the Name of an Option.
@@ -70,7 +85,7 @@ type Fact struct {
 	Passes   bool   `json:"passes"`   // WITH ADMIN OPTION, or WITH GRANT OPTION
 	Inherits bool   `json:"inherits"` // the option INHERIT of a membership
 	Sets     bool   `json:"sets"`     // its option SET
-	Grantor  string `json:"grantor"`  // empty: the object's owner, or nobody in particular
+	Grantor  string `json:"grantor"`  // empty: the object's owner, a superuser, or nobody in particular
 	Age      int64  `json:"age"`      // a fact needs only older ones of its kind
 }
 
@@ -91,7 +106,7 @@ func FactsSQL(databases string) string { return facts("SELECT *, xmin FROM pg_au
 var PublicFactsSQL = facts("SELECT *, NULL::xid AS xmin FROM pg_roles", ThisDatabase)
 
 func facts(roles, databases string) string {
-	return strings.NewReplacer(":roles", roles, ":databases", databases, ":options", RoleOptions, ":item", pgname.ItemSQL).Replace(factsSQL)
+	return strings.NewReplacer(":roles", roles, ":databases", databases, ":options", RoleOptions, ":item", pgname.ItemSQL, ":split", splitLists).Replace(factsSQL)
 }
 
 // Merged returns a query of the facts in the FROM item from, as other servers can have them too: a privilege or membership that several roles
@@ -125,12 +140,25 @@ func read(ctx context.Context, conn *pgx.Conn, query string) ([]Fact, error) {
 // Statements returns what turns have, which is of conn's server, into want, which is of another. A REVOKE may take further facts with it, so
 // read them again afterwards. Neither set may have a fact of kind "fixed".
 func Statements(ctx context.Context, conn *pgx.Conn, have, want []Fact) ([]string, error) {
-	from, _ := anybytes.Marshal(append([]Fact{}, have...)) // strings and numbers always encode
-	to, _ := anybytes.Marshal(append([]Fact{}, want...))
-	rows, _ := conn.Query(ctx, "SELECT statement FROM ("+StatementsSQL+"\n) s", string(from), string(to), true)
+	var settings []Fact // without their values
+	for _, f := range want {
+		if f.Kind == Setting {
+			settings = append(settings, Fact{Kind: Setting, Name: f.Name})
+		}
+	}
+	find := ListsSQL(mtm.QuoteLiteral(asJSON(settings)), "PERFORM set_config('mtm.lists', lists::text, false)")
+	if err := conn.PgConn().Exec(ctx, "DO "+mtm.QuoteLiteral(find)).Close(); err != nil {
+		return nil, fmt.Errorf("find the settings that are lists: %w", err)
+	}
+	rows, _ := conn.Query(ctx, "SELECT statement FROM ("+StatementsSQL("current_setting('mtm.lists')")+"\n) s", asJSON(have), asJSON(want), true)
 	all, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("compare the roles: %w", err)
 	}
 	return all, nil
+}
+
+func asJSON(facts []Fact) string {
+	text, _ := anybytes.Marshal(append([]Fact{}, facts...)) // strings and numbers always encode
+	return string(text)
 }

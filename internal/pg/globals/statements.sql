@@ -1,7 +1,7 @@
 -- The statements that turn the facts $1 into the facts $2, in their order, each with the database that it names, if any. Both sets are JSON arrays.
 -- If $3 is true, they are of different servers: facts are then paired by their names, and a privilege or membership counts whoever has granted it.
 -- Otherwise they are paired by their keys, so that a role can get another name. A statement is NULL if none may make the change.
--- To revoke a privilege cascades, unless its fact has the field restricts.
+-- A setting among those of lists.sql keeps its text by way of the session. To revoke a privilege cascades, unless its fact has the field restricts.
 WITH given AS (
     SELECT f.*, wanted, CASE WHEN $3 THEN jsonb_build_array(f.kind, f.role, f.class, object_name, f.name)::text ELSE f.key END AS subject,
         CASE WHEN f.class = 'DATABASE' THEN object_name END AS database, f.class || ' ' || CASE f.class WHEN 'PARAMETER' THEN dotted ELSE quote_ident(object_name) END AS target, dotted,
@@ -57,7 +57,10 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         UNION ALL SELECT 7, format('ALTER %s OWNER TO %I', f.target, f.role) WHERE f.kind = 'owner' AND f.wanted
         UNION ALL SELECT 8, concat(as_giver, format('GRANT %s ON %s TO %s', f.name, f.target, whom), CASE WHEN f.passes THEN ' WITH GRANT OPTION' END)
         WHERE f.kind = 'grant' AND f.wanted
-        UNION ALL SELECT 8, format('%s SET %s TO %s', alter, f.dotted, f.value) WHERE f.kind = 'setting' AND f.wanted
+        UNION ALL SELECT 8, CASE WHEN f.name = ANY ((SELECT :lists)::text[])
+            THEN format('SELECT pg_catalog.set_config(%L, %s, true); %s SET %s FROM CURRENT', f.name, f.value, alter, f.dotted)
+            ELSE format('%s SET %s TO %s', alter, f.dotted, f.value) END
+        WHERE f.kind = 'setting' AND f.wanted
         UNION ALL SELECT 8, describe || ' IS ' || quote_literal(f.value) WHERE f.kind IN ('comment', 'label') AND f.wanted
         UNION ALL SELECT 8, format('ALTER %s %s %s', f.target, f.name, f.value) WHERE f.kind = 'option' AND f.wanted
     ) t (step, statement)

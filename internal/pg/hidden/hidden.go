@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strconv"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Kind says why a database has a hidden name.

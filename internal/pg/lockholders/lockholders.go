@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 )
 
 // Lasting is the age for a caller that looks every second.

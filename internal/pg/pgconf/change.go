@@ -16,8 +16,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/retry"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/process/retry"
 )
 
 // ALTER SYSTEM checks one value at a time, has no dry run, and writes an empty list so that the server does not start. So a change is a whole

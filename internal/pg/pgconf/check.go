@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 )
 
 var errLockedOut = errors.New("mtmd might not reach its server any more. Change it by hand on a drained node, together with postgres in mtmd.toml")

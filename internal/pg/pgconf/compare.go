@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // What is known to change no result. Any other setting counts, so also one of a later version or of an extension.
@@ -55,15 +55,24 @@ func (all Server) Results(ctx context.Context, q Querier) (Results, error) {
 				return nil, fmt.Errorf("read the server's time zone: %w", err)
 			}
 		}
-		switch digest := fmt.Sprintf("%.8x", sha256.Sum256([]byte(meaning))); {
+		switch {
 		case meaning == usual:
 		case Custom(name):
-			results[name] = Value{Meaning: digest}
+			results[name] = s.compared(meaning)
 		default:
-			results[s.Name] = Value{Text: "'" + s.Value + "'", Meaning: digest}
+			results[s.Name] = s.compared(meaning)
 		}
 	}
 	return results, nil
+}
+
+// compared is the setting's Value, if it has that meaning.
+func (s Setting) compared(meaning string) Value {
+	v := Value{Meaning: fmt.Sprintf("%.8x", sha256.Sum256([]byte(meaning)))}
+	if !Custom(s.Name) {
+		v.Text = "'" + s.Value + "'"
+	}
+	return v
 }
 
 // ReadResults is Read and Server.Results.

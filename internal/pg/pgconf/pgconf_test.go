@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/testpg"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/testutil/testpg"
 )
 
 var pg = &testpg.Server{Settings: []string{"timezone=UTC", "shared_buffers=16MB", "session_preload_libraries=plpgsql"}}

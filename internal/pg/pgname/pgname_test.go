@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/testpg"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/testutil/testpg"
 )
 
 var server = &testpg.Server{}

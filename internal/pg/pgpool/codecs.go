@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 )
 
 // KeepBytes makes conn leave the bytes that are not UTF-8 as they are, if it has AnyBytes. pgx would replace them in JSON, and in the text form of arrays.

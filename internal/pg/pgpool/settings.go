@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // This file has the settings of all of mtm's sessions. They override what a server, a database or a role sets for clients: mtm's own work takes

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // TempFileLimit is the one privileged setting that Tune gives to any role: mtm's sessions have no such limit, so no value grants anything.

@@ -102,7 +102,6 @@ var (
 	Leave     = outside("mtm_leave")
 	Upgrade   = outside("mtm_upgrade")
 	Uninstall = outside("mtm_uninstall")
-	Foreign   = outside("") // of a program that calls logrep.Own
 )
 
 // sharedPlaces is what the reservations leave of Size.

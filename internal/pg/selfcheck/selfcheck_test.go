@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/selfcheck"
-	"mtm/internal/base/testpg"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/selfcheck"
+	"mtm/internal/testutil/testpg"
 )
 
 var server = &testpg.Server{Settings: []string{

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 )
 
 func TestStringsThatGoOnBehindAComment(t *testing.T) {

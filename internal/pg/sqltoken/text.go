@@ -6,7 +6,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // Text is a run of tokens, with the source that they point into. A method that looks at token i accepts any index, so that a caller can look

@@ -20,9 +20,11 @@ import (
 // safe has the packages that a panic may leave at any point. They release their locks by defer or hold them over assignments only, and
 // no commit depends on what they keep in memory. An entry that ends with a slash stands for all below it.
 var safe = []string{
-	"mtm/internal/base/", "mtm/internal/pgconf", "mtm/proto/mtmpb", "mtm/internal/callpb", "mtm/sql/schema", "mtm/logrep/rowsync",
-	"mtm/internal/adminserver", "mtm/internal/health/", "mtm/internal/cluster/", "mtm/internal/locking/lockwatch",
-	"mtm/internal/node/disks", "mtm/internal/node/events", "mtm/internal/node/fault", "mtm/internal/node/serverconf",
+	"mtm/internal/mtm", "mtm/internal/compare/", "mtm/internal/contract/", "mtm/internal/pg/", "mtm/internal/process/", "mtm/internal/text/",
+	"mtm/internal/network/remote", "mtm/internal/network/socket",
+	"mtm/proto/mtmpb", "mtm/sql/channel", "mtm/sql/obstacle", "mtm/sql/schema", "mtm/logrep/rowsync",
+	"mtm/daemon/adminserver", "mtm/daemon/health/", "mtm/admin", "mtm/admin/", "mtm/daemon/locking/lockwatch",
+	"mtm/daemon/disks", "mtm/daemon/events", "mtm/daemon/fault", "mtm/daemon/serverconf",
 	// A session's state is dropped after a panic (sql/gateway/panics.go). The features that hold cluster-wide locks or subscriptions are not here.
 	"mtm/sql/statement", gateway, gateway + "/hba", inGateway + "backend", inGateway + "graph", inGateway + "login", inGateway + "patience",
 	inGateway + "plan", inGateway + "procedure", inGateway + "relay", inGateway + "reply", inGateway + "session", inGateway + "wire",
@@ -140,7 +142,7 @@ func stackIsSafe() bool {
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {
 		var frame runtime.Frame
-		if frame, more = frames.Next(); frame.Function == "mtm/internal/base/contain.try" {
+		if frame, more = frames.Next(); frame.Function == "mtm/internal/process/contain.try" {
 			return true
 		}
 		path, _, _ := strings.Cut(frame.Function, ".") // mtm's own paths have no dot
@@ -149,7 +151,7 @@ func stackIsSafe() bool {
 		}
 		method := func(prefix string) bool { return strings.HasPrefix(frame.Function, prefix) }
 		unlisted := strings.HasPrefix(path, "mtm/") && !slices.ContainsFunc(safe, listed) && !slices.ContainsFunc(safeTypes, method)
-		if unlisted || frame.Function == "mtm/internal/base/contain.Critical" {
+		if unlisted || frame.Function == "mtm/internal/process/contain.Critical" {
 			break
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm/coordinator"
-	"mtm/internal/base/remote"
+	"mtm/internal/network/remote"
 )
 
 func faultyStep() error { panic("a user's value") }

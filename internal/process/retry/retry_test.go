@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/retry"
+	"mtm/internal/process/retry"
 )
 
 var errRefused = errors.New("refused")

@@ -7,5 +7,5 @@
 //
 //   - Decoding gives back the bytes that were encoded.
 //   - A type that decodes itself into unexported fields would keep the stand-ins, so none may be given such text.
-//   - A value whose texts are all UTF-8 is encoded as the library would, so that older releases read it.
+//   - A value whose texts are all UTF-8 is encoded as the library would.
 package anybytes

@@ -26,8 +26,8 @@ func Marshal(v any) ([]byte, error) {
 	return data, err
 }
 
-// Mark precedes an encoded value that is not UTF-8 and goes to another node. It is valid neither in JSON nor in protobuf, so releases up to 0.6.0
-// refuse the value, instead of replacing its bytes.
+// Mark precedes an encoded value that is not UTF-8 and goes to another node. It is valid neither in JSON nor in protobuf, so no
+// decoder takes the value for UTF-8 and replaces its bytes.
 const Mark = 0
 
 // MarshalForPeer is Marshal with a Mark.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 )
 
 type embedded struct{ Name string }

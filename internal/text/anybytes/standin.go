@@ -7,9 +7,6 @@ import (
 	"unicode/utf8"
 )
 
-// Feature is the bit of proto.Features of a daemon that applies such text.
-const Feature = 1 << 12
-
 // The stand-in of byte b is standIns + b. Only bytes from 0x80 on have one.
 const standIns, firstStandIn = 0x10FF00, standIns + 0x80
 

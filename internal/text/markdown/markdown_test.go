@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/markdown"
+	"mtm/internal/text/markdown"
 )
 
 func TestPlain(t *testing.T) {

@@ -13,7 +13,7 @@
 //
 // Such words are public. They may hold fixed text, numbers and the names of objects. They must never hold a value, a key, the text of a
 // statement, or a field of another error. Words that contain "(SQLSTATE " are taken for an error that has lost its type, as by %v or gRPC, and
-// only the SQLSTATE is shown. An error type that knows better implements Error.
+// only the SQLSTATE is shown. An error type that knows better unwraps to a Worded.
 package public
 
 import (
@@ -24,19 +24,22 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
-// Error is an error that chooses its own public text. Public calls Text for its cause.
-type Error interface {
-	error
-	Public() string
+// Worded is an error with a public text of its own.
+type Worded struct {
+	Err    error
+	Public func() string // calls Text for the causes that it names
 }
+
+func (w *Worded) Error() string { return w.Err.Error() }
+func (w *Worded) Unwrap() error { return w.Err }
 
 // Text is what anybody may read of err, in one line.
 func Text(err error) string {
 	switch e := err.(type) { //nolint:errorlint // each link of the chain is judged by itself
-	case Error:
+	case *Worded:
 		return oneLine(e.Public())
 	case *pgconn.PgError:
 		return postgresText(e)

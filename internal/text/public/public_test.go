@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mtm"
-	"mtm/internal/base/public"
+	"mtm/internal/mtm"
+	"mtm/internal/text/public"
 )
 
 type rewordedError struct{ cause *pgconn.PgError }

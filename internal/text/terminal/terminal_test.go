@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/terminal"
+	"mtm/internal/text/terminal"
 )
 
 const hostile = "Größe \"表\"\x1b[2J\r\n\t\x7f\u009b\u202e\U000e0001"

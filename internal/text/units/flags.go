@@ -9,6 +9,8 @@ import (
 
 // ExtendCommand calls ExtendFlags for cmd and all commands below it.
 func ExtendCommand(cmd *cobra.Command) {
+	cmd.InitDefaultHelpFlag()
+	cmd.InitDefaultVersionFlag()
 	ExtendFlags(cmd.Flags())
 	ExtendFlags(cmd.PersistentFlags())
 	for _, child := range cmd.Commands() {
@@ -26,7 +28,7 @@ func ExtendFlags(fs *pflag.FlagSet) {
 				f.DefValue = "0" // the only zero that pflag omits from the help of a type that is not its own
 			}
 		case "bool":
-			f.Value = boolFlag{f.Value}
+			f.Value = boolFlag{f.Value, f.DefValue == "true"}
 		}
 	})
 }
@@ -41,7 +43,10 @@ func (f durationFlag) Set(text string) error {
 	return f.Value.Set(d.String())
 }
 
-type boolFlag struct{ pflag.Value }
+type boolFlag struct {
+	pflag.Value
+	onByDefault bool
+}
 
 func (f boolFlag) Set(text string) error {
 	b, err := ParseBool(text)
@@ -51,4 +56,5 @@ func (f boolFlag) Set(text string) error {
 	return f.Value.Set(strconv.FormatBool(b))
 }
 
-func (boolFlag) IsBoolFlag() bool { return true }
+// IsBoolFlag makes the help show [=true|false], which only a switch needs that is on by default.
+func (f boolFlag) IsBoolFlag() bool { return f.onByDefault }

@@ -1,6 +1,7 @@
 package units
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -41,9 +42,9 @@ func TestFlagsOfSubcommandsAreExtended(t *testing.T) {
 	root, child := &cobra.Command{Use: "root"}, &cobra.Command{Use: "child"}
 	root.AddCommand(child)
 	wait, yes, dry := child.Flags().Duration("wait", 0, ""), child.Flags().Bool("yes", true, ""), child.Flags().Bool("dry", false, "")
-	help := child.Flags().FlagUsages()
 	ExtendCommand(root)
-	require.Equal(t, help, child.Flags().FlagUsages())
+	require.Equal(t, "--dry -h, --help help for child --wait duration --yes[=true|false] (default true)",
+		strings.Join(strings.Fields(child.Flags().FlagUsages()), " "))
 	require.NoError(t, child.ParseFlags([]string{"--wait", "1d", "--yes=off", "--dry"}))
 	require.Equal(t, 24*time.Hour, *wait)
 	require.False(t, *yes)

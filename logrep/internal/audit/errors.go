@@ -3,7 +3,7 @@ package audit
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func refuse(message, hint string) *mtm.Error {

@@ -3,7 +3,7 @@ package audit
 import (
 	"slices"
 
-	"mtm/internal/base/globals"
+	"mtm/internal/pg/globals"
 	"mtm/logrep/internal/wal"
 )
 

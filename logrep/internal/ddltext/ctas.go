@@ -5,7 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 )
 
 // WithoutRows turns CREATE TABLE … AS, SELECT … INTO, CREATE and REFRESH MATERIALIZED VIEW into statements that make the table and

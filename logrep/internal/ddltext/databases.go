@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // OwnedDatabase returns the database name if s is an ALTER DATABASE with OWNER TO, SET or RESET.

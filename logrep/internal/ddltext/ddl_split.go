@@ -8,8 +8,8 @@ import (
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
+	"mtm/internal/text/anybytes"
 )
 
 // RunningStatement returns the content of an "mtm.ddl" message with its text cut down to the one statement that ran. The text of DDL in a function

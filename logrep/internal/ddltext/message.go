@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/seqhead"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/contract/seqhead"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -148,8 +148,8 @@ func (d *Message) Enter() string {
 	}
 	b.WriteString(") s (n, v) WHERE pg_catalog.strpos(n, '.') > 0 " +
 		"OR pg_catalog.current_setting(n, true) IS NOT NULL")
-	if d.Settings[seqhead.Setting] == "on" { // fails until schema mtm is upgraded, which would not leave a new sequence's first values to the origin
-		b.WriteString(" OR 'mtm.contested'::pg_catalog.regclass IS NULL")
+	if heads := d.Settings[seqhead.Setting]; heads == seqhead.Bounded || heads == seqhead.Unbounded {
+		b.WriteString(" OR 'mtm.follow_deal'::pg_catalog.regproc IS NULL") // fails until schema mtm is upgraded, which would not leave a head to the origin
 	}
 	b.WriteString(";")
 	if d.SessionUser != "" {

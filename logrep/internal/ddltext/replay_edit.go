@@ -11,9 +11,9 @@ import (
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm"
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 )
 
 // This file edits the text of a replayed DDL statement where the text would mean something else on this node than on the origin. The edits work on

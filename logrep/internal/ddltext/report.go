@@ -14,6 +14,9 @@ type Report struct {
 	// Emptied lists the tables in which the DDL computed new row values, for example by ALTER COLUMN TYPE with USING. Other nodes empty them before
 	// they replay the DDL, and then receive the rows that it produced, so that they need not compute the values again.
 	Emptied []TableName `json:"emptied"`
+	// Gathered lists the unlogged tables that the DDL made logged, and in which other nodes may have rows of their own. It is nil only if the origin
+	// runs release 0.7.0 or an earlier one.
+	Gathered []TableName `json:"gathered"`
 	// RunsCode is set if replaying the DDL statement on another node may call functions that write to tables.
 	RunsCode bool `json:"runs_code"`
 	// Validated lists the CHECK constraints that the DDL validated, if they might give another result elsewhere. Other nodes just mark them valid.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // An ordinary role's DDL is replayed in a SECURITY DEFINER procedure, so that no code that it runs can return to the worker's rights. There PostgreSQL

@@ -3,9 +3,9 @@ package executor
 import (
 	"errors"
 
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
@@ -62,6 +62,7 @@ var factsSQL = `SELECT (` + textform.TablePartsSQL + `SELECT pg_catalog.json_bui
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
       AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('mtm.tell_settings')),
   'stored', ` + storedSQL + `, 'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + aliasPathsSQL + `,
+  'told', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgname = '!mtm_made' AND t.tgfoid = pg_catalog.to_regproc('mtm.tell_settings')),
   'xml', ` + textform.XMLPathsSQL + `, 'reshaped', ` + reshapedSQL + `,
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
         'oid', y.oid::pg_catalog.int8, 'array', CASE y.typdelim WHEN ',' THEN y.typarray::pg_catalog.int8 ELSE 0 END)) FROM pg_catalog.pg_attribute a

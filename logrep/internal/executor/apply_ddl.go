@@ -7,10 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/ddltext"
-	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
 )
 
 // runDDL executes the statement in d with the role and settings that it had on its origin.

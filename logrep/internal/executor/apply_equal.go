@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/logrep/internal/nodestate"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
+	"mtm/logrep/nodestate"
 )
 
 // operandSQL is a query fragment, to be followed by the OID of an operand type of operator o. It selects the type's name if the operand needs a cast

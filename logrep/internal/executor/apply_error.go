@@ -8,13 +8,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/public"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/public"
 	"mtm/logrep/internal/ddltext"
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -61,10 +61,11 @@ func (e *parentError) Error() string {
 	return "the row referenced by foreign key " + postgres.QuoteIdent(e.fk.Name) + " of table " + e.rel.name + " was not found"
 }
 
-func (e *stmtError) Error() string { return e.Unwrap().Error() }
+func (e *stmtError) Error() string { return e.cause().Error() }
+func (e *stmtError) Unwrap() error { return &public.Worded{Err: e.cause(), Public: e.publicText} }
 
-// Unwrap returns the cause. That is PostgreSQL's error, unless the worker has provoked it only to stop a pipeline.
-func (e *stmtError) Unwrap() error {
+// cause is PostgreSQL's error, unless the worker has provoked it only to stop a pipeline.
+func (e *stmtError) cause() error {
 	provoked := func(message string) bool {
 		return e.err.Code == codeBadText && strings.Contains(e.err.Message, message)
 	}
@@ -81,8 +82,8 @@ func (e *stmtError) Unwrap() error {
 	return e.err
 }
 
-// Public implements public.Error: it adds the table, if PostgreSQL has not named it.
-func (e *stmtError) Public() string {
+// publicText adds the table, if PostgreSQL has not named it.
+func (e *stmtError) publicText() string {
 	_, real := errors.AsType[*pgconn.PgError](e)
 	switch {
 	case !real, e.err.File == "": // mtm has worded it

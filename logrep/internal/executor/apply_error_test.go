@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/public"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/text/public"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 

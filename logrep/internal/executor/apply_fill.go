@@ -5,11 +5,11 @@ import (
 	"regexp"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -22,7 +22,7 @@ type rowsMessage struct {
 		Name      string             `json:"name"`
 		View      bool               `json:"view"` // it is a materialized view
 		Columns   []sentColumn       `json:"columns"`
-		Generated []sentColumn       `json:"generated"` // the stored ones; releases up to 0.3.0 neither send nor read them
+		Generated []sentColumn       `json:"generated"` // the stored ones; a payload of release 0.3.0 or earlier has none
 		Settings  map[string]*string `json:"settings"`  // that its indexes may read, beside those of the statement
 	} `json:"head"`
 	First     bool        `json:"first"`

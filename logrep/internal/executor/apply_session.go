@@ -11,18 +11,19 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
 // Session is one worker's connection, with its prepared statements. It speaks the extended protocol itself, so
 // that any number of statements go out in one write.
 type Session struct {
-	cfg    *postgres.Config
+	cfg    *logrep.Config
 	Conn   *pgconn.PgConn
 	fe     *pgproto3.Frontend
 	wire   *duplex
@@ -79,12 +80,12 @@ const (
 )
 
 // OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
-func OpenSession(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, onWait func()) (*Session, error) {
+func OpenSession(ctx context.Context, c *logrep.Config, n int, use pgpool.Use, onWait func()) (*Session, error) {
 	return OpenSessionIn(ctx, c, n, use, "", onWait)
 }
 
 // OpenSessionIn is OpenSession for a session that begins with startPath: see StartPathError.
-func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, startPath string, onWait func()) (*Session, error) {
+func OpenSessionIn(ctx context.Context, c *logrep.Config, n int, use pgpool.Use, startPath string, onWait func()) (*Session, error) {
 	params := map[string]string{
 		"deadlock_timeout": postgres.Milliseconds(c.DeadlockTimeout),
 		"enable_seqscan":   "off", "lc_messages": "C", "search_path": startPath,
@@ -111,7 +112,7 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 }
 
 // NewSession connects a session that reads while it writes.
-func NewSession(ctx context.Context, c *postgres.Config, use pgpool.Use, params map[string]string, onWait func()) (*Session, error) {
+func NewSession(ctx context.Context, c *logrep.Config, use pgpool.Use, params map[string]string, onWait func()) (*Session, error) {
 	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
 	s.runners.made, s.feed = map[uint32]bool{}, newFeedWatch(c.Slot)
 	settings := map[string]string{

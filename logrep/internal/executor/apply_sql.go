@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/copytext"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/compare/copytext"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 
@@ -31,6 +31,7 @@ type applyRel struct {
 
 	derives bool // its statements run under a writer's settings
 	derived derivation
+	waiting *waitingRow                     // the change that is being applied; set by takeRow
 	aliases map[string][]nodestate.TypePath // see dangling.go
 
 	finder rowFinder
@@ -117,7 +118,7 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 		switch {
 		case v.Kind == pgoutput.Unchanged,
 			u.OldKind == 0 && rel.Columns[i].Key,
-			hasOld && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data):
+			hasOld && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data) && !rel.waiting.changesUnprinted(rel.Columns[i].Name):
 			c.set = append(c.set, '-')
 		case identity && !hasOld && !c.renumbered:
 			c.set, assumed = append(c.set, '-'), append(assumed, i)

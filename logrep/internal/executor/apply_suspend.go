@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strconv"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 

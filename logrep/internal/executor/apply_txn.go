@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -27,7 +27,8 @@ type applyTxn struct {
 	known    map[uint32][]byte    // the relation messages they came from
 	checked  bool
 	planning planning
-	singles  int // UPDATEs and DELETEs that were sent one by one
+	singles  int    // UPDATEs and DELETEs that were sent one by one
+	stood    string // see mtm.follow_deal
 
 	skip   int // depth of DDL whose own row changes are not applied
 	replay ddlReplay
@@ -346,6 +347,11 @@ func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
 	tables := make([]string, len(names))
 	for i, name := range names {
 		tables[i] = strings.TrimPrefix(name, "ONLY ")
+	}
+	if feeds {
+		if err := t.refuseMissedTruncate(tables); err != nil {
+			return err
+		}
 	}
 	if err := t.disable("SELECT mtm.disable_truncate_triggers($1)", string(textArray(tables))); err != nil {
 		return err

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"maps"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -5,13 +5,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testpg"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testpg"
+	"mtm/logrep"
 )
 
 func TestOnlyARunnerLimitsTheStatementsOfASession(t *testing.T) {
-	cfg := postgres.Config{DSN: testpg.New(t).DSN("postgres")}.WithDefaults()
+	cfg := logrep.Config{DSN: testpg.New(t).DSN("postgres")}.WithDefaults()
 	s, err := NewSession(t.Context(), &cfg, pgpool.Apply, nil, nil)
 	require.NoError(t, err)
 	defer s.Close()

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strconv"
 
-	"mtm"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/textform"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgname"
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -212,6 +212,9 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 		return nil
 	}
 	w, err := parseWriter(told.Content)
+	if rel := t.waiting.rel; err == nil && rel != nil && len(rel.facts.Stored) == 0 { // its settings have preceded it
+		err = t.endWaiting()
+	}
 	if err == nil {
 		err = t.endHeld()
 	}

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -38,7 +38,7 @@ type generated map[string]json.RawMessage
 
 func (rel *applyRel) takesValues() bool { return rel.facts.Derives && len(rel.facts.Stored) > 0 }
 
-// takeRow applies an Insert, Update or Delete message. If the table has stored generated columns, it keeps the message in t.waiting
+// takeRow applies an Insert, Update or Delete message. If the table has stored generated or lossy columns, it keeps the message in t.waiting
 // instead, because their values may follow.
 func (t *applyTxn) takeRow(f payload.Frame) error {
 	id, ok := pgoutput.RelationID(f.Body)
@@ -52,7 +52,8 @@ func (t *applyTxn) takeRow(f payload.Frame) error {
 	if err != nil {
 		return err
 	}
-	if t.waiting = (waitingRow{Frame: f, rel: rel}); len(rel.facts.Stored) > 0 {
+	t.waiting, rel.waiting = waitingRow{Frame: f, rel: rel}, &t.waiting
+	if len(rel.facts.Stored) > 0 || rel.facts.Told {
 		return nil
 	}
 	return t.endWaiting()
@@ -67,7 +68,7 @@ func (t *applyTxn) takeValues(message []byte) error {
 		return fmt.Errorf("%w: %s: generated values", payload.ErrPayload, payload.PrefixDerive)
 	}
 	w := &t.waiting
-	if id, _ := pgoutput.RelationID(w.Body); w.rel == nil || !w.rel.takesValues() || string(fields[0]) != fmt.Sprintf(`"%d"`, id) {
+	if id, _ := pgoutput.RelationID(w.Body); w.rel == nil || !w.rel.facts.Told || string(fields[0]) != fmt.Sprintf(`"%d"`, id) {
 		return t.endWaiting()
 	}
 	values := generated{}
@@ -109,7 +110,7 @@ func (t *applyTxn) endWaiting() error {
 	if err := t.checkDynamicSettings(t.waiting.Body); err != nil {
 		return err
 	}
-	if t.waiting.Kind == 'I' {
+	if t.waiting.Kind == 'I' && len(t.waiting.made) <= len(t.waiting.rel.facts.Stored) { // it has no lossy column
 		return t.insert(t.waiting.Body)
 	}
 	m, err := t.parser.Parse(t.waiting.Kind, t.waiting.Body)
@@ -117,7 +118,15 @@ func (t *applyTxn) endWaiting() error {
 		return err
 	}
 	switch m := m.(type) {
+	case *pgoutput.Insert:
+		if err := t.waiting.respell(m.New, false); err != nil {
+			return err
+		}
+		return t.insert(pgoutput.Append(nil, m, false, 0)[1:])
 	case *pgoutput.Update:
+		if err := t.waiting.respell(m.New, m.OldKind == 0); err != nil {
+			return err
+		}
 		return t.update(m)
 	case *pgoutput.Delete:
 		return t.delete(m)
@@ -128,11 +137,12 @@ func (t *applyTxn) endWaiting() error {
 // given returns the generated column values that the origin computed for the row being applied, as JSON by column number, or "" if it sent none. The
 // columns' expressions read that JSON from the setting mtm.given, instead of computing the values again.
 func (t *applyTxn) given(rel *applyRel) string {
-	if t.waiting.made == nil {
+	if t.waiting.made == nil || !rel.takesValues() {
 		return ""
 	}
 	var fields []string
-	for name, value := range t.waiting.made {
+	for name := range rel.facts.Stored {
+		value := t.waiting.made[name]
 		if paths := rel.facts.XML[name]; paths != nil && rel.facts.Types[name].OID != xmlOID { // a plain xml comes as it is stored
 			if text := jsonText(value); textform.MayLoseNewline(text) {
 				value, _ = anybytes.Marshal(string(textform.Restore(text, paths))) // Marshaling a string cannot fail.
@@ -193,9 +203,28 @@ func (c *rowChange) preferTwin(gone generated) {
 		return
 	}
 	var terms []string
-	for _, name := range slices.Sorted(maps.Keys(c.rel.facts.Stored)) {
-		c.params = append(c.params, jsonText(gone[name]))
-		terms = append(terms, fmt.Sprintf(`ARRAY[mtm.text_of(%s) COLLATE pg_catalog."C"]%sARRAY[$%d::pg_catalog.text]`, postgres.QuoteIdent(name), equalOp, len(c.params)))
+	for _, name := range slices.Sorted(maps.Keys(gone)) {
+		if text := c.rel.toldText(name); text != "" {
+			c.params = append(c.params, jsonText(gone[name]))
+			terms = append(terms, fmt.Sprintf(` AND ARRAY[%s COLLATE pg_catalog."C"]%sARRAY[$%d::pg_catalog.text]`, text, equalOp, len(c.params)))
+		}
 	}
-	c.twin = " AND " + strings.Join(terms, " AND ")
+	c.twin = strings.Join(terms, "")
+}
+
+// toldText is the SQL for what mtm.row_message tells of a column, or "" if the table has no such column here.
+func (rel *applyRel) toldText(name string) string {
+	column := postgres.QuoteIdent(name)
+	typ, exists := rel.facts.Types[name]
+	switch {
+	case !exists:
+		return ""
+	case rel.facts.Stored[name] == 0:
+		return "mtm.unprinted(" + column + ")"
+	case typ.OID == xmlOID:
+		return column + "::pg_catalog.text"
+	case rel.facts.Reshaped[name] != nil:
+		return "mtm.exact_text(" + column + ")"
+	}
+	return "mtm.text_of(" + column + ")"
 }

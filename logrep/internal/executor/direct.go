@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 )
 
 // DirectReaders checks, with each applied transaction, whether anybody could read a database without going through the gateway: on a direct

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strconv"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep/payload"
 )
 
 // position is the state of a sequence on the origin, after a transaction has taken values from it.
@@ -18,7 +18,8 @@ type position struct {
 	Shared bool `json:"shared"`
 	// Meant is how many values that the transaction wrote to this sequence's columns already occurred in older rows on its own node, as after setval,
 	// or nil if no count was sent. Finding more duplicates here means that another transaction used the same numbers, which is a conflict (see
-	// mtm.check_new_values). It is -1 if the origin has counted beyond the sequence's head.
+	// mtm.check_new_values). For a sequence that cycles, it is how often the transaction has drawn. Release 0.7.0 sends -1 if
+	// it has counted beyond the sequence's head.
 	Meant *int64 `json:"meant"`
 }
 

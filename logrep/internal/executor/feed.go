@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // A "feed" is a user's logical replication slot. It decodes what this node has written, not what the origin did. So a transaction checks for a feed

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"strconv"
 
-	"mtm"
-	"mtm/internal/base/standin"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/contract/standin"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 // footprint takes the advisory, row and table locks that the transaction held on its origin without changing anything. The locks last until the

@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"mtm/logrep/internal/nodestate"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

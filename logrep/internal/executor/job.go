@@ -4,8 +4,8 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"mtm"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/logrep/nodestate"
 )
 
 // Job is one remote transaction whose payload is to be applied and prepared on this node.

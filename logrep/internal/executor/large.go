@@ -3,7 +3,7 @@ package executor
 import (
 	"strconv"
 
-	"mtm/logrep/internal/payload"
+	"mtm/logrep/payload"
 )
 
 // Large objects are applied as rows of their catalog tables. Each row that the origin removed must exist here, and no row that it added may. No user

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"mtm"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/logrep/nodestate"
 	"mtm/logrep/pgoutput"
 )
 

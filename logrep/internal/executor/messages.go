@@ -5,9 +5,9 @@ import (
 	"encoding/hex"
 	"fmt"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/logrep"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -34,6 +34,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.followSetval(m.Content)
 	case m.Prefix == payload.PrefixHead:
 		return t.followHead(m.Content)
+	case m.Prefix == payload.PrefixDeal:
+		return t.followDeal(m.Content)
 	case m.Prefix == mtm.DrawnPrefix:
 		return t.followDrawn(m.Content)
 	case m.Prefix == payload.PrefixBlock:
@@ -46,7 +48,7 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 // a transaction was done before (Databases.Arrange).
 func (t *applyTxn) changeDatabase(order string) error {
 	if t.cfg.Databases == nil {
-		return postgres.ErrNoDatabase
+		return logrep.ErrNoDatabase
 	}
 	if _, err := t.rows("SELECT mtm.apply_database($1)", order); err != nil {
 		return err

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/logrep/internal/nodestate"
+	"mtm/logrep/nodestate"
 )
 
 // PostgreSQL plans a prepared statement again for each of its first five executions. Every worker has several statements for every table, so with a

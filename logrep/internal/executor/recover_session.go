@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 
-	"mtm"
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
 )
 
 // RecoverSession is the connection over which recovery commits.

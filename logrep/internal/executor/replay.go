@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/ddltext"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -84,6 +84,9 @@ func (t *applyTxn) beginDDL(content []byte) error {
 	}
 	t.job.ddl.Store(true)
 	t.replay.last, t.replay.ending = d, ending
+	if err := t.refuseLostRows(ending); err != nil {
+		return err
+	}
 	if err := t.beginReplay(); err != nil {
 		return err
 	}

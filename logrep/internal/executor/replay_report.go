@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/ddltext"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 
@@ -196,16 +196,19 @@ func (t *applyTxn) checkEffect() error {
 	return t.refuseIfDifferent(e.report, differences)
 }
 
-// refuseIfDifferent returns an error if replayed DDL had a different effect here than on its origin. During recovery it only logs the differences:
-// the transaction is committed elsewhere, and refusing it would only keep this node out of the cluster.
+// refuseIfDifferent returns an error if replayed DDL had a different effect here than on its origin. During recovery it reports them
+// instead: the transaction is committed elsewhere, and refusing it would only keep this node out of the cluster.
 func (t *applyTxn) refuseIfDifferent(report *ddltext.Report, differences []string) error {
 	if len(differences) == 0 {
 		return nil
 	}
 	detail := strings.Join(differences, "; ")
 	if t.fk == nil {
-		t.cfg.Log.Error("recovered DDL had another effect on this node than at its origin; run mtmctl verify",
+		t.cfg.Log.Error("recovered DDL had another effect on this node than at its origin; run mtmctl repair",
 			logkey.GID, t.job.GID.String(), "detail", detail)
+		if t.cfg.Diverged != nil {
+			t.cfg.Diverged(t.cfg.Database, fmt.Sprintf("%s had another effect on this node than at its origin, in transaction %v", report.Tag, t.job.GID))
+		}
 		return nil
 	}
 	return &mtm.Error{Code: mtm.CodeNotSupported, Msg: report.Tag + " would not have the same effect on all nodes", Detail: detail,

@@ -3,9 +3,9 @@ package executor
 import (
 	"errors"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/nodestate"
 )
 
 // Curable reports in again whether a transaction that failed to apply with err may succeed if it is retried, and prepares s for the retry. news is

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/nodestate"
 )
 
 // This file decides with whose rights a statement on a table runs. A worker is a superuser, so it never plans, reads or writes a table that an

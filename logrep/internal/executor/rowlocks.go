@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

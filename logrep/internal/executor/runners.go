@@ -13,10 +13,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/sqltoken"
+	"mtm/internal/process/logkey"
+	"mtm/internal/text/anybytes"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -342,7 +343,7 @@ func (s *Session) makeRunner(role uint32) bool {
 
 // makeRunner creates the SECURITY DEFINER procedure that runs statements with role's rights. It uses a separate connection, so that the procedure
 // does not depend on the outcome of the transaction that first needs it.
-func makeRunner(c *postgres.Config, role uint32) (bool, error) {
+func makeRunner(c *logrep.Config, role uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), makeRunnerLimit)
 	defer cancel()
 	conn, err := c.Connect(ctx, pgpool.Question, map[string]string{"statement_timeout": postgres.Milliseconds(makeRunnerLimit)})

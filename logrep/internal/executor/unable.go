@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/selfcheck"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/pg/selfcheck"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strconv"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/payload"
 )
 
 // announce replicates a client's PREPARE TRANSACTION. It prepares the changes applied so far, which then await the client's decision. It begins a

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/logrep/internal/nodestate"
+	"mtm/logrep/nodestate"
 )
 
 // This file tracks whether a transaction may run a user's code. Its failure or slowness is then no fault of this node (unable.go).

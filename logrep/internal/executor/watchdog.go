@@ -13,8 +13,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/logkey"
-	"mtm/internal/base/retry"
+	"mtm/internal/process/logkey"
+	"mtm/internal/process/retry"
+	"mtm/logrep"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 )
@@ -26,7 +27,7 @@ import (
 // A frozen process handles the termination signal when it resumes, before it reads another statement. Until then it keeps its locks
 // and its replication origin.
 type Watchdog struct {
-	cfg     postgres.Config
+	cfg     logrep.Config
 	watcher *lockwait.Watcher // watcher is the connection that inspects unresponsive backends. It is open only while there is one.
 
 	mu       sync.Mutex
@@ -76,7 +77,7 @@ func (e *FrozenError) Error() string {
 	return fmt.Sprintf("PostgreSQL process %d is frozen: resume it (SIGCONT) or restart PostgreSQL", e.PID)
 }
 
-func NewWatchdog(cfg postgres.Config) *Watchdog {
+func NewWatchdog(cfg logrep.Config) *Watchdog {
 	return &Watchdog{cfg: cfg, watcher: lockwait.NewWatcher(cfg, nil), backends: map[*WatchedBackend]bool{}}
 }
 
@@ -118,7 +119,7 @@ func (d *Watchdog) Run(ctx context.Context) error {
 		for _, b := range silent {
 			err := d.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return d.examine(ctx, s.Conn, b) })
 			if err != nil && ctx.Err() == nil {
-				d.cfg.Log.Log(ctx, postgres.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Err, err)
+				d.cfg.Log.Log(ctx, logrep.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Err, err)
 				break
 			}
 		}

@@ -8,12 +8,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/audit"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 )
 
 // These constants bound the catalog rows and the blocks of pg_largeobject that one call of mtm.send_large_objects covers. The bound is lower for

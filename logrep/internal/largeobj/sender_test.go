@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/logrep/internal/audit"
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 )
 
 func TestPartsHaveEachBlockOnce(t *testing.T) {

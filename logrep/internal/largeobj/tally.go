@@ -3,9 +3,9 @@ package largeobj
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/audit"
-	"mtm/logrep/internal/payload"
+	"mtm/logrep/payload"
 )
 
 // framePages bounds how many large-object pages go into one record of the data that is sent to other nodes. The pages leave PostgreSQL in far larger

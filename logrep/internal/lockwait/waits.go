@@ -3,9 +3,9 @@ package lockwait
 import (
 	"context"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
 )
 

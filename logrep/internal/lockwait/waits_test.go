@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Row n has an x for each held mode that excludes wanted mode n (PostgreSQL manual, 13.3). Mode 0 is any that tables do not have.

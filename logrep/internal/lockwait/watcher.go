@@ -4,7 +4,8 @@ import (
 	"context"
 	"time"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -13,13 +14,13 @@ const lookTimeout = 5 * time.Second
 
 // Watcher keeps a Session open between checks of lock waits, and connects on demand. It is not safe for concurrent use.
 type Watcher struct {
-	cfg       postgres.Config
+	cfg       logrep.Config
 	questions Questions
 	session   Session
 }
 
 // NewWatcher returns a Watcher that is not connected yet. Each session that it opens prepares the statements in questions.
-func NewWatcher(cfg postgres.Config, questions Questions) *Watcher {
+func NewWatcher(cfg logrep.Config, questions Questions) *Watcher {
 	return &Watcher{cfg: cfg, questions: questions}
 }
 

@@ -1,7 +1,7 @@
 package pgtest
 
 import (
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/ddltext"
 )
 

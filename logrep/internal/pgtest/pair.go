@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/apply"
-	"mtm/logrep/internal/payload"
-	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/payload"
+	"mtm/logrep/slots"
 )
 
 // Pair is a test fixture of two nodes: A captures the transactions that the test runs on it, and B applies them. There is no commit protocol, so the
@@ -117,7 +117,7 @@ type Capturer interface {
 }
 
 // NewPair runs setup on both nodes, then starts everything. newCapture makes the origin's capture.
-func NewPair(t testing.TB, newCapture func(postgres.Config, *Sink) Capturer, setup ...string) *Pair {
+func NewPair(t testing.TB, newCapture func(logrep.Config, *Sink) Capturer, setup ...string) *Pair {
 	p := &Pair{T: t, A: NewNode(t, ServerA, 1), B: NewNode(t, pgB, 2), Sink: NewSink()}
 	for _, sql := range setup {
 		if strings.Contains(sql, "provider = icu") && len(p.A.Rows("SELECT 1 FROM pg_collation WHERE collname = 'und-x-icu'")) == 0 {
@@ -236,3 +236,15 @@ func Until(t testing.TB, what string, ok func() bool) {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
+
+// Idle implements apply.ApplySink: a client always reads.
+func (*Sink) Idle() bool { return false }
+
+// Proxied implements apply.ApplySink.
+func (*Sink) Proxied(int32) bool { return false }
+
+// AppliedUnread implements apply.ApplySink.
+func (s *Sink) AppliedUnread(gid mtm.GID) { s.Applied(gid, nil) }
+
+// Writes implements apply.ApplySink.
+func (*Sink) Writes(mtm.GID, mtm.Payload, []uint64) {}

@@ -13,13 +13,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testpg"
-	"mtm/logrep/internal/nodestate"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testpg"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
+	"mtm/logrep/nodestate"
+	"mtm/logrep/payload"
+	"mtm/logrep/slots"
 )
 
 // ServerA and pgB are the PostgreSQL servers of the origin and the member. All tests of a package share them, each with its own databases.
@@ -40,6 +41,7 @@ const TestToken = "mtm-token-test"
 const ownSchema = "CREATE SCHEMA mtm; GRANT USAGE ON SCHEMA mtm TO PUBLIC; " +
 	"CREATE TABLE mtm.said (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), prefix text NOT NULL, content text NOT NULL); " +
 	"CREATE TABLE mtm.recovered (id bool PRIMARY KEY DEFAULT true, at bigint NOT NULL); " +
+	"CREATE FUNCTION mtm.text_encoding() RETURNS name LANGUAGE sql RETURN 'UTF8'; " +
 	"CREATE FUNCTION mtm.say(prefix text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO mtm.said (prefix, content) VALUES ($1, $2)'"
 
 // Say returns a statement that emits a logical message as the gateway would: with a token (TestToken) that tells it from a client's forgery.
@@ -52,7 +54,7 @@ type Node struct {
 	t    testing.TB
 	PG   *testpg.Server
 	id   mtm.NodeID
-	Cfg  postgres.Config
+	Cfg  logrep.Config
 	Conn *pgconn.PgConn
 }
 
@@ -67,11 +69,11 @@ func NewNode(t testing.TB, pg *testpg.Server, id mtm.NodeID) *Node {
 	db := fmt.Sprintf("t%d_%d", id, dbSeq)
 	require.NoError(t, pg.Exec("postgres", "CREATE DATABASE "+db+" STRATEGY file_copy TEMPLATE "+template(t, pg)))
 	n := &Node{t: t, PG: pg, id: id}
-	n.Cfg = postgres.Config{
+	n.Cfg = logrep.Config{
 		HotWorkers: 16, // fixed, so that tests do not depend on the machine
 		DSN:        pg.DSN(db), Node: id, StatusInterval: 50 * time.Millisecond, Slot: "mtm_" + db, RecoverOrigin: "mtm_r_" + db, Spills: NewDirSpills(t), Catalog: nodestate.NewCatalog(),
-		Genuine: func(token string) bool { return token == TestToken },
-		Log:     slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Proves: func(proof, _ string) bool { return proof == TestToken },
+		Log:    slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	var err error
 	n.Conn, err = pgconn.Connect(t.Context(), n.Cfg.DSN)
@@ -109,7 +111,7 @@ func template(t testing.TB, pg *testpg.Server) string {
 		return name
 	}
 	scripts := []string{ownSchema, "SET check_function_bodies = off"} // some routines refer to objects that these tests do not install
-	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "snapshot.sql", "derive.sql"} {
+	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "snapshot.sql", "exact.sql", "derive.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
 		scripts = append(scripts, string(script))

@@ -2,90 +2,15 @@ package postgres
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"net"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
-
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/socket"
-	"mtm/logrep/conninfo"
 )
-
-// HideConnInfo is an error of pgx.ParseConfig without the connection string, in which pgx does not find every password.
-func HideConnInfo(err error) error { return conninfo.Hide(err) }
-
-// Connect opens a connection with the settings of pgpool, and params over them.
-func (c Config) Connect(ctx context.Context, use pgpool.Use, params map[string]string) (*pgconn.PgConn, error) {
-	return c.ConnectBy(ctx, use, params, nil, pgproto3.NewFrontend)
-}
-
-// ConnectBy is connect with the protocol codec that build makes. onWait, unless nil, is called when PostgreSQL reports a lock wait.
-func (c Config) ConnectBy(ctx context.Context, use pgpool.Use, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
-	conf, err := c.sessionConfig(params, onWait, build)
-	if err != nil {
-		return nil, err
-	}
-	return c.open(ctx, use, conf)
-}
-
-// ConnectThrough is Connect with the dialer that wrap makes of the usual one.
-func (c Config) ConnectThrough(ctx context.Context, use pgpool.Use, params map[string]string, wrap func(pgconn.DialFunc) pgconn.DialFunc) (*pgconn.PgConn, error) {
-	conf, err := c.sessionConfig(params, nil, pgproto3.NewFrontend)
-	if err != nil {
-		return nil, err
-	}
-	conf.DialFunc = wrap(conf.DialFunc)
-	return c.open(ctx, use, conf)
-}
-
-func (c Config) sessionConfig(params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
-	conf, err := pgconn.ParseConfig(c.DSN)
-	if err != nil {
-		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
-	}
-	pgpool.Unpin(conf.RuntimeParams)
-	maps.Copy(conf.RuntimeParams, pgpool.Notation())
-	conf.RuntimeParams["search_path"] = "" // on both ends, so that regclass and the like are spelled with their schema
-	maps.Copy(conf.RuntimeParams, params)
-	if onWait != nil {
-		conf.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-			if n.Code == "00000" && strings.Contains(n.Message, WaitNotice) {
-				onWait()
-			}
-		}
-	}
-	conf.BuildFrontend = build
-	if conf.ConnectTimeout == 0 {
-		conf.ConnectTimeout = 10 * time.Second
-	}
-	dial := conf.DialFunc
-	conf.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return socket.Wrap(conn), nil
-	}
-	return conf, nil
-}
-
-func (c Config) open(ctx context.Context, use pgpool.Use, conf *pgconn.Config) (*pgconn.PgConn, error) {
-	if err := c.locate(ctx, conf); err != nil {
-		return nil, err
-	}
-	if c.Ending != nil {
-		conf.DialFunc = pgpool.InTurn(conf.DialFunc, c.Ending)
-	}
-	return pgpool.Open(ctx, use, conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, conf) })
-}
 
 // WaitNotice is in PostgreSQL's message about a lock wait longer than deadlock_timeout (log_lock_waits): "process 71
 // still waiting for ShareLock on transaction 747 after 2.1 ms". Sent to us as well as to the log it saves all polling.
@@ -129,17 +54,6 @@ func CloseConn(conn *pgconn.PgConn) {
 	_ = conn.Close(ctx)
 	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })() // a frozen backend does not close its end
 	<-conn.CleanupDone()
-}
-
-// Terminate ends a backend whose query ignores its timeout.
-func (c Config) Terminate(ctx context.Context, pid uint32) error {
-	conn, err := c.Connect(ctx, pgpool.Question, nil)
-	if err != nil {
-		return err
-	}
-	defer CloseConn(conn)
-	_, err = Query(ctx, conn, "SELECT pg_terminate_backend($1::int4)", strconv.FormatUint(uint64(pid), 10))
-	return err
 }
 
 // Query runs one statement with text parameters and returns its rows.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/logrep/internal/await"
 )
 
@@ -41,18 +41,11 @@ const EndTimeout = 30 * time.Second
 // EndSessions terminates the other sessions of conn's database and user that match cond, a condition on pg_stat_activity with args as parameters. It
 // waits up to EndTimeout until they have exited.
 func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
-	return endSessions(ctx, conn, "datname = current_database() AND "+cond, args...)
+	return EndSessionsAnywhere(ctx, conn, "datname = current_database() AND "+cond, args...)
 }
 
-// EndOwnSessions is like EndSessions, but covers all databases if the node replicates several. conn must be connected to the main database.
-func (c Config) EndOwnSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
-	if c.Several() {
-		return endSessions(ctx, conn, cond, args...)
-	}
-	return EndSessions(ctx, conn, cond, args...)
-}
-
-func endSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
+// EndSessionsAnywhere is like EndSessions, but covers all databases.
+func EndSessionsAnywhere(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
 	deadline := time.Now().Add(EndTimeout)
 	for n := 1; ; n++ {
 		rows, err := Query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+

@@ -6,9 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
-	"mtm/logrep/internal/nodestate"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep/nodestate"
 )
 
 // HasUserTable reports whether the table mtm.prepared, which lists users' own prepared transactions, exists in conn's database.

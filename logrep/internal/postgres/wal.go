@@ -3,7 +3,7 @@ package postgres
 import (
 	"github.com/jackc/pglogrepl"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // FlushWAL is a query that makes all earlier commits durable. It emits a logical message (EmitFlush), because a commit waits for the WAL flush only

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/textform"
 )
@@ -31,17 +31,18 @@ const (
 	textOID      = 25
 	xmlOID       = 142
 	textArrayOID = 1009
+	tsqueryOID   = 3615
 	firstUserOID = 16384
 )
 
 var fragileTypes = map[uint32]fragileType{
-	xmlOID: {name: "xml", array: 143, lost: `concat((CASE WHEN starts_with(v, chr(10)) THEN chr(10) || v ELSE v END)::xml) <> v`}, // a control character
-	603:    {name: "box", array: 1020, step: textform.BoxElements},                                                                // swapped corners
-	718:    {name: "circle", array: 719, doubt: regexp.MustCompile(`\),-`).Match},                                                 // a negative radius
-	1186:   {name: "interval", array: 1187, doubt: regexp.MustCompile(`[0-9]{9}`).Match},                                          // the least of a field
-	1266:   {name: "timetz", array: 1270, doubt: regexp.MustCompile(`[-+](1[6-9]|[2-9]|[0-9]{3})`).Match},                         // an offset of 16 hours or more
-	3615:   {name: "tsquery", array: 3645},                                                                                        // an overflowed distance
-	4072:   {name: "jsonpath", array: 4073},                                                                                       // a method of a predicate
+	xmlOID:     {name: "xml", array: 143, lost: `concat((CASE WHEN starts_with(v, chr(10)) THEN chr(10) || v ELSE v END)::xml) <> v`}, // a control character
+	603:        {name: "box", array: 1020, step: textform.BoxElements},                                                                // swapped corners
+	718:        {name: "circle", array: 719, doubt: regexp.MustCompile(`\),-`).Match},                                                 // a negative radius
+	1186:       {name: "interval", array: 1187, doubt: regexp.MustCompile(`[0-9]{9}`).Match},                                          // the least of a field
+	1266:       {name: "timetz", array: 1270, doubt: regexp.MustCompile(`[-+](1[6-9]|[2-9]|[0-9]{3})`).Match},                         // an offset of 16 hours or more
+	tsqueryOID: {name: "tsquery", array: 3645},                                                                                        // an overflowed distance
+	4072:       {name: "jsonpath", array: 4073},                                                                                       // a method of a predicate
 	// These name objects, which the transaction itself may have made. So only overloaded names and dropped roles count.
 	24: {name: "regproc", array: 1008, doubt: regexp.MustCompile(`[^-0-9]`).Match,
 		lost: `(SELECT count(*) FROM pg_proc WHERE proname = ANY (parse_ident(v)::name[]) AND oid::regproc::text = v) > 1`},
@@ -90,10 +91,25 @@ func (known Types) Fragile(ctx context.Context, conn *pgconn.PgConn, typ uint32)
 	return parts, nil
 }
 
+// BuiltIn returns the OID of the fragile type, or of its array, that has this name in pg_catalog, and otherwise 0.
+func BuiltIn(name string) uint32 {
+	for oid, t := range fragileTypes {
+		switch name {
+		case t.name:
+			return oid
+		case "_" + t.name:
+			return t.array
+		}
+	}
+	return 0
+}
+
 // Column names where a transaction has written values.
 type Column struct {
 	Subxid      uint32
 	Table, Name string
+	// Exact is true for generated values, and those that DDL has computed. Those of lossy types come as exact texts, and need only be readable.
+	Exact bool
 }
 
 // batchBytes bounds the texts that a Check holds, apart from the last value's.
@@ -173,10 +189,15 @@ func (k *Check) End(ctx context.Context, conn *pgconn.PgConn) error {
 }
 
 func (k *Check) flush(ctx context.Context, conn *pgconn.PgConn) error {
-	byType := map[uint32][]*batch{}
+	type check struct {
+		typ   uint32
+		exact bool
+	}
+	byType := map[check][]*batch{}
 	for _, batches := range k.batches {
 		for _, b := range batches {
-			byType[b.typ] = append(byType[b.typ], b)
+			key := check{b.typ, b.Exact}
+			byType[key] = append(byType[key], b)
 		}
 	}
 	k.batches, k.size = nil, 0
@@ -223,7 +244,9 @@ func verdict(ctx context.Context, conn *pgconn.PgConn, batches []*batch) (*mtm.E
 		count += b.count
 	}
 	t := fragileTypes[key.typ]
-	if t.lost == "" {
+	if key.Exact && (key.typ == xmlOID || key.typ == tsqueryOID) {
+		t.lost = "v::" + t.name + " IS NULL"
+	} else if t.lost == "" {
 		t.lost = "concat(v::" + t.name + ") <> v"
 	}
 	var array []byte

@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/wal"
 )
 
@@ -52,7 +52,7 @@ type answer struct {
 	err      error
 }
 
-func newLane(cfg postgres.Config, limit time.Duration) *lane {
+func newLane(cfg logrep.Config, limit time.Duration) *lane {
 	return &lane{questions: make(chan question), session: session{cfg: cfg, statement: nameSQL, limit: limit}, runners: map[string]bool{}}
 }
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-	"mtm/logrep/internal/postgres"
+	"mtm/internal/mtm"
+	"mtm/logrep"
 	"mtm/logrep/internal/wal"
 )
 
@@ -33,7 +33,7 @@ type Namer struct {
 }
 
 // NewNamer returns a Namer, which translates the TIDs of locked rows to key hashes that are valid on all nodes. It works only while Run is running.
-func NewNamer(cfg postgres.Config) *Namer {
+func NewNamer(cfg logrep.Config) *Namer {
 	return &Namer{quick: newLane(cfg, quickLimit), slow: newLane(cfg, queryLimit), slowFiles: map[wal.File]bool{}}
 }
 

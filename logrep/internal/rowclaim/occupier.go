@@ -11,10 +11,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/internal/postgres"
 )
 
 const (
@@ -59,7 +59,7 @@ type occupation struct {
 }
 
 // NewOccupier returns an Occupier, which locks local rows on behalf of transactions on other nodes. It works only while Run is running.
-func NewOccupier(cfg postgres.Config) *Occupier {
+func NewOccupier(cfg logrep.Config) *Occupier {
 	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, occupations: map[*occupation]bool{}}
 }
 

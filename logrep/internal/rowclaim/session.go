@@ -9,7 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -25,7 +26,7 @@ const (
 
 // session is a connection that is opened on demand. An ordinary role's code may run in it, so it is closed after any error.
 type session struct {
-	cfg       postgres.Config
+	cfg       logrep.Config
 	statement string        // the SQL that each new connection prepares, under the name in the constant prepared
 	limit     time.Duration // the time limit of one query
 	conn      *pgconn.PgConn

@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

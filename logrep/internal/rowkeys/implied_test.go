@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 	"mtm/logrep/pgoutput"
 )
 

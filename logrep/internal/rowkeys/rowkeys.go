@@ -13,11 +13,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
-	"mtm/internal/base/logkey"
-	"mtm/logrep/internal/payload"
+	"mtm/internal/mtm"
+	"mtm/internal/process/logkey"
+	"mtm/logrep"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/payload"
 )
 
 const (
@@ -33,7 +34,7 @@ const (
 
 // Finder finds the keys of locked rows. It connects on first use, and is not safe for concurrent use.
 type Finder struct {
-	cfg  postgres.Config
+	cfg  logrep.Config
 	conn *pgconn.PgConn
 	// runners has the OIDs of the tables in which keys of locked rows were read. Planning a read may call the table owner's functions, so it goes
 	// through a SECURITY DEFINER procedure of that role. The value is true after an attempt to create that procedure once for all later reads.
@@ -41,7 +42,7 @@ type Finder struct {
 }
 
 // NewFinder returns a Finder that is not connected yet. Call Close to end its session.
-func NewFinder(cfg postgres.Config) *Finder { return &Finder{cfg: cfg} }
+func NewFinder(cfg logrep.Config) *Finder { return &Finder{cfg: cfg} }
 
 // Close ends the session, if there is one. The Finder may be used again.
 func (f *Finder) Close() {

@@ -5,7 +5,7 @@ import (
 	"bytes"
 	"io"
 
-	"mtm/internal/base/copytext"
+	"mtm/internal/compare/copytext"
 )
 
 // RestoreCopy is Restore for the output of COPY TO in text format. columns has the paths of the xml parts, by a column's place in a row. The
@@ -44,7 +44,7 @@ func (r *copyRestorer) next() {
 	}
 	values := bytes.Split(r.row[:len(r.row)-1], []byte{'\t'})
 	for i, value := range values {
-		if paths := r.columns[i]; paths != nil && bytes.Contains(value, []byte(`\n`)) {
+		if paths := r.columns[i]; paths != nil && (bytes.Contains(value, []byte(`\n`)) || bytes.Contains(value, []byte(mark))) {
 			values[i] = copytext.Append(nil, Restore(copytext.Unescape(value), paths))
 		}
 	}

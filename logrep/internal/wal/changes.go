@@ -1,6 +1,6 @@
 package wal
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // A commit record has the invalidation messages that make PostgreSQL's sessions reload cached definitions (storage/sinval.h). The messages
 // therefore name every relation whose triggers, rules, defaults or keys have changed, whatever statement changed them.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // format holds the details of the WAL format that differ between PostgreSQL's major versions.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 var testLayout = layout{magic: formats[15].magic, pageSize: 128, segmentSize: 1024}

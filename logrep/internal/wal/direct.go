@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Logical decoding leaves out a transaction that has changed only large objects. So the WAL reader detects such a transaction if it bypasses mtm, and

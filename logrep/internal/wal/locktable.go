@@ -3,7 +3,7 @@ package wal
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Strength is the mode of a row lock, from FOR KEY SHARE to FOR UPDATE.

@@ -3,7 +3,7 @@ package wal
 import (
 	"bytes"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Logical decoding shows only one database, but the WAL covers all. So the WAL reader reports when another database has something to decode.

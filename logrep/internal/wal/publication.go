@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/logrep/internal/postgres"
 )
 

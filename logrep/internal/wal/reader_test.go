@@ -11,12 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/base/pgpool"
-	"mtm/internal/base/testsize"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/testutil/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/slots"
 	"mtm/logrep/internal/wal"
+	"mtm/logrep/slots"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // ErrFormat is wrapped by all errors about WAL that does not have the expected format or content.

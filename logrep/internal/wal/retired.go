@@ -3,7 +3,7 @@ package wal
 import (
 	"slices"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // Retirement records that a transaction may have renamed or dropped an object, so that a concurrent transaction which uses the old name cannot be

@@ -3,7 +3,7 @@ package wal
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // TakenLock is a row lock as the WAL recorded it when it was taken. Unlike a RowLock, it is listed even if the transaction has since updated or

@@ -1,6 +1,6 @@
 package wal
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // Tally sums up a transaction's row locks in one file, whether or not the other nodes need them.
 type Tally struct {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // historySQL reads the history file of the server's timeline, in hex because the names of restore points have no encoding. The first timeline

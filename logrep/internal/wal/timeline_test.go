@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 const someHistory = "1\t0/3000100\tno recovery target specified\n\n# a note\n2\t0/3000200\tagain\n\n11\t1/A000000\tat restore point \"x\"\n"

@@ -3,7 +3,7 @@ package wal
 import (
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // These are PostgreSQL's codes (in xl_info) for the kinds of WAL record that the reader interprets, grouped by resource manager.
@@ -107,6 +107,8 @@ func (k *tracker) add(r *record) error {
 		k.heap(r, &c)
 	case managerHeap2:
 		k.heap2(r, &c)
+	case managerMessage:
+		k.message(r)
 	}
 	if r.manager != managerXact {
 		k.vouched(r)

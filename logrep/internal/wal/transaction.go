@@ -12,6 +12,8 @@ type Transaction struct {
 	subs    []uint32        // the subtransactions that have written a record
 	aborted map[uint32]bool // the subtransactions that were rolled back
 
+	emitters []uint32 // the transaction or subtransactions that have written a client's logical message
+
 	locks     heldLocks
 	taken     takenLog
 	exclusive []exclusiveLock

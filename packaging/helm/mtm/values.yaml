@@ -21,7 +21,7 @@ settings: {}
 # Further environment variables of the nodes, such as "MTM_LOG_FORMAT: json".
 env: {}
 
-# Each node's volume. Kubernetes does not let you change these two values in a running release.
+# Each node's volume. Kubernetes does not let you change these two values in a running release. The journal keeps up to a quarter of the size.
 storage:
   size: 10Gi
   className: "" # by default, the default storage class
@@ -53,6 +53,7 @@ backup:
 restore:
   from: "" # the stanza in the repository that "backup" names
   time: "" # the point in time, as in "YYYY-MM-DD 14:29:00+00". By default, the end of the archived WAL.
+  options: "" # of mtmctl finish-restore, such as --accept-missing-commits
 
 # Objects for the Prometheus Operator.
 monitoring:

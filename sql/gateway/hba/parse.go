@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // MaxSize is the largest file that Parse accepts, in bytes.

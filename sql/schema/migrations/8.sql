@@ -1,4 +1,4 @@
--- From version 7 to 8. It runs before the functions are replaced, and must also work where what it drops has never existed.
+-- Routines of version 7 or earlier that are gone or have other columns, and the fields of mtm.ddl_state.
 
 DROP FUNCTION IF EXISTS mtm.names_full_identity, mtm.computes, mtm.has_local, mtm.send_filled, mtm.local_databases_in, mtm.is_on_temporary,
     mtm.follow_drawn, mtm.send_missing(oid), mtm.named_settings(text), mtm.is_temporary(oid, oid, text, boolean);

@@ -14,6 +14,8 @@ WITH catalog AS (
         WHEN attname = 'datacl' THEN $$ARRAY(SELECT unnest(coalesce(datacl, acldefault('d', datdba)))::text ORDER BY 1)$$
         WHEN attname = 'spcacl' THEN $$ARRAY(SELECT unnest(coalesce(spcacl, acldefault('t', spcowner)))::text ORDER BY 1)$$
         WHEN attname = 'setconfig' THEN $$ARRAY(SELECT s FROM unnest(setconfig) s WHERE s <> 'default_transaction_read_only=on' ORDER BY 1)$$
+        -- With many writers, an unlogged table is logged.
+        WHEN attname = 'relpersistence' THEN $$replace(relpersistence::text, 'u', 'p')$$
         -- Some releases keep a number of the server's own here, as the column's version.
         WHEN attname = 'attoptions' THEN $$ARRAY(SELECT o FROM unnest(attoptions) o WHERE o !~ '^pg_attver=')$$
         ELSE quote_ident(attname) END AS value

@@ -102,6 +102,20 @@ projected:
     {{- end }}
 {{- end }}
 
+{{/*
+mtm.keyCopier is a container that copies its node's certificate and key from the volume "certs" to the volume "own-key", the only one of the two
+that PostgreSQL and mtmd see. The pods of a StatefulSet share one template, so "certs" must have the keys of all nodes, and a mount with subPath
+would never show a renewed one. The argument is a list of the root context and "once" or "always".
+*/}}
+{{- define "mtm.keyCopier" -}}
+{{ include "mtm.container" (first .) }}
+command: [tini, --, sh, -c, {{ (first .).Files.Get "copy-key.sh" | replace "$" "$$" | quote }}, copy-key, {{ last . }}, /all, /own]
+env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
+volumeMounts:
+  - {name: certs, mountPath: /all}
+  - {name: own-key, mountPath: /own}
+{{- end }}
+
 {{/* mtm.clusterName sets the cluster's name. Certificates from mtmctl have that name in them, which then applies. */}}
 {{- define "mtm.clusterName" -}}
 {name: MTM_CLUSTER, value: {{ ternary .Release.Name "" (empty .Values.certificates.secretName) | quote }}}

@@ -11,6 +11,12 @@
 {{- fail "the value image is required: build the image with \"make image\", push it to your registry, and pass --set image=NAME:TAG" }}
 {{- end }}
 
+{{- with include "mtm.storage" . | fromJson }}
+{{- if gt (add .journal .work .wal .empty) (int64 .volume) }}
+{{- fail (printf `a volume of %d MB cannot hold %d MB of journal, %d MB for transactions in progress, %d MB of WAL and %d MB of empty databases. Raise storage.size, or enlarge the claims of a running release. Or lower env.MTM_JOURNAL_RETENTION, settings.max_wal_size or settings.wal_keep_size` (int64 .volume) (int64 .journal) (int64 .work) (int64 .wal) (int64 .empty)) }}
+{{- end }}
+{{- end }}
+
 {{- with .Values.certificates }}
 {{- if ne (eq .source "secret") (not (empty .secretName)) }}
 {{- fail "set both certificates.source=secret and certificates.secretName, or neither" }}
@@ -40,7 +46,7 @@
 {{- end }}
 {{- /* The nodes would keep their data, and Helm would report a restore that never happened. */}}
 {{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace (print $name "-nodes") | dig "data" "restore" "" }}
-{{- if and .from (ne $installed (toJson .)) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-1" $name)) }}
+{{- if and .from (ne $installed (pick . "from" "time" | toJson)) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-1" $name)) }}
 {{- fail (printf `a restore needs new volumes, but the release %s has some. To keep their data, set restore.from and restore.time to "". To restore, choose another name for the release, or delete its data first:
   helm uninstall -n %s %[1]s
   kubectl delete -n %[2]s pvc -l app.kubernetes.io/instance=%[1]s` $name $.Release.Namespace) }}

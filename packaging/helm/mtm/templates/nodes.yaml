@@ -1,4 +1,5 @@
 {{- /* Nothing in the pods' template depends on the number of nodes above two, so adding a node restarts no other. */}}
+{{- $storage := include "mtm.storage" . | fromJson }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -6,7 +7,7 @@ metadata:
   labels: {{- include "mtm.labels" . | nindent 4 }}
 data:
   nodes: {{ include "mtm.nodeList" . | quote }}
-  restore: {{ toJson .Values.restore | quote }} # for checks.yaml
+  restore: {{ pick .Values.restore "from" "time" | toJson | quote }} # for checks.yaml
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -27,16 +28,21 @@ spec:
     metadata:
       labels: {{- include "mtm.labels" . | nindent 8 }}
         app.kubernetes.io/component: node
+      annotations: {kubectl.kubernetes.io/default-container: node}
     spec:
       {{- include "mtm.pod" . | nindent 6 }}
       {{- include "mtm.antiAffinity" . | nindent 6 }}
       terminationGracePeriodSeconds: 120
+      initContainers:
+        - name: own-key
+          {{- include "mtm.keyCopier" (list . "once") | nindent 10 }}
+          resources: {{ toJson .Values.resources }} # a pod needs the larger of this and its containers' sum
       containers:
         - name: node
           {{- include "mtm.container" . | nindent 10 }}
           args:
             - postgres
-            {{- range $name, $value := .Values.settings }}
+            {{- range $name, $value := merge $storage.settings .Values.settings }}
             - -c
             - {{ print $name "=" (include "mtm.text" $value) | quote }}
             {{- end }}
@@ -45,6 +51,7 @@ spec:
             - {name: MTM_NODES_FILE, value: /etc/mtm/nodes/nodes}
             - {name: MTM_ROUTE, value: {{ quote .Values.route }}}
             - {name: MTM_LEADER_LISTEN, value: ":5433"}
+            - {name: MTM_VOLUME, value: /data}
             - {name: PGDATA, value: /data/postgres}
             - {name: PGDATABASE, value: {{ include "mtm.text" .Values.database | quote }}}
             - {name: POSTGRES_DB, value: {{ include "mtm.text" .Values.database | quote }}}
@@ -63,8 +70,9 @@ spec:
             {{- with .Values.restore.from }}
             - {name: MTM_RESTORE_FROM, value: {{ include "mtm.text" . | quote }}}
             - {name: MTM_RESTORE_TIME, value: {{ include "mtm.text" $.Values.restore.time | quote }}}
+            - {name: MTM_RESTORE_OPTIONS, value: {{ include "mtm.text" ($.Values.restore.options | default "") | quote }}}
             {{- end }}
-            {{- range $name, $value := .Values.env }}
+            {{- range $name, $value := merge $storage.env .Values.env }}
             - {name: {{ quote $name }}, value: {{ include "mtm.text" $value | quote }}}
             {{- end }}
           {{- with .Values.backup.secretName }}
@@ -85,7 +93,7 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /data}
-            - {name: certs, mountPath: /etc/mtm/certs}
+            - {name: own-key, mountPath: /etc/mtm/certs, readOnly: true}
             - {name: nodes, mountPath: /etc/mtm/nodes}
             - {name: socket, mountPath: /var/run/postgresql}
             - {name: tmp, mountPath: /tmp}
@@ -96,10 +104,14 @@ spec:
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        - name: renew-key
+          {{- include "mtm.keyCopier" (list . "always") | nindent 10 }}
+          resources: {requests: &small {cpu: 20m, memory: 32Mi}, limits: *small} # equal, or no pod could be of the class Guaranteed
       volumes:
         {{- $names := list }}
         {{- range untilStep 1 17 1 }}{{ $names = append $names (printf "node-%d" .) }}{{ end }}
         - {{- include "mtm.certificates" (list . $names) | nindent 10 }}
+        - {name: own-key, emptyDir: {medium: Memory}}
         - {name: nodes, configMap: {name: {{ .Release.Name }}-nodes}}
         - {name: socket, emptyDir: {medium: Memory}}
         - {name: tmp, emptyDir: {}}

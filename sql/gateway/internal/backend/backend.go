@@ -8,7 +8,7 @@ package backend
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -162,6 +162,13 @@ func (l *Line) AddStandIn(text string, types []byte, e Expect) {
 	l.Add(wire.AppendParse(nil, once, text), Expect{Op: 'P', Owner: Exposed, Prepared: e.Prepared})
 	l.AddClose(once, Exposed)
 	l.Add(wire.AppendTypedParse(nil, e.Name, standIn, types), e)
+}
+
+// AddSyntaxCheck has PostgreSQL parse text, and forget it. The client gets none of the parser's notices.
+func (l *Line) AddSyntaxCheck(text string) {
+	l.AddClose(once, Gateway)
+	l.Add(wire.AppendParse(nil, once, text), Expect{Op: 'P', Owner: Gateway, Flags: plan.Silent})
+	l.AddClose(once, Gateway)
 }
 
 // AddCommit appends the client's Execute e of a portal that holds standIn. It runs text instead.

@@ -13,26 +13,26 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
 )
 
-// Version is an opaque value that changes whenever functions may have been created or altered. gateway.Config.Catalog supplies it.
+// Version is an opaque value that changes whenever functions may have been created or altered. gateway.DatabaseConfig.Catalog supplies it.
 type Version = any
 
 // Cache holds the gateway's copy of the definitions of the user's functions, triggers and views (a Snapshot), which all sessions share.
 type Cache struct {
 	conn    *own.Conn
 	version func() Version
-	// changes reports which catalog objects DDL has changed, so that a refresh reads only those. If it is nil, each refresh reads all objects.
-	changes Log
+	// changes reports which catalog objects DDL has changed, so that a refresh reads only those.
+	changes api.CatalogLog
 	log     *slog.Logger
 	known   atomic.Pointer[Snapshot]
-	// audited is true once schema mtm is known to have the current functions that detect a transaction's writes to system catalogs. Until then, each
-	// commit looks them up again.
-	audited atomic.Bool
+	// schemaCurrent is true once schema mtm is known to be installed and current (schema.go).
+	schemaCurrent atomic.Bool
 	// begun numbers the refreshes of the cached catalog as they start. A caller that must see all DDL committed so far needs a refresh with a higher
 	// number than the present one.
 	begun atomic.Uint64
@@ -44,15 +44,17 @@ type Cache struct {
 	lookAt atomic.Int64
 }
 
-// NewCache returns a Cache, which stays empty if conn or version is nil. If changes is nil, each refresh reads all objects.
-func NewCache(conn *own.Conn, version func() Version, changes Log, log *slog.Logger) *Cache {
+// NewCache returns a Cache that has read nothing yet.
+func NewCache(conn *own.Conn, version func() Version, changes api.CatalogLog, log *slog.Logger) *Cache {
 	c := &Cache{conn: conn, version: version, changes: changes, log: log}
-	c.known.Store(&Snapshot{Index: &Index{Graph: &graph.Graph{}}, current: func() bool { return false }})
+	c.known.Store(Empty())
 	return c
 }
 
-// Reads reports whether the Cache was given the means to load function and trigger definitions from PostgreSQL. If not, it stays empty.
-func (c *Cache) Reads() bool { return c.conn != nil && c.version != nil }
+// Empty returns the Snapshot with which a Cache starts.
+func Empty() *Snapshot {
+	return &Snapshot{Index: &Index{Graph: &graph.Graph{}}, current: func() bool { return false }}
+}
 
 // Known returns the last Snapshot that was read, which may be out of date. It does not block.
 func (c *Cache) Known() *Snapshot { return c.known.Load() }
@@ -72,9 +74,10 @@ const (
 func (c *Cache) Current() *Snapshot {
 	known := c.Known()
 	switch {
-	case !c.Reads():
 	case !known.current():
 		return c.read(func(r *Snapshot) bool { return r.current() })
+	case !known.modes && !known.unread && c.RequireSchema() == nil:
+		return c.read(func(r *Snapshot) bool { return r.modes })
 	case known.Follows() && c.changes.Mark() != known.mark:
 		if due, now := c.lookAt.Load(), time.Now(); now.UnixNano() >= due && c.lookAt.CompareAndSwap(due, now.Add(lookEvery).UnixNano()) {
 			return c.read(func(r *Snapshot) bool { return r != known })
@@ -113,7 +116,11 @@ func (c *Cache) refresh(ctx context.Context, conn *pgx.Conn, enough func(*Snapsh
 	}
 	number, version := c.begun.Add(1), c.version()
 	changes, mark, whole := c.changesSince(ctx, old.mark)
-	fresh, err := old.renewed(ctx, conn, changes, whole)
+	modes, err := c.lookUpSchema(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	fresh, err := old.renewed(ctx, conn, changes, whole, modes)
 	if err != nil {
 		return nil, err
 	}
@@ -121,18 +128,13 @@ func (c *Cache) refresh(ctx context.Context, conn *pgx.Conn, enough func(*Snapsh
 		fresh.suspects = nil
 	}
 	fresh.current = func() bool { return c.version() == version }
-	if c.changes != nil {
-		fresh.settled = func() bool { return !c.changes.Settling() && c.version() == version }
-	}
+	fresh.settled = func() bool { return !c.changes.Settling() && c.version() == version }
 	c.known.Store(fresh)
 	c.flushed.Store(number)
 	return fresh, nil
 }
 
 func (c *Cache) changesSince(ctx context.Context, mark mtm.CatalogMark) (_ []mtm.CatalogChange, next mtm.CatalogMark, whole bool) {
-	if c.changes == nil {
-		return nil, mark, false
-	}
 	ctx, cancel := context.WithTimeout(ctx, flushLimit)
 	defer cancel()
 	err := c.changes.Flush(ctx)
@@ -159,9 +161,6 @@ const EventTriggersSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger
 // Events returns the possible effects of the user's event triggers. If there are no such triggers, it skips the refresh, so that a series of DDL
 // statements does not read the catalog after each one.
 func (c *Cache) Events() graph.Facts {
-	if !c.Reads() {
-		return graph.Facts{}
-	}
 	known := c.Known()
 	switch found, err := c.conn.Holds(EventTriggersSQL); {
 	case err == nil && !found:
@@ -198,42 +197,3 @@ func (c *Cache) Learn(l Lessons) {
 		}
 	}
 }
-
-// Check says which commits call mtm.check_commit() to detect writes to system catalogs. A write that would make the nodes differ is refused.
-type Check uint8
-
-// The sets of commits that are checked for writes to system catalogs: none, some or all.
-const (
-	// CheckNone means that no commit is checked for writes to system catalogs, because the SQL function that detects them, mtm.check_commit(), does
-	// not exist before the cluster is created.
-	CheckNone Check = iota
-	// CheckSuspect is the normal case: mtm.check_commit() looks for unreplicated writes to system catalogs only in transactions that did more than
-	// read and write rows, such as ALTER or DO, or that would commit on this node alone.
-	CheckSuspect
-	// CheckAll means that every commit, even of plain DML, calls mtm.check_commit() to look for unreplicated writes to system catalogs. An older
-	// version of schema mtm requires that.
-	CheckAll
-)
-
-// Check returns which commits must look for unreplicated writes to system catalogs: none without schema mtm, all with an older version of it, and
-// otherwise only suspect ones. Check queries PostgreSQL on every call until it finds the current version.
-func (c *Cache) Check() Check {
-	if c.conn == nil {
-		return CheckNone
-	}
-	if c.audited.Load() {
-		return CheckSuspect
-	}
-	if audited, _ := c.conn.Holds("SELECT to_regprocedure('mtm.drawn(text, boolean)') IS NOT NULL"); audited {
-		c.audited.Store(true)
-		return CheckSuspect
-	}
-	if found, err := c.conn.Holds("SELECT to_regprocedure('mtm.check_commit()') IS NOT NULL"); found || err != nil {
-		return CheckAll
-	}
-	return CheckNone
-}
-
-// Uninstalled records that the database has no schema mtm any more. The next commit then looks up again whether mtm's SQL functions exist, instead of
-// calling a missing one and failing.
-func (c *Cache) Uninstalled() { c.audited.Store(false) }

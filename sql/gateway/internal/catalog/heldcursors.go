@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
+	"mtm/internal/mtm"
+	"mtm/internal/text/anybytes"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
@@ -36,6 +36,8 @@ type heldCursors struct {
 	// AddsHandlers is true if the transaction has defined a procedural function, whose exception handler could hide a failed write of a cursor WITH
 	// HOLD during COMMIT. The commit is then refused.
 	AddsHandlers bool
+	// AddsFunctions is true if the transaction has defined a function in any language.
+	AddsFunctions bool
 	// Temporary is the OID of the session's temporary schema, or 0 if it has none.
 	Temporary uint32
 }
@@ -76,6 +78,7 @@ var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg
 				AND locktype OPERATOR(pg_catalog.=) 'object' AND mode OPERATOR(pg_catalog.=) 'AccessExclusiveLock'
 				AND (classid OPERATOR(pg_catalog.<>) ALL (` + tableParts + `) OR classid OPERATOR(pg_catalog.=) 'pg_catalog.pg_constraint'::pg_catalog.regclass::pg_catalog.oid)),
 		'AddsHandlers', EXISTS (SELECT FROM functions JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) prolang WHERE lanispl),
+		'AddsFunctions', EXISTS (SELECT FROM functions),
 		'Temporary', pg_catalog.pg_my_temp_schema()::pg_catalog.int8)`
 
 // ErrHeldTrap refuses a COMMIT that would run the query of a cursor WITH HOLD, if that query may try to write and then trap the read-only error.
@@ -86,24 +89,34 @@ var ErrHeldTrap = &mtm.Error{
 		"Change functions and views, and drop constraints, in another transaction.",
 }
 
+// ErrMovesCursors says that the query of a cursor WITH HOLD may use other cursors. It could then close the one that makes COMMIT wait for the
+// cluster (plan.RunCursors). No client gets this error.
+var ErrMovesCursors = &mtm.Error{Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may use other cursors"}
+
 // CheckHeldCursors returns an error if the query of a cursor WITH HOLD could silently lose writes. That query runs during COMMIT, after the gateway
-// has made the transaction read-only, so a function that traps errors would hide its failed write. answer is the result of HeldCursorsSQL.
+// has made the transaction read-only, so a function that traps errors would hide its failed write. Otherwise it may return
+// ErrMovesCursors. answer is the result of HeldCursorsSQL.
 func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	var held heldCursors
 	if err := anybytes.Unmarshal([]byte(answer), &held); err != nil {
 		return &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no list of cursors", Err: err}
 	}
 	known, failure := c.committed(held.Temporary)
-	if failure == nil && held.mayLoseWrites(known) {
+	switch {
+	case failure != nil:
+		return failure
+	case held.mayLoseWrites(known):
 		return ErrHeldTrap
+	case held.mayMoveCursors(known):
+		return ErrMovesCursors
 	}
-	return failure
+	return nil
 }
 
 // committed returns a Snapshot of the committed catalog, extended by the objects of the given temporary schema.
 func (c *Cache) committed(temporary uint32) (*Snapshot, *mtm.Error) {
 	known := c.Current()
-	if !c.Reads() || temporary == 0 && !known.unread {
+	if temporary == 0 && !known.unread {
 		return known, nil
 	}
 	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) {
@@ -129,17 +142,29 @@ func (h heldCursors) mayLoseWrites(known *Snapshot) bool {
 	if traps := known.Any(graph.Traps); !traps || h.ChangesCode {
 		return traps || h.AddsHandlers
 	}
-	var found graph.Facts
+	return h.facts(known).LosesWrites()
+}
+
+func (h heldCursors) mayMoveCursors(known *Snapshot) bool {
+	if h.ChangesCode {
+		return h.AddsFunctions || known.Any(graph.MovesCursors) || h.facts(known).May(0)
+	}
+	found := h.facts(known)
+	return found.Session&graph.MovesCursor != 0 || found.May(0)
+}
+
+// facts returns what the queries may do, unless the transaction ChangesCode.
+func (h heldCursors) facts(known *Snapshot) (found graph.Facts) {
 	for _, at := range h.Touched {
 		found = found.And(known.At(graph.Node{Kind: kindOfClass[at.Class], OID: at.ID}))
 	}
 	for _, text := range h.Texts {
 		if text == nil {
-			return true
+			return graph.Facts{Direct: statement.Obscure}
 		}
 		found = found.And(known.ofCursors(*text))
 	}
-	return found.LosesWrites()
+	return found
 }
 
 // ofCursors returns what the cursors WITH HOLD declared in a hex-encoded query string may do at COMMIT, such as writing or trapping errors. If the

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/sql/gateway/internal/graph"
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -50,11 +49,12 @@ const (
 
 	// regularSQL selects those of the sequences $1 that are not graph.Irregular. mtm.drawn_among tells the dense ones by their increment.
 	regularSQL = `SELECT seqid FROM mtm.sequences s WHERE seqid = ANY ($1) AND (stepped OR mode = 'dense' AND set_increment IN (1, -1)) AND mtm.is_told(s)
-		AND NOT (SELECT seqcycle FROM pg_sequence WHERE seqrelid = seqid)`
+		AND NOT (SELECT seqcycle OR seqcache > 1 FROM pg_sequence WHERE seqrelid = seqid)`
 
-	// headsSQL selects those that have graph.Head, and whether they have graph.Parked. It spells mtm.has_head out, which an older schema lacks.
-	headsSQL = `SELECT seqid, set_increment % 16 = 0, coalesce(pg_relation_filenode(seqid), 0) FROM mtm.sequences WHERE seqid = ANY ($1) AND stepped AND mode = 'ascending'
-		AND (set_increment % 16 <> 0 OR div(set_start::numeric - user_start, set_increment) >= 1)`
+	// headsSQL selects headRows. It leaves out the heads of release 0.7.0, which no node hands over.
+	headsSQL = `SELECT seqid, set_increment <> grain, coalesce(pg_relation_filenode(seqid), 0), nspname::text
+		FROM mtm.sequences JOIN pg_class c ON c.oid = seqid JOIN pg_namespace n ON n.oid = relnamespace WHERE seqid = ANY ($1) AND stepped AND mode IN ('ascending', 'dense')
+			AND (set_increment = grain OR div(set_start::numeric - user_start, set_increment) NOT IN (0, 128))`
 
 	// functionsSQL selects functionRows. A function whose body is stored as a parse tree has no source text; edgesSQL covers that body.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
@@ -96,6 +96,7 @@ type headRow struct {
 	OID    uint32
 	Parked bool
 	File   uint32
+	Schema string
 }
 
 type functionRow struct {
@@ -135,7 +136,7 @@ type reader struct {
 	conn      *pgx.Conn
 	builtins  map[uint32]statement.Effects
 	temporary uint32 // the OID of the only temporary schema to read, or 0 for none
-	modes     bool   // schema mtm has what regularSQL needs
+	modes     bool   // schema mtm is installed and current, so the modes of sequences can be read
 	objects   map[uint32]*graph.Object
 }
 
@@ -186,7 +187,7 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 	for _, n := range names {
 		if found, r.objects[n.OID] = append(found, n.OID), (&graph.Object{}); graph.Kind(n.Kind) == graph.Call {
 			functions = append(functions, n.OID)
-		} else if n.Sequence && !n.Cached {
+		} else if n.Sequence {
 			sequences = append(sequences, n.OID)
 		} else if graph.Kind(n.Kind) == graph.Use {
 			relations = append(relations, n.OID)
@@ -199,6 +200,9 @@ func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) er
 		n.addTo(r.objects[n.OID])
 	}
 	if err := r.addModes(ctx, sequences); err != nil {
+		return err
+	}
+	if err := r.addUnstepped(ctx, sequences); err != nil {
 		return err
 	}
 	if err := r.addTables(ctx, relations); err != nil {
@@ -222,7 +226,7 @@ func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
 			code.Commands |= statement.Unlisted
 		}
 		if f.SetsTimeout {
-			code.Notes.Flags |= command.SetsLockTimeout
+			code.Flags |= statement.SetsLockTimeout
 		}
 		r.objects[f.OID] = f.Object(code)
 	}
@@ -242,9 +246,10 @@ func (r *reader) addModes(ctx context.Context, sequences []uint32) error {
 	}
 	heads, err := collect[headRow](ctx, r.conn, headsSQL, sequences)
 	for _, h := range heads {
-		if r.objects[h.OID].Traits |= graph.Head; h.Parked {
-			r.objects[h.OID].Traits |= graph.Parked
-			r.objects[h.OID].File = h.File
+		o := r.objects[h.OID]
+		o.File, o.Home = h.File, statement.CodeName(h.Schema)
+		if o.Traits |= graph.Head; h.Parked {
+			o.Traits |= graph.Parked
 		}
 	}
 	return err

@@ -7,49 +7,36 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 )
-
-// Log reports which catalog objects have changed.
-type Log interface {
-	// Flush waits until this log of catalog changes, which is filled by reading PostgreSQL's WAL, has caught up with every commit so far.
-	Flush(ctx context.Context) error
-	// Since returns the changes after the given mark, in all databases, and the mark of the last change. whole is false if some are missing.
-	Since(mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool)
-	// Mark returns the current end of this log of catalog changes. If it has moved since the catalog was cached, the cache may be out of date.
-	Mark() mtm.CatalogMark
-	// Settling reports whether a commit of DDL is in progress, so that PostgreSQL may show new definitions before the catalog's change marker
-	// (Version) has moved. Call Settling before reading the Version; in the other order, a commit that ends between the two calls is missed.
-	Settling() bool
-}
 
 // begin starts the transaction in which the catalog is read. Its settings force generic plans with index scans, which stay good however much the
 // catalogs grow.
 const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL max_parallel_workers_per_gather = 0; " +
 	"SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off"
 
-// openSQL selects the current database's OID, and the xmax and in-progress list of the snapshot, which identify the invisible transactions. The
-// last column is reader.modes.
+// openSQL selects the current database's OID, and the xmax and in-progress list of the snapshot, which identify the invisible transactions.
 const openSQL = `SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_snapshot_xmax(s)::xid,
-	ARRAY(SELECT pg_snapshot_xip(s)::xid), to_regproc('mtm.is_told') IS NOT NULL FROM pg_current_snapshot() s`
+	ARRAY(SELECT pg_snapshot_xip(s)::xid) FROM pg_current_snapshot() s`
 
 // renewed returns a copy of old in which the changed objects are read again. If the list of changes is not whole, all objects are read.
+// modes is reader.modes.
 //
 // A commit appears in the log a moment before other sessions can see it. Changes that are not visible yet are therefore kept for the next refresh.
-func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.CatalogChange, whole bool) (*Snapshot, error) {
+func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.CatalogChange, whole, modes bool) (*Snapshot, error) {
 	r := *old
-	changes, whole = slices.Concat(old.unseen, changes), whole && old.builtins != nil
+	changes, whole = slices.Concat(old.unseen, changes), whole && old.builtins != nil && modes == old.modes
+	r.modes = modes
 	if r.unread, r.unseen = false, nil; whole && len(changes) == 0 {
 		return &r, nil
 	}
 	return &r, pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) (err error) {
 		var database, next uint32
 		var open, oids []uint32
-		if err := conn.QueryRow(ctx, openSQL).Scan(&database, &next, &open, &r.modes); err != nil {
+		if err := conn.QueryRow(ctx, openSQL).Scan(&database, &next, &open); err != nil {
 			return err
 		}
-		whole = whole && r.modes == old.modes
 		for _, c := range changes {
 			if c.Database != database {
 				continue

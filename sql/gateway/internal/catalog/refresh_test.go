@@ -7,9 +7,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
-	"mtm/internal/base/testsize"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
+	"mtm/internal/testutil/testsize"
 	"mtm/sql/gateway/internal/graph"
 )
 
@@ -86,12 +86,12 @@ func (d *database) run(sql string) (changed []mtm.CatalogChange) {
 }
 
 func (d *database) renew(old *Snapshot, changed []mtm.CatalogChange) *Snapshot {
-	fresh, err := old.renewed(d.Context(), d.conn, changed, true)
+	fresh, err := old.renewed(d.Context(), d.conn, changed, true, false)
 	require.NoError(d, err)
 	return fresh
 }
 
-func (d *database) readAll() *Snapshot { return d.renew(NewCache(nil, nil, nil, nil).Known(), nil) }
+func (d *database) readAll() *Snapshot { return d.renew(Empty(), nil) }
 
 // answers are all that r says about the objects that exist.
 func (d *database) answers(r *Snapshot) (all []*graph.Reach) {

@@ -3,8 +3,9 @@ package catalog
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
@@ -19,7 +20,7 @@ type Snapshot struct {
 	// current reports whether the catalog is unchanged since the Snapshot was read.
 	current func() bool
 	// settled reports whether no DDL has committed since the Snapshot was read, and none is committing, so that the Snapshot describes all code that
-	// ran meanwhile. It is nil if that cannot be known.
+	// ran meanwhile. It is nil if the catalog was never read.
 	settled func() bool
 	// version is the node's marker of function and trigger changes when the Snapshot was read. Once the marker differs, the Snapshot is out of date.
 	version Version
@@ -46,6 +47,15 @@ type Index struct {
 	// reached caches, for each function, relation or name, the side effects and tables that using it may involve indirectly (a *graph.Reach), so that
 	// the dependencies are not searched for every statement.
 	reached sync.Map
+	few     atomic.Pointer[graph.Heads]
+}
+
+// FewHeads is that of the Graph, which it computes once.
+func (x *Index) FewHeads() graph.Heads {
+	if x.few.Load() == nil {
+		x.few.Store(new(x.Graph.FewHeads()))
+	}
+	return *x.few.Load()
 }
 
 var nothing = &graph.Reach{}

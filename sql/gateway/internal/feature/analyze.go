@@ -3,28 +3,18 @@ package feature
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 )
 
 // This file makes the other nodes repeat a client's ANALYZE, because statistics are not replicated. They repeat it after the client's
 // transaction has ended, because only then do they have the transaction's rows.
 
-// Analyze holds the ANALYZE statements of one transaction, and the identity and settings of the session that ran them.
-type Analyze struct {
-	// Statements are the texts of the ANALYZE statements, in ClientEncoding. Each names at most one table.
-	Statements     []string
-	ClientEncoding string
-	SessionUser    string
-	// Role is the session's value of the setting role (SET ROLE). The value "none" means that the statements run as SessionUser.
-	Role     string
-	Settings map[string]string // the session's settings that ANALYZE depends on
-}
-
 // Statistics collects the ANALYZE statements of one session, and has the other nodes repeat them after each transaction.
 type Statistics struct {
 	plan.Passive
-	Elsewhere func(context.Context, Analyze) []*mtm.Error // runs the statements on the other nodes: gateway.Config.Analyze
+	Elsewhere func(context.Context, api.Analyze) []*mtm.Error // runs the statements on the other nodes: gateway.DatabaseConfig.Analyze
 	open      analyses
 }
 
@@ -96,7 +86,7 @@ func (f *Statistics) repeat(ctx context.Context, c plan.Conn) *mtm.Error {
 		return nil
 	}
 	var failed []*mtm.Error
-	job := Analyze{Statements: done.statements}
+	job := api.Analyze{Statements: done.statements}
 	answer, stopped := c.Ask(plan.Once(analyzeSettingsSQL))
 	if stopped == nil {
 		stopped = plan.Decode(answer, &job)

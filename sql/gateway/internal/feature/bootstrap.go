@@ -4,7 +4,8 @@ import (
 	"context"
 	"encoding/json"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -12,18 +13,10 @@ import (
 // This file emulates mtm.init_cluster(), which does not exist in a database before it belongs to a cluster. PostgreSQL evaluates the
 // arguments, the Founder creates the cluster, and PostgreSQL then runs a query that returns the call's result.
 
-// Founder creates a cluster for mtm.init_cluster().
-type Founder interface {
-	// Clusterless reports, cheaply, whether this node is running without being a member of a cluster.
-	Clusterless() bool
-	// InitCluster returns when the nodes at these addresses are online. If it fails, or ctx ends, it undoes what it can.
-	InitCluster(ctx context.Context, self string, peers []string) *mtm.Error
-}
-
 // Bootstrap intercepts a client's call of mtm.init_cluster() on a node without a cluster, and has the Founder create the cluster.
 type Bootstrap struct {
 	plan.Passive
-	Founder Founder // creates the cluster; nil if the gateway does not emulate mtm.init_cluster()
+	Founder api.Founder
 }
 
 const initResult = "SELECT ''::pg_catalog.void AS init_cluster"
@@ -31,7 +24,7 @@ const initResult = "SELECT ''::pg_catalog.void AS init_cluster"
 // Split returns a substitute statement if text calls mtm.init_cluster() on a node without a cluster. It returns nil for any other text, and if
 // the node is in a cluster, where PostgreSQL has the function.
 func (f Bootstrap) Split(text string) []*statement.Statement {
-	if f.Founder == nil || !f.Founder.Clusterless() {
+	if !f.Founder.Clusterless() {
 		return nil
 	}
 	if _, _, ok := statement.InitCluster(text); !ok {

@@ -10,7 +10,8 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -18,14 +19,6 @@ import (
 // This file reports to the rest of mtm which channels a client listens to. A LISTEN is reported before it runs, so that it is in effect for
 // all nodes when the client gets its answer. Afterwards it asks PostgreSQL for the session's actual channels, which also reveals a
 // LISTEN that the gateway did not see, such as one in DO.
-
-// Channels subscribes this node to the other nodes' notifications on the channels that its clients LISTEN to.
-type Channels interface {
-	// Listen is called before a LISTEN runs. It returns when the other nodes forward the channel's notifications, or after a bounded wait. An
-	// error refuses the LISTEN. Each successful call is undone by one call of Unlisten.
-	Listen(ctx context.Context, channel string) *mtm.Error
-	Unlisten(channel string)
-}
 
 // MaxChannels limits the channels that one session may listen to, because all clients of a node share a limited number of channels.
 const MaxChannels = 1000
@@ -36,7 +29,8 @@ var listed = plan.Declare("channels", "SELECT pg_catalog.string_agg(pg_catalog.e
 // Listen has the other nodes forward their NOTIFY messages for the channels that one session listens to in PostgreSQL.
 type Listen struct {
 	plan.Passive
-	Channels Channels
+	Channels api.Channels
+	Evict    func(*mtm.Error) // ends the session
 
 	stale atomic.Bool // the session's channels may have changed, and must be read from PostgreSQL
 	// utf8 is set if the client's encoding is UTF-8. Otherwise a non-ASCII channel name cannot be taken from the client's text, and is read from
@@ -63,6 +57,9 @@ func (f *Listen) Statement(p *plan.Plan) {
 	if channel := p.Channel; channel != "" && f.lacks(channel) {
 		p.Early = func(ctx context.Context, _ plan.Conn) *mtm.Error { return f.hold(ctx, channel) }
 	}
+	if f.stale.Load() && p.Finally == nil { // so that a LISTEN in DO, too, is in effect when the client has its answer
+		p.Finally = f.refreshIfIdle
+	}
 }
 
 // Observe implements plan.Feature. It notes when the session's channels may have changed. A notification on an unknown channel shows that the
@@ -79,6 +76,25 @@ func (f *Listen) Chore(s *plan.State, at plan.Moment) plan.Job {
 		return f.refresh
 	}
 	return nil
+}
+
+func (f *Listen) refreshIfIdle(ctx context.Context, c plan.Conn) *mtm.Error {
+	if c.State().Status == plan.Idle && f.stale.Swap(false) && f.refresh(ctx, c) != nil {
+		f.stale.Store(true) // the request has succeeded, so Chore tries again
+	}
+	return nil
+}
+
+// HoldsAny reports whether the session has subscribed to one of channels.
+func (f *Listen) HoldsAny(channels map[string]bool) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name := range f.held {
+		if channels[name] {
+			return true
+		}
+	}
+	return false
 }
 
 func (f *Listen) hold(ctx context.Context, channel string) *mtm.Error {
@@ -119,7 +135,7 @@ func (f *Listen) refresh(ctx context.Context, c plan.Conn) *mtm.Error {
 	f.keep(listens)
 	for name := range listens {
 		if e := f.hold(ctx, name); e != nil {
-			c.Warn(e)
+			f.Evict(e) // it listens in PostgreSQL, and would miss the other nodes' notifications
 			break
 		}
 	}

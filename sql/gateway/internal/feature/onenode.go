@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )

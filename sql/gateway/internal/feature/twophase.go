@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )

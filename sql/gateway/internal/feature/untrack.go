@@ -12,4 +12,8 @@ type Untrack struct{ plan.Passive }
 var untrack = plan.Declare("untrack", "SELECT FROM mtm.untrack() f WHERE f IS NULL")
 
 // Closing implements plan.Feature.
-func (Untrack) Closing(c *plan.Closing) { c.After = append(c.After, untrack) }
+func (Untrack) Closing(c *plan.Closing) {
+	if !c.Outdated {
+		c.After = append(c.After, untrack)
+	}
+}

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"

@@ -3,7 +3,6 @@ package graph
 import (
 	"slices"
 
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -51,12 +50,12 @@ func (g *Graph) OwnRisk(code *statement.Code, keysOf func(table string) FreshKey
 	for _, table := range code.Changed {
 		risk |= g.riskOfTarget(table)
 	}
-	for _, insert := range code.Notes.Inserts {
+	for _, insert := range code.Inserts {
 		if risk |= g.riskOfTarget(insert.Table); risk&Collides == 0 && !keysOf(insert.Table).admit(insert.Columns) {
 			risk |= Collides
 		}
 	}
-	if code.Notes.Flags&command.WaitsForRows != 0 {
+	if code.Has(statement.WaitsForRows) {
 		risk |= Collides
 	}
 	return risk

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -90,7 +89,7 @@ func builtin(name string, volatile bool) statement.Code {
 	case name == "nextval":
 		code.Commands = statement.Unlisted
 	case name == "currval", name == "lastval":
-		code.Notes.Values = []command.Value{{Name: statement.AnyName}}
+		code.Values = []statement.Value{{Name: statement.AnyName}}
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite", slices.Contains(TypedInputs, name):
@@ -114,6 +113,9 @@ func (f Function) Object(code statement.Code) *Object {
 	}
 	if Mentions(&code, "commit", "rollback") {
 		o.Traits |= Commits
+	}
+	if Mentions(&code, "fetch", "move", "close") {
+		o.Traits, o.Session = o.Traits|MovesCursors, MovesCursor
 	}
 	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
 	if f.Language == "" {
@@ -179,7 +181,7 @@ func Given() map[uint32]*Object {
 	return map[uint32]*Object{
 		NamedDraw.OID:     {Code: &statement.Code{Effects: statement.Draws}, Refused: true},
 		namedValue.OID:    {Code: &statement.Code{}, Refused: true},
-		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}},
+		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}, Session: UsesForeign},
 		lockingClause.OID: {Code: &statement.Code{Effects: statement.LocksRows}},
 		waitingClause.OID: {Code: &statement.Code{}, Risk: Collides},
 		anySetting.OID:    {Code: &statement.Code{Effects: statement.Sets, Commands: statement.Unlisted, Settings: []string{statement.AnyName}}},

@@ -89,9 +89,12 @@ const (
 	Virtual       // a table with a virtual generated column and REPLICA IDENTITY FULL, whose updates need a workaround
 	// Irregular marks a sequence unless it is known that a commit which draws from it only has to tell its position.
 	Irregular
-	Head    // a sequence whose first values one node counts through
-	Parked  // one that has Head, on a node that is not that one
-	Commits // code that may run COMMIT or ROLLBACK
+	Head         // a sequence whose first values one node counts through
+	Parked       // one that has Head, on a node that is not that one
+	Commits      // code that may run COMMIT or ROLLBACK
+	MovesCursors // code that may run FETCH, MOVE or CLOSE
+	Shared       // an unstepped ascending sequence: all nodes draw the same values from it
+	Dense        // an unstepped dense sequence: likewise, but only the leader may
 )
 
 // Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at
@@ -103,9 +106,10 @@ type Object struct {
 	// Refused is true for a built-in or C function, such as nextval(), that is volatile and parallel unsafe, and so presumably fails in a read-only
 	// transaction. A caller that traps errors could hide that failure, and so gets a writable transaction.
 	Refused bool
-	Session Session // of a built-in function
+	Session Session // of a function, beyond what its Code shows
 	Schema  uint32  // of a relation
-	File    uint32  // of a sequence that is Parked: its relfilenode, which changes when it restarts
+	File    uint32  // of a sequence that has Head: its relfilenode, which each deal changes
+	Home    string  // of such a sequence: its schema, as statement.CodeName gives it
 	Name    string  // of a sequence
 	// Serials has the columns of a table whose defaults use sequences, if each of them does nothing but draw, and no rule replaces an INSERT.
 	Serials []string

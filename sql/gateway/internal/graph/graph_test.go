@@ -48,7 +48,7 @@ func of(g *graph.Graph, source string) (facts graph.Facts, settings []string) {
 		found := g.Walk(n)
 		facts, settings = facts.And(found.As(likely)), append(settings, found.Settings...)
 	})
-	facts.Commands = 0
+	facts.Commands, facts.Session = 0, 0
 	return facts, settings
 }
 

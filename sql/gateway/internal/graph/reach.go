@@ -3,7 +3,6 @@ package graph
 import (
 	"slices"
 
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -18,8 +17,14 @@ type Reach struct {
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
+	// Heads has those of them that have a head.
+	Heads Heads
+	// DrawsAny is true if the code computes the name of a table that it fills, or of a sequence from which it draws.
+	DrawsAny bool
+	// SetsInCode is true if a user's function calls setval(), and SetsAny if it computes the sequence.
+	SetsInCode, SetsAny bool
 	// Values has the sequence values that the code may take over from an earlier statement.
-	Values []command.Value
+	Values []statement.Value
 	// Bare, if not nil, stands for Sequences where the code writes a table by this name and gives no schema.
 	Bare *Draws
 	// Traits is the union of the properties of all relations that may be accessed. From it a commit learns whether a temporary table prevents PREPARE
@@ -97,7 +102,8 @@ func (g *Graph) Walk(n Node) *Reach {
 	for kind, oids := range w.found.Relations {
 		w.found.Relations[kind] = sorted(oids)
 	}
-	w.found.Sequences, w.found.Settings, w.found.Values = sorted(w.found.Sequences), sorted(w.found.Settings), command.TidyValues(w.found.Values)
+	w.found.Sequences, w.found.Settings, w.found.Values = sorted(w.found.Sequences), sorted(w.found.Settings), statement.TidyValues(w.found.Values)
+	w.found.Heads = g.headsAmong(w.found.Sequences)
 	return w.found
 }
 
@@ -187,6 +193,7 @@ func (w *walker) follow(n Node, by way) {
 // anyRelation handles a relation name that is computed at run time, by collecting the side effects of every relation that it could mean. A relation
 // without edges in the dependency graph has no triggers, view query or other code, and is skipped.
 func (w *walker) anyRelation(kind Kind) {
+	w.found.DrawsAny = w.found.DrawsAny || kind == Fill
 	if w.found.Commands |= statement.Unlisted; kind == Scan || kind == Query {
 		return
 	}
@@ -225,9 +232,12 @@ func (w *walker) function(oid uint32, by way) {
 		return
 	}
 	w.found.Traits |= o.Traits & Commits
+	w.found.DrawsAny = w.found.DrawsAny || o.Code.Has(statement.DrawsComputed)
+	w.found.SetsAny = w.found.SetsAny || o.Code.Has(statement.SetsComputed)
+	w.found.SetsInCode = w.found.SetsInCode || oid >= firstUserOID && o.Code.Commands&statement.SetsSequence != 0
 	w.found.Risk |= o.Risk | w.OwnRisk(o.Code, w.freshKeys)
 	facts := Own(o.Code).And(Facts{Refused: o.Refused, Session: o.Session})
-	w.found.Values = append(w.found.Values, o.Code.Notes.Values...)
+	w.found.Values = append(w.found.Values, o.Code.Values...)
 	if by == anywhere {
 		facts.Direct, facts.Fired = facts.Direct&^statement.Writes, facts.Direct
 	}

@@ -5,28 +5,25 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/internal/network/cert"
 	"mtm/sql/gateway/hba"
 )
-
-// currentAccess returns the access rules and limits for a new connection.
-func (g *Gate) currentAccess() (a hba.Access) {
-	if current := g.Access.Load(); current != nil {
-		a = (*current)()
-	}
-	if a.StartupTimeout == 0 {
-		a.StartupTimeout = g.StartupTimeout
-	}
-	return a
-}
 
 // checkRules refuses a client that the gateway's hba rules do not admit. Otherwise it stores the matching rule in a, for the later check of the
 // method.
 func (g *Gate) checkRules(ctx context.Context, a *Login) *mtm.Error {
+	if a.Client.TLS != nil || a.access.Rules == nil {
+		a.secure()
+	}
 	certErr := a.verifyCertificate()
+	if errors.Is(certErr, cert.ErrRevoked) { // whatever the rules demand, as in PostgreSQL
+		return a.refusal("the client certificate is revoked", certErr)
+	}
 	if a.access.Rules == nil {
 		return nil
 	}
@@ -79,13 +76,16 @@ func (a *Login) verifyCertificate() error {
 		return errors.New("the client sent no certificate")
 	}
 	if a.access.ClientCAs == nil { // with nil roots, x509 would trust the system's authorities
-		return errors.New("no authority is configured")
+		return errors.New("neither client_tls_ca nor ssl_ca_file names an authority")
 	}
 	chain, between := a.Client.TLS.Certificates, x509.NewCertPool()
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{Roots: a.access.ClientCAs, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	if err == nil {
+		err = a.access.Revocation.Check(chain, time.Now())
+	}
 	if err == nil {
 		a.verified = chain[0]
 	}

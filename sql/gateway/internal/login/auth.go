@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -56,8 +56,8 @@ func (a *Login) Authenticate(ctx context.Context, refuses func() bool) error {
 // passRefusal tells the client why PostgreSQL has refused it. A node that is behind cannot know that a database does not exist. It leaves
 // out AuthenticationOk then, after which libpq would try no other host.
 func (a *Login) passRefusal(e *mtm.Error) error {
-	if e.Code == codeNoDatabase && a.Behind != nil {
-		if why := a.Behind(); why != nil {
+	if e.Code == codeNoDatabase {
+		if why := a.gate.Behind(); why != nil {
 			return a.refuseLogin(&mtm.Error{Code: mtm.CodeCannotConnect, Msg: why.Msg, Detail: "It does not have that database, but the cluster may.", Hint: why.Hint})
 		}
 	}

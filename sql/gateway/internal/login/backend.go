@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 
-	"mtm/internal/base/socket"
+	"mtm/internal/network/socket"
 )
 
 // connectBackend opens a client's connection to PostgreSQL, by TLS if that is configured or needed.
@@ -52,15 +52,18 @@ func (g *Gate) connectBackend(ctx context.Context, a *Login) (net.Conn, error) {
 // needsTLS reports whether PostgreSQL's pg_hba.conf refuses who on the unencrypted connection plain, but may admit who with TLS. If the file
 // cannot be read, needsTLS returns false, and the client gets PostgreSQL's own, more informative answer.
 func (g *Gate) needsTLS(ctx context.Context, who Identity, plain net.Conn) bool {
-	if g.Own == nil {
-		return false
-	}
-	without, err := g.backendRules(ctx, who, plain, false)
+	needed, _ := g.onlyWithTLS(ctx, who, localAddress(plain))
+	return needed
+}
+
+// onlyWithTLS reports whether pg_hba.conf refuses who from address without TLS, but may admit who with it.
+func (g *Gate) onlyWithTLS(ctx context.Context, who Identity, address string) (bool, error) {
+	without, err := g.backendRules(ctx, who, address, false)
 	if err != nil || mayAdmit(without) {
-		return false
+		return false, err
 	}
-	with, err := g.backendRules(ctx, who, plain, true)
-	return err == nil && mayAdmit(with)
+	with, err := g.backendRules(ctx, who, address, true)
+	return err == nil && mayAdmit(with), err
 }
 
 // mayAdmit reports whether a connection can be admitted, given the pg_hba.conf rules that may apply to it. Lines with errors are not in force.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/seqhead"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/contract/seqhead"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -32,13 +32,6 @@ const (
 var knownSettings = []string{
 	string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute), string(settingSequences),
 	string(settingTurns),
-}
-
-// ClusterDefaults are the cluster-wide values of settings, for sessions in which neither the server, the database, the role nor the client sets
-// them. An empty string means that the cluster has no default.
-type ClusterDefaults struct {
-	Route        string // the default of mtm.route: whether sessions run on the "local" node or on the "leader"
-	SequenceMode string // the default of mtm.sequence_mode: how the nodes share the values of a new sequence
 }
 
 // settings maps the names of settings to their values. A missing setting has PostgreSQL's built-in default.
@@ -70,8 +63,8 @@ const (
 // commit's PREPARE TRANSACTION would get its own entry in pg_stat_statements, and flood it (before PostgreSQL 17); and whether mtm must work around
 // the refusal to update published tables that have a virtual generated column and no key (from PostgreSQL 18).
 const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
-	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
-	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
+	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000,
+	current_setting('server_version_num')::int >= 180000`
 
 // These keys store, with a login's settings, which workarounds its session needs: against flooding pg_stat_statements with an entry for each PREPARE
 // TRANSACTION, and for updating tables with virtual generated columns. PostgreSQL has no such settings, so no client can set them.
@@ -84,24 +77,17 @@ const (
 // mtm.sequence_mode, it adds the value configured for the whole cluster, if any, to both the result and the startup packet st.
 func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
 	values := settings{}
-	if in.Own != nil {
-		err := in.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return g.readDefaults(ctx, in, conn, user, values) })
-		if err != nil {
-			return nil, err
-		}
+	if err := in.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return g.readDefaults(ctx, in, conn, user, values) }); err != nil {
+		return nil, err
 	}
 	maps.Copy(values, st.settings())
-	if g.Cluster != nil {
-		cluster := g.Cluster()
-		for name, value := range (settings{settingRoute: cluster.Route, settingSequences: cluster.SequenceMode}) {
-			if values[name] == "" && value != "" {
-				values[name], st.params = value, append(st.params, [2]string{string(name), value})
-			}
-		}
-		if g.Heads != nil && g.Heads() {
-			st.params = append(st.params, [2]string{string(settingHeads), "on"})
+	cluster := g.Cluster()
+	for name, value := range (settings{settingRoute: cluster.Route, settingSequences: cluster.SequenceMode}) {
+		if values[name] == "" && value != "" {
+			values[name], st.params = value, append(st.params, [2]string{string(name), value})
 		}
 	}
+	g.allowDeals(st, values)
 	return values, nil
 }
 
@@ -112,10 +98,8 @@ func (g *Gate) readDefaults(ctx context.Context, in *Place, conn *pgx.Conn, user
 	if err := conn.QueryRow(ctx, serverSQL).Scan(&loaded, &installed, &tracks, &virtual); err != nil {
 		return err
 	}
-	values[settingTracksGIDs], values[settingVirtual] = strconv.FormatBool(tracks), strconv.FormatBool(virtual)
-	if !installed {
-		in.Uninstalled()
-	}
+	values[settingTracksGIDs], values[settingVirtual] = strconv.FormatBool(installed && tracks), strconv.FormatBool(installed && virtual)
+	in.NoteSchema(ctx, conn, installed)
 	files := g.files.Load()
 	if files == nil || !loaded.Equal(files.loaded) {
 		files = &serverSettings{loaded: loaded, values: settings{}}
@@ -195,10 +179,11 @@ type Defaults struct {
 	Serializable bool // default_transaction_isolation is serializable
 	ChecksClient bool // client_connection_check_interval is not 0
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
-	// Virtual is set if the gateway must call mtm.allow_changes before writes, and that function is installed. Without the call, PostgreSQL 18
+	// Virtual is set if the gateway must call mtm.allow_changes before writes. Without the call, PostgreSQL 18
 	// refuses UPDATE and DELETE of a published table that has a virtual generated column and no key.
 	Virtual bool
 	Turns   string // the value of mtm.turns
+	Deals   bool   // all nodes took deals of sequences at the login
 }
 
 // applyDefaults sets a.Defaults from the session's initial settings, and returns the startup packet for PostgreSQL.
@@ -207,7 +192,7 @@ func (a *Login) applyDefaults(st *startup) []byte {
 	a.Defaults = Defaults{
 		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: pgname.SameFolded(a.values[settingIsolation], "serializable"),
 		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true", Virtual: a.values[settingVirtual] == "true",
-		Turns: a.values[settingTurns],
+		Turns: a.values[settingTurns], Deals: a.values[settingHeads] == seqhead.Bounded,
 	}
 	if a.who.User == ownSchema {
 		path, set := a.values[settingSearchPath]

@@ -3,7 +3,7 @@ package login
 import (
 	"testing"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/wire"
 )
 

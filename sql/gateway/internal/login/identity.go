@@ -9,12 +9,12 @@ import (
 	"slices"
 	"sync"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/gateway/internal/wire"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/hba"
 )
 
@@ -93,21 +93,13 @@ func onlyTrust(rules []hbaRule) bool {
 
 // Trusts reports whether pg_hba.conf says trust for the login who on back, the gateway's connection to PostgreSQL.
 func (g *Gate) Trusts(ctx context.Context, who Identity, back net.Conn) (bool, error) {
-	if g.Own == nil {
-		_, tcp := back.LocalAddr().(*net.TCPAddr)
-		return tcp, nil
-	}
 	_, secure := back.(*tls.Conn)
-	rules, err := g.backendRules(ctx, who, back, secure)
+	rules, err := g.backendRules(ctx, who, localAddress(back), secure)
 	return onlyTrust(rules), err
 }
 
-// backendRules lists the rules of pg_hba.conf that may apply to the login who from the local address of back, with TLS if secure is set.
-func (g *Gate) backendRules(ctx context.Context, who Identity, back net.Conn, secure bool) (rules []hbaRule, err error) {
-	address := ""
-	if tcp, ok := back.LocalAddr().(*net.TCPAddr); ok {
-		address = tcp.IP.String()
-	}
+// backendRules lists the rules of pg_hba.conf that may apply to the login who from address (empty: the Unix socket), with TLS if secure is set.
+func (g *Gate) backendRules(ctx context.Context, who Identity, address string, secure bool) (rules []hbaRule, err error) {
 	err = g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		rows, _ := conn.Query(ctx, rulesSQL, who.User, who.Database, who.Physical, address, secure)
 		rules, err = pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Two limits bound a gateway's connections. Clients that never authenticate can use neither limit to keep out the clients of another address.

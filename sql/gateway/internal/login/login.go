@@ -1,6 +1,6 @@
 // Package login takes a client from its first byte to an open session in PostgreSQL.
 //
-// A Login is counted against the connection limits (limits.go), may come through a load balancer (proxy.go), may begin TLS, and is checked
+// A Login is counted against the connection limits (limits.go), may come through a load balancer (proxy.go), may begin TLS (secure.go), and is checked
 // against the gateway's rules (access.go) before PostgreSQL is contacted. It may be routed to the leader (route.go). Otherwise PostgreSQL
 // authenticates it (authrelay.go); only SCRAM is translated on the way (scram.go). A client is never admitted on the gateway's own identity
 // (identity.go).
@@ -13,11 +13,15 @@ import (
 	"crypto/x509"
 	"log/slog"
 	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/hba"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
@@ -26,33 +30,34 @@ import (
 
 // Gate holds the configuration and the state that all logins share. A field with the name of a gateway.Config field has the same meaning.
 type Gate struct {
-	Backend         string
-	Database        string
-	TLS, BackendTLS *tls.Config
-	TrustRemote     bool
-	StartupTimeout  time.Duration
-	Log             *slog.Logger
+	Backend     string
+	Database    string
+	BackendTLS  *tls.Config
+	TrustRemote bool
+	Access      func() hba.Access
+	Deals       func() bool
+	Log         *slog.Logger
 
-	Own         *own.Conn
-	Access      atomic.Pointer[func() hba.Access] // returns the access rules for each new connection
-	Stopping    func() bool                       // reports whether the node is shutting down
-	Hangs       func() bool                       // reports whether PostgreSQL answers no login; may be nil
-	Shed        func(sessions int) int            // ends about so many of mtmd's idle sessions, and returns how many at least; may be nil
-	Heads       func() bool                       // reports whether all nodes can leave the first values of a new sequence to one of them; may be nil
-	Uninstalled func()                            // is called when a login finds that the database has no schema mtm
-	Cluster     func() ClusterDefaults            // returns the cluster's default settings; may be nil
-	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
+	Place                                  // the main database
+	Stopping func() bool                   // reports whether the node is shutting down
+	Hangs    func() bool                   // reports whether PostgreSQL answers no login
+	Shed     func(sessions int) int        // ends about so many of mtmd's idle sessions, and returns how many at least
+	Cluster  func() api.ClusterDefaults    // returns the cluster's default settings
+	Cancel   func(key Key, forwarded bool) // handles a client's cancel request
+	// Behind returns the reason why this node is not online, and so may not yet have a database that the cluster replicates, or nil if it has them
+	// all.
+	Behind func() *mtm.Error
 
 	limits      limits
 	loginBudget loginBudget
 	files       atomic.Pointer[serverSettings]
 }
 
-// Place is what a login needs of a replicated database other than the main one: the gateway's own superuser connection to it (Own), and a function to
-// call if the database turns out to have no schema mtm (Uninstalled).
+// Place is what a login needs of a replicated database.
 type Place struct {
-	Own         *own.Conn
-	Uninstalled func()
+	Own *own.Conn // the gateway's own superuser connection to it
+	// NoteSchema is told, on that connection, whether the database has schema mtm.
+	NoteSchema func(ctx context.Context, conn *pgx.Conn, installed bool)
 }
 
 // Mode says whether the gateway replicates a session's writes, or only relays it: as an unreplicated database's, or as physical replication.
@@ -71,25 +76,24 @@ type Login struct {
 	Conn, Backend           net.Conn
 	FromClient, FromBackend *wire.Reader
 
-	Client    Client
+	Client    api.Client
 	Forwarded bool // another node's gateway relays the client to this one
 	Mode      Mode
 	Logical   bool // a logical replication connection; Mode says whether its database is replicated
 	// ClaimsAdmin is set if the client asks, by the application_name AdminName, to be served even while the node is not online. The session later
 	// checks that its role is a member of mtm_admin.
 	ClaimsAdmin bool
-	Defaults    Defaults
-	Settings    plan.Settings
-	Key         Key
+	// Inspects is set if the application_name is that of a command of mtmctl which examines or maintains each node, and so a quarantined one too.
+	Inspects bool
+	Defaults Defaults
+	Settings plan.Settings
+	Key      Key
 
 	// AtLeaderPort makes leader the client's default of mtm.route. The caller may set it before Admit.
 	AtLeaderPort bool
 	// Find returns the gateway's handle on the named database, or nil if the database is not replicated. It is asked only about databases other than
-	// the main one. The caller may set Find before Admit.
+	// the main one. The caller sets Find before Admit.
 	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
-	// Behind returns the reason why this node is not online, and so may not yet have a database that the cluster replicates, or nil if it has them
-	// all. The caller sets it together with Find.
-	Behind func() *mtm.Error
 
 	gate     *Gate
 	access   hba.Access
@@ -110,8 +114,8 @@ type Login struct {
 
 // Arrive begins the login of a new connection. relayed is nil unless another gateway relays conn. The caller closes the Login when the
 // connection ends.
-func (g *Gate) Arrive(conn net.Conn, relayed *Client) *Login {
-	a := &Login{gate: g, Conn: conn, access: g.currentAccess()}
+func (g *Gate) Arrive(conn net.Conn, relayed *api.Client) *Login {
+	a := &Login{gate: g, Conn: conn, access: g.Access()}
 	a.deadline = time.Now().Add(a.access.StartupTimeout)
 	if relayed != nil {
 		a.Client, a.Forwarded = *relayed, true
@@ -145,25 +149,26 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	a.who = Identity{User: ClipName(st.get("user")), Database: ClipName(cmp.Or(st.get("database"), st.get("user"))), Physical: plan.MeansOn(replication)}
 	a.Logical = pgname.SameFolded(replication, "database")
 	a.ClaimsAdmin = st.get("application_name") == AdminName && !a.Logical
+	a.Inspects = slices.Contains(inspectorNames, st.get("application_name")) && !a.Logical
 	switch {
 	case g.Stopping():
 		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the database system is shutting down"}
 	case a.who.Physical:
 		a.Mode = Physical
-	case g.Database == "" || ClipName(g.Database) == a.who.Database:
+	case ClipName(g.Database) == a.who.Database:
 		a.Mode = Replicated
 	}
 	if e := g.checkRules(ctx, a); e != nil {
 		return e
 	}
-	if g.Hangs != nil && g.Hangs() { // a client that knows several nodes then tries the next
+	if g.Hangs() { // a client that knows several nodes then tries the next
 		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL on this node answers no login", Hint: "Connect to another node, and see mtmctl status."}
 	}
 	if a.ticket.takeSlot(a.access.MaxClients, a.ClaimsAdmin) == noSlot {
 		return errTooManyClients
 	}
-	place := &Place{Own: g.Own, Uninstalled: g.Uninstalled}
-	if a.Mode == OtherDatabase && a.Find != nil {
+	place := &g.Place
+	if a.Mode == OtherDatabase {
 		limited, cancel := context.WithDeadline(ctx, a.deadline)
 		defer cancel()
 		var e *mtm.Error
@@ -175,6 +180,9 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	}
 	if a.Backend, err = g.connectBackend(ctx, a); err != nil {
 		return errNoBackend(err)
+	}
+	if e := a.checkEncryption(ctx); e != nil {
+		return e
 	}
 	a.FromClient, a.FromBackend, a.unasked = wire.NewReader(a.Conn), wire.NewReader(a.Backend), a.unaskedRefusal(ctx, a.who)
 	if e := a.refusalBeforeStartup(ctx, st); e != nil {

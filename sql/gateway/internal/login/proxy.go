@@ -9,7 +9,7 @@ import (
 
 	"github.com/pires/go-proxyproto"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // proxyBuffer is a buffer size, in bytes, that fits the longest header of version 1 of the PROXY protocol.

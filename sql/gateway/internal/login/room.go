@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/gateway/internal/own"
 )
 
@@ -82,7 +82,7 @@ func (g *Gate) checkRoom(a *Login) *mtm.Error {
 	if err != nil {
 		return nil
 	}
-	if r.limit-r.used < r.kept() && g.Shed != nil {
+	if r.limit-r.used < r.kept() {
 		r.used -= g.Shed(r.kept() - (r.limit - r.used))
 	}
 	return r.refusal(a.ClaimsAdmin)

@@ -5,8 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -54,7 +55,7 @@ func (a *Login) untrustedForward() *mtm.Error {
 
 // HandOver ends the login on this node, so that the client can be relayed to the leader, the node elected to run all sessions with mtm.route =
 // leader. It returns what the leader needs: the client's startup packet, and a description of the client.
-func (a *Login) HandOver() (packet []byte, about Client) {
+func (a *Login) HandOver() (packet []byte, about api.Client) {
 	about = a.Client
 	about.Method, about.Trusted = a.method(), a.unasked() == nil
 	// The client is about to be relayed to the leader, the node that runs all sessions with mtm.route = leader, which will authenticate it. From now

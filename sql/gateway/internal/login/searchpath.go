@@ -3,7 +3,7 @@ package login
 import (
 	"strings"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 )
 
 // For a role named mtm, "$user" in search_path is mtm's schema, whose tables (node, version, blocks) would hide the user's own. The gateway therefore

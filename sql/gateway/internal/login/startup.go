@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/gateway/internal/wire"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // The codes in the place of a protocol version (PostgreSQL manual, "Message Formats").
@@ -28,6 +28,9 @@ const (
 
 // AdminName is the application_name of an operator, and its role.
 const AdminName = "mtm_admin"
+
+// inspectorNames are the values of application_name for Login.Inspects. mtmctl repair uses that of verify.
+var inspectorNames = []string{"mtmctl verify", "mtmctl maintain"}
 
 // Sizes, in bytes.
 const (

@@ -3,11 +3,10 @@ package own
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
-	"mtm/internal/base/pgpool"
+	"mtm/internal/pg/pgpool"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -29,22 +28,13 @@ type Conn struct{ kept *pgpool.Kept }
 const setup = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; " +
 	"SET jit = off; SET standard_conforming_strings = on; SET client_encoding = SQL_ASCII"
 
-// New returns a Conn that calls connect on demand, or nil if connect is nil.
+// New returns a Conn that calls connect on demand.
 func New(connect func(context.Context) (*pgx.Conn, error)) *Conn {
-	if connect == nil {
-		return nil
-	}
 	return &Conn{pgpool.Keep(connect, setup, idleLimit)}
 }
 
-// ErrNone is the error of using a nil Conn.
-var ErrNone = errors.New("the gateway has no connection of its own to PostgreSQL")
-
 // Use runs f with the connection. f runs a second time if the connection turns out to be broken, so it must only read.
 func (o *Conn) Use(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
-	if o == nil {
-		return ErrNone
-	}
 	ctx, cancel := context.WithTimeout(ctx, useLimit)
 	defer cancel()
 	return o.kept.Use(ctx, func(conn *pgx.Conn) error { return f(ctx, conn) })
@@ -85,9 +75,6 @@ func (o *Conn) Holds(query string) (bool, error) {
 // Lock takes the advisory lock key, which must be free, unless ctx has ended. The lock lasts until unlock is called, or until the connection
 // breaks. unlock may be called more than once.
 func (o *Conn) Lock(ctx context.Context, key int64) (unlock func(), err error) {
-	if o == nil {
-		return nil, ErrNone
-	}
 	var holder *pgx.Conn
 	unpin := o.kept.Pin()
 	// The query must not be cancelled with ctx, because that would end the connection and release the advisory locks that it holds for other clients'
@@ -125,8 +112,4 @@ func (o *Conn) unlock(holder *pgx.Conn, key int64) {
 }
 
 // Close ends the connection, if there is one; the next use opens another.
-func (o *Conn) Close() {
-	if o != nil {
-		o.kept.Close()
-	}
-}
+func (o *Conn) Close() { o.kept.Close() }

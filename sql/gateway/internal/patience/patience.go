@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 )
 

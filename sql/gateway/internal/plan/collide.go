@@ -5,7 +5,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// MayCollide reports whether st may change or lock a row, or insert a key, that a transaction on another node needs too. Such a statement waits
+// MayCollide reports whether st may change or lock a row, insert a key, or draw a value, that another node needs too. Such a statement waits
 // for its node's turn. A wrong false costs a serialization failure, and a wrong true a wait, so what is unknown may collide, unless it only reads.
 func (s *State) MayCollide(st Statement) bool {
 	switch {
@@ -19,6 +19,8 @@ func (s *State) MayCollide(st Statement) bool {
 		return false
 	case st.Has(statement.Lasting): // FETCH and MOVE run their cursor's query
 		return s.Block.ran.cursorCollides
+	case s.drawsShared(st):
+		return true
 	}
 	risk, ownCode := s.riskOf(st), false
 	for _, kept := range []*keptCode{&s.private.stored, &s.Block.defined} {

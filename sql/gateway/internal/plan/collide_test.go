@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm"
-	"mtm/internal/base/testpg"
+	"mtm/internal/mtm"
+	"mtm/internal/testutil/testpg"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"

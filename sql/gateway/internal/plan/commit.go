@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/note"
+	"mtm/internal/contract/note"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
@@ -173,22 +173,9 @@ var (
 		`OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid = l.relation AND NOT t.tgisinternal `+
 		`JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid WHERE l.pid = pg_catalog.pg_backend_pid() AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END`)).Flagged(Pinned)
 
-	// BeforeHolding readies a transaction that cannot be prepared, and so stays open while the other nodes prepare it. The steps run its deferred
-	// triggers and disable its timeouts. The last step returns a non-empty value if there are cursors WITH HOLD, and gives their queries a
-	// lock_timeout: the node's other commits wait for this COMMIT while they hold locks, a deadlock that PostgreSQL cannot detect.
-	BeforeHolding = []Step{
-		Immediate, Declare("fire_deferred", "SELECT mtm.fire_deferred()"),
-		Declare("patient", Qualify(`SELECT pg_catalog.count(pg_catalog.set_config(name, CASE WHEN name = 'synchronous_commit' THEN 'local' ELSE '0' END, true)) `+
-			`FROM pg_catalog.pg_settings WHERE name = ANY ('{statement_timeout,lock_timeout,idle_in_transaction_session_timeout,transaction_timeout}'::pg_catalog.text[]) `+
-			`AND setting <> '0' OR name = 'synchronous_commit' AND setting = 'off'`)),
-		Declare("cursor_limit", "SELECT CASE WHEN "+holdsCursor+
-			" THEN pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('deadlock_timeout'), true) ELSE '' END"),
-	}
-
 	writes = Declare("locks", "SELECT "+wroteSQL)
 	// wroteAny is writes for a transaction that probably has only read. It calls any write "else", for which the commit then asks LastWrites.
-	wroteAny      = Declare("wrote_any", "SELECT CASE WHEN "+mayHaveWritten+" THEN 'else' ELSE 'nothing' END")
-	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
+	wroteAny = Declare("wrote_any", "SELECT CASE WHEN "+mayHaveWritten+" THEN 'else' ELSE 'nothing' END")
 	// writesDrawn asks what the transaction has written, to decide whether it must commit on all nodes. A change of a sequence that the other nodes
 	// must follow, such as a setval(), counts as a write to a table.
 	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN "+Drawn(4, "'asking'", "false")+" IS NULL THEN "+wroteSQL+
@@ -211,9 +198,6 @@ var (
 		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
 		`ELSE (SELECT pg_catalog.string_agg(pg_catalog.concat(CASE WHEN l.mode = ANY ('{AccessShareLock,RowShareLock}'::pg_catalog.text[]) THEN 'u' ELSE 'w' END, `+
 		`l.relation), ' ') FROM `+ownLocks+` AND l.locktype = 'relation') END`)).Flagged(Pinned)
-
-	hold = Declare("hold", Qualify(`SELECT pg_catalog.pg_current_xact_id(), pg_catalog.pg_logical_emit_message(true, '`+mtm.OpenPrefix+`', pg_catalog.rpad(`+
-		`$token::pg_catalog.text || ' ' || $1::pg_catalog.text || ' ' || pg_catalog.pg_current_xact_id()::pg_catalog.text, `+strconv.Itoa(mtm.OpenPad)+`))`))
 )
 
 // Writes returns the query that asks PostgreSQL what the open transaction has written. The query's result is a Wrote.
@@ -228,15 +212,9 @@ func (s *State) Writes() Step {
 // LastWrites returns statements that run the deferred triggers, and then report what the transaction has written (a Wrote). If it may have written
 // system catalogs, the result also has a blank and the transaction's ID, so that the caller can have those writes checked for changes that would not
 // be replicated. Logical decoding never sees a transaction that commits on this node alone, and so cannot refuse them itself.
-func (s *State) LastWrites(check catalog.Check) []Step {
+func (s *State) LastWrites() []Step {
 	r := s.Reach()
 	steps := s.NoteSequences(r.runDeferred())
-	switch check {
-	case catalog.CheckNone:
-		return append(steps, writes.With(r.written()...))
-	case catalog.CheckAll:
-		return append(steps, writesChecked.With(r.written()...))
-	}
 	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
 
@@ -296,13 +274,6 @@ func Prepare(gid mtm.GID) Step {
 	return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | Commits | UsersCode)
 }
 
-// Hold returns the steps that replace PREPARE TRANSACTION where PostgreSQL would refuse it. They emit a logical message that has the still open
-// transaction decoded at once, and return its ID. mtm.allow_streaming() first inserts a row: if a client's upsert failed halfway under a savepoint,
-// PostgreSQL streams nothing of the transaction until its next insert.
-func Hold(gid mtm.GID) []Step {
-	return []Step{Once("SELECT mtm.allow_streaming()"), hold.With(gid.String()), Seal}
-}
-
 // Chain returns the BEGIN that starts the next transaction of an AND CHAIN, with the given isolation level and modes.
 func Chain(characteristics string) Step { return Once("BEGIN READ WRITE" + characteristics) }
 
@@ -312,8 +283,10 @@ type Closing struct {
 	State    *State
 	GID      mtm.GID
 	TwoPhase bool
-	Check    catalog.Check
 	Reach    *Reach
+	// Outdated is true if schema mtm is not current, so that no statement may call its functions. The transaction then only ends a client's
+	// prepared one, for which the schema's upgrade may be waiting.
+	Outdated bool
 
 	// Before has the statements that run first when a transaction is about to be prepared. They precede the gateway's pg_logical_emit_message(),
 	// which ensures that logical decoding sees the transaction even if it changed no row.
@@ -330,16 +303,16 @@ type Closing struct {
 	Prepared func(answer string) *mtm.Error
 }
 
-// Closing appends to steps the statements that run just before PREPARE TRANSACTION, including those of each feature. The caller must have set c.GID
-// and c.TwoPhase. held is true if the transaction is held open instead of prepared.
-func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held bool) []Step {
-	c.State, c.Check, c.Reach, c.Before, c.After = &pl.State, check, pl.Reach(), steps, nil
+// Closing appends to steps the statements that run just before PREPARE TRANSACTION, including those of each feature. The caller must have set c.GID,
+// c.TwoPhase and c.Outdated. held is true if the transaction is held open instead of prepared.
+func (pl *Planner) Closing(steps []Step, c *Closing, held bool) []Step {
+	c.State, c.Reach, c.Before, c.After = &pl.State, pl.Reach(), steps, nil
 	// Call mtm.check_commit() too if the transaction may have written catalog rows that are rightly local: for temporary objects, if it cannot be
 	// prepared, or for a database's settings, after ALTER, DO or CALL. The function marks these rows in the WAL, so that they are not refused as
-	// unreplicated changes. It also sends the mark of a CLUSTER in nested code. An older version of schema mtm needs the call at every commit.
+	// unreplicated changes. It also sends the mark of a CLUSTER in nested code.
 	nested := graph.Facts{Direct: pl.Block.Effects, Fired: pl.Block.fired, Commands: pl.Block.Commands}
 	suspect := held || pl.Block.saw(tagAlters) || nested.Runs(statement.Unlisted)
-	if c.Emit, c.Checks = emit, check == catalog.CheckAll || check == catalog.CheckSuspect && suspect; c.Checks {
+	if c.Emit, c.Checks = emit, suspect && !c.Outdated; c.Checks {
 		c.Emit = emitChecked
 	}
 	for _, f := range pl.Features {
@@ -356,10 +329,9 @@ func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held b
 func (b *Block) Suspects() []string { return b.called }
 
 // Refused records that PREPARE TRANSACTION failed with e (0A000), and returns the likely causes, so that similar transactions commit unprepared.
-// suspects are the functions that the block called. level is the last query result before PREPARE, which shows whether it was serializable. catalogs
-// is true if the gateway reads the catalog, and so can find the triggers that notify.
-func (s *State) Refused(e *mtm.Error, suspects []string, level string, catalogs bool) (l catalog.Lessons) {
-	l.Wary = catalogs && strings.Contains(e.Msg, "NOTIFY")
+// suspects are the functions that the block called. level is the last query result before PREPARE, which shows whether it was serializable.
+func (s *State) Refused(e *mtm.Error, suspects []string, level string) (l catalog.Lessons) {
+	l.Wary = strings.Contains(e.Msg, "NOTIFY")
 	if l.Wary && (level == "serializable" || strings.HasPrefix(level, AccessPrefix)) {
 		// Do not look for the trigger whose NOTIFY made PREPARE TRANSACTION fail. Knowing it would let a retry commit unprepared, but a serializable
 		// transaction cannot do that.

@@ -25,7 +25,7 @@ const asked = statement.LocksTable | statement.TransactionLock | statement.Write
 // remember adds one statement's side effects, and the functions and tables that it names, to kept, which summarizes many statements, such as all
 // those of a transaction. If a list of names would exceed maxCalls, kept is marked as able to do anything (statement.Obscure).
 func remember(kept *statement.Code, code statement.Code) {
-	kept.Effects, kept.Commands = kept.Effects|code.Effects, kept.Commands|code.Commands
+	kept.Effects, kept.Commands, kept.Flags = kept.Effects|code.Effects, kept.Commands|code.Commands, kept.Flags|code.Flags
 	add := func(to *[]string, names []string) {
 		for _, name := range names {
 			if at, found := slices.BinarySearch(*to, name); !found && len(*to) < maxCalls {
@@ -44,7 +44,7 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Changed, code.Changed)
 	add(&kept.Queried, code.Queried)
 	add(&kept.Scanned, code.Scanned)
-	if !kept.Notes.Add(code.Notes, maxCalls) {
+	if !kept.AddEntries(&code, maxCalls) {
 		kept.Effects |= statement.Obscure
 	}
 }
@@ -157,6 +157,7 @@ func (s *State) noteEffects(st Statement) {
 	s.noteCursor(st)
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
+		s.uses |= graph.Own(&st.Body).Session & graph.EmptiesAtCommit
 		if st.Kind != statement.Session {
 			// Remember the code that the statement defines, so that its side effects count if this transaction runs it before it is committed. SQL's
 			// PREPARE is skipped, because Planner.Read has already recorded its query.
@@ -221,9 +222,9 @@ func (s *State) IsTemporary(st *statement.Statement) bool {
 	return s.Temporary || st.Has(statement.Temporary) && st.Kind != statement.Session || s.factsOf(st).Direct&statement.MakesTemporary != 0
 }
 
-// unpreparable reports whether PREPARE TRANSACTION may fail for a transaction of this session that has the effects e.
+// unpreparable reports whether PREPARE TRANSACTION may fail, or must be avoided, for a transaction of this session that has the effects e.
 func (s *State) unpreparable(e statement.Effects) bool {
-	return e&statement.Unpreparable != 0 || e&statement.Undoes != 0 && s.Temporary ||
+	return e&statement.Unpreparable != 0 || e&statement.Undoes != 0 && s.Temporary || s.TracksOrigin() ||
 		e&statement.TransactionLock != 0 && (s.SessionLocks || e&statement.SessionLock != 0)
 }
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"mtm/internal/base/pgname"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/statement"
 )
 

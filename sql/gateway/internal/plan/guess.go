@@ -6,7 +6,7 @@ import (
 )
 
 // The gateway *guesses* that a block has only read if its code shows nothing else. It then sends the check of that guess together with the COMMIT.
-// Safety rests on the check alone, which fails unless State.Writes would answer WroteNothing (docs/design.md).
+// Safety rests on the check alone, which fails unless State.Writes would answer WroteNothing (docs/contributing/design.md).
 
 // CodeWrongGuess is the SQLSTATE with which CommitGuessed fails if the guess was wrong.
 const CodeWrongGuess = "22P02"
@@ -25,7 +25,7 @@ var (
 // What the code of a block may do that is guessed to have only read.
 const (
 	effectsOfReads  = statement.Sets | statement.Undoes
-	commandsOfReads = setsPath
+	commandsOfReads = statement.SetsPath
 )
 
 // Guesses reports whether the client's block, whose Mode is Unknown, is to end by CommitGuessed.

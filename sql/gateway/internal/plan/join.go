@@ -14,8 +14,8 @@ import (
 const maxJoined = 500
 
 // AreLight returns "t" if consecutive ENABLE and DISABLE TRIGGER statements may be replicated together instead of one by one. Their text must be all
-// that other nodes need, so there must be no temporary schema and no enabled user event trigger. Schema mtm must have mtm.begin_light.
-var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 AND pg_catalog.to_regproc('mtm.begin_light') IS NOT NULL "+
+// that other nodes need, so there must be no temporary schema and no enabled user event trigger.
+var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 "+
 	"AND NOT ("+catalog.EventTriggersSQL+")").Flagged(Pinned)
 
 // Joinable returns how many leading statements of one Query only enable or disable triggers, and so can be locked and replicated as one statement.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/statement"
 )
 
@@ -17,11 +17,9 @@ type Sending uint8
 
 // The policies for checking transactions for changes to large objects, which logical decoding does not replicate by itself.
 const (
-	// SendsNone checks no transaction for changes to large objects, because this gateway has no means to replicate them.
-	SendsNone Sending = iota
 	// ChecksLikely looks for changes to large objects, in order to replicate them, only in transactions whose statements or functions may have made
 	// any.
-	ChecksLikely
+	ChecksLikely Sending = iota
 	// ChecksAll looks for changes to large objects at every commit. It applies once this node has had to refuse a transaction whose changes to them
 	// went unnoticed until it was too late to replicate them.
 	ChecksAll
@@ -53,7 +51,7 @@ func (s *State) LargeWriter() []Step { return append(s.Reach().runDeferred(), la
 // always, or only if likely. shown is true if an earlier query saw signs of writes to catalogs such as pg_largeobject.
 func (s *State) ChecksLarge(shown bool) bool {
 	likely := shown || s.Block.Effects&statement.WritesLarge != 0
-	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely
+	return s.Node.LargeObjects == ChecksAll || likely
 }
 
 // largeFunctions are the OIDs of PostgreSQL's functions that drivers call for large objects.

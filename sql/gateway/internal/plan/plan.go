@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
@@ -76,6 +76,8 @@ type Plan struct {
 
 	// Thrifty is true if the statement must not be cancelled and repeated merely because it is slow: its sequence is expected to leave no gap.
 	Thrifty bool
+	// InOrder is true if Before depends on what the earlier statements of the request have done, and so must not run ahead of them.
+	InOrder bool
 
 	Action  Action
 	Refusal *mtm.Error
@@ -156,7 +158,7 @@ func (p *Plan) Replace(tag string, job Job) { p.Action, p.Tag, p.Instead = Repla
 
 // Admits reports whether the statement must be refused on a node that may lack commits of the cluster, as when it is cut off or catching up.
 func (st Statement) Admits() bool {
-	return st.ReadsOrWrites() || st.Kind == statement.PrepareTx || st.Kind == statement.FinishPrepared
+	return st.ReadsOrWrites() || st.Has(statement.Notifies) || st.Kind == statement.PrepareTx || st.Kind == statement.FinishPrepared
 }
 
 // Controls reports whether st is a transaction control statement, including savepoints and two-phase commit.

@@ -40,7 +40,7 @@ func TestTranscripts(t *testing.T) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) (out string) {
 			for text := range strings.SplitSeq(d.Input, "\n") {
 				pl := &plan.Planner{
-					State: plan.State{Status: plan.Idle, Node: plan.Node{Catalog: catalog.NewCache(nil, nil, nil, nil).Known()}},
+					State: plan.State{Status: plan.Idle, Node: plan.Node{Catalog: catalog.Empty()}},
 					Features: []plan.Feature{
 						&advisory.Feature{}, &tablelock.Feature{}, &serial.Feature{}, ddl.Feature{}, feature.Hide{}, feature.TwoPhase{},
 						index.Feature{}, index.Reindexing{}, &feature.Statistics{}, &feature.Listen{}, feature.Bootstrap{},

@@ -4,14 +4,13 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
-// Unguard turns the read-only default off, from which each transaction of a procedure takes its mode. It returns no row, and does nothing, unless
-// schema mtm lets procedures commit.
-var Unguard = Once("SELECT pg_catalog.set_config('" + Guard + "', 'off', false) WHERE pg_catalog.to_regproc('mtm.run_at_bind') IS NOT NULL")
+// Unguard turns the read-only default off, from which each transaction of a procedure takes its mode.
+var Unguard = Once("SELECT pg_catalog.set_config('" + Guard + "', 'off', false)")
 
 // IsQuery reports whether s returns rows.
 func (s Step) IsQuery() bool {

@@ -5,10 +5,9 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -20,8 +19,6 @@ import (
 // maxSnapshots is the most versions of the cached catalog that are kept for one transaction, to predict which relations it may have used. If
 // concurrent DDL changes the catalog more often, the commit finds those relations in pg_locks instead.
 const maxSnapshots = 8
-
-const setsPath = statement.Commands(command.SetsPath)
 
 // ran records the code that a transaction block has run, so that its commit can tell which tables it may have written without reading pg_locks.
 type ran struct {
@@ -74,7 +71,7 @@ func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 // effects, make those unpredictable, the commit reads pg_locks instead.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
-	sets := st.Body.Commands&setsPath != 0 || st.Kind == statement.Savepoint && st.Body.Effects&statement.Undoes != 0 && s.Block.saw(tagSet) // a rollback may undo a SET
+	sets := st.Body.Commands&statement.SetsPath != 0 || st.Kind == statement.Savepoint && st.Body.Effects&statement.Undoes != 0 && s.Block.saw(tagSet) // a rollback may undo a SET
 	r.movedPath = r.movedPath || sets && r.queries
 	switch {
 	case st.Controls(), st.Kind == statement.Session && st.Body.Commands&statement.Unlisted == 0:
@@ -234,7 +231,7 @@ func (s *State) Reach() *Reach {
 }
 
 func (r *Reach) keepsPath() bool {
-	return !r.ran.movedPath && !r.Runs(setsPath|statement.SetsUnnamed) && r.All()&statement.Sets == 0
+	return !r.ran.movedPath && !r.Runs(statement.SetsPath|statement.SetsUnnamed) && r.All()&statement.Sets == 0
 }
 
 func (s *State) reachOf(r ran) *Reach {

@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
@@ -41,6 +42,12 @@ var ErrUnreadable = &mtm.Error{
 	Code: mtm.CodeNotSupported, Msg: "transaction control in a query that the gateway cannot parse", Hint: "Send it by itself, without comments.",
 }
 
+// ErrReadOtherwise refuses a statement that would mean something else than when its query string arrived.
+var ErrReadOtherwise = &mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "this query string has changed how the rest of it is read",
+	Hint: "Set client_encoding and standard_conforming_strings in a query string of their own.",
+}
+
 // Refused returns a placeholder statement that the session answers with the error e.
 func Refused(e *mtm.Error) Statement {
 	return Statement{Statement: &statement.Statement{Kind: statement.Refused, Code: e.Code, Why: e.Msg, Hint: e.Hint}}
@@ -62,7 +69,7 @@ func (pl *Planner) Read(stmts []Statement, text string, split Splitter) (_ []Sta
 			return append(stmts, unread(text)), false
 		}
 		if found, ok = pl.split(bare, split); !ok || bare == "" {
-			return append(stmts, Unreadable), false
+			return append(stmts, Statement{Statement: Unreadable.Statement, Source: text}), false
 		}
 		text = bare
 	}
@@ -116,6 +123,9 @@ func (s *State) Patches(st Statement) []statement.Patch {
 		// The user has a function named setval, which a call without a schema may mean. So do not rewrite such calls to mtm.setval().
 		hide = slices.DeleteFunc(slices.Clone(hide), statement.Patch.AssumesSetval)
 	}
+	if slices.ContainsFunc(hide, s.mayMistakeView) {
+		hide = slices.DeleteFunc(slices.Clone(hide), s.mayMistakeView)
+	}
 	switch {
 	case st.Writable:
 		return []statement.Patch{{At: st.End, Text: " READ WRITE"}}
@@ -125,6 +135,13 @@ func (s *State) Patches(st Statement) []statement.Patch {
 	all := slices.Concat(hide, st.Locking)
 	slices.SortStableFunc(all, func(a, b statement.Patch) int { return cmp.Or(a.At-b.At, a.Len-b.Len) }) // an insertion precedes a replacement
 	return all
+}
+
+// mayMistakeView reports whether p takes a name for a view of information_schema, although a relation of the user's may have that name.
+func (s *State) mayMistakeView(p statement.Patch) bool {
+	name := p.AssumesView()
+	return name != "" && (s.Temporary || s.Block.DDL || s.Node.Catalog.Outdated() ||
+		len(s.Node.Catalog.From(graph.Node{Kind: graph.Use, Name: name})) > 0)
 }
 
 // Replicated returns the text of st as it is sent to the other nodes.

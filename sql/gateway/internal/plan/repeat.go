@@ -3,9 +3,8 @@ package plan
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
-	"mtm/sql/internal/command"
 	"mtm/sql/statement"
 )
 
@@ -62,15 +61,15 @@ func (s *State) leavesNoTrace(facts graph.Facts, plans []Plan) bool {
 		(!uses(graph.ReadsValue) || s.keepsValues(facts, plans)) &&
 		(!uses(graph.SetsValue) || s.setsAlike(facts, plans)) &&
 		(!uses(graph.MovesDescriptor) || !s.Block.descriptors) &&
-		(!uses(graph.Random) || !s.seeded && !uses(graph.Seeds)) &&
+		(!uses(graph.Random) || (s.uses|facts.Session)&graph.Seeds == 0) &&
 		(!facts.May(sessionLocks) || len(plans) == 1 && plans[0].Restore != nil)
 }
 
 // draws is what statements do with sequences.
 type draws struct {
-	from   []uint32        // the sequences from which they may draw
-	values []command.Value // the values that they may take over from earlier statements
-	listed bool            // both lists are complete
+	from   []uint32          // the sequences from which they may draw
+	values []statement.Value // the values that they may take over from earlier statements
+	listed bool              // both lists are complete
 }
 
 func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
@@ -87,11 +86,11 @@ func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
 	together := len(plans) > 1 && plans[0].Source != "" && !slices.ContainsFunc(plans[1:], func(p Plan) bool { return p.Source != plans[0].Source || p.Start == plans[0].Start })
 	if together {
 		whole := statement.ReadRoutine("sql", plans[0].Source)
-		d.values, together = whole.Notes.Values, whole.Effects&statement.Obscure == 0
+		d.values, together = whole.Values, whole.Effects&statement.Obscure == 0
 	}
 	add := func(code *statement.Code, read bool) {
 		if !read {
-			d.values = append(d.values, code.Notes.Values...)
+			d.values = append(d.values, code.Values...)
 		}
 		graph.Roots(code, func(n graph.Node, _ bool) { note(n, useOf(n, code)) })
 	}
@@ -120,7 +119,7 @@ func (s *State) keepsValues(facts graph.Facts, plans []Plan) bool {
 		return true
 	}
 	d := s.drawsOf(facts, plans)
-	return d.listed && !slices.ContainsFunc(d.values, func(value command.Value) bool { return s.Node.Catalog.MayCarry(value, d.from) })
+	return d.listed && !slices.ContainsFunc(d.values, func(value statement.Value) bool { return s.Node.Catalog.MayCarry(value, d.from) })
 }
 
 // MayDraw reports whether the statement may change the session's sequence values.
@@ -150,6 +149,6 @@ func (s *State) setsAlike(facts graph.Facts, plans []Plan) bool {
 
 // noteSession records what code with the given facts leaves in the session for later statements.
 func (s *State) noteSession(facts graph.Facts) {
-	s.seeded = s.seeded || facts.Session&graph.Seeds != 0
+	s.uses, s.Block.uses = s.uses|facts.Session, s.Block.uses|facts.Session
 	s.Block.descriptors = s.Block.descriptors || facts.Session&graph.OpensDescriptor != 0 || facts.May(0)
 }

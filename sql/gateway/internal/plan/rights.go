@@ -1,6 +1,6 @@
 package plan
 
-import "mtm"
+import "mtm/internal/mtm"
 
 // PostgreSQL quotes a row in the DETAIL of a constraint's error only for a role that may read the row. Another node applies rows as the table's
 // owner, so the gateway repeats that check for the client.

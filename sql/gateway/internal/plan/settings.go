@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/statement"
 )
 

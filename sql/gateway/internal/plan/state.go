@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
@@ -51,7 +52,7 @@ type State struct {
 	// hidesPrepared is true if a function may have run a PREPARE that the gateway did not see. After an EXECUTE, a commit must then find the tables
 	// used in pg_locks.
 	hidesPrepared bool
-	seeded        bool // the session may have set the seed of random()
+	uses          graph.Session // how the session's code may have used its state
 }
 
 // Node is the information from outside the session that planning needs: the cached catalog and the state of the local node.
@@ -95,6 +96,7 @@ type Block struct {
 	fired        statement.Effects
 	firstCatalog *catalog.Snapshot // the cached catalog at the block's first read or write, to detect DDL committed since
 	ran          ran
+	uses         graph.Session
 	descriptors  bool // the block may have opened a descriptor of a large object
 
 	sets []string // the settings that the block may have changed, to be restored if it is aborted after PREPARE

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/anybytes"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/internal/text/anybytes"
 	"mtm/sql/gateway/internal/catalog"
 )
 

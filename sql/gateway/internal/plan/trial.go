@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Trial controls a statement that may have to run several times, such as SELECT FOR UPDATE. The session withholds each run's response, and undoes

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/statement"
 )
 
@@ -101,7 +101,7 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 		// in vain.
 		return true
 	case p.State.Status == Idle:
-		return n > 1 && (p.Kind == statement.Read && p.Locks != nil ||
+		return n > 1 && (p.InOrder || p.Kind == statement.Read && p.Locks != nil ||
 			form == Batch && p.Flags&(statement.Unguarded|statement.Everywhere|statement.ShowsReadOnly) != 0)
 	}
 	return len(p.Before) > 0 || len(p.After) > 0

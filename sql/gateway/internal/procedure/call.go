@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"sync"
 
-	"mtm/internal/base/channel"
+	"mtm/sql/channel"
 	"mtm/sql/gateway/internal/own"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"

@@ -1,4 +1,4 @@
-// Package procedure lets procedures and DO blocks commit. docs/design-sql.md has the design.
+// Package procedure lets procedures and DO blocks commit. docs/contributing/design-sql.md has the design.
 //
 // A copy is a procedure in schema mtm that has an original's parameters and source, with hooks around each COMMIT. PostgreSQL lets code commit
 // only if a static CALL or DO in PL/pgSQL has led to it. In a copy, each of those leads to another copy, or is put into a subtransaction, in which

@@ -3,7 +3,7 @@ package procedure
 import (
 	"strings"
 
-	"mtm/internal/base/anybytes"
+	"mtm/internal/text/anybytes"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -39,9 +39,10 @@ type Event string
 
 // The events.
 const (
-	Commits   Event = "commit"    // a COMMIT has run all triggers, and waits
-	Ran       Event = "ran"       // the steps of an order have run
-	Committed Event = "committed" // a COMMIT is complete on this node
+	Commits    Event = "commit"    // a COMMIT has run all triggers, and waits
+	RanCursors Event = "cursors"   // the same, for the COMMIT of a block (plan.RunCursors)
+	Ran        Event = "ran"       // the steps of an order have run
+	Committed  Event = "committed" // a COMMIT is complete on this node
 )
 
 // Report is a hook's message.

@@ -7,7 +7,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 	"mtm/sql/statement"
 )
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 
-	"mtm/internal/base/contain"
+	"mtm/internal/process/contain"
 	"mtm/sql/gateway/internal/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"context"
 	"regexp"
 
-	"mtm"
-	"mtm/sql/gateway/internal/feature/database"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
@@ -20,13 +20,15 @@ import (
 // database.
 type Protected struct {
 	Home string
+	// InCluster reports whether the node belongs to a cluster. Until then a session may change roles.
+	InCluster func() bool
 	// Others lists the replicated databases besides the main one, or returns an error that refuses the client's statement text. It is called for
-	// statements that may be about a database, and may be nil.
+	// statements that may be about a database.
 	Others func(text string) (names []string, refusal *mtm.Error)
 
 	// Restore lets the cluster execute a statement of a dump that is being restored, such as CREATE DATABASE. taken is false if the statement should
-	// just run on this node. Restore may be nil.
-	Restore func(context.Context, database.Command) (taken bool, _ *mtm.Error)
+	// just run on this node.
+	Restore func(context.Context, api.DatabaseCommand) (taken bool, _ *mtm.Error)
 }
 
 // errKeepDatabase is the error for a statement that would drop, rename or close the replicated database name.
@@ -46,7 +48,7 @@ func raising(e *mtm.Error) string {
 
 // passText copies a client's Query or Parse of size bytes to dst, which leads to PostgreSQL. A statement that may remove a replicated database would
 // do so on this node alone, so PostgreSQL is sent a statement that raises an error instead.
-func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) error {
+func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, head []byte, size int) error {
 	// Earlier messages are flushed first, because the rest of this one may take long to arrive.
 	if src.Buffered() < size {
 		if err := dst.Flush(); err != nil {
@@ -54,6 +56,7 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 		}
 	}
 	if size > statement.MaxText {
+		w.checker.other(head)
 		return w.passLongText(dst, src, size)
 	}
 	msg, err := src.AppendTo(nil, size)
@@ -71,12 +74,19 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 			return err
 		}
 	}
+	sql := string(text)
 	if e := w.refusal(text); ok && e != nil {
-		refusal, at := wire.Begin(nil, msg[0])
-		if msg[0] == 'P' {
-			refusal = wire.CString(refusal, string(name))
-		}
-		msg = wire.End(append(wire.CString(refusal, raising(e)), rest...), at)
+		sql = raising(e)
+	}
+	switch {
+	case !ok || msg[0] == 'Q' && len(rest) > 0: // PostgreSQL refuses it
+		w.checker.other(msg)
+	case msg[0] == 'Q':
+		msg = w.checker.query(sql)
+	default:
+		parse, at := wire.Begin(nil, 'P')
+		parse = wire.CString(wire.CString(parse, string(name)), w.checker.parse(string(name), sql))
+		msg = wire.End(append(parse, rest...), at)
 	}
 	_, err = dst.Write(msg)
 	return err
@@ -87,7 +97,7 @@ var databaseWord = regexp.MustCompile(`(?i)database`)
 
 func (w *sharedWatch) refusal(text []byte) *mtm.Error {
 	names := []string{w.database}
-	if w.others != nil && databaseWord.Match(text) {
+	if databaseWord.Match(text) {
 		others, e := w.others(string(text))
 		if e != nil {
 			return e

@@ -4,7 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -36,8 +37,8 @@ func writes(head []byte) bool {
 
 // fromBackend inspects the message of PostgreSQL that begins with head, and returns a notice or a warning to send before it, or nil.
 func (w *localWatch) fromBackend(head []byte) (before []byte) {
-	if notice := SystemNotice(w.node, head); notice != nil {
-		return wire.AppendError(nil, 'N', "NOTICE", notice)
+	if head[0] == 'C' && string(head[5:]) == "ALTER SYSTEM\x00" {
+		return wire.AppendError(nil, 'N', "NOTICE", feature.SystemNotice(w.node))
 	}
 	if w.excluded == nil || !writes(head) {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"

@@ -1,5 +1,5 @@
 // Package relay passes on the sessions that mtm does not replicate: those of unreplicated databases, and physical replication. It only keeps them
-// from removing a replicated database, warns of changes that are not replicated, and ends them when the node is taken out of service. A dump may
+// from changing roles and replicated databases, warns of writes that are not replicated, and ends them when the node is taken out of service. A dump may
 // create replicated databases and roles from such a session, so those statements run on all nodes. It also serves logical replication connections,
 // which commit no write (logical.go).
 package relay
@@ -7,9 +7,10 @@ package relay
 import (
 	"bufio"
 	"context"
+	"slices"
 
-	"mtm"
-	"mtm/internal/base/contain"
+	"mtm/internal/mtm"
+	"mtm/internal/process/contain"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/reply"
 	"mtm/sql/gateway/internal/wire"
@@ -21,25 +22,41 @@ func Bytes(ctx context.Context, l *login.Login) {
 }
 
 // Messages relays a session of an unreplicated database message by message, until either side or ctx ends. client wraps l.Conn, so that a drain
-// can end the session. The session's first write gets a warning, unless excluded is nil or returns true for the database.
+// can end the session. The session's first write gets a warning, unless excluded returns true for the database.
 func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
 	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{node: node, database: l.Database(), excluded: excluded}
-	warnings := func(head []byte) []byte { return append(watch.fromBackend(head), local.fromBackend(head)...) }
-	watch.restorer = newRestorer(l, client, protected)
-	texts := func(dst *bufio.Writer, src *wire.Reader, typ byte, size int) (bool, error) {
-		if typ != 'Q' && typ != 'P' {
-			return false, nil
+	answers := &answers{}
+	watch.restorer, watch.checker = newRestorer(l, client, protected), newChecker(answers, protected.InCluster)
+	up := func(dst *bufio.Writer, src *wire.Reader, head []byte, size int) error {
+		if head[0] != 'Q' && head[0] != 'P' {
+			return watch.checker.pass(dst, src, head, size)
 		}
-		return true, watch.passText(dst, src, size)
+		return watch.passText(dst, src, head, size)
 	}
-	answers := func(dst *bufio.Writer, src *wire.Reader, _ byte, _ int) (bool, error) {
-		return watch.restorer.intercept(ctx, dst, src)
+	down := func(dst *bufio.Writer, src *wire.Reader, head []byte, size int) error {
+		if taken, err := watch.restorer.intercept(ctx, dst, src); taken || err != nil {
+			return err
+		}
+		before, send := answers.filter(head)
+		if len(before) > 0 {
+			before = append(local.fromBackend(before), before...)
+		}
+		if send {
+			before = slices.Concat(before, watch.fromBackend(head), local.fromBackend(head))
+		}
+		if _, err := dst.Write(before); err != nil {
+			return err
+		}
+		if !send {
+			return src.Discard(size)
+		}
+		return copyMessage(dst, src, size)
 	}
 	both(ctx, l, func() error {
-		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, texts)
+		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, up)
 	}, func() error {
 		defer close(watch.restorer.taken)
-		return copyMessages(bufio.NewWriterSize(client, reply.WriteAt), l.FromBackend, warnings, answers)
+		return copyMessages(bufio.NewWriterSize(client, reply.WriteAt), l.FromBackend, down)
 	})
 }
 

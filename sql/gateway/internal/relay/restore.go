@@ -7,7 +7,7 @@ import (
 	"io"
 	"regexp"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/wire"
@@ -48,7 +48,7 @@ var dumpVerb = regexp.MustCompile(`(?m)^(?:CREATE|ALTER|DROP|GRANT|REVOKE|COMMEN
 // the client has received its answer. Otherwise the caller must pass the Query on to dst.
 func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	r.likely = r.likely || bytes.Contains(text, []byte("standard_conforming_strings"))
-	if !r.likely || r.protected.Restore == nil || !dumpVerb.Match(text) {
+	if !r.likely || !dumpVerb.Match(text) {
 		return false, nil
 	}
 	c := statement.ParseDumpCommand(string(text))
@@ -92,7 +92,7 @@ func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.R
 	}
 	_, _ = dst.Write(replyTo(parsed, taken, result)) // Flush below reports any error
 	switch {
-	case c.Stops(login.ClipName(r.protected.Home), result):
+	case database.Stops(c, login.ClipName(r.protected.Home), result):
 		_, _ = dst.Write(wire.AppendError(nil, 'E', "FATAL", database.ErrStopped))
 		return true, database.ErrStopped
 	case taken:

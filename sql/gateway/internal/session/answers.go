@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"

@@ -3,7 +3,7 @@ package session
 import (
 	"errors"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -118,7 +118,7 @@ func (s *Session) Cause() (told bool, cause error) { return s.end.fatal != nil, 
 // Wreck returns a closed session to take the place of s, whose state a panic has left unknown. The new one disconnects from PostgreSQL, cancels
 // the running statement, and sends the client e if tell is set. Its commit is the caller's to end.
 func (s *Session) Wreck(e *mtm.Error, tell bool) *Session {
-	w := &Session{env: s.env, names: newNames(), turn: s.turn}
+	w := &Session{env: s.env, names: newNames(), turn: s.turn, untold: s.untold}
 	w.plan.State = s.plan.State // for jobs that still run
 	closer{w}.cut(e)
 	w.cancel.send()

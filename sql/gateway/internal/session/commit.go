@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/plan"
 )
@@ -120,7 +120,16 @@ func (c *commit) choose() {
 				c.written(value)
 				return
 			}
-			c.call(Inspect{}, func(r Result) { c.lastWrites(r.Check) })
+			c.call(Inspect{}, func(r Result) {
+				switch {
+				case r.Outdated == nil:
+					c.lastWrites()
+				case plan.Wrote(value) == plan.WroteNothing:
+					c.written(value)
+				default:
+					c.abort(r.Outdated)
+				}
+			})
 		}, c.s.plan.Writes())
 	}
 }
@@ -143,6 +152,7 @@ func (c *commit) guess() {
 		switch r := s.result; {
 		case r.err == nil:
 			s.env.Count(PlainCommits)
+			s.untold.committed()
 			s.rollback(func() { c.done(outcome{}) })
 		case r.err.Code == plan.CodeWrongGuess && !r.shown && s.plan.Status == plan.Failed:
 			s.history.wary, c.forwards = waryFor, false // UndoGuess may replace the portal of the client's COMMIT
@@ -155,24 +165,33 @@ func (c *commit) guess() {
 
 // lastWrites runs the deferred triggers, and asks PostgreSQL whether the transaction wrote a replicated table, and so must commit on all nodes. It
 // first checks only the tables that the code names. If concurrent DDL, such as a new trigger, may have added others, it asks again by pg_locks.
-func (c *commit) lastWrites(check catalog.Check) {
+func (c *commit) lastWrites() {
 	c.ask(func(value string) {
 		if !strings.HasPrefix(value, string(plan.WroteTable)) && c.s.plan.Unsettled() {
-			c.lastWrites(check)
+			c.lastWrites()
 		} else {
 			c.written(value)
 		}
-	}, c.s.plan.LastWrites(check)...)
+	}, c.s.plan.LastWrites()...)
 }
 
 func (c *commit) written(value string) {
 	what, xid, _ := strings.Cut(value, " ")
 	wrote := plan.Wrote(what)
 	mode := c.s.plan.Block.Mode(wrote)
-	id, err := strconv.ParseUint(xid, 10, 32)
 	switch {
 	case mode == plan.Everywhere:
 		c.everywhere(wrote == plan.WroteLarge || xid != "")
+	case xid == "" && mode == plan.Sealed && c.s.plan.MayHaveEmitted():
+		c.ask(func(xid string) { c.audit(xid, mode, wrote) }, plan.TransactionID)
+	default:
+		c.audit(xid, mode, wrote)
+	}
+}
+
+// audit has the WAL of transaction xid, if that is not empty, decide whether it may commit on this node alone.
+func (c *commit) audit(xid string, mode plan.Mode, wrote plan.Wrote) {
+	switch id, err := strconv.ParseUint(xid, 10, 32); {
 	case xid == "":
 		c.audited(mode, wrote)
 	case err != nil:
@@ -195,18 +214,27 @@ func (c *commit) audited(mode plan.Mode, wrote plan.Wrote) {
 		c.here(mode)
 		return
 	}
-	c.checkCursors(wrote == plan.WroteCursor, func() { c.ask(func(string) { c.here(mode) }, plan.Seal) })
+	seal := func(bool) { c.ask(func(string) { c.here(mode) }, plan.Seal) }
+	if wrote == plan.WroteCursor {
+		c.checkCursors(seal)
+	} else {
+		seal(false)
+	}
 }
 
-// checkCursors aborts the commit if the query of a cursor WITH HOLD may try to write and trap the error. That query runs during COMMIT, when the
-// gateway has made the transaction read-only, so the write would be lost silently. has says whether there are such cursors. The deferred triggers
-// must have run.
-func (c *commit) checkCursors(has bool, next func()) {
-	if !has {
-		next()
-		return
-	}
-	c.ask(func(value string) { c.call(CheckCursors{value}, func(Result) { next() }) }, plan.HeldCursors)
+// checkCursors aborts the commit if the query of a cursor WITH HOLD may try to write and trap the error. That query may run when the gateway has
+// made the transaction read-only, so the write would be lost silently. Otherwise it tells next whether the query may use other cursors. The
+// deferred triggers must have run.
+func (c *commit) checkCursors(next func(movesCursors bool)) {
+	c.ask(func(value string) {
+		c.s.call(CheckCursors{value}, func(r Result) {
+			if r.Err == nil || r.Err == catalog.ErrMovesCursors {
+				next(r.Err != nil)
+			} else {
+				c.abort(r.Err)
+			}
+		})
+	}, plan.HeldCursors)
 }
 
 // here commits on this node alone. If the gateway has made the block READ ONLY to prevent writes during COMMIT (plan.Sealed), a COMMIT AND CHAIN is
@@ -228,6 +256,7 @@ func (c *commit) chores(at plan.Moment, first int, next func()) {
 
 func (c *commit) endHere(mode plan.Mode) {
 	s := c.s
+	s.untold.committed()
 	if s.env.Count(PlainCommits); c.forwards && (mode == plan.Here || !c.chain) {
 		c.next(outcome{verdict: forward})
 		return
@@ -251,6 +280,8 @@ func (c *commit) inspect() {
 	c.call(Inspect{DDL: st.Block.Defines()}, func(r Result) {
 		st.NoteEvents(r.Events)
 		switch c.inspected = r; {
+		case r.Outdated != nil && c.Order == nil:
+			c.abort(r.Outdated)
 		case c.Prelude != nil:
 			c.distribute(&distribution{})
 		case !st.Block.Temporary && !st.Temporary:
@@ -285,14 +316,38 @@ func (c *commit) doubt() {
 	}, step)
 }
 
+// hold does what could make the COMMIT of a held-open transaction fail, while the transaction can still be aborted.
 func (c *commit) hold() {
 	c.ask(func(value string) {
-		cursors := value != ""
-		c.checkCursors(cursors, func() { c.distribute(&distribution{holds: true, cursors: cursors}) })
+		found := plan.ReadSurvey(value)
+		// A procedure's hook runs with a superuser's rights, which must not reach a user's foreign server.
+		if c.s.calling == nil && c.s.plan.Block.MayUseForeign() {
+			c.ask(func(string) { c.holdCursors(found) }, plan.PingForeign)
+		} else {
+			c.holdCursors(found)
+		}
 	}, plan.BeforeHolding...)
 }
 
+func (c *commit) holdCursors(found plan.Survey) {
+	if !found.Cursors {
+		c.distribute(&distribution{holds: true})
+		return
+	}
+	c.checkCursors(func(movesCursors bool) {
+		if found.Writable && !movesCursors && c.s.calling == nil {
+			c.runCursors()
+		} else {
+			c.ask(func(string) { c.distribute(&distribution{holds: true, cursors: true}) }, plan.BeforeLateCursors...)
+		}
+	})
+}
+
 func (c *commit) distribute(d *distribution) {
+	if !d.holds && c.s.plan.TracksOrigin() {
+		c.abort(plan.ErrOriginPrepared)
+		return
+	}
 	d.Request, d.inspected = c.Request, c.inspected
 	d.next = func(o outcome) {
 		if o.answer.err != nil {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -152,6 +152,10 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 	s.leaveTurn()
 	b, failed := &s.plan.Block, s.plan.Status == plan.Failed
 	*b = plan.Block{ReadOnly: b.ReadOnly && s.plan.Status == plan.InBlock, Native: b.Native || s.plan.Status == plan.InBlock, Chain: b.Chain}
+	if s.plan.TracksOrigin() && !failed {
+		s.add(backend.Gateway, plan.ForgetOrigin)
+		s.pg.AddSync(backend.Gateway) // the rollback must run even if this fails
+	}
 	if s.result = (result{}); b.Native {
 		s.add(backend.Gateway, plan.Once("ROLLBACK AND CHAIN").Flagged(plan.Ends))
 	} else {
@@ -174,7 +178,7 @@ var errCanceled = wire.AsError(context.Canceled)
 // so that they span a few commits on a slow machine too.
 type Pace struct {
 	Commit time.Duration // the moving average of the duration of commits
-	// MinSlow is the least time for which a statement that was sent together with its PREPARE TRANSACTION may run (gateway.Config.SlowStatement).
+	// MinSlow is the least time for which a statement that was sent together with its PREPARE TRANSACTION may run.
 	// Such a statement blocks changes of cluster membership, so after that it is cancelled, and repeated with a separate commit.
 	MinSlow time.Duration
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 func TestASlowStatementFollowsThePaceOfCommits(t *testing.T) {

@@ -2,11 +2,10 @@ package session
 
 import (
 	"cmp"
-	"strconv"
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/plan"
@@ -26,7 +25,7 @@ type distribution struct {
 	inspected Result
 	suspects  []string
 	holds     bool // PostgreSQL would refuse to prepare the transaction, so it is held open
-	cursors   bool // the unprepared transaction has a cursor WITH HOLD, whose query runs during COMMIT and may be cancelled
+	cursors   bool // the unprepared transaction has a cursor WITH HOLD, whose query runs after the decision, and may be cancelled
 	// statement, if not nil, queues a client's autocommit statement that has not run yet. It is called once the commit coordinator has admitted the
 	// commit and assigned its GID, so that the statement and PREPARE TRANSACTION reach PostgreSQL in one round trip.
 	statement func(next func())
@@ -162,7 +161,8 @@ func (d *distribution) permitted(r Result) {
 func (d *distribution) close(next func(), last ...plan.Step) {
 	s := d.s
 	d.closing = plan.Closing{GID: d.gid, TwoPhase: d.TwoPhase}
-	steps := append(s.plan.Closing(make([]plan.Step, 0, 4), &d.closing, d.inspected.Check, d.holds), last...)
+	d.closing.Outdated = d.inspected.Outdated != nil
+	steps := append(s.plan.Closing(make([]plan.Step, 0, 4), &d.closing, d.holds), last...)
 	asked, known := d.closing.Reach, s.plan.Node.Catalog
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, func() { d.recheck(asked, known, next) }) })
 }
@@ -189,7 +189,7 @@ func (d *distribution) prepare() {
 	d.setsRole = d.s.plan.Block.MaySetRole()
 	switch {
 	case d.holds:
-		d.close(d.answered, plan.Hold(d.gid)...)
+		d.close(d.answered, d.s.plan.Hold(d.gid, d.cursors)...)
 	case d.Prelude != nil:
 		d.close(d.announce, d.Prelude.Prepare(d.gid)...)
 	default:
@@ -228,7 +228,7 @@ func (d *distribution) answered() {
 	s, r := d.s, d.s.result
 	d.slow, d.phase = slowWatch{}, preparing
 	if d.holds && r.err == nil {
-		if d.xid, _ = strconv.ParseUint(r.value, 10, 64); d.xid == 0 {
+		if d.xid, d.hazard = plan.ReadHeld(r.value); d.xid == 0 {
 			r = failure(errNoXID)
 		}
 	}
@@ -258,7 +258,7 @@ func (d *distribution) notPrepared(r result, unknown bool) {
 	}
 	report := Report{GID: d.gid, Err: r.err, Unknown: unknown}
 	if r.err.Code == mtm.CodeNotSupported {
-		report.Lessons = s.plan.Refused(r.err, d.suspects, r.value, d.inspected.OK)
+		report.Lessons = s.plan.Refused(r.err, d.suspects, r.value)
 	}
 	s.commit = nil
 	s.call(report, func(Result) { d.end(outcome{err: r.err, answer: r}) })
@@ -295,6 +295,7 @@ func (d *distribution) decided(r Result) {
 	}
 	if e == nil {
 		s.history.committed = d.gid
+		s.untold.committed()
 		s.env.Count(Committed)
 	} else {
 		s.env.Count(Aborted)

@@ -4,7 +4,8 @@ import (
 	"context"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
@@ -61,8 +62,8 @@ type (
 	// CatchUp waits until the node has finished the commits that it lags behind on. Optional is true if the request may run even without that,
 	// because it reads no table and keeps no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect refreshes the cached function and trigger definitions before a commit. Result.Check says whether to look for writes to system catalogs,
-	// and Result.OK is false if the cache is disabled. After DDL, Result.Events has the side effects of event triggers, and the refresh is skipped if
+	// Inspect refreshes the cached function and trigger definitions before a commit. Result.Outdated is the error for a write while schema mtm is not
+	// known to be current, or nil. After DDL, Result.Events has the side effects of event triggers, and the refresh is skipped if
 	// there are none, so that a series of DDL does not reload the cache at each commit.
 	Inspect struct{ DDL bool }
 	// Settle refreshes the gateway's cached catalog with all DDL that PostgreSQL has committed, even DDL that is too recent to have invalidated the
@@ -116,7 +117,7 @@ type (
 	// ordered. Such orders are for a transaction that PostgreSQL cannot prepare, and that stays open during its commit on all nodes.
 	Obeyed struct {
 		GID   mtm.GID
-		Order Order
+		Order api.Order
 	}
 	// Gone tells the commit coordinator to send no more orders for a transaction that PostgreSQL could not prepare: an error or a broken connection
 	// has ended it during its commit on all nodes. Unless RolledBack is set, it is unknown whether it committed locally.
@@ -149,6 +150,8 @@ type (
 		// the time since the request began, and counts against statement_timeout.
 		Waited, Passed time.Duration
 	}
+	// Tell has the node tell the others the positions of sequences, and waits for that for a limited time. It cannot fail.
+	Tell struct{ Draws plan.Unstepped }
 	// Run executes Job, Go code of one of the session's plug-ins that may block, for example to get a lock from another node. Until it returns, the
 	// Job may run its own SQL in the session.
 	Run struct{ Job plan.Job }
@@ -173,6 +176,7 @@ func (Outcome) call()        {}
 func (AwaitTurn) call()      {}
 func (Pause) call()          {}
 func (AwaitWinner) call()    {}
+func (Tell) call()           {}
 func (Run) call()            {}
 
 // Interruptible reports whether the blocking operation c must end early when the client cancels, or the transaction or session is aborted
@@ -188,32 +192,21 @@ func Interruptible(c Call) bool {
 // Result is what a blocking operation (Call) returns to the session, or what the session returns to a plug-in's Job. Each operation sets only some
 // fields.
 type Result struct {
-	Err     *mtm.Error
-	OK      bool
-	GID     mtm.GID
-	Value   string
-	Check   catalog.Check
-	Events  graph.Facts
-	Private *catalog.Private
-	Parts   Parts
-	Hooks   *procedure.Hooks
-	Call    *procedure.Call
+	Err      *mtm.Error
+	OK       bool
+	GID      mtm.GID
+	Value    string
+	Outdated *mtm.Error
+	Events   graph.Facts
+	Private  *catalog.Private
+	Parts    Parts
+	Hooks    *procedure.Hooks
+	Call     *procedure.Call
 }
 
 // Parts iterates over a transaction's changes to large objects, which logical decoding omits. Each call returns the next piece to emit as a logical
 // message for the other nodes, or "" after the last.
 type Parts func(context.Context) (string, error)
-
-// Order is the commit coordinator's instruction to commit, roll back or verify a transaction that stays open in its session because PostgreSQL cannot
-// prepare it.
-type Order uint8
-
-// The instructions for a transaction that stays open during its commit, because PostgreSQL cannot prepare it.
-const (
-	OrderConfirm Order = iota // confirm that the transaction is still open and has not failed
-	OrderCommit
-	OrderAbort
-)
 
 // Counter identifies one of the gateway's statistics counters.
 type Counter uint8

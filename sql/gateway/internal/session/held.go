@@ -1,7 +1,12 @@
 package session
 
 import (
-	"mtm"
+	"cmp"
+	"fmt"
+
+	"mtm/internal/contract/note"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -13,9 +18,12 @@ import (
 type held struct {
 	// xid is the transaction's ID while the session keeps it open and unprepared for the cluster's decision, and otherwise 0.
 	xid uint64
+	// hazard, if not empty, is why COMMIT may fail. The cluster then commits nothing of the transaction but the positions of sequences.
+	hazard note.Hazard
 	// orders are the commit coordinator's instructions (confirm, commit or abort) for the open transaction that are not carried out yet.
-	orders          []Order
+	orders          []api.Order
 	sentCommit      bool
+	lost            bool       // the session has told the coordinator that it no longer has the transaction
 	runsCursorQuery bool       // COMMIT is running the query of a cursor WITH HOLD, which the client may cancel
 	failure         *mtm.Error // the error of the local COMMIT, or nil
 }
@@ -33,9 +41,9 @@ func (d *distribution) obey() {
 	}
 	order := d.orders[0]
 	switch d.orders = d.orders[1:]; order {
-	case OrderAbort:
+	case api.OrderAbort:
 		s.rollback(func() { d.obeyed(order) })
-	case OrderCommit:
+	case api.OrderCommit:
 		d.sentCommit, d.runsCursorQuery = true, d.cursors
 		s.ask(func() {
 			if d.runsCursorQuery, d.failure = false, s.result.err; d.failure == nil && s.result.tag == "COMMIT" {
@@ -55,9 +63,9 @@ func (d *distribution) obey() {
 	}
 }
 
-func (d *distribution) obeyed(order Order) {
+func (d *distribution) obeyed(order api.Order) {
 	d.s.call(Obeyed{d.gid, order}, func(Result) {
-		if order == OrderConfirm {
+		if order == api.OrderConfirm {
 			d.s.await(forOrder, d.obey)
 		} else {
 			d.awaitOutcome()
@@ -90,22 +98,32 @@ func (d *distribution) abandon() {
 }
 
 func (d *distribution) gone(rolledBack bool) {
+	d.lost = true
 	d.s.call(Gone{Held{d.gid, d.xid}, rolledBack}, func(Result) { d.awaitOutcome() })
 }
 
-// explain returns the error for the client, given the cluster's outcome e. A transaction that could not be prepared runs a plain COMMIT after the
-// cluster has decided, and that can still fail. Its rows are then applied from the journal, so the client gets only a warning.
+// explain returns the error for the client, given the cluster's outcome e. If the local COMMIT has failed, the node has applied the replicated
+// changes from its journal. The client must not take that for the whole transaction.
 func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 	switch {
-	case d.failure == nil, e == nil && d.s.calling != nil && d.failure.Code == errCanceled.Code: // a cancel may come after the COMMIT
-	case e == nil: // the cluster has committed, so all nodes have the transaction's rows
-		d.s.Jobs().Warn(&mtm.Error{
-			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,
-		})
-	case e.Code == mtm.CodeConnectionLost:
-		// The local COMMIT failed, and the transaction had no replicated changes that could be applied from the journal instead. Report the error of
-		// the COMMIT.
-		return d.failure
+	case !d.lost:
+	case e != nil:
+		if e.Code == mtm.CodeConnectionLost && d.failure != nil { // there was nothing to apply
+			return d.failure
+		}
+	case d.hazard != "":
+		return cmp.Or(d.failure, errCommitUnknown)
+	case d.failure != nil && (d.s.calling == nil || d.failure.Code != errCanceled.Code): // a procedure's cancel may come after the COMMIT
+		return &mtm.Error{
+			Code: mtm.CodeOutcomeUnknown, Msg: fmt.Sprintf("transaction %s is committed, but what it did on this node alone is lost", d.gid),
+			Detail: "PostgreSQL's COMMIT has failed after the cluster's decision: " + d.failure.Msg,
+			Hint:   "Do not repeat its replicated writes. Repeat its notifications, and its changes of temporary objects, local tables and settings.",
+		}
 	}
 	return e
+}
+
+var errCommitUnknown = &mtm.Error{
+	Code: mtm.CodeOutcomeUnknown, Msg: "the connection to PostgreSQL was lost during COMMIT",
+	Hint: "The transaction has written no replicated table. Look whether its other writes have taken effect.",
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
@@ -20,9 +20,10 @@ type innerLine struct {
 	call  *procedure.Call
 	outer *backend.Line
 
-	steps   []plan.Step // that the session has added since the last answer
-	awaited bool        // an order is given, or an error has come without its ReadyForQuery
-	commits bool        // the hook was told to let its COMMIT proceed
+	steps     []plan.Step // that the session has added since the last answer
+	awaited   bool        // an order is given, or an error has come without its ReadyForQuery
+	commits   bool        // the hook was told to let its COMMIT proceed
+	committed bool        // and the COMMIT of a block has completed
 	// failure is the error that has ended the client's statement, and with it the transaction. Each later step gets it too.
 	failure *innerError
 }

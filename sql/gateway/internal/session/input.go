@@ -3,7 +3,8 @@ package session
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/backend"
 )
 
@@ -59,7 +60,7 @@ func (s *Session) Return(r Result) {
 
 // Order delivers the commit coordinator's order to commit, roll back or check the health of the transaction gid, which stays open in this session
 // because PostgreSQL cannot prepare it. An order for any other transaction is ignored.
-func (s *Session) Order(gid mtm.GID, o Order) {
+func (s *Session) Order(gid mtm.GID, o api.Order) {
 	if d := s.commit; d != nil && d.gid == gid {
 		d.orders = append(d.orders, o)
 		s.advance()

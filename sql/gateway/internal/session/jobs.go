@@ -1,7 +1,7 @@
 package session
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"

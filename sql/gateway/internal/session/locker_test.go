@@ -3,7 +3,7 @@ package session
 import (
 	"context"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"

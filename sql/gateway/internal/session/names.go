@@ -5,8 +5,8 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )

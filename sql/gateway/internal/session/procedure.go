@@ -3,8 +3,9 @@ package session
 import (
 	"cmp"
 	"context"
+	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/procedure"
@@ -24,6 +25,8 @@ type calling struct {
 	// after has the steps that must run before a transaction commits, since they belong to steps that may have run in it.
 	after []plan.Step
 	next  func()
+	// ofBlock is not nil if the statement is no procedure, but the COMMIT of a block with cursors (cursors.go). It runs when the hook waits.
+	ofBlock func()
 	// cancelled is the cause of a cancel request of the gateway's that PostgreSQL has not acted on. The backend is never idle, so it will.
 	cancelled *mtm.Error
 
@@ -105,6 +108,9 @@ func (c *calling) take(msg []byte, instead *mtm.Error) error {
 			return c.reported(report)
 		}
 	}
+	if c.inner != nil && c.ofBlock != nil && c.inner.endsBlock(msg) {
+		return c.blockEnded(msg)
+	}
 	if c.inner != nil && c.inner.absorbs(msg, instead) {
 		return nil
 	}
@@ -116,8 +122,15 @@ func (c *calling) reported(r procedure.Report) error {
 	if c.inner != nil {
 		return c.inner.reported(r)
 	}
+	if (r.Event == procedure.RanCursors) != (c.ofBlock != nil) {
+		return fmt.Errorf("unexpected report %q from a COMMIT", r.Event)
+	}
 	c.outer, c.result = s.pg, s.result
 	s.pg, s.result, c.inner = backend.Line{}, result{}, &innerLine{s: s, call: c.call, outer: &c.outer}
+	if c.ofBlock != nil {
+		s.then(c.ofBlock)
+		return nil
+	}
 	s.then(func() {
 		c.judge(func(e *mtm.Error) {
 			if e != nil || r.Event != procedure.Commits { // else the transaction could not write, and has ended

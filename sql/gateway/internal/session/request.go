@@ -1,7 +1,7 @@
 package session
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"
@@ -104,7 +104,7 @@ func (s receiver) vet(first int, denied *mtm.Error) {
 	for i := first; i < len(r.plans); i++ {
 		switch p := &r.plans[i]; {
 		case p.Action == plan.Refuse && r.form == plan.Query:
-			s.refuse(p.Refusal)
+			s.refuseQuery(p.Refusal)
 			return
 		case p.Action == plan.Refuse, p.Where == plan.FailedOne:
 		case denied != nil && p.Admits():
@@ -218,6 +218,9 @@ func (s receiver) finished() {
 		job := r.finally[0]
 		r.finally = r.finally[1:]
 		s.call(Run{job}, func(Result) { s.finish() })
+		return
+	}
+	if s.tellDraws(s.plan.Status == plan.Idle || s.plan.Status == plan.Failed && !s.turn.savepoint, s.finish) {
 		return
 	}
 	s.leaveTurnIfOver()

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"
@@ -24,6 +24,8 @@ type script struct {
 	at    int       // the index of the next message
 	plan  plan.Plan // the plan of the current statement
 	age   uint64
+	// lexing has the settings under which one server would have read all of a Query.
+	lexing plan.Lexing
 
 	// lagging is set if the node lacks commits of other nodes, and the wait for them has failed. The first message that may read gets this error.
 	lagging *mtm.Error
@@ -53,8 +55,13 @@ func newScript(s *Session) *script {
 }
 
 func (sc *script) start() {
-	sc.at, sc.age = 0, sc.s.micros()
-	sc.next()
+	s := sc.s
+	sc.at, sc.age, sc.lexing = 0, s.micros(), s.plan.Settings.Lexing()
+	if r := &s.request; r.form == plan.Query && len(r.stmts) > 1 {
+		s.checkSyntax(sc.next)
+	} else {
+		sc.next()
+	}
 }
 
 // next forwards the client's buffered messages, such as Parse and Bind, to PostgreSQL until one runs a statement, which the gateway must first plan.
@@ -204,9 +211,9 @@ func (sc *script) statement(st plan.Statement) {
 	s, r := sc.s, &sc.s.request
 	s.result = result{}
 	if r.form == plan.Query {
-		if len(r.stmts) > 1 && s.plan.Settings.Misread(st.Own()) {
-			// An earlier SET in this Query has changed how the text is lexed, so what looked like a string may contain a COMMIT.
-			sc.refuse(plan.ErrUnreadable)
+		if len(r.stmts) > 1 && (s.plan.Settings.Misread(st.Own()) || !s.plan.Settings.ReadsAs(sc.lexing, st.Own())) {
+			// An earlier SET in this Query has changed how the text is read, so a string may have another value, or contain a COMMIT.
+			sc.refuse(plan.ErrReadOtherwise)
 			return
 		}
 		st.Writable = sc.where == plan.Outside && s.plan.NeedsReadWrite(st)

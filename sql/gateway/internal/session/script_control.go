@@ -3,7 +3,7 @@ package session
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"
@@ -57,7 +57,7 @@ func (sc *script) passEnd() {
 		*b = plan.Block{Native: true, ReadOnly: b.ReadOnly}
 	}
 	sc.ended = true
-	sc.s.leaveTurn()
+	sc.s.leaveTurnWhenTold()
 	sc.send()
 }
 

@@ -45,6 +45,7 @@ func (s sender) send(m *message) {
 		e.Traits |= s.runs(stmts)
 	} else if m.prepared != nil && m.prepared != m.next && s.plan.Status != plan.Failed {
 		s.plan.Readies(m.prepared.Statement)
+		s.noteDraws(m.prepared.Statement)
 	}
 	if h := s.hooksOf(m); h != nil {
 		e.Position = h.position
@@ -108,6 +109,7 @@ func (s sender) runs(stmts []plan.Statement) backend.Traits {
 		if s.plan.Status != plan.Failed || st.Controls() || s.request.script != nil && s.request.script.where != plan.FailedOne {
 			s.plan.Runs(st)
 			s.noteRun(st)
+			s.noteDraws(st)
 		}
 		if st.Kind != statement.Read && st.Kind != statement.Session {
 			traits = 0

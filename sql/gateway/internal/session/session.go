@@ -3,7 +3,7 @@ package session
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"
@@ -61,6 +61,7 @@ type Session struct {
 	result   result
 	conflict conflict
 	turn     turn
+	untold   untold
 	cancel   cancellation
 	// commit is the commit on all nodes that is in progress, from when the node permits it until its outcome is known. Otherwise it is nil.
 	commit *distribution
@@ -287,7 +288,22 @@ func (s *Session) askUntil(step plan.Step, done func() bool, next func()) {
 
 // rollback ends the block in PostgreSQL, if there still is one. The client is not told.
 func (s *Session) rollback(next func()) {
-	s.askUntil(plan.Rollback, func() bool { return s.plan.Status == plan.Idle && !s.plan.Began }, func() { s.chores(0, next) })
+	s.forgetOrigin(func() {
+		s.askUntil(plan.Rollback, func() bool { return s.plan.Status == plan.Idle && !s.plan.Began }, func() {
+			s.leaveHook()
+			s.chores(0, next)
+		})
+	})
+}
+
+// forgetOrigin keeps the rollback of the open block from advancing the session's replication origin.
+func (s *Session) forgetOrigin(next func()) {
+	if !s.plan.TracksOrigin() || s.plan.Status != plan.InBlock {
+		next()
+		return
+	}
+	s.plan.Lingered = true // a retry would lack the position
+	s.ask(next, plan.ForgetOrigin)
 }
 
 // chores runs the housekeeping that the session's plug-ins, from index first on, have to do after a transaction has ended, and then calls next.
@@ -297,6 +313,9 @@ func (s *Session) chores(first int, next func()) {
 			s.call(Run{job}, func(Result) { s.chores(i+1, next) })
 			return
 		}
+	}
+	if s.tellDraws(true, func() { s.chores(len(s.plan.Features), next) }) {
+		return
 	}
 	s.leaveTurn() // last, so that the next holder finds the transaction's locks free
 	s.then(next)

@@ -3,7 +3,7 @@ package session
 import (
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // A change of cluster membership waits for all commits that the node has admitted. To save a round trip, an autocommit statement may be admitted

@@ -3,7 +3,7 @@ package session
 import (
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )

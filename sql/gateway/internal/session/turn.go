@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"strings"
 
-	"mtm"
-	"mtm/internal/base/turns"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
 
-// This file has a transaction wait for its node's turn before its first statement that may collide with another node's (docs/design-turns.md).
+// This file has a transaction wait for its node's turn before its first statement that may collide with another node's (docs/contributing/design-turns.md).
 
-// Turns is how a session takes turns. With the zero value it takes none.
+// Turns is how a session takes turns.
 type Turns struct {
 	Taker func() turns.Taker // is called before the session's first write
 	PID   uint32
@@ -24,6 +25,8 @@ type turn struct {
 	taker turns.Taker
 	// entered is true from the transaction's request for the turn to its end.
 	entered bool
+	// kept is true if the transaction has ended, but the session has the turn until its draws are told (untold.go).
+	kept bool
 	// gaveUp is true if the transaction's lock_timeout has ended its wait, so that it runs without the turn.
 	gaveUp bool
 	// serializable is true if the session's last transaction that may collide may have had that level.
@@ -54,7 +57,7 @@ func (s *Session) noteRun(st plan.Statement) {
 }
 
 func (s *Session) collides(p *plan.Plan) bool {
-	if s.turn.Taker == nil || !s.plan.MayCollide(p.Statement) {
+	if !s.plan.MayCollide(p.Statement) {
 		return false
 	}
 	s.turn.serializable = p.Serializable
@@ -105,7 +108,7 @@ func (c *calling) nextTurn(next func(*mtm.Error)) {
 // any SQL of the gateway's. If it is nil, none may run, so that only a cancel request and the turn's own limit end the wait.
 func (s *Session) takeTurn(confirm speech, next func(*mtm.Error)) {
 	switch t := &s.turn; {
-	case t.Taker == nil || t.gaveUp:
+	case t.gaveUp:
 		next(nil)
 	case confirm != nil && !t.entered && s.turnModeUnknown():
 		confirm(func() { s.readTurnMode(func(e *mtm.Error) { s.enterTurn(e, atOnce, next) }) })
@@ -153,7 +156,7 @@ func (s *Session) enterTurn(e *mtm.Error, confirm speech, next func(*mtm.Error))
 	if t.taker == nil {
 		t.taker = t.Taker()
 	}
-	t.entered = true
+	t.entered, t.kept = true, false
 	standing, answered := t.taker.Enter(turns.Request{PID: t.PID, Strict: mode == turns.Strict, Brief: s.plan.Block.LocksTables()})
 	switch {
 	case standing != turns.Waiting:
@@ -186,19 +189,33 @@ func (s *Session) awaitTurn(call AwaitTurn, next func(*mtm.Error)) {
 // leaveTurn follows the end of a transaction.
 func (s *Session) leaveTurn() {
 	t := &s.turn
-	if t.entered {
+	if t.entered || t.kept {
 		t.taker.Leave(t.PID, s.history.live)
 	}
 	if t.touchedNow {
 		t.readAt = unread
 	}
-	t.entered, t.gaveUp, t.touchedNow, t.savepoint = false, false, false, false
+	t.entered, t.kept, t.gaveUp, t.touchedNow, t.savepoint = false, false, false, false, false
+}
+
+// leaveTurnWhenTold is leaveTurn for a transaction whose end is about to be sent.
+func (s *Session) leaveTurnWhenTold() {
+	t := &s.turn
+	keep := (t.entered || t.kept) && s.Untold().Traits&graph.Shared != 0
+	if keep {
+		t.entered, t.kept = false, false
+	}
+	s.leaveTurn()
+	t.kept = keep
 }
 
 // leaveTurnIfOver follows a request. An error has released all locks of a block that has no savepoint.
 func (s *Session) leaveTurnIfOver() {
 	if s.plan.Status == plan.Idle || s.plan.Status == plan.Failed && !s.turn.savepoint && !s.turn.touchedNow {
 		s.leaveTurn()
+	} else if t := &s.turn; t.kept {
+		t.taker.Leave(t.PID, s.history.live)
+		t.kept = false
 	}
 }
 
@@ -216,43 +233,4 @@ func (t *turn) noteError(code string) {
 	if t.entered && (code == "23505" || code == "23P01" || code == "23503") {
 		t.taker.Met()
 	}
-}
-
-var aConflict = mtm.Conflict("")
-
-// explainLoss returns e, the error of the open transaction, with the reason why no turn has prevented it, if it is that of a conflict.
-func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
-	t := &s.turn
-	if e == nil || t.Taker == nil {
-		return e
-	}
-	if t.noteError(e.Code); e.Msg != aConflict.Msg || e.Code != aConflict.Code || e.NodeFault {
-		return e
-	}
-	standing := turns.None
-	if t.entered {
-		if standing = t.taker.Standing(t.PID); s.conflict.cause == nil { // an abort is repeated until it takes effect
-			t.taker.Met()
-		}
-	}
-	why := whyNoTurn[standing]
-	if mode, _ := turns.ParseMode(t.Mode); mode == turns.Off {
-		why = "It took no turn, because mtm.turns is off."
-	} else if t.gaveUp {
-		why = "It had no turn, because lock_timeout ended its wait for one."
-	}
-	explained := *e
-	explained.Detail = strings.TrimSuffix(e.Detail, ".") + ". " + why
-	return &explained
-}
-
-var whyNoTurn = map[turns.Standing]string{
-	turns.None:        "It took no turn, because none of its statements needs one.",
-	turns.Waiting:     "It had no turn yet, because its earlier statements need none.",
-	turns.Alone:       "It had its node's turn, which does not hold back DDL or a transaction that runs without one, such as one that is open for long.",
-	turns.Shared:      "The nodes shared the turn, because their rows had not met. With mtm.turns = strict they never do.",
-	turns.Aside:       "It gave up its turn while it waited for a lock. With mtm.turns = strict it keeps the turn longer.",
-	turns.Lapsed:      "It gave up its turn, because it was open for too long. With mtm.turns = strict it keeps the turn longer.",
-	turns.Overdue:     "It had no turn, because it waited for one in vain. With mtm.turns = strict it waits longer.",
-	turns.Unavailable: "It had no turn, because the cluster's members changed, or the lowest of them runs an older release.",
 }

@@ -6,7 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/feature"
 	"mtm/sql/gateway/internal/feature/ddl"
@@ -35,13 +37,22 @@ type world struct {
 }
 
 func newWorld() *world {
-	w := &world{now: time.Unix(1e9, 0), cache: statement.NewCache(1 << 16), known: catalog.NewCache(nil, nil, nil, nil).Known()}
+	w := &world{now: time.Unix(1e9, 0), cache: statement.NewCache(1 << 16), known: catalog.Empty()}
 	w.pg = newPostgres(func(format string, args ...string) {
 		w.note("pg", strings.Replace(format, "%s", strings.Join(args, ""), 1))
 	})
-	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, feature.Hide{}, locker{w: w}}, Retries: 2})
+	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, feature.Hide{}, locker{w: w}}, Retries: 2, Turns: Turns{Taker: func() turns.Taker { return loneTaker{} }}})
 	return w
 }
+
+// loneTaker admits every transaction at once.
+type loneTaker struct{}
+
+func (loneTaker) Enter(turns.Request) (turns.Standing, <-chan struct{}) { return turns.Alone, nil }
+func (loneTaker) Standing(uint32) turns.Standing                        { return turns.Alone }
+func (loneTaker) Leave(uint32, mtm.GID)                                 {}
+func (loneTaker) Block(uint32)                                          {}
+func (loneTaker) Met()                                                  {}
 
 func (w *world) Now() time.Time                                   { return w.now }
 func (w *world) Node() plan.Node                                  { return plan.Node{Catalog: w.known} }
@@ -161,9 +172,9 @@ func (w *world) perform() {
 }
 
 func (w *world) order() {
-	gid, order := w.heldOpen, OrderCommit
+	gid, order := w.heldOpen, api.OrderCommit
 	if w.heldOpen = (mtm.GID{}); w.loses > 0 {
-		order = OrderAbort
+		order = api.OrderAbort
 	}
 	w.Order(gid, order)
 }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/reply"
@@ -72,6 +72,10 @@ func (w *wrapped) try(refusal *mtm.Error) {
 		s.finish()
 	case w.attempt.AtOnce:
 		s.call(Inspect{}, func(r Result) {
+			if r.Outdated != nil {
+				w.try(r.Outdated)
+				return
+			}
 			s.distribute(&distribution{Request: w.request(), inspected: r, statement: w.send, next: w.committedAtOnce})
 		})
 	default:

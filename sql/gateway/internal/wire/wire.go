@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Messages are appended to a buffer: Begin writes the type and leaves room for the length, End fills it in.

@@ -16,30 +16,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
-
-// Locks is the cluster's lock manager. pid is the PostgreSQL process of the session that owns the lock. Locks are not counted: a session
-// holds a key in a mode, or does not.
-type Locks interface {
-	// Acquire waits until the session holds key in mode. With try, Acquire returns false instead of waiting for another holder. If ctx ends
-	// first, the request is withdrawn, and the error is 57014.
-	Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error)
-	// Release releases a lock, without blocking. after is the session's last transaction that may have committed, or zero. No other session gets the
-	// lock until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
-	Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID)
-	// ReleaseAll releases every cluster-wide lock that the session of process pid holds, and withdraws its waiting requests, without blocking. No
-	// other session gets the locks until all members have finished the transaction named by after.
-	ReleaseAll(pid int32, after mtm.GID)
-}
-
-// lister is an optional interface of Locks.
-type lister interface {
-	// AdvisoryElsewhere returns the cluster-wide advisory locks that sessions of other nodes hold. It may include those of other databases.
-	AdvisoryElsewhere(ctx context.Context) ([]mtm.AdvisoryLock, error)
-}
 
 // Owner is the session that holds the locks.
 type Owner interface {
@@ -81,7 +62,8 @@ type Feature struct {
 	plan.Passive
 	PID     int32
 	Owner   Owner
-	Locks   Locks       // nil if all advisory locks are local to the node
+	Locks   api.Locks
+	Others  api.AdvisoryLister
 	Enabled func() bool // reports whether advisory locks currently hold across nodes
 	// Redirects reports whether advisory locks were cluster-wide when the statement that is being parsed arrived, so that its calls of lock functions
 	// are redirected to those of schema mtm. It does not block.
@@ -251,7 +233,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 
 // acquire takes the cluster-wide lock that r asks for, unless the session already holds it, and reports whether the lock is granted.
 func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error) {
-	if a.Locks == nil || !a.Enabled() {
+	if !a.Enabled() {
 		// Cluster-wide locks are off, but a statement that was prepared earlier still calls mtm's lock functions. Its request is granted at once, and
 		// the backend takes the lock on this node only.
 		a.hidden.Store(true)
@@ -355,7 +337,7 @@ func (a *Feature) Answer(msg []byte, more bool) {
 // recheckSessionLocks records that the session has no session-level advisory lock, if its idle backend holds none. Later commits then skip the search
 // for such locks, which they would have to send to the other nodes.
 func (a *Feature) recheckSessionLocks() {
-	if !a.Owner.SessionLocks() || a.Signals.Conn == nil || a.holding.Load() {
+	if !a.Owner.SessionLocks() || a.holding.Load() {
 		return
 	}
 	if !a.hidden.Load() {
@@ -375,9 +357,8 @@ func (a *Feature) Close() {
 	a.mu.Lock()
 	a.closed = true
 	a.mu.Unlock()
-	if _, after := a.Owner.Committing(); a.Locks != nil {
-		a.Locks.ReleaseAll(a.PID, after)
-	}
+	_, after := a.Owner.Committing()
+	a.Locks.ReleaseAll(a.PID, after)
 }
 
 // releaseEnded releases the cluster-wide advisory locks that the backend no longer holds in PostgreSQL. status is the transaction status of a

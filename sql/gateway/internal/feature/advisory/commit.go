@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"

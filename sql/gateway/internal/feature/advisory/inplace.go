@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/retry"
+	"mtm/internal/mtm"
+	"mtm/internal/process/retry"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -140,15 +140,11 @@ func (t *trial) survey(ctx context.Context, c plan.Conn) (denied []mtm.AdvisoryL
 
 // elsewhere returns the locks that the statement would be denied because of sessions on other nodes, and that are not occupied for it yet.
 func (t *trial) elsewhere(ctx context.Context) ([]mtm.AdvisoryLock, *mtm.Error) {
-	nodes, lists := t.a.Locks.(lister)
-	if !lists {
-		return nil, nil
-	}
 	limited, cancel := context.WithTimeout(ctx, claimLimit)
 	defer cancel()
 	var held []mtm.AdvisoryLock
 	var err error
-	if !retry.Await(limited, lastLook, func() bool { held, err = nodes.AdvisoryElsewhere(limited); return err == nil }) {
+	if !retry.Await(limited, lastLook, func() bool { held, err = t.a.Others.AdvisoryElsewhere(limited); return err == nil }) {
 		if ctx.Err() == nil {
 			t.a.Signals.Log.Warn("could not list the advisory locks of other nodes", "err", err)
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/standin"
+	"mtm/internal/contract/standin"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/own"
 )
 

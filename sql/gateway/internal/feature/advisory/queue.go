@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // This file decides, from PostgreSQL's queues, which keys the Occupier gives up.

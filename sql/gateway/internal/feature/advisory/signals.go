@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Signals is the gateway's own connection to PostgreSQL for cluster-wide advisory locks. It answers a backend's request by holding a lock that the
@@ -59,7 +59,7 @@ func (s Signals) withdrawAnswer(key int64) {
 // stillHeld returns the locks among granted that process pid still holds, and possibly others. If granted has only one lock and the gateway can
 // take it for an instant, then nobody holds it. This shortcut saves most unlocks a scan of pg_locks.
 func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) ([]mtm.AdvisoryLock, error) {
-	if len(granted) != 1 || s.Conn == nil {
+	if len(granted) != 1 {
 		return s.backendLocks(pid)
 	}
 	var free bool
@@ -78,9 +78,6 @@ func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) (
 
 // backendLocks reads the advisory locks that a PostgreSQL process holds.
 func (s Signals) backendLocks(pid int32) (locks []mtm.AdvisoryLock, err error) {
-	if s.Conn == nil {
-		return nil, nil // without its own connection the gateway has failed every lock request, so no lock was taken
-	}
 	err = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
 		rows, _ := conn.Query(ctx, "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' AND granted AND pid = $1", pid)
 		locks, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (lock mtm.AdvisoryLock, err error) {

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
@@ -67,7 +67,7 @@ type trial struct {
 
 // planTrial makes the statement of p a trial, if its response can be withheld. Otherwise its locks are checked at its commit, and afterwards.
 func (a *Feature) planTrial(p *plan.Plan) {
-	if a.Locks == nil || !p.State.Node.ClusterLocks {
+	if !p.State.Node.ClusterLocks {
 		return
 	}
 	a.used.Store(true)

@@ -5,30 +5,11 @@ import (
 	"context"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
-
-// Command is a CREATE, DROP or ALTER DATABASE, or a statement of a dump that is being restored, with what the cluster must know of its session.
-type Command struct {
-	statement.DatabaseCommand
-	Role    string // the session's current_user
-	Current string // the session's database
-	// Refusal is set if the statement may not run where it was sent, such as in a transaction block. The client gets this error only if the statement
-	// is about a replicated database.
-	Refusal *mtm.Error
-
-	// Restores is the kind of statement, such as CREATE ROLE, if the session is restoring a dump, and otherwise 0. The cluster treats a dump's
-	// statements specially: for example, it skips those that would drop mtm's own roles.
-	Restores statement.DumpStep
-	Text     string // the statement, in UTF-8
-	Relayed  bool   // the session's database is not replicated
-	// Single is set if the statement comes from pg_dump's output for one database, and not from the server-wide first part of pg_dumpall's. A dump's
-	// DROP DATABASE only empties the main database, which holds the cluster's state. From a session in that database it is refused if Single is set;
-	// pg_dumpall's restore has dropped other databases by then, and must go on.
-	Single bool
-}
 
 // Feature passes a session's CREATE, DROP and ALTER DATABASE, and the server-wide statements of a restore, to the cluster.
 type Feature struct {
@@ -38,9 +19,9 @@ type Feature struct {
 	Concerns func() bool
 	// Run executes a command on all nodes, or returns false if the command concerns only this node. In both cases the error may be just a notice
 	// or a warning (see IsRemark).
-	Run func(context.Context, Command) (taken bool, _ *mtm.Error)
+	Run func(context.Context, api.DatabaseCommand) (taken bool, _ *mtm.Error)
 	// OwnsRole reports whether mtm itself depends on the named PostgreSQL role, such as mtm_admin, which the restore of a dump must then not drop or
-	// alter. If OwnsRole is nil, a dump's statements are treated like any others.
+	// alter.
 	OwnsRole func(name string) bool
 }
 
@@ -49,7 +30,7 @@ func (f Feature) Statement(p *plan.Plan) {
 	local := p.Kind == statement.Local && p.Has(statement.Unguarded)
 	switch {
 	case local && f.Concerns() && f.command(p):
-	case !p.Alone || p.Where != plan.Outside || p.State.ReadOnly.Current || f.OwnsRole == nil:
+	case !p.Alone || p.Where != plan.Outside || p.State.ReadOnly.Current:
 	case local, (p.Kind == statement.DDL || p.Kind == statement.Write) && statement.MayBeAboutServer(p.Own()):
 		f.ofDump(p)
 	}
@@ -90,7 +71,7 @@ func (f Feature) command(p *plan.Plan) bool {
 	if !p.Alone || p.Where != plan.Outside {
 		parsed.Unreadable = parsed.Unreadable || p.State.Settings.Encoding != "UTF8" && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x80 })
 		p.Early = func(ctx context.Context, _ plan.Conn) *mtm.Error {
-			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
+			_, e := f.Run(ctx, api.DatabaseCommand{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
 			return e
 		}
 		return true
@@ -124,13 +105,13 @@ func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 
 // ask has PostgreSQL check the syntax of the client's statement text, and returns the parsed statement with what the cluster needs to run it: the
 // session's role, its database, and whether its settings show that it is restoring a dump.
-func ask(c plan.Conn, text string) (Command, *mtm.Error) {
+func ask(c plan.Conn, text string) (api.DatabaseCommand, *mtm.Error) {
 	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly|plan.Silent), plan.Once(Question, text))
 	command, _ := Read(answer)
 	return command, e
 }
 
-func (f Feature) run(ctx context.Context, c plan.Conn, command Command) *mtm.Error {
+func (f Feature) run(ctx context.Context, c plan.Conn, command api.DatabaseCommand) *mtm.Error {
 	var taken bool
 	var result *mtm.Error
 	ended := c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error {

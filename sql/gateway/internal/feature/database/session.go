@@ -4,7 +4,8 @@ import (
 	"encoding/hex"
 	"strings"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -25,14 +26,14 @@ var Question = plan.Qualify(`SELECT pg_catalog.string_agg(pg_catalog.encode(pg_c
 
 // Read builds a Command from the result of the query Question, which describes a client's statement and its session. readOnly is PostgreSQL's
 // transaction_read_only. In a replicated database that is not the client's own value, because the gateway keeps sessions read-only by default.
-func Read(answer string) (c Command, readOnly bool) {
+func Read(answer string) (c api.DatabaseCommand, readOnly bool) {
 	var parts [6]string
 	for i, field := range strings.SplitN(answer, " ", len(parts)) {
 		part, _ := hex.DecodeString(field) // the field comes from PostgreSQL's encode(), so it is valid hex
 		parts[i] = string(part)
 	}
 	parsed := statement.ParseDumpCommand(parts[2])
-	c = Command{DatabaseCommand: parsed.DatabaseCommand, Role: parts[0], Current: parts[1], Text: parts[2]}
+	c = api.DatabaseCommand{DatabaseCommand: parsed.DatabaseCommand, Role: parts[0], Current: parts[1], Text: parts[2]}
 	if parts[3] == "true" {
 		c.Restores, c.Single = parsed.Step, parts[5] == "off"
 	}
@@ -51,6 +52,6 @@ var ErrStopped = &mtm.Error{
 
 // Stops reports whether c is a dump's DROP DATABASE of the main database, named home, and has failed with result. The session must then end with
 // ErrStopped, or the rest of the restore would add its rows to the old ones.
-func (c Command) Stops(home string, result *mtm.Error) bool {
+func Stops(c api.DatabaseCommand, home string, result *mtm.Error) bool {
 	return c.Restores != 0 && c.Verb == statement.DropDatabase && c.Name == home && result != nil && !IsRemark(result)
 }

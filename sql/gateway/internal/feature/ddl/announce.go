@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/sqltoken"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -112,7 +112,7 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 	if p.Kind != statement.DDL {
 		if callsForRoles(p) {
-			p.Before, p.After = append(p.Before, noteRoles), append(p.After, tellRoles, keepGuard)
+			p.Before, p.After = append(p.Before, hideStatements, noteRoles), append(p.After, tellRoles, keepGuard)
 		}
 		return
 	}
@@ -120,11 +120,17 @@ func (Feature) Statement(p *plan.Plan) {
 	if setsGuard {
 		p.Before = append(p.Before, swapGuard.With("false"))
 	}
+	text, secret := withoutPassword(p.Replicated())
+	if secret != noSecret || p.Has(statement.Roles) && mentionsPassword(text) {
+		p.Before = append(p.Before, hideStatements)
+	}
 	switch {
-	case p.Has(statement.Roles):
+	case p.Has(statement.Roles), secret == uncut:
 		p.Before, p.After = append(p.Before, noteRoles), append(p.After, tellRoles)
+	case secret == ofMapping:
+		leaveToTrigger(p, announcement(p, text))
 	case !setsGuard:
-		p.Before, p.After = append(p.Before, announcement(p)), append(p.After, End)
+		p.Before, p.After = append(p.Before, announcement(p, text)), append(p.After, End)
 	}
 	if setsGuard {
 		p.After = append(p.After, swapGuard.With("true").Noting(noteScope))
@@ -143,10 +149,10 @@ func callsForRoles(p *plan.Plan) bool {
 	return facts.Commands&statement.ChangesRoles != 0 || p.Body.Commands&statement.Anonymous != 0 && facts.Runs(statement.ChangesRoles)
 }
 
-// announcement returns the query that records the DDL statement p for the other nodes to replay. Those nodes lack the session's temporary objects, so
-// the record leaves them out, and expands a LIKE clause that names a temporary table.
-func announcement(p *plan.Plan) plan.Step {
-	text, clauses := p.Replicated(), strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
+// announcement returns the query that records text, that of the DDL statement p, for the other nodes to replay. They lack the session's temporary
+// objects, so the record leaves them out, and expands a LIKE clause that names a temporary table.
+func announcement(p *plan.Plan, text string) plan.Step {
+	clauses := strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
 	sets := strconv.Itoa(p.State.SetCount)
 	around := func(part statement.Patch) (before, after string) {
 		return text[:part.At-p.Start], text[part.At-p.Start+part.Len:]

@@ -1,7 +1,7 @@
 package ddl
 
 import (
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"

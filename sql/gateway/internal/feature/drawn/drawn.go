@@ -8,20 +8,12 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 )
-
-// Writer says whether this node is the leader, which runs all sessions that have mtm.route = leader, and how high their transaction IDs may go. The
-// limit lets the other nodes advance their own IDs past it, so that IDs do not go back when the leader changes.
-type Writer struct {
-	Leads bool // this node is the one elected to run all sessions with mtm.route = leader
-	// XIDLimit bounds the PostgreSQL transaction IDs with which the elected leader may commit, or is 0 for no limit. The other nodes advance their
-	// own IDs past it, so that clients never see IDs go back when the leader changes.
-	XIDLimit uint64
-}
 
 // standing says whether a committing session was routed to the current leader (the node elected to run sessions with mtm.route = leader), to a former
 // one, or not at all. The SQL function mtm.drawn needs it, because only the leader's sessions may commit values of a dense sequence, one whose values
@@ -52,9 +44,14 @@ type Feature struct {
 	// Routed is set if the session has mtm.route = leader, and so runs on the node that was the elected leader at its login. Only such sessions may
 	// use sequences whose values are not divided among the nodes.
 	Routed bool
-	Heads  Heads // may be nil
+	Heads  api.Heads
+	// Catalog returns the cached catalog, which it refreshes if need be.
+	Catalog func() *catalog.Snapshot
+	Previous
 
-	writer atomic.Pointer[Writer]
+	heads headUse
+
+	writer atomic.Pointer[api.Writer]
 	// lifts is set if a setval() has failed, since the session's last commit, because mtm narrows the sequence's MINVALUE and MAXVALUE on each node
 	// to keep the nodes' values apart. When the client retries, the gateway restores the user's bounds around the statement.
 	lifts atomic.Bool
@@ -62,15 +59,13 @@ type Feature struct {
 
 // Note records whether the node is the elected leader, which alone may commit values of sequences that are not divided among the nodes. It is called
 // once the node has let the commit begin, because a change of leader waits for such commits.
-func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
+func (f *Feature) Note(w api.Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
 	f.lifts.Store(false)
 	w := f.writer.Load()
-	// The queries below report sequence positions to the other nodes. They need to know whether this node is the elected leader, which Note records
-	// when a commit begins, and they call functions that an older version of schema mtm lacks.
-	if w == nil || c.Check != catalog.CheckSuspect {
+	if c.Outdated {
 		return
 	}
 	if r := c.Reach; r.Traits&graph.Defers != 0 || !r.Listed && c.State.Node.Catalog.Any(graph.Defers) {

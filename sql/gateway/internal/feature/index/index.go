@@ -1,6 +1,6 @@
 // Package index runs CREATE INDEX, DROP INDEX and REINDEX with CONCURRENTLY on all nodes.
 //
-// For CREATE INDEX and DROP INDEX, gateway.Indexes does the slow work on each node, on a "hidden" index: one with an internal name, marked invalid so
+// For CREATE INDEX and DROP INDEX, api.Indexes does the slow work on each node, on a "hidden" index: one with an internal name, marked invalid so
 // that no query uses it. One short transaction turns that into the user's index, or the reverse (sql/schema, index.sql). The other nodes receive that
 // transaction with the statement's text without CONCURRENTLY, which they replay if they lack the hidden index. A statement that cannot run
 // concurrently runs without CONCURRENTLY on this node too.
@@ -13,33 +13,16 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/feature/ddl"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
 
-// HiddenIndex describes an index that is hidden from users while the nodes build or drop it concurrently. All texts are UTF-8.
-type HiddenIndex struct {
-	// ID is the 16 hex digits in the index's temporary name, such as _mtm_build_ID. The index has the user's name only while it is usable on all
-	// nodes.
-	ID     string `json:"-"`
-	PID    int32  `json:"-"`      // the PostgreSQL process of the session that waits for the index
-	Schema string `json:"schema"` // the name of the index's schema, quoted for use in SQL
-	Table  string `json:"table"`  // the name of the index's table, schema-qualified and quoted for use in SQL
-
-	// Text is the client's statement without CONCURRENTLY. The fields after it are the role and the settings under which it runs.
-	Text        string            `json:"text"`
-	Role        string            `json:"role"`
-	SessionUser string            `json:"session_user"`
-	SearchPath  string            `json:"search_path"`
-	Settings    map[string]string `json:"settings"`
-	LockTimeout time.Duration     `json:"lock_timeout"` // the session's lock_timeout; 0 means no limit
-}
-
 // indexJob is one CREATE INDEX CONCURRENTLY or DROP INDEX CONCURRENTLY of the client.
 type indexJob struct {
-	HiddenIndex
+	api.HiddenIndex
 	StatementTimeout time.Duration `json:"statement_timeout"`
 	IdleTimeout      time.Duration `json:"idle_session_timeout"`
 
@@ -90,9 +73,9 @@ func (j *indexJob) arguments(more string) []string {
 type Feature struct {
 	plan.Passive
 	PID int32
-	// Build and Drop do the slow work on all nodes: they build or drop an index concurrently, while it is hidden from users. See gateway.Indexes.
-	Build func(context.Context, HiddenIndex) (release func(), err *mtm.Error)
-	Drop  func(context.Context, HiddenIndex)
+	// Build and Drop do the slow work on all nodes: they build or drop an index concurrently, while it is hidden from users. See api.Indexes.
+	Build func(context.Context, api.HiddenIndex) (release func(), err *mtm.Error)
+	Drop  func(context.Context, api.HiddenIndex)
 }
 
 // Statement implements plan.Feature.
@@ -134,7 +117,7 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 	})
 	if e == nil {
 		e = job.publish(c)
-	} else if RejectsDefinition(e.Code) {
+	} else if api.RejectsDefinition(e.Code) {
 		// PostgreSQL refused the build for its text or privileges. The statement is run in the client's session without CONCURRENTLY, where it fails
 		// at once too, so that the client gets PostgreSQL's original error with all its fields, such as the position.
 		e = plan.ErrDeclined
@@ -148,11 +131,6 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 		f.Drop(discarding, job.HiddenIndex)
 	}
 	return e
-}
-
-// RejectsDefinition reports whether a build that failed with this SQLSTATE was refused for its text or its privileges.
-func RejectsDefinition(code string) bool {
-	return strings.HasPrefix(code, "42") || strings.HasPrefix(code, "3F") || code == mtm.CodeNotSupported
 }
 
 // drop runs DROP INDEX CONCURRENTLY. One transaction frees the index's name and marks it invalid on all nodes; each node then drops the unused index,

@@ -4,22 +4,11 @@ import (
 	"context"
 	"fmt"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
-
-// Reindex is a REINDEX CONCURRENTLY, which each node runs by itself, outside any transaction. Nodes send it to each other as JSON.
-type Reindex struct {
-	Text        string `json:"text"`
-	Role        string `json:"role"`
-	SessionUser string `json:"session_user"`
-	SearchPath  string `json:"search_path"`
-	// Settings is a JSON object of the settings that an index's functions may read. An older release ignores it.
-	Settings string `json:"settings,omitempty"`
-	// Tuning is a JSON object of the session's settings for memory, temporary files and the like, or empty. An older release ignores it.
-	Tuning string `json:"tuning,omitempty"`
-}
 
 // settingsSQL is the part of a query after SELECT that returns, as a JSON object, the session's settings that an index's functions may read during
 // REINDEX. Its %s is an array of the names of the session's custom settings.
@@ -32,11 +21,11 @@ const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, p
 		AND coalesce(pg_catalog.array_position(pg_catalog.pg_settings_get_flags(n), 'NO_SHOW_ALL'), 0)::bool) names (n)`
 
 // Reindexing makes the other nodes run a REINDEX CONCURRENTLY that has succeeded on this node. Everywhere runs the statement on those nodes, and
-// returns their failures. Failed is called if the statement fails or is cancelled on this node. Running, which may be nil, is told when it begins, and
+// returns their failures. Failed is called if the statement fails or is cancelled on this node. Running is told when it begins, and
 // when its outcome is known.
 type Reindexing struct {
 	plan.Passive
-	Everywhere func(context.Context, Reindex) []*mtm.Error
+	Everywhere func(context.Context, api.Reindex) []*mtm.Error
 	Failed     func()
 	Running    func(bool)
 }
@@ -47,19 +36,15 @@ func (f Reindexing) Statement(p *plan.Plan) {
 	if !p.Has(statement.Everywhere) || p.Where != plan.Outside || p.State.ReadOnly.Current {
 		return
 	}
-	if f.Running != nil {
-		f.Running(true)
-	}
-	o := Reindex{Text: p.Replicated()}
+	f.Running(true)
+	o := api.Reindex{Text: p.Replicated()}
 	p.Finally = func(ctx context.Context, c plan.Conn) *mtm.Error {
 		state := c.State()
-		if state.Undone && f.Failed != nil {
+		if state.Undone {
 			f.Failed()
 		}
-		if f.Running != nil {
-			f.Running(false)
-		}
-		if state.Undone || state.Status != plan.Idle || f.Everywhere == nil {
+		f.Running(false)
+		if state.Undone || state.Status != plan.Idle {
 			return nil
 		}
 		for what, to := range map[string]*string{

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"mtm"
+	"mtm/internal/mtm"
 )
 
 // Busy caches the rows of one database that this node's sessions have found locked by other sessions in the cluster. With it, a statement with

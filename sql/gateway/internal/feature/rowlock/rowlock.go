@@ -22,62 +22,20 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
-// Rows finds the rows that a transaction has locked in PostgreSQL, and takes cluster-wide locks on them. pid is the PostgreSQL process of the
-// session. Errors are *mtm.Error.
-type Rows interface {
-	// Locked returns the rows of replicated tables that an open transaction has locked, in the order of locking. If whole is false, some are
-	// missing.
-	Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error)
-	// Search finds where the given rows, which other nodes have locked, are stored on this node, so that SKIP LOCKED can be made to skip them. To
-	// bound the cost, it reads only so many table pages around the row near. It locks nothing, and labels each result with the lock mode of near.
-	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
-	// Try takes the cluster-wide locks of the rows that no other session holds or awaits, and denies the others. A row is in neither result if the
-	// lock manager has no room for it; that row stays locked on this node only.
-	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
-	// Await waits until the session has the cluster-wide lock on row. If ctx ends first, no lock is taken.
-	Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error
-	// Release releases cluster-wide row locks, without blocking. after is the session's last transaction that may have committed, or zero. Nobody
-	// gets the locks until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
-	Release(pid int32, rows []mtm.LockedRow, after mtm.GID)
-	// Occupy makes a helper session lock, in this node's PostgreSQL, rows that other nodes hold, so that SKIP LOCKED or NOWAIT sees them as locked.
-	// leave unlocks them, and reports whether process pid has waited for one instead of skipping it.
-	Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error)
-}
-
-// SoleLocker knows whether only this node runs statements such as SELECT FOR UPDATE, which can then put off their cluster-wide row locks. It also
-// knows which rows the other nodes have locked.
-type SoleLocker interface {
-	// Alone reports, without waiting, whether only this node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put
-	// off. If so, it calls note while that cannot change, for the caller to record what it puts off. Feature.Claim takes those locks before another
-	// node may run such a statement.
-	Alone(note func()) bool
-	// Join tells the other nodes that this node runs statements such as SELECT FOR UPDATE. A node that was the only one to run them has put off its
-	// cluster-wide row locks; Join waits until that node has taken them.
-	Join(ctx context.Context) *mtm.Error
-	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
-	// not answer.
-	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
-	// GoFirst makes other nodes' statements, such as SELECT FOR UPDATE, wait until ctx ends before they lock rows in the same table as the row at. It
-	// is called when they keep locking the rows that process pid wants before it can.
-	GoFirst(ctx context.Context, pid int32, at mtm.LockedRow)
-	// Precedences lists, without waiting, the statements of other nodes that kept losing rows to quicker sessions. This node's statements must wait
-	// for them before locking rows of the same table.
-	Precedences() []Precedence
-}
-
 // Feature takes and releases the cluster-wide row locks of the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
 	PID  int32
-	Rows Rows
-	Sole SoleLocker
+	Rows api.Rows
+	Sole api.SoleLocker
 	Busy *Busy
 	Own  *own.Conn
 	Log  *slog.Logger
@@ -94,7 +52,7 @@ type Feature struct {
 	use     use
 	// behind is the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
 	// kept losing its rows to other sessions.
-	behind atomic.Pointer[Precedence]
+	behind atomic.Pointer[api.Precedence]
 
 	// holding is set if the transaction may have cluster-wide row locks, or have put off taking some. While it is clear, a commit or a rollback has nothing
 	// to release, and skips the mutex.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 )
 

@@ -9,25 +9,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/own"
 )
 
 // A slow SELECT FOR UPDATE may lock a row in PostgreSQL, before it has the row's cluster-wide lock, and so block a remote transaction that is being
 // applied. mtm normally lets an older, long-running statement win, which is wrong if the remote transaction has that cluster-wide lock. So the
 // gateway first requests the cluster-wide locks for the rows locked so far. If one is denied, the statement is undone instead.
-
-// Title says whether a running statement such as SELECT FOR UPDATE has a right to the rows that it has locked in PostgreSQL. It has none if another
-// session holds one of them cluster-wide, and is then undone rather than allowed to win a conflict with a remote transaction.
-type Title uint8
-
-// These are the results of checking a statement's row locks in PostgreSQL against the cluster-wide row locks of other sessions. Entitled means that
-// the statement may keep its row locks.
-const (
-	Undecided Title = iota // it is not known yet whether other sessions hold the statement's rows cluster-wide
-	Entitled
-	Intruding // the statement has locked a row that another session holds cluster-wide, and must be undone
-)
 
 // screenLimit is the timeout for checking whether other sessions hold cluster-wide locks on the rows that a running statement has locked so far.
 // After a timeout none are assumed to, so the statement is not undone in favor of a remote transaction that it blocks, and can finish.
@@ -40,7 +29,7 @@ type screens struct {
 	running *trial // the statement that PostgreSQL is executing, or nil
 	// title is Intruding once the statement is known to have locked, in PostgreSQL, a row that another session holds cluster-wide, and otherwise
 	// Undecided. That can happen because cluster-wide locks are requested last. The statement then loses to any remote transaction that it blocks.
-	title Title
+	title api.RowTitle
 	// active is set while a statement such as SELECT FOR UPDATE may have rows locked in PostgreSQL without their cluster-wide locks: from the start
 	// of an execution until the gateway has obtained those locks, or has rolled the execution back.
 	active bool
@@ -49,7 +38,7 @@ type screens struct {
 	ended time.Time
 	// against records, for each remote transaction that waits for a row of the running statement, whether the statement has locked a row that another
 	// session holds cluster-wide. If it has, the statement is undone, and the remote transaction is not aborted.
-	against map[mtm.GID]Title
+	against map[mtm.GID]api.RowTitle
 	// done is closed when the background goroutine that checks the running statement's row locks has ended. It is nil if no such goroutine runs.
 	done chan struct{}
 }
@@ -57,24 +46,24 @@ type screens struct {
 // Title reports whether the session's running statement may win a lock conflict against the remote transaction blocked. It may not if it has locked a
 // row that another session holds cluster-wide. Undecided means "ask again": the check is still running, or the statement has ended or been undone
 // since after, the time when the conflict was seen. Any goroutine may call Title.
-func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
+func (f *Feature) Title(blocked mtm.GID, after time.Time) api.RowTitle {
 	s := &f.screens
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case after.Before(s.ended):
-		return Undecided
+		return api.RowsUndecided
 	case !s.active:
-		return Entitled
-	case s.running == nil || s.title == Intruding:
+		return api.RowsEntitled
+	case s.running == nil || s.title == api.RowsIntruding:
 		return s.title
 	}
 	title, asked := s.against[blocked]
 	if !asked {
 		if s.against == nil {
-			s.against = map[mtm.GID]Title{}
+			s.against = map[mtm.GID]api.RowTitle{}
 		}
-		if s.against[blocked] = Undecided; s.done == nil {
+		if s.against[blocked] = api.RowsUndecided; s.done == nil {
 			s.done = make(chan struct{})
 			go s.serve(s.running)
 		}
@@ -87,14 +76,14 @@ func (f *Feature) Title(blocked mtm.GID, after time.Time) Title {
 func (s *screens) serve(t *trial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.running == t && s.title != Intruding {
-		due := slices.DeleteFunc(slices.Collect(maps.Keys(s.against)), func(gid mtm.GID) bool { return s.against[gid] != Undecided })
+	for s.running == t && s.title != api.RowsIntruding {
+		due := slices.DeleteFunc(slices.Collect(maps.Keys(s.against)), func(gid mtm.GID) bool { return s.against[gid] != api.RowsUndecided })
 		if len(due) == 0 {
 			break
 		}
 		s.mu.Unlock()
 		title := t.screen()
-		if s.mu.Lock(); title == Intruding {
+		if s.mu.Lock(); title == api.RowsIntruding {
 			s.title = title
 		}
 		for _, gid := range due {
@@ -116,7 +105,7 @@ func (s *screens) begin(t *trial) {
 // judging records that PostgreSQL has finished executing a statement such as SELECT FOR UPDATE, whose cluster-wide row locks are now being requested.
 // Until end is called, a remote transaction that needs those rows waits if title is Undecided, and wins if it is Intruding. judging first waits for
 // any background goroutine that is checking the same.
-func (s *screens) judging(title Title) {
+func (s *screens) judging(title api.RowTitle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = nil
@@ -131,7 +120,7 @@ func (s *screens) judging(title Title) {
 // end records that an execution of a statement such as SELECT FOR UPDATE has got its cluster-wide row locks, or was rolled back. From now on, lock
 // conflicts with remote transactions are decided without checking who holds its rows cluster-wide.
 func (s *screens) end() {
-	s.judging(Undecided)
+	s.judging(api.RowsUndecided)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.active, s.ended = false, time.Now()
@@ -140,9 +129,9 @@ func (s *screens) end() {
 // screen finds out whether a running statement, which blocks a remote transaction, has a right to the rows that it has locked so far, by requesting
 // their cluster-wide locks. If one is denied, screen returns Intruding: the statement is to be undone and rerun, and then waits for that row or skips
 // it.
-func (t *trial) screen() Title {
+func (t *trial) screen() api.RowTitle {
 	if t.Sure() {
-		return Entitled
+		return api.RowsEntitled
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), screenLimit)
 	defer cancel()
@@ -158,10 +147,10 @@ func (t *trial) screen() Title {
 		t.f.Log.Warn("could not find out whether other nodes hold the rows of a slow statement; their transactions may fail", "err", err)
 	}
 	if len(denied) == 0 {
-		return Entitled
+		return api.RowsEntitled
 	}
 	t.planRetry(rows, denied, t.waits())
-	return Intruding
+	return api.RowsIntruding
 }
 
 const xidSQL = "SELECT coalesce(max(backend_xid::text::int8), 0) FROM pg_stat_get_activity($1)"

@@ -6,7 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 )
@@ -24,9 +25,6 @@ const (
 	// leadFactor sizes the head start of a SELECT FOR UPDATE that keeps losing its rows to other nodes: their statements wait for up to this many
 	// times as long as it has been losing. If it still loses, the next wait is therefore longer, up to MaxPrecedence.
 	leadFactor = 4
-	// MaxPrecedence is the longest time for which other nodes' statements, such as SELECT FOR UPDATE, are held back on a table in favor of one
-	// statement whose chosen rows they kept locking first.
-	MaxPrecedence = 30 * time.Second
 )
 
 // denial classifies an execution of a statement such as SELECT FOR UPDATE by whether it was denied a cluster-wide row lock, and if so, whether it
@@ -130,15 +128,15 @@ func (h *starvation) leads() bool {
 // goFirst is called before a statement is rerun because another session held one of its rows. If others keep taking new rows ahead of it, goFirst
 // makes other nodes' statements wait before they lock rows of that table, for longer each time. It returns an error if the statement still loses
 // after they have waited for MaxPrecedence.
-func (h *starvation) goFirst(sole SoleLocker, pid int32) *mtm.Error {
+func (h *starvation) goFirst(sole api.SoleLocker, pid int32) *mtm.Error {
 	if h.runs < starvingRuns || time.Since(h.since) < starvingAfter || !h.moving || h.leads() {
 		return nil
 	}
-	if h.lead == MaxPrecedence {
+	if h.lead == api.MaxPrecedence {
 		return errHeld(h.at, "Other nodes kept taking the rows that the statement had chosen.")
 	}
 	h.end()
-	h.lead = min(leadFactor*time.Since(h.since), MaxPrecedence)
+	h.lead = min(leadFactor*time.Since(h.since), api.MaxPrecedence)
 	ctx, stop := context.WithTimeout(context.Background(), h.lead)
 	at, over := h.at, make(chan struct{})
 	h.over, h.stop = over, stop
@@ -156,15 +154,6 @@ func (h *starvation) end() {
 		h.stop()
 		<-h.over
 	}
-}
-
-// Precedence describes another node's statement, such as SELECT FOR UPDATE, whose rows quicker sessions kept locking first. This node's statements
-// must wait for it before they lock rows of the same table.
-type Precedence struct {
-	Of    mtm.LockOwner
-	Table mtm.LockKey
-	// Over is closed when this node's statements need no longer wait for the starving statement before they lock rows of Table.
-	Over <-chan struct{}
 }
 
 // preceded reports whether this execution of a statement such as SELECT FOR UPDATE must be undone, to let a starving statement of another node lock
@@ -193,7 +182,7 @@ func (t *trial) hasKey(matches func(mtm.LockKey) bool) bool {
 
 // Behind returns the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
 // kept losing its rows to other sessions. Any goroutine may call Behind.
-func (f *Feature) Behind() *Precedence { return f.behind.Load() }
+func (f *Feature) Behind() *api.Precedence { return f.behind.Load() }
 
 // awaitPrecedence waits while t.behind, a starving statement of another node, has the right to lock rows of the table before this statement does. It
 // returns at once if there is no such statement.

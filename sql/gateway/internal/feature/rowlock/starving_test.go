@@ -7,11 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 )
 
 // others is the other nodes, which let any statement go first.
-type others struct{ SoleLocker }
+type others struct{ api.SoleLocker }
 
 func (others) GoFirst(ctx context.Context, _ int32, _ mtm.LockedRow) { <-ctx.Done() }
 
@@ -49,7 +50,7 @@ func TestOnlyAStarvingStatementGoesFirst(t *testing.T) {
 		require.Nil(t, h.goFirst(others{}, 1), name)
 		require.Equal(t, c.want, h.leads(), name)
 		if h.end(); c.want {
-			require.Equal(t, MaxPrecedence, h.lead, name)
+			require.Equal(t, api.MaxPrecedence, h.lead, name)
 			require.True(t, mtm.SafeToRetry(h.goFirst(others{}, 1)), "%s: the longest lead was in vain", name)
 		}
 	}

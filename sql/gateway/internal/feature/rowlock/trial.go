@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -54,7 +55,7 @@ type trial struct {
 	starvation starvation
 	// behind is the statement of another node for which this one waits or has waited, or nil. Quicker sessions kept locking that statement's rows
 	// first, so it has priority on the table. A statement gives way like this at most once.
-	behind *Precedence
+	behind *api.Precedence
 }
 
 // Steps implements plan.Trial.
@@ -69,7 +70,7 @@ func (t *trial) Steps() (before, behind plan.Step) {
 
 // Judge implements plan.Trial.
 func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
-	t.f.screens.judging(Undecided)
+	t.f.screens.judging(api.RowsUndecided)
 	e := t.judge(ctx, c, run)
 	if e == nil {
 		t.f.screens.end()
@@ -103,7 +104,7 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	}})
 	rows := found.rows
 	for ; e == nil && run == plan.Last && len(denied) > 0; denied = denied[1:] {
-		t.f.screens.judging(Intruding)
+		t.f.screens.judging(api.RowsIntruding)
 		e = t.await(ctx, c, denied[0], !waits)
 	}
 	if e != nil {

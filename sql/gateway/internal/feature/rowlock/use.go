@@ -2,12 +2,7 @@ package rowlock
 
 import "sync/atomic"
 
-// useCounter may be implemented by a SoleLocker that gives up its claim while no transaction has or may take row locks.
-type useCounter interface {
-	Use(hurried bool) (done func())
-}
-
-// use is a transaction's entry in a useCounter. It takes no mutex, because it begins under the session's.
+// use is a transaction's entry in the SoleLocker. It takes no mutex, because it begins under the session's.
 type use struct {
 	done atomic.Pointer[func()]
 	// inTrial is true while a statement may be undone by a rollback, and keep its cluster-wide locks for the next run.
@@ -15,11 +10,7 @@ type use struct {
 }
 
 func (f *Feature) beginUse(hurried bool) {
-	counter, counts := f.Sole.(useCounter)
-	if !counts {
-		return
-	}
-	done := counter.Use(hurried)
+	done := f.Sole.Use(hurried)
 	f.use.inTrial.Store(true)
 	if earlier := f.use.done.Swap(&done); earlier != nil {
 		(*earlier)()

@@ -9,27 +9,14 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
-
-// Certifier checks SERIALIZABLE transactions against those of other nodes. No method blocks.
-type Certifier interface {
-	// Mark returns a logical time, which advances whenever a serializable transaction's commit becomes visible on this node. A session notes it
-	// before it takes a snapshot, to bound which commits of other nodes the snapshot may lack.
-	Mark() uint64
-	// Certify aborts the serializable transaction gid if the tables that it read and wrote (access) conflict with a remote transaction, now or later.
-	// since is a logical time (see Mark) from before gid took its snapshot. pending lists the transactions that clients have prepared themselves, and
-	// that the snapshot shows as not yet ended. Certify is called between Commits.Permit and Commits.Prepared, and Commits.Wait reports the abort.
-	Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID)
-	// Abort aborts a serializable transaction that cannot be checked for conflicts, because its reads were not collected. It is called
-	// instead of Certify.
-	Abort(gid mtm.GID, cause *mtm.Error)
-}
 
 // access sends the other nodes the tables that a serializable transaction read and wrote (its footprint), for their conflict checks. At other
 // isolation levels it returns no row. The result is plan.AccessPrefix, the footprint in hexadecimal, and the clients' PREPARE TRANSACTIONs that the
@@ -94,7 +81,7 @@ var serializableWarning = &mtm.Error{
 // is off.
 type Feature struct {
 	plan.Passive
-	Certifier Certifier // nil if SERIALIZABLE holds only within this node
+	Certifier api.Certifier
 	// Oldest returns a logical time that precedes the snapshots of all open transactions on this node, or the current time if none is open. The clock
 	// is the Certifier's, and advances whenever a serializable transaction's commit becomes visible on this node.
 	Oldest func() uint64
@@ -105,8 +92,7 @@ type Feature struct {
 	// to check for conflicts with other nodes.
 	Likely bool
 
-	Reports Reports   // nil if transactions that only read are not checked
-	Own     *own.Conn // on which no statement waits for a lock
+	Own *own.Conn // on which no statement waits for a lock
 
 	snapshot atomic.Pointer[snapshot]
 	// lowerDefault is one more than plan.State.SetCount was when the session's default level was last seen not to be serializable, or else 0.
@@ -125,7 +111,7 @@ func (f *Feature) Since() uint64 { return f.since.Load() }
 // Statement implements plan.Feature. SET TRANSACTION SNAPSHOT may import the snapshot of any open transaction, so the importing transaction is then
 // checked for serialization conflicts as if its snapshot were as old as the oldest open one.
 func (f *Feature) Statement(p *plan.Plan) {
-	if p.Has(statement.ImportsSnapshot) && f.Certifier != nil {
+	if p.Has(statement.ImportsSnapshot) {
 		p.Before = append(p.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error {
 			f.since.Store(min(f.Since(), f.Oldest()))
 			return nil
@@ -136,7 +122,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 
 // Observe implements plan.Feature.
 func (f *Feature) Observe(e plan.Event) {
-	if e.Kind == plan.NoSnapshot && f.Certifier != nil {
+	if e.Kind == plan.NoSnapshot {
 		f.since.Store(f.Certifier.Mark())
 	}
 	if e.Kind == plan.NoSnapshot {
@@ -159,7 +145,7 @@ func (f *Feature) Observe(e plan.Event) {
 // Deferred triggers read and write too, so they run first, and in a separate statement. The collecting query carries the secret token that
 // authenticates the gateway's logical messages, which a trigger running inside it could read from PostgreSQL's error context.
 func (f *Feature) Closing(c *plan.Closing) {
-	if f.Certifier == nil || !c.State.Node.ClusterLocks {
+	if !c.State.Node.ClusterLocks {
 		c.Prepared = f.warn
 		return
 	}

@@ -7,21 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/sql/gateway/internal/catalog"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
-
-// Reports checks serializable transactions that only read. Package internal/node/reports has the terms and the argument. No method blocks.
-type Reports interface {
-	// Claims returns what the writer gid claims if it is no pivot, and if it is one. pivot is empty if it cannot be one.
-	Claims(gid mtm.GID, since uint64, pending []mtm.GID) (plain, pivot string)
-	// CheckSnapshot checks a snapshot that was taken after since. Its parameters are as for Certifier.Certify.
-	CheckSnapshot(since uint64, pending []mtm.GID) (at uint64, failure *mtm.Error)
-	// CheckReport checks again a snapshot that has passed CheckSnapshot, for a transaction that writes nothing.
-	CheckReport(at uint64) *mtm.Error
-}
 
 // snapshot is what is known of the open transaction's snapshot.
 type snapshot struct {
@@ -43,7 +32,7 @@ var takeSnapshot = plan.Declare("snapshot", plan.Qualify(`SELECT pg_catalog.conc
 const serializable = "serializable"
 
 func (f *Feature) checksReports(s *plan.State) bool {
-	return f.Likely && f.Reports != nil && s.Node.ClusterLocks
+	return f.Likely && s.Node.ClusterLocks
 }
 
 // planSnapshot has the snapshot checked before a transaction's first read. A statement outside a block needs one for that.
@@ -104,7 +93,7 @@ func (f *Feature) checkSnapshot(c plan.Conn, ask asker, onlyReads bool) *mtm.Err
 	if !s.due {
 		return nil
 	}
-	s.at, s.failure = f.Reports.CheckSnapshot(f.Since(), m.pending)
+	s.at, s.failure = f.Certifier.CheckSnapshot(f.Since(), m.pending)
 	if !onlyReads && !m.readOnly {
 		return nil
 	}
@@ -117,7 +106,7 @@ func (f *Feature) verdict(s *snapshot) *mtm.Error {
 	if s.failure != nil || !s.due {
 		return s.failure
 	}
-	return f.Reports.CheckReport(s.at)
+	return f.Certifier.CheckReport(s.at)
 }
 
 // Chore implements plan.Feature. It checks a transaction that turns out to have written nothing.
@@ -137,7 +126,7 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 // claim fills in the transaction's claim. Its queries precede the one that returns the isolation level, which must be the last.
 func (f *Feature) claim(c *plan.Closing, claim *string) {
 	gid := c.GID
-	if f.Reports == nil || c.Check != catalog.CheckSuspect || f.known().lower {
+	if c.Outdated || f.known().lower {
 		return
 	}
 	if f.byDefault { // it is hardly serializable, and may not have run yet
@@ -149,7 +138,7 @@ func (f *Feature) claim(c *plan.Closing, claim *string) {
 		if !m.serializable {
 			return e
 		}
-		plain, pivot := f.Reports.Claims(gid, f.Since(), m.pending)
+		plain, pivot := f.Certifier.Claims(gid, f.Since(), m.pending)
 		if *claim = plain; pivot == "" {
 			return nil
 		}

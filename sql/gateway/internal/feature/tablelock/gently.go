@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -110,10 +110,7 @@ func (f *Feature) awaitUsers(ctx context.Context, c plan.Conn, want lockPlan) (l
 	e = c.Await(ctx, plan.Wait{
 		Run: func(ctx context.Context) *mtm.Error {
 			for ctx.Err() == nil {
-				var oldest time.Duration
-				if f.OldestUser != nil {
-					oldest = f.OldestUser(ctx, tables)
-				}
+				oldest := f.OldestUser(ctx, tables)
 				if longest = max(longest, oldest); time.Since(began) > max(oldest, gentlePause, want.timeout) {
 					break
 				}

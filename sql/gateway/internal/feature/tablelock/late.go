@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/pgname"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgname"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/patience"
@@ -87,25 +87,18 @@ func (f *Feature) lateLocks() (tables []lockedTable, views []mtm.TableName) {
 	return tables, views
 }
 
-// readerLister is an optional interface of Feature.Locks.
-type readerLister interface {
-	// ReadersElsewhere returns the sessions of other nodes that have read one of the relations in their open transaction.
-	ReadersElsewhere(ctx context.Context, relations []mtm.TableName) []mtm.LockOwner
-}
-
 // readerRounds is how often a commit lists the readers of its views. New ones do not queue behind it, and must not delay it forever.
 const readerRounds = 3
 
 // awaitReaders waits for the transactions that read views on other nodes. No reservation can, because LOCK TABLE refuses a materialized view, and
 // would lock the tables of any other.
 func (f *Feature) awaitReaders(ctx context.Context, c plan.Conn, views []mtm.TableName) *mtm.Error {
-	nodes, lists := f.Locks.(readerLister)
-	if !lists || len(views) == 0 {
+	if len(views) == 0 {
 		return nil
 	}
 	began := time.Now()
 	for range readerRounds {
-		readers := nodes.ReadersElsewhere(ctx, views)
+		readers := f.Others.ReadersElsewhere(ctx, views)
 		if len(readers) == 0 {
 			break
 		}

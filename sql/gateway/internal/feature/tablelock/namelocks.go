@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
@@ -107,7 +107,6 @@ func (f *Feature) lockNeeds(ctx context.Context, c plan.Conn, n needs, by creato
 			continue
 		}
 		switch e := f.takeName(ctx, c, key); {
-		case e != nil && e.Code == mtm.CodeNotSupported: // a member runs an older release, without these locks
 		case e != nil:
 			return e
 		case taken(i): // the statement will create nothing, so nobody need wait for its transaction

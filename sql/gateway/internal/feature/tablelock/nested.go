@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
-	"mtm/internal/base/channel"
+	"mtm/internal/mtm"
+	"mtm/sql/channel"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -120,7 +120,7 @@ func (f *Feature) serve(ctx context.Context, at channel.Address) {
 // lockNested takes no lock for a deferred trigger: its commit is admitted already, and must not wait for other nodes.
 func (f *Feature) lockNested(ctx context.Context, r request) *mtm.Error {
 	n := r.needs()
-	if committing, _ := f.Owner.Committing(); committing || f.Locks == nil || n.none() || len(f.names) >= maxNames {
+	if committing, _ := f.Owner.Committing(); committing || n.none() || len(f.names) >= maxNames {
 		return nil
 	}
 	if f.stale.Swap(false) {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/base/pgname"
-	"mtm/internal/base/sqltoken"
+	"mtm/internal/pg/pgname"
+	"mtm/internal/pg/sqltoken"
 	"mtm/sql/statement"
 )
 

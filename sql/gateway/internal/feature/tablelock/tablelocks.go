@@ -18,8 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
-	"mtm/internal/base/pgpool"
+	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
+	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/graph"
@@ -30,39 +31,23 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reservation is the set of table locks that the other members hold on behalf of one transaction of this node. Each statement that locks tables is a
-// step, numbered from 0. A member that cannot hold the locks in advance takes them only when it applies the commit. Only one goroutine uses a
-// Reservation.
-type Reservation interface {
-	// Lock waits until all other members have locked the tables for the transaction's statement number step, or until ctx ends. It fails with 55P03
-	// (lock not available) if nowait is set and a table is in use, and with 40P01 in a deadlock.
-	Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error
-	// Bind tells the members the transaction's cluster-wide name before it is prepared. By that name each recognizes the transaction's changes, and
-	// applies them in the session that already holds its table locks, so that no writer gets in between.
-	Bind(gid mtm.GID)
-	// Keep makes the other nodes release the table locks of all but the transaction's first few locking statements, as after a rollback to a
-	// savepoint. steps is the number of statements that keep theirs. Keep(0) releases all, and ends the Reservation.
-	Keep(steps int)
-}
-
 // Feature takes and releases table locks on the other nodes, for the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
-	PID int32
-	// Locks is the cluster's lock manager. If it is nil, statements lock tables on this node only, and the other nodes take the locks when they apply
-	// the committing transaction.
-	Locks   advisory.Locks
-	Reserve func(pid int32) Reservation
+	PID     int32
+	Locks   api.Locks
+	Others  api.ReaderLister
+	Reserve func(pid int32) api.Reservation
 	Owner   advisory.Owner
 	Winners *winner.Waits
 	Own     *own.Conn
 	Signals *own.Conn // holds the advisory locks by which the gateway answers a backend
 	Log     *slog.Logger
-	// OldestUser, which may be nil, is gateway.Config.OldestUser.
+	// OldestUser is gateway.DatabaseConfig.OldestUser.
 	OldestUser func(context.Context, []mtm.TableName) time.Duration
 
 	// reservation is the set of table locks that the other nodes hold for the open transaction, or nil if no statement has locked tables there.
-	reservation Reservation
+	reservation api.Reservation
 	// steps lists, for each locking statement of the transaction in order, the tables that were locked on the other nodes before the statement ran.
 	steps [][]lockedTable
 	names []mtm.LockKey // the keys of the names that the transaction has given to objects
@@ -83,7 +68,7 @@ const (
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	if f.Locks == nil || !p.Where.Open() || p.Locks == nil && p.Kind != statement.DDL {
+	if !p.Where.Open() || p.Locks == nil && p.Kind != statement.DDL {
 		return
 	}
 	f.late = f.late || mayLockLate(p.Statement)
@@ -149,7 +134,7 @@ func (f *Feature) Observe(e plan.Event) {
 func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 	if at == plan.BeforeClusterCommit {
 		late := f.late && s.Block.LocksTables() || s.Block.MayLockUnnamed()
-		if f.late = false; f.Locks == nil || f.Own == nil || !late {
+		if f.late = false; !late {
 			return nil
 		}
 		return f.lockLate
@@ -224,9 +209,8 @@ func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm
 	return e
 }
 
-// takeKeys takes the lock on each table from the cluster's lock manager. It returns false and no error if the statement must lock on this node only:
-// when a member runs an mtm version without these locks, or when the lock's holder may itself be waiting for this transaction, which already uses the
-// table.
+// takeKeys takes the lock on each table from the cluster's lock manager. It returns false and no error if the statement must lock on this node only,
+// because the lock's holder may itself be waiting for this transaction, which already uses the table.
 func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
 	for _, table := range slices.SortedFunc(slices.Values(want.tables), inKeyOrder) {
 		got := false
@@ -234,8 +218,6 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			return await(ctx, c, plan.Wait{Run: f.acquiring(table.key(), table.Mode, try, &got)})
 		}
 		switch e = acquire(ctx, true); {
-		case e != nil && e.Code == mtm.CodeNotSupported: // a member runs an older release, without these locks
-			return false, nil
 		case e != nil || got:
 		case f.uses(table):
 			// This transaction already has a lock on the table, which the holder of the cluster-wide lock may be waiting for, so waiting in turn

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
@@ -163,7 +163,7 @@ const waitedDetail = "It waited for a table lock in the cluster."
 // the same error or locks only on this node. steps are queries to run in the session first.
 func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]string) (string, *mtm.Error) {
 	var path, role, user string
-	if _, e := c.Probe(append(steps, show("search_path", &path), show("role", &role), show("session_authorization", &user))...); e != nil || f.Own == nil {
+	if _, e := c.Probe(append(steps, show("search_path", &path), show("role", &role), show("session_authorization", &user))...); e != nil {
 		return "", e
 	}
 	if role == "none" {
@@ -190,7 +190,7 @@ func (f *Feature) resolveAs(role, path string, params [5]string) string {
 // withoutLocal removes from tables those whose rows are not replicated (mtm.local_tables), or none if the lookup fails. It uses the gateway's
 // own connection, because the query would leave a lock in the client's transaction.
 func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
-	if f.Own == nil || len(tables) == 0 {
+	if len(tables) == 0 {
 		return tables
 	}
 	local, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]uint32, error) {
@@ -216,7 +216,7 @@ func (f *Feature) heldHere() ([]heldLock, error) {
 // uses reports whether the transaction holds any lock on the table in PostgreSQL. It also returns true if the lookup fails.
 func (f *Feature) uses(table lockedTable) bool {
 	held, err := f.heldHere()
-	return err != nil && f.Own != nil || slices.ContainsFunc(held, func(l heldLock) bool { return l.OID == table.OID })
+	return err != nil || slices.ContainsFunc(held, func(l heldLock) bool { return l.OID == table.OID })
 }
 
 // stepsHeld returns how many of the transaction's locking statements must keep their cluster-wide table locks after a rollback to a savepoint. It

@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
+	"mtm/internal/mtm"
 	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Waits tracks the sessions that wait for the transaction that they lost a conflict against, before they retry. The zero value is ready to use.
+// Waits tracks the sessions that wait for the transaction that they lost a conflict against, before they retry.
 type Waits struct {
-	// Await waits until the long-running transaction that a statement has lost a conflict against has ended. If it is nil, sessions do not wait.
+	// Await waits until the long-running transaction that a statement has lost a conflict against has ended.
 	Await func(context.Context, mtm.Winner) error
 	// Refused returns why the node serves no clients at present, or nil if it does. An error ends a session's wait.
 	Refused func() *mtm.Error
@@ -39,9 +39,6 @@ type Loss struct {
 // Wait makes the session of process pid wait for the winner of loss, as PostgreSQL would wait for the winner's lock. seen reports whether the
 // winner is known to have ended.
 func (w *Waits) Wait(ctx context.Context, c plan.Conn, pid int32, loss Loss) (seen bool, e *mtm.Error) {
-	if w.Await == nil {
-		return false, nil
-	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer w.enter(pid, wait{*loss.Err.Winner, end})()

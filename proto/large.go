@@ -1,4 +1,0 @@
-package proto
-
-// FeatureLargeObjects is the frames of large objects in a payload.
-const FeatureLargeObjects Features = 1 << 4

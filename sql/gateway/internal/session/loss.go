@@ -1,0 +1,62 @@
+package session
+
+import (
+	"strings"
+
+	"mtm/coordinator/turns"
+	"mtm/internal/mtm"
+)
+
+// This file words the error of a lost conflict for the client. It is often the first error of mtm that a user sees, so it speaks of waiting, as one
+// server would, and not of turns.
+
+var aConflict = mtm.Conflict("")
+
+// explainLoss returns e, the error of the open transaction. If that is a conflict's, it adds why no wait has prevented it, and what to do.
+func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
+	t := &s.turn
+	if e == nil {
+		return e
+	}
+	if t.noteError(e.Code); e.Msg != aConflict.Msg || e.Code != aConflict.Code || e.NodeFault {
+		return e
+	}
+	standing := turns.None
+	if t.entered {
+		if standing = t.taker.Standing(t.PID); s.conflict.cause == nil { // an abort is repeated until it takes effect
+			t.taker.Met()
+		}
+	}
+	why := whyNoWait[standing]
+	if mode, _ := turns.ParseMode(t.Mode); mode == turns.Off {
+		why = lossReason{but: "this one did not, because mtm.turns is off"}
+	} else if t.gaveUp {
+		why = lossReason{but: "lock_timeout ended this one's wait"}
+	}
+	explained := *e
+	explained.Detail = strings.TrimSuffix(e.Detail, ".") + ". Transactions that write on different nodes usually wait for each other, but " + why.but + "."
+	explained.Hint = strings.TrimSpace("Nothing was committed: retry the transaction. " + why.remedy)
+	return &explained
+}
+
+// lossReason says why a transaction has run at the same time as another node's.
+type lossReason struct {
+	but    string // ends the sentence of the DETAIL
+	remedy string // a sentence of the HINT; may be empty
+}
+
+const (
+	keepShort  = "Short transactions conflict less often."
+	waitLonger = "With mtm.turns = strict, transactions wait longer for each other."
+)
+
+var whyNoWait = map[turns.Standing]lossReason{
+	turns.None:        {but: "not for statements like those of this one"},
+	turns.Waiting:     {but: "not for statements like those that this one had run so far"},
+	turns.Alone:       {"not for one that has been open for long, or for DDL", keepShort},
+	turns.Shared:      {"the nodes had stopped waiting, because they had been writing different rows", waitLonger},
+	turns.Aside:       {"the others stopped waiting for this one while it waited for a lock", waitLonger},
+	turns.Lapsed:      {"the others stopped waiting for this one, because it was open for too long", keepShort + " " + waitLonger},
+	turns.Overdue:     {"this one's wait timed out", waitLonger},
+	turns.Unavailable: {but: "not while the cluster's members change"},
+}
