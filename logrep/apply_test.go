@@ -12,9 +12,9 @@ import (
 	"mtm/internal/pg/pgpool"
 	"mtm/internal/testutil/testsize"
 	"mtm/logrep/apply"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/recovery"
 )
 
 func TestBlockedByAPreparedTransaction(t *testing.T) {
@@ -265,7 +265,7 @@ func TestApplyAgainAfterARestart(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)")
 	c := p.Prepare("UPDATE t SET v = 1")
 	require.Nil(t, p.Apply(c))
-	e, err := recovery.Inherit(t.Context(), p.B.Cfg) // ends the workers' sessions, as at a start
+	e, err := applymissed.Inherit(t.Context(), p.B.Cfg) // ends the workers' sessions, as at a start
 	require.NoError(t, err)
 	require.Equal(t, []mtm.GID{c.GID}, e.Prepared)
 	sink := pgtest.NewSink()

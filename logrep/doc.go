@@ -3,7 +3,7 @@
 //
 //   - [mtm/logrep/capture] reads the logical slot, and delivers each transaction that this node prepared as an mtm.Payload.
 //   - [mtm/logrep/apply] runs the payloads of other nodes and prepares them, and finishes prepared transactions.
-//   - [mtm/logrep/recovery] commits what a donor sends to a node that was away.
+//   - [mtm/logrep/applymissed] commits what a donor sends to a node that was away.
 //
 // The three never import each other. They decide nothing: no vote, no outcome, no order between transactions. Payloads from peers are
 // untrusted input: bounds are checked before anything is allocated.

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/testutil/testsize"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/internal/pgtest"
-	"mtm/logrep/recovery"
 )
 
 // lockedBuffer is a log that may be read while it is written.
@@ -39,11 +39,11 @@ func (p *pair) recoverAll(all []pgtest.Captured) (failed int) {
 	p.T.Helper()
 	log := &lockedBuffer{}
 	p.B.Cfg.Log = slog.New(slog.NewTextHandler(log, nil))
-	e, err := recovery.Inherit(p.T.Context(), p.B.Cfg)
+	e, err := applymissed.Inherit(p.T.Context(), p.B.Cfg)
 	require.NoError(p.T, err)
 	at := e.Recovered
 	sink := pgtest.NewRecoverSink(p.T)
-	r := recovery.NewRecoverer(p.B.Cfg, sink)
+	r := applymissed.NewRecoverer(p.B.Cfg, sink)
 	for i, c := range all {
 		r.Apply(c.GID, at+uint64(i+1), c.Payload)
 	}
@@ -276,7 +276,7 @@ func TestWhatFailsBeforeACopyIsNotTakenForDone(t *testing.T) {
 	log := &lockedBuffer{}
 	p.B.Cfg.Log = slog.New(slog.NewTextHandler(log, nil))
 	sink := pgtest.NewRecoverSink(t)
-	r := recovery.NewRecoverer(p.B.Cfg, sink)
+	r := applymissed.NewRecoverer(p.B.Cfg, sink)
 	for i, c := range all {
 		r.Apply(c.GID, uint64(i+1), c.Payload)
 	}

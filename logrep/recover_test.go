@@ -13,10 +13,10 @@ import (
 
 	"mtm/internal/mtm"
 	"mtm/internal/testutil/testsize"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/recovery"
 	"mtm/logrep/slots"
 )
 
@@ -51,7 +51,7 @@ func TestRecoveredTransactionsAreCommittedWithTheirPosition(t *testing.T) {
 	_, err := slots.CreateSlot(t.Context(), p.B.Cfg)
 	require.NoError(t, err)
 	p.Run(capture.NewCapture(p.B.Cfg, incidents).Run)
-	e, err := recovery.Inherit(t.Context(), p.B.Cfg)
+	e, err := applymissed.Inherit(t.Context(), p.B.Cfg)
 	require.NoError(t, err)
 	require.Zero(t, e.Recovered)
 
@@ -89,7 +89,7 @@ func TestRecoveredTransactionsAreCommittedWithTheirPosition(t *testing.T) {
 	again.Apply(empty.GID, uint64(len(all)+1), empty.Payload)
 	sink2.Reach(uint64(len(all) + 1))
 	p.Same("t", "log", "m")
-	e, err = recovery.Inherit(t.Context(), p.B.Cfg)
+	e, err = applymissed.Inherit(t.Context(), p.B.Cfg)
 	require.NoError(t, err)
 	require.EqualValues(t, len(all)+1, e.Recovered)
 
@@ -114,14 +114,14 @@ func TestRecoveryIsExactlyOnce(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	done := uint64(0)
 	for life := 0; done < n; life++ {
-		e, err := recovery.Inherit(t.Context(), p.B.Cfg)
+		e, err := applymissed.Inherit(t.Context(), p.B.Cfg)
 		require.NoError(t, err)
 		at := e.Recovered
 		require.GreaterOrEqual(t, at, done, "what was told is durable")
 		done = at
 		ctx, cancel := context.WithCancel(context.Background())
 		sink := pgtest.NewRecoverSink(t)
-		r := recovery.NewRecoverer(p.B.Cfg, sink)
+		r := applymissed.NewRecoverer(p.B.Cfg, sink)
 		var g errgroup.Group
 		g.Go(func() error { return r.Run(ctx) })
 		upto := min(n, at+uint64(1+rng.IntN(80)))

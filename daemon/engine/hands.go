@@ -12,8 +12,8 @@ import (
 	"mtm/internal/mtm"
 	"mtm/internal/process/logkey"
 	"mtm/logrep/apply"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/capture"
-	"mtm/logrep/recovery"
 	"mtm/sql/gateway"
 )
 
@@ -41,11 +41,11 @@ type sink struct {
 }
 
 var (
-	_ capture.CaptureSink  = (*sink)(nil)
-	_ apply.ApplySink      = (*sink)(nil)
-	_ apply.FinishSink     = (*sink)(nil)
-	_ recovery.RecoverSink = (*sink)(nil)
-	_ dmq.Sink             = (*sink)(nil)
+	_ capture.CaptureSink     = (*sink)(nil)
+	_ apply.ApplySink         = (*sink)(nil)
+	_ apply.FinishSink        = (*sink)(nil)
+	_ applymissed.RecoverSink = (*sink)(nil)
+	_ dmq.Sink                = (*sink)(nil)
 )
 
 func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
@@ -148,7 +148,7 @@ type actor struct {
 	recovers  func(mtm.DatabaseID)
 	applier   *apply.Applier
 	finishes  *finishes
-	recoverer *recovery.Recoverer
+	recoverer *applymissed.Recoverer
 	gate      *gate
 	locks     *lockClient
 	gateway   *gateway.Server

@@ -10,9 +10,9 @@ import (
 	"mtm/dmq"
 	"mtm/internal/mtm"
 	"mtm/logrep/apply"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/capture"
 	"mtm/logrep/nodestate"
-	"mtm/logrep/recovery"
 	"mtm/sql/gateway"
 )
 
@@ -90,7 +90,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		m.others.placeRemote(gid, id)
 	}
 	m.Finisher = apply.NewFinisher(lr, sink)
-	recoverer := recovery.NewRecoverer(lr, sink)
+	recoverer := applymissed.NewRecoverer(lr, sink)
 	e.gate.attach(m.others.captureOf, lr.Catalog)
 	fates := &fates{gate: e.gate, log: log, ask: func(ctx context.Context, xid uint64) (bool, error) { return capture.Committed(ctx, lr, xid) }}
 	if m.referee, err = e.newJudge(); err != nil {

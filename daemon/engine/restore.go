@@ -9,9 +9,9 @@ import (
 	"mtm/internal/mtm"
 	"mtm/internal/process/logkey"
 	"mtm/logrep"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/capture"
 	"mtm/logrep/payload"
-	"mtm/logrep/recovery"
 )
 
 // recoverAfter is how long a node that is catching up waits for the peer that sends it the missed commits (its donor) before it asks another.
@@ -48,7 +48,7 @@ type Restored struct {
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
 func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
-	estate, err := recovery.Inherit(ctx, from.Logrep)
+	estate, err := applymissed.Inherit(ctx, from.Logrep)
 	if err != nil {
 		return nil, err
 	}

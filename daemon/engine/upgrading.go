@@ -10,7 +10,7 @@ import (
 	"mtm/daemon/localpg"
 	"mtm/internal/mtm"
 	"mtm/internal/process/retry"
-	"mtm/logrep/recovery"
+	"mtm/logrep/applymissed"
 )
 
 // upgrading refuses clients while the SQL schema mtm is still that of an older mtmd, because the gateway calls functions that the schema may
@@ -26,7 +26,7 @@ var taskUpgrade = retry.Task{
 
 // run calls attempt until the upgrade of the SQL schema mtm succeeds, and then admits clients. Each attempt suspends the replay of commits that this
 // node missed while it was down: the replay may need the new schema, but terminates any session whose locks block it.
-func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *recovery.Recoverer, log *slog.Logger) error {
+func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *applymissed.Recoverer, log *slog.Logger) error {
 	defer taskUpgrade.Succeeded(log)
 	for {
 		err := recoverer.Between(func() error { return attempt(ctx) })

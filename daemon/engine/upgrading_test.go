@@ -10,14 +10,14 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/mtm"
 	"mtm/logrep"
-	"mtm/logrep/recovery"
+	"mtm/logrep/applymissed"
 )
 
 func TestNoClientIsServedUntilTheSchemaIsUpgraded(t *testing.T) {
 	var u upgrading
 	u.on.Store(true)
 	online := coordinator.Status{Status: mtm.StatusOnline, LeaseEnd: 100}
-	recoverer, log := recovery.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
+	recoverer, log := applymissed.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, u.run(ended, context.Context.Err, recoverer, log), context.Canceled)

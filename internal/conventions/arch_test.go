@@ -82,7 +82,7 @@ var levels = map[string]int{
 	"logrep/slots": 5, "logrep/internal/readback": 5, "logrep/internal/ddltext": 5, "logrep/internal/lockwait": 5, "logrep/internal/wal": 5,
 	"logrep/internal/executor": 6, "logrep/internal/rowkeys": 6, "logrep/internal/audit": 6, "logrep/internal/rowclaim": 6,
 	"logrep/internal/largeobj": 7,
-	"logrep/capture":           8, "logrep/apply": 8, "logrep/recovery": 8, "logrep/rowsync": 8, "logrep/initcopy": 8,
+	"logrep/capture":           8, "logrep/apply": 8, "logrep/applymissed": 8, "logrep/rowsync": 8, "logrep/initcopy": 8,
 	"logrep/internal/pgtest": 9,
 }
 

@@ -10,9 +10,9 @@ import (
 
 	"mtm/internal/mtm"
 	"mtm/internal/testutil/testsize"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
-	"mtm/logrep/recovery"
 	"mtm/logrep/slots"
 )
 
@@ -99,13 +99,13 @@ func TestAMissingSlotIsMade(t *testing.T) {
 	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	p.Commit("INSERT INTO t VALUES (1, 'a')")
-	e, err := recovery.Inherit(t.Context(), p.A.Cfg)
+	e, err := applymissed.Inherit(t.Context(), p.A.Cfg)
 	require.NoError(t, err)
 	require.NoError(t, e.SlotError)
 	require.False(t, e.SlotMade, "it is there")
 
 	require.NoError(t, slots.DropSlot(t.Context(), p.A.Cfg))
-	e, err = recovery.Inherit(t.Context(), p.A.Cfg)
+	e, err = applymissed.Inherit(t.Context(), p.A.Cfg)
 	require.NoError(t, err)
 	require.NoError(t, e.SlotError)
 	require.True(t, e.SlotMade)
@@ -121,7 +121,7 @@ func TestAMissingSlotIsMade(t *testing.T) {
 	p.A.Exec("BEGIN")
 	p.A.Exec("INSERT INTO t VALUES (4, 'd')")
 	p.A.Exec("PREPARE TRANSACTION 'x'")
-	e, err = recovery.Inherit(t.Context(), p.A.Cfg)
+	e, err = applymissed.Inherit(t.Context(), p.A.Cfg)
 	require.NoError(t, err)
 	require.ErrorContains(t, e.SlotError, "cannot be created while 1 transactions are prepared")
 	p.A.Exec("ROLLBACK PREPARED 'x'")

@@ -34,7 +34,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"sql/", "long-units/sql/"},
 	{"admin/ cmd/ coordinator/journal/ daemon/ dmq/ internal/ logrep/ operator/ sql/ docs/commands.md", "long-units/others"},
 	{"coordinator/ generations/ testcluster/sim/", "simulator planted-bugs"},
-	{"coordinator/ dmq/ daemon/engine/ logrep/recovery/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
+	{"coordinator/ dmq/ daemon/engine/ logrep/applymissed/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
 	{"coordinator/outvote.go internal/pg/selfcheck/ logrep/apply/ logrep/internal/executor/", "Outvote UnlistedWays BrokenLeader UsersCode"},
 	{"coordinator/recapture.go daemon/engine/renew.go logrep/capture/ logrep/internal/wal/publication.go", "CaptureIsRenewed"},
 	{"generations/ referee/", "TwoOfThreeDown TestLimping LostWinner"},

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/mtm"
+	"mtm/logrep/applymissed"
 	"mtm/logrep/internal/await"
-	"mtm/logrep/recovery"
 )
 
 // RecoverSink records the position that recovery has reached, and counts its conflicts.
@@ -67,9 +67,9 @@ func (s *RecoverSink) Reach(at uint64) {
 }
 
 // Recovery starts a Recoverer on the pair's member, for tests in which the member catches up by recovery instead of applying.
-func (p *Pair) Recovery() (*recovery.Recoverer, *RecoverSink) {
+func (p *Pair) Recovery() (*applymissed.Recoverer, *RecoverSink) {
 	sink := NewRecoverSink(p.T)
-	r := recovery.NewRecoverer(p.B.Cfg, sink)
+	r := applymissed.NewRecoverer(p.B.Cfg, sink)
 	p.Run(r.Run)
 	return r, sink
 }
