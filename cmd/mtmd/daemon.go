@@ -29,9 +29,9 @@ import (
 	"mtm/daemon/locking/solelock"
 	"mtm/daemon/members/drain"
 	"mtm/daemon/members/forcequorum"
+	"mtm/daemon/members/leader"
 	"mtm/daemon/members/membership"
 	"mtm/daemon/members/reinit"
-	"mtm/daemon/members/routing"
 	"mtm/daemon/metrics"
 	"mtm/daemon/serverconf"
 	"mtm/daemon/settings"
@@ -70,7 +70,7 @@ type daemon struct {
 	storage    *reporting.StorageErrors
 	settings   *settings.Cluster
 	pgConfig   *serverconf.Keeper
-	router     *routing.Router
+	router     *leader.Router
 	soleLock   *solelock.Lease
 	drain      *drain.Service
 	databases  *databases.Registry

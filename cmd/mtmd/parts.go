@@ -34,9 +34,9 @@ import (
 	"mtm/daemon/locking/solelock"
 	"mtm/daemon/members/drain"
 	"mtm/daemon/members/forcequorum"
+	"mtm/daemon/members/leader"
 	"mtm/daemon/members/membership"
 	"mtm/daemon/members/reinit"
-	"mtm/daemon/members/routing"
 	"mtm/daemon/metrics"
 	"mtm/daemon/serverconf"
 	"mtm/daemon/settings"
@@ -164,7 +164,7 @@ func (d *daemon) makeServices(retries *retry.Board) {
 		Enforce: func() { d.gateway.EndQuarantined() },
 		Full:    func() bool { return d.disks.Full() != nil || d.storage.Full() },
 	})
-	d.router = routing.New(routing.Config{
+	d.router = leader.New(leader.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
 		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: d.quarantine.Nodes, Full: d.quarantine.FullNodes, EndDraws: d.endDenseDraws,
 	})

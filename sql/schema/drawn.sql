@@ -467,7 +467,7 @@ BEGIN
                 AND (x.transactionid = ANY (before) OR x.transactionid IN (SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote))));
 END $$;
 
--- Refuses a transaction of the leader whose ID the other nodes have not been told to pass (package routing).
+-- Refuses a transaction of the leader whose ID the other nodes have not been told to pass (package leader).
 CREATE OR REPLACE FUNCTION mtm.check_xid(below xid8) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF pg_catalog.pg_current_xact_id() OPERATOR(pg_catalog.>=) below THEN

@@ -61,7 +61,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"sql/channel/ sql/schema/channel.sql", "TestProceduresCommit TableLocksHold LockViewAndDeadlocks OneFullDisk"},
 	{"cmd/ daemon/adminserver/ admin/ daemon/health/ operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"daemon/health/pgmonitor/ logrep/apply/finish.go", "TestOlderCopy"},
-	{"generations/logins.go daemon/health/pgmonitor/login.go daemon/health/pgmonitor/login_cause.go daemon/members/routing/handover.go", "TakesNoLogin"},
+	{"generations/logins.go daemon/health/pgmonitor/login.go daemon/health/pgmonitor/login_cause.go daemon/members/leader/handover.go", "TakesNoLogin"},
 	{"internal/pg/fulldisk/ daemon/disks/ sql/gateway/fulldisk.go", "OneFullDisk"},
 	{"admin/overview/ daemon/health/reporting/ daemon/engine/renew.go testcluster/faults/", "TestCommonFaults"},
 	{"daemon/health/repair/quarantine.go daemon/health/repair/incidents.go sql/gateway/quarantine.go", "WrongDataIsNotServed"},

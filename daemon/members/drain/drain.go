@@ -43,7 +43,7 @@ type Sessions interface {
 	Interrupt() int
 }
 
-// Router knows the leader (routing.Router).
+// Router knows the leader (leader.Router).
 type Router interface {
 	Leader() mtm.NodeID
 	SetLeaving(on bool)
