@@ -24,7 +24,6 @@ type sink struct {
 	mail     *mailbox
 	readers  *readers
 	turns    *allTurns
-	status   func() *coordinator.Status
 	streams  *journal.Streamer
 	gateway  *gateway.Server
 	ages     *ages

@@ -63,7 +63,7 @@ type Member struct {
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
 	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
-	sink.turns, sink.status = e.locks.turns, e.Status
+	sink.turns = e.locks.turns
 	sink.turns.open()
 	queue, err := links.NewQueue(sink)
 	if err != nil {
