@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"io/fs"
@@ -44,8 +45,9 @@ var gatewayWays = []struct {
 	{"login", nil},
 }
 
-// A resource is flat if it grows by no more than its allowance in one of several rounds. Caches and pools fill in some rounds; a leak shows in all.
-const growthRounds = 3
+// A way is repeated for minRounds, and then for as long as something seems to leak. Only what still does after maxRounds fails the test:
+// caches, pools and noise are bounded, and cannot keep up with the allowance for so long.
+const minRounds, maxRounds = 3, 20
 
 // allowance returns by how much a resource may grow in a round of n repetitions. Memory comes in pages and blocks.
 func allowance(resource string, n int) int64 {
@@ -64,6 +66,7 @@ func TestNothingGrows(t *testing.T) {
 		Settings: []string{"shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all"},
 	})
 	execSQL(t, c.Node(1).Connect(), growthSchema)
+	requireHistoriesExist(t, c.Node(1).Info().MtmdPid)
 	g := gauges{c: c, db: newBatcher(t, c.Node(1).URL()).Conn}
 	for _, n := range c.Nodes() {
 		g.direct = append(g.direct, n.ConnectPg())
@@ -71,30 +74,65 @@ func TestNothingGrows(t *testing.T) {
 	n := testsize.Of(40, 600)
 	for _, way := range gatewayWays {
 		t.Run(way.name, func(t *testing.T) {
-			round := func() usage {
+			least, leaks := findLeaks(t, n, func() usage {
 				for range n {
 					g.repeat(t, way.requests)
 				}
 				return g.read(t)
-			}
-			least, before := map[string]int64{}, round()
-			for range growthRounds {
-				after := round()
-				for resource, growth := range after.since(before) {
-					if known, ok := least[resource]; !ok || growth < known {
-						least[resource] = growth
-					}
-				}
-				before = after
-			}
+			})
 			for _, resource := range slices.Sorted(maps.Keys(least)) {
-				if t.Logf("%s: %d", resource, least[resource]); least[resource] > allowance(resource, n) {
-					t.Errorf("%s: at least %d more after each %d repetitions", resource, least[resource], n)
-				}
+				t.Logf("%s: %d", resource, least[resource])
+			}
+			for _, resource := range leaks {
+				t.Errorf("%s: %d more for each %d repetitions, through %d rounds", resource, least[resource], n, maxRounds)
 			}
 		})
 	}
 }
+
+// findLeaks runs rounds of n repetitions, of which the first only fills caches. It returns the least growth per round that it saw of each
+// resource, and the resources for which even that exceeds the allowance.
+//
+// A heap is judged by its average since the first round. One round says nothing about it, because the buffers in the sync.Pools of pgx and gRPC
+// come and go by several times the allowance.
+func findLeaks(t *testing.T, n int, round func() usage) (least map[string]int64, leaks []string) {
+	t.Helper()
+	least = map[string]int64{}
+	saw := func(resource string, growth int64) {
+		if known, ok := least[resource]; !ok || growth < known {
+			least[resource] = growth
+		}
+	}
+	first := round()
+	for done, before := 1, first; ; done++ {
+		after := round()
+		for resource := range after {
+			if !strings.HasSuffix(resource, heapResource) {
+				saw(resource, after.largestGrowth(resource, before))
+			} else if done >= minRounds {
+				saw(resource, after.gains(resource, first)/int64(done))
+			}
+		}
+		before = after
+		if done < minRounds {
+			continue
+		}
+		leaks = slices.DeleteFunc(slices.Sorted(maps.Keys(least)), func(r string) bool { return least[r] <= allowance(r, n) })
+		if len(leaks) == 0 {
+			return least, nil
+		}
+		if done == maxRounds {
+			for _, resource := range leaks {
+				t.Logf("%s: grew most in %s", resource, after.topGainer(resource, first))
+			}
+			return least, leaks
+		}
+		t.Logf("still growing after %d rounds: %q", done, leaks)
+	}
+}
+
+// heapResource ends the name of a resource whose holders are the functions that allocated it.
+const heapResource = "mtmd's heap in bytes"
 
 // usage has amounts by resource and then by holder, such as a process.
 type usage map[string]map[string]int64
@@ -106,18 +144,29 @@ func (u usage) set(resource, holder string, amount int64) {
 	u[resource][holder] = amount
 }
 
-// since returns the growth of each resource, among the holders that were there before.
-func (u usage) since(before usage) map[string]int64 {
-	growth := map[string]int64{}
-	for resource, holders := range u {
-		growth[resource] = math.MinInt64
-		for holder, amount := range holders {
-			if earlier, ok := before[resource][holder]; ok {
-				growth[resource] = max(growth[resource], amount-earlier)
-			}
+// largestGrowth returns the most that one holder's amount has grown, among the holders that were there before.
+func (u usage) largestGrowth(resource string, before usage) int64 {
+	growth := int64(math.MinInt64)
+	for holder, amount := range u[resource] {
+		if earlier, ok := before[resource][holder]; ok {
+			growth = max(growth, amount-earlier)
 		}
 	}
 	return growth
+}
+
+// gains adds up the growth of the holders that have grown. Those that shrank, such as idle connections that were closed, cannot hide a leak.
+func (u usage) gains(resource string, before usage) (sum int64) {
+	for holder, amount := range u[resource] {
+		sum += max(0, amount-before[resource][holder])
+	}
+	return sum
+}
+
+// topGainer returns the holder whose amount has grown most.
+func (u usage) topGainer(resource string, before usage) string {
+	gain := func(holder string) int64 { return u[resource][holder] - before[resource][holder] }
+	return slices.MaxFunc(slices.Collect(maps.Keys(u[resource])), func(a, b string) int { return cmp.Compare(gain(a), gain(b)) })
 }
 
 type gauges struct {
@@ -156,7 +205,7 @@ func (g gauges) read(t *testing.T) usage {
 		note("backends", one[int64](t, pg, "SELECT count(*) FROM pg_stat_activity"))
 		note("files", countFiles(t, filepath.Join(info.PgData, "pg_stat_tmp"))+countFiles(t, filepath.Join(filepath.Dir(info.MtmdConf), "mtmd")))
 		note("mtmd's open files", countFiles(t, fmt.Sprintf("/proc/%d/fd", info.MtmdPid)))
-		note("mtmd's heap in bytes", heapInUse(t, readProfile(t, info.HTTP, "heap?gc=1&debug=1")))
+		u[fmt.Sprintf("node %d: %s", n.ID, heapResource)] = heapInUse(t, readProfile(t, info.HTTP, "heap?gc=1&debug=1"))
 		note("mtmd's goroutines", numberAfter(t, "total", readProfile(t, info.HTTP, "goroutine?debug=1")))
 		for _, pid := range one[[]int](t, pg, "SELECT array_agg(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND datname IS NOT NULL") {
 			if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)); err == nil && strings.Contains(string(status), "RssAnon:") { // else it has ended
@@ -170,24 +219,52 @@ func (g gauges) read(t *testing.T) usage {
 // sampledBytes is the average distance between the allocations that a heap profile records.
 const sampledBytes = 4096
 
-// histories matches the functions that fill mtmd's bounded histories, which take longer to fill than this test runs. The constants
-// minRecentEntries, maxAnnouncements, keptChanges, maxRetired, recentGIDs and openTimeout bound them.
-var histories = regexp.MustCompile(`engine\.\(\*recent\[.*\)\.put|certify\.\(\*announcements\)\.put|catalog\.\(\*Changes\)\.add|` +
-	`wal\.\(\*retiredLog\)\.add|wal\.\(\*tracker\)\.marked|capture\.\(\*Capture\)\.decoded|engine\.\(\*gate\)\.limitHold`)
+// histories match the functions that fill mtmd's bounded histories, which take longer to fill than this test runs. Each comment names the bound.
+var histories = []*regexp.Regexp{
+	regexp.MustCompile(`engine\.\(\*recent\[.*?\]\)\.put`),  // minRecentEntries
+	regexp.MustCompile(`certify\.\(\*announcements\)\.put`), // maxAnnouncements
+	regexp.MustCompile(`nodestate\.\(\*Changes\)\.add`),     // keptChanges
+	regexp.MustCompile(`wal\.\(\*retiredLog\)\.add`),        // maxRetired
+	regexp.MustCompile(`wal\.\(\*tracker\)\.marked`),        // maxRetired
+	regexp.MustCompile(`capture\.\(\*Capture\)\.decoded`),   // recentGIDs
+	regexp.MustCompile(`engine\.\(\*gate\)\.limitHold`),     // openTimeout
+}
 
-// heapInUse estimates the bytes of a heap profile in text form that are not in histories.
-func heapInUse(t *testing.T, profile string) int64 {
+// requireHistoriesExist looks for histories in the program of a running mtmd. After a renaming, a history would silently count as growth.
+func requireHistoriesExist(t *testing.T, pid int) {
+	t.Helper()
+	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	require.NoError(t, err)
+	path, _, _ := strings.Cut(string(command), "\x00")
+	program, err := os.ReadFile(path)
+	require.NoError(t, err)
+	for _, history := range histories {
+		require.True(t, history.Match(program), "mtmd has no function %s: correct histories", history)
+	}
+}
+
+// innermost matches the first function in a record of a heap profile.
+var innermost = regexp.MustCompile(`#\s+\S+\s+(.*)\+0x`)
+
+// heapInUse estimates, from a heap profile in text form, the bytes that are not in histories, by the function that allocated them.
+func heapInUse(t *testing.T, profile string) map[string]int64 {
 	t.Helper()
 	_, records, _ := strings.Cut(profile, "\n")
-	var total float64
+	byFunction, total := map[string]int64{}, int64(0)
 	for record := range strings.SplitSeq(records, "\n\n") {
 		var objects, bytes float64
-		if _, err := fmt.Sscanf(record, "%f: %f", &objects, &bytes); err == nil && objects > 0 && !histories.MatchString(record) {
-			total += bytes / (1 - math.Exp(-bytes/objects/sampledBytes))
+		if _, err := fmt.Sscanf(record, "%f: %f", &objects, &bytes); err != nil || objects == 0 {
+			continue
+		}
+		function := innermost.FindStringSubmatch(record)
+		if function != nil && !slices.ContainsFunc(histories, func(h *regexp.Regexp) bool { return h.MatchString(record) }) {
+			estimate := int64(bytes / (1 - math.Exp(-bytes/objects/sampledBytes)))
+			byFunction[function[1]] += estimate
+			total += estimate
 		}
 	}
-	require.Greater(t, total, float64(1<<20), "the profile was not understood")
-	return int64(total)
+	require.Greater(t, total, int64(1<<20), "the profile was not understood")
+	return byFunction
 }
 
 func countFiles(t *testing.T, dir string) (files int64) {
