@@ -80,7 +80,8 @@ func (n *Node) onWound(w mtm.Wound) {
 		if t.coord != nil && t.outcome == undecided {
 			t.coord.lostTo = w.For
 		}
-		n.abort(t, mtm.Conflict(fmt.Sprintf("Transaction %s of node %d is older and changes the same rows.", w.For, w.For.Origin)))
+		loss := mtm.Loss{Reason: mtm.LostAsYounger, Winner: w.For.Origin}
+		n.abort(t, loss.Conflict(fmt.Sprintf("Transaction %s of node %d is older and changes the same rows.", w.For, w.For.Origin)))
 	}
 }
 

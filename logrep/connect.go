@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,9 +22,9 @@ func (c Config) Connect(ctx context.Context, use pgpool.Use, params map[string]s
 	return c.ConnectBy(ctx, use, params, nil, pgproto3.NewFrontend)
 }
 
-// ConnectBy is connect with the protocol codec that build makes. onWait, unless nil, is called when PostgreSQL reports a lock wait.
-func (c Config) ConnectBy(ctx context.Context, use pgpool.Use, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
-	conf, err := c.sessionConfig(params, onWait, build)
+// ConnectBy is connect with the protocol codec that build makes. onNotice, unless nil, gets each notice.
+func (c Config) ConnectBy(ctx context.Context, use pgpool.Use, params map[string]string, onNotice func(*pgconn.Notice), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
+	conf, err := c.sessionConfig(params, onNotice, build)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +41,7 @@ func (c Config) ConnectThrough(ctx context.Context, use pgpool.Use, params map[s
 	return c.open(ctx, use, conf)
 }
 
-func (c Config) sessionConfig(params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
+func (c Config) sessionConfig(params map[string]string, onNotice func(*pgconn.Notice), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
 	conf, err := pgconn.ParseConfig(c.DSN)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", conninfo.Hide(err))
@@ -51,12 +50,8 @@ func (c Config) sessionConfig(params map[string]string, onWait func(), build pgc
 	maps.Copy(conf.RuntimeParams, pgpool.Notation())
 	conf.RuntimeParams["search_path"] = "" // on both ends, so that regclass and the like are spelled with their schema
 	maps.Copy(conf.RuntimeParams, params)
-	if onWait != nil {
-		conf.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-			if n.Code == "00000" && strings.Contains(n.Message, postgres.WaitNotice) {
-				onWait()
-			}
-		}
+	if onNotice != nil {
+		conf.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { onNotice(n) }
 	}
 	conf.BuildFrontend = build
 	if conf.ConnectTimeout == 0 {

@@ -9,6 +9,14 @@ import (
 	"mtm/proto/mtmpb"
 )
 
+func TestAnErrorKeepsItsLoss(t *testing.T) {
+	sent := mtm.LostTo(1, mtm.Winner{LockOwner: mtm.LockOwner{Node: 2, PID: 7}}, "holds a table lock").InTable("public.accounts")
+	got, err := decodeError(encodeError(sent))
+	require.NoError(t, err)
+	loss, _ := got.Loss()
+	require.Equal(t, mtm.Loss{Reason: mtm.LostToLongWork, Winner: 2, Table: "public.accounts"}, loss)
+}
+
 func TestAnErrorKeepsItsWinner(t *testing.T) {
 	sent := mtm.LostTo(1, mtm.Winner{LockOwner: mtm.LockOwner{Node: 2, PID: 7}, Began: 99, Advisory: true}, "holds an advisory lock")
 	got, err := decodeError(encodeError(sent))

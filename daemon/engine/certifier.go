@@ -173,16 +173,19 @@ func (c *certifier) recovered() {
 func serializationFailure(c certify.Conflict) *mtm.Error {
 	e := mtm.Conflict("This node recovered transactions of other nodes while the transaction was open.")
 	e.Msg = "could not serialize access due to read/write dependencies among transactions"
+	loss := mtm.Loss{Reason: mtm.LostAsSerializable, Winner: c.With.Origin}
 	switch {
 	case c.With.IsZero():
+		return e
 	case c.Pending:
 		e.Detail = fmt.Sprintf("A transaction of node %d was prepared, and not finished, when this one began. Its gid in mtm.prepared is %s.",
 			c.With.Origin, c.With.UserName())
 	case c.Table == mtm.TableName{}:
 		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently, and may have used the same tables.", c.With, c.With.Origin)
 	default:
-		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently. One of the two wrote table %s.%s, and the other read it.",
-			c.With, c.With.Origin, c.Table.Schema[strings.LastIndexByte(c.Table.Schema, 0)+1:], c.Table.Name)
+		loss.Table = c.Table.Schema[strings.LastIndexByte(c.Table.Schema, 0)+1:] + "." + c.Table.Name
+		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently. One of the two wrote table %s, and the other read it.", c.With, c.With.Origin, loss.Table)
 	}
+	e.Public = loss.String()
 	return e
 }

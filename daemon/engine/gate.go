@@ -75,6 +75,8 @@ type commit struct {
 
 	sentAs  mtm.GID // under which name it left last: its own, or that of its group
 	reached string  // the last phase that the loop has marked
+
+	tables whereabouts
 }
 
 // span is how long a phase took, and which node was waited for last, if others were.
@@ -284,7 +286,7 @@ func (g *gate) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 			if g.metrics.Committed(c.database, c.began, err); err == nil {
 				g.tellSlow(gid, c)
 			}
-			return err
+			return g.nameTable(c, err)
 		case <-ctx.Done():
 			return mtm.Unknown(gid, "The session ended first.")
 		case <-timer.C:

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"time"
@@ -20,6 +21,7 @@ import (
 // sink turns what the drivers report into events for the brain.
 type sink struct {
 	node     mtm.NodeID
+	gate     *gate
 	large    *largeTransactions
 	mail     *mailbox
 	readers  *readers
@@ -49,6 +51,7 @@ var (
 
 func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 	s.serial.captured(gid, p)
+	s.gate.captured(gid, p)
 	if !p.Has(mtm.PayloadEmpty) {
 		s.ledger.Captured(gid)
 	}
@@ -77,16 +80,19 @@ func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
 	s.mail.post(coordinator.Applied{GID: gid, Err: err})
 }
 
-func (s *sink) Blocked(waiter, holder mtm.GID) {
+func (s *sink) Blocked(waiter, holder mtm.GID, table string) {
+	s.gate.met(waiter, holder, table)
 	s.mail.post(coordinator.Blocked{Waiter: waiter, Holder: holder})
 }
 
-func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool {
+func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, table string, cancel func() error) bool {
 	if holder, open := s.gateway.Holds(int32(pid)); open {
-		s.Blocked(waiter, holder) // as good as prepared
+		s.Blocked(waiter, holder, table) // as good as prepared
 		return true
 	}
-	why := s.large.lostTo(mtm.Conflict("Transaction "+waiter.String()+" of another node changes the same rows."), waiter)
+	why := mtm.Loss{Reason: mtm.LostWhileOpen, Winner: waiter.Origin}.
+		Conflict(fmt.Sprintf("Transaction %s of node %d is committing, and needs a lock that this one holds.", waiter, waiter.Origin))
+	why = s.large.lostTo(why.InTable(table), waiter)
 	return s.gateway.Doom(int32(pid), gateway.Rival{GID: waiter, Cause: why, Age: s.ages.wall(age), Cancel: cancel}) || s.gateway.Owns(int32(pid))
 }
 

@@ -62,7 +62,7 @@ type Member struct {
 // transactions. The caller must run the functions that the result's Parts method returns.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
-	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
+	sink := &sink{node: e.cfg.NodeID, gate: e.gate, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
 	sink.turns = e.locks.turns
 	sink.turns.open()
 	queue, err := links.NewQueue(sink)

@@ -91,6 +91,8 @@ type applyWorker struct {
 
 	database mtm.DatabaseID // of its jobs; changed under Applier.mu, as it is given one
 
+	session atomic.Pointer[executor.Session] // the last that it had; others ask it only where it waits
+
 	backend   *executor.WatchedBackend // the last that it had; only the worker looks
 	startPath string                   // of its sessions; only the worker looks
 }
@@ -127,8 +129,9 @@ func (a *Applier) enqueue(gid mtm.GID, age uint64, p mtm.Payload, insists bool) 
 	a.dispatch()
 	a.mu.Unlock()
 	for _, other := range others {
-		a.sink.Blocked(gid, other)
-		a.sink.Blocked(other, gid)
+		table := a.cfg.Catalog.Rivals.Table(gid, other)
+		a.sink.Blocked(gid, other, table)
+		a.sink.Blocked(other, gid, table)
 	}
 }
 

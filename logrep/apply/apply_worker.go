@@ -80,7 +80,8 @@ func (a *Applier) report(ctx context.Context, job *applyJob, err error) *mtm.Err
 	case errors.Is(err, executor.ErrCancelled) && job.crowded.Load():
 		return mtm.Conflict(fmt.Sprintf("node %d: too many replicated transactions are slow or waiting for locks", a.cfg.Node))
 	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:
-		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of prepared transaction %q", a.cfg.Node, *job.behind.Load()))
+		loss := mtm.Loss{Reason: mtm.LostToPrepared, Winner: a.cfg.Node}
+		return loss.Conflict(fmt.Sprintf("node %d: blocked by a lock of prepared transaction %q", a.cfg.Node, *job.behind.Load()))
 	case errors.Is(err, executor.ErrCancelled) && job.blocker.Load() != nil:
 		return mtm.Interrupted(fmt.Sprintf("node %d: blocked by a lock of a frozen process: %v", a.cfg.Node, job.blocker.Load()))
 	case errors.Is(err, executor.ErrCancelled):
@@ -288,6 +289,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 	for n := 1; ; n++ {
 		s, err := executor.OpenSessionIn(ctx, new(a.cfg.In(w.database)), w.id, pgpool.Apply, w.startPath, func() { a.waits(w) })
 		if err == nil {
+			w.session.Store(s)
 			a.setPID(w, s.Conn.PID())
 			w.backend = a.dog.Watch(s, postgres.AppApply, func(frozen *executor.FrozenError) { a.behindFrozen(w, frozen) })
 			return s, nil

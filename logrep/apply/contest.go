@@ -51,6 +51,7 @@ func (a *Applier) Insist(gid mtm.GID, age uint64, p mtm.Payload) { a.enqueue(gid
 
 // refuse cancels job and makes its Apply fail with why. It has no effect if the job is already cancelled, or gets prepared first.
 func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
+	why = why.InTable(a.tableOf(job))
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if job.IsCancelled() {

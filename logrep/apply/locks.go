@@ -239,12 +239,12 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 		if holder == job.GID { // prepared by an earlier process: stop, and look
 			return s.Cancel(ctx, w.PID)
 		}
-		m.sink.Blocked(job.GID, holder)
+		m.sink.Blocked(job.GID, holder, m.tableOf(job))
 		return nil
 	}
 	if holder, found := m.jobOf(w.Blocker); found {
 		if holder != job.GID {
-			m.sink.Blocked(job.GID, holder)
+			m.sink.Blocked(job.GID, holder, m.tableOf(job))
 		}
 		return nil
 	}
@@ -265,7 +265,7 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 		return err
 	}
 	switch {
-	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return s.Cancel(ctx, w.Blocker) }):
+	case m.sink.Conflict(job.GID, job.age, w.Blocker, m.tableOf(job), func() error { return s.Cancel(ctx, w.Blocker) }):
 		return nil
 	case strings.HasPrefix(w.State, "idle in transaction"):
 		m.cfg.Log.Info("terminating a session that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
@@ -273,6 +273,18 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 	}
 	m.cfg.Log.Info("cancelling a statement that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
 	return s.CancelBlocker(ctx, w)
+}
+
+// tableOf returns the table in which job waits for a lock, or "" if that is unknown.
+func (a *Applier) tableOf(job *applyJob) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for w, running := range a.running {
+		if running == job {
+			return w.session.Load().WaitsIn()
+		}
+	}
+	return ""
 }
 
 func (m *lockMonitor) jobOf(pid uint32) (mtm.GID, bool) {

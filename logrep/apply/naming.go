@@ -26,7 +26,7 @@ func (a *Applier) conclude(ctx context.Context, w *applyWorker, s *executor.Sess
 				// each abort is followed by a ROLLBACK PREPARED.
 				return executor.ErrCancelled
 			}
-			a.sink.Blocked(job.GID, writer)
+			a.sink.Blocked(job.GID, writer, "")
 			return await.Sleep(ctx, namingPoll)
 		})
 	}

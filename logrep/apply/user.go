@@ -95,7 +95,7 @@ func (m *lockMonitor) behindUser(ctx context.Context, s lockwait.Session, job *a
 		return err
 	}
 	if len(rows) == 0 {
-		m.sink.Blocked(job.GID, gid)
+		m.sink.Blocked(job.GID, gid, m.tableOf(job))
 		return nil
 	}
 	m.mu.Lock()

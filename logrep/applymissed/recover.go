@@ -60,7 +60,7 @@ type RecoverSink interface {
 	// Recovered: everything up to at is in PostgreSQL, durably. at grows from call to call.
 	Recovered(at uint64)
 	// Conflict: as that of ApplySink.
-	Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool
+	Conflict(waiter mtm.GID, age uint64, pid uint32, table string, cancel func() error) bool
 }
 
 // alone: the job shares no local transaction with others. DDL may make what is not usable before it is committed (an

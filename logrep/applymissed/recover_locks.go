@@ -128,7 +128,7 @@ func (r *Recoverer) endBlockers(ctx context.Context, s lockwait.Session, b busyG
 			}
 		case w.Backend == "autovacuum worker":
 			err = s.Cancel(ctx, w.Blocker)
-		case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || r.sink.Conflict(b.gid, 0, w.Blocker, cancel):
+		case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || r.sink.Conflict(b.gid, 0, w.Blocker, "", cancel):
 			continue
 		default:
 			r.cfg.Log.Info("terminating a session that blocks recovery", logkey.PID, w.Blocker, logkey.GID, b.gid.String())

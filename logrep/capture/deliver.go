@@ -77,8 +77,9 @@ func (s *captureStream) deliver(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 		s.cfg.Catalog.Prepared(gid)
 	}
 	for _, other := range s.cfg.Catalog.Rivals.Enter(gid, p) { // first: what has lost by then is not sent at all
-		s.sink.Blocked(other, gid)
-		s.sink.Blocked(gid, other)
+		table := s.cfg.Catalog.Rivals.Table(gid, other)
+		s.sink.Blocked(other, gid, table)
+		s.sink.Blocked(gid, other, table)
 	}
 	s.sink.Captured(gid, lsn, p)
 }

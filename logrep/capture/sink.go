@@ -13,7 +13,7 @@ type CaptureSink interface {
 	Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error)
 	// Blocked reports that transaction waiter conflicts on this node with transaction holder, so that the receiver can abort one of them, normally
 	// the younger. One of the two is a local transaction that was just read from the slot.
-	Blocked(waiter, holder mtm.GID)
+	Blocked(waiter, holder mtm.GID, table string)
 	// Stalled reports that logical decoding waits for a lock of the prepared transaction gid, or of session pid. The receiver returns true if it
 	// takes responsibility: it aborts the lock's holder, or the session is one of its own and must be left to finish. On false, the Capture
 	// terminates the session.

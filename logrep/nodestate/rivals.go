@@ -33,8 +33,9 @@ type Watcher interface {
 func (r *Rivals) Watch(w Watcher) { r.watcher.Store(&w) }
 
 type rival struct {
-	rows []uint64
-	at   time.Time
+	rows   []uint64
+	tables []mtm.TableName // of each of rows
+	at     time.Time
 }
 
 const (
@@ -48,7 +49,7 @@ var rivalSeed = maphash.MakeSeed()
 
 // Enter notes what gid changes and gives the others' transactions in flight that change a row of it, each once.
 func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
-	rows, inserted := writtenRows(p)
+	rows, tables, inserted := writtenRows(p)
 	if w := r.watcher.Load(); w != nil {
 		(*w).Writes(gid, p, append(inserted, rows...))
 	}
@@ -73,7 +74,7 @@ func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
 			}
 		}
 	}
-	r.txns[gid] = rival{rows: rows, at: time.Now()}
+	r.txns[gid] = rival{rows: rows, tables: tables, at: time.Now()}
 	var found []mtm.GID
 	for _, row := range rows {
 		for _, other := range r.rows[row] {
@@ -84,6 +85,19 @@ func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
 		r.rows[row] = append(r.rows[row], gid)
 	}
 	return found
+}
+
+// Table returns, as schema.name, the first table in which gid changes a row that other changes too, or "" if none is known.
+func (r *Rivals) Table(gid, other mtm.GID) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := r.txns[gid]
+	for i, row := range x.rows {
+		if slices.Contains(r.rows[row], other) {
+			return x.tables[i].Schema + "." + x.tables[i].Name
+		}
+	}
+	return ""
 }
 
 // Leave: gid is over here.
@@ -131,13 +145,14 @@ func (r *Rivals) Contested(gid mtm.GID) bool {
 }
 
 // writtenRows hashes the keys of the rows that p updates or deletes, and of those that it inserts. It stops each list beyond rivalRows.
-func writtenRows(p mtm.Payload) (rows, inserted []uint64) {
+// tables has the table of each of rows.
+func writtenRows(p mtm.Payload) (rows []uint64, tables []mtm.TableName, inserted []uint64) {
 	if p.Spill != "" || len(p.Data) > rivalBytes || p.Has(mtm.PayloadDDL) || p.Has(mtm.PayloadEmpty) {
-		return nil, nil
+		return nil, nil, nil
 	}
 	in, err := payload.OpenInline(p.Data)
 	if err != nil {
-		return nil, nil
+		return nil, nil, nil
 	}
 	var parser pgoutput.Parser
 	rels := map[uint32]pgoutput.Relation{}
@@ -151,8 +166,9 @@ func writtenRows(p mtm.Payload) (rows, inserted []uint64) {
 		}
 		m, err := parser.Parse(f.Kind, f.Body)
 		if err != nil {
-			return nil, nil
+			return nil, nil, nil
 		}
+		var rel pgoutput.Relation
 		row, ok := uint64(0), false
 		switch m := m.(type) {
 		case pgoutput.Relation:
@@ -166,15 +182,17 @@ func writtenRows(p mtm.Payload) (rows, inserted []uint64) {
 			if m.OldKind != 0 {
 				key = m.Old
 			}
-			row, ok = hashKey(rels[m.Relation], m.OldKind, key)
+			rel = rels[m.Relation]
+			row, ok = hashKey(rel, m.OldKind, key)
 		case *pgoutput.Delete:
-			row, ok = hashKey(rels[m.Relation], m.OldKind, m.Old)
+			rel = rels[m.Relation]
+			row, ok = hashKey(rel, m.OldKind, m.Old)
 		}
 		if ok && !slices.Contains(rows, row) {
-			rows = append(rows, row)
+			rows, tables = append(rows, row), append(tables, mtm.TableName{Schema: rel.Schema, Name: rel.Name})
 		}
 	}
-	return rows, inserted
+	return rows, tables, inserted
 }
 
 // hashKey hashes a table's name and the values of its key. A row without a key, which comes whole, is not told from its

@@ -40,6 +40,8 @@ func TestRivalsChangeTheSameRow(t *testing.T) {
 	require.Empty(t, r.Enter(id(1, 2), changing(t, 2)), "of one node: it has seen the other's end")
 	require.False(t, r.Contested(id(2, 1)))
 	require.ElementsMatch(t, []mtm.GID{id(1, 1), id(1, 2), id(2, 1)}, r.Enter(id(3, 1), changing(t, 1, 2, 3)))
+	require.Equal(t, "public.accounts", r.Table(id(3, 1), id(2, 1)))
+	require.Empty(t, r.Table(id(1, 1), id(2, 1)))
 	require.Empty(t, r.Enter(id(3, 1), changing(t, 1)), "known already")
 	require.True(t, r.Contested(id(2, 1)))
 	r.Leave(id(3, 1))

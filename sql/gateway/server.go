@@ -43,6 +43,7 @@ type Server struct {
 	outage    atomic.Pointer[outage] // nil: the node serves
 	exits     exits
 	count     counters
+	losses    lossLimit
 	guard     *contain.Guard
 	work      sync.WaitGroup // what runs beside sessions: cancel requests, and watchOutages
 

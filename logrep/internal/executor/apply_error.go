@@ -126,6 +126,9 @@ func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 	e.Public = public.Text(err)
 	if own, is := errors.AsType[*mtm.Error](err); is {
 		e.Public = own.Msg // the executor puts only names there
+		if loss, lost := own.Loss(); lost {
+			e.Public = loss.String()
+		}
 	}
 	return e
 }

@@ -58,6 +58,7 @@ type Session struct {
 	startPath string // the search_path with which it began: see StartPathError
 	waived    suspensions
 	feed      feedWatch
+	waits     waitSite
 	Backend   *WatchedBackend // nil: no watchdog knows of it
 }
 
@@ -69,6 +70,8 @@ type sentStmt struct {
 	fk   *nodestate.ForeignKey // it is this one's check
 	set  setKind
 	call []sentStmt // it is a call of a runner, for these statements
+
+	locks *string // the table that it locks, as schema.name, if rel is nil; only for the error of a conflict
 
 	row func([][]byte) // takes what it selects; may be nil
 }
@@ -121,8 +124,9 @@ func NewSession(ctx context.Context, c *logrep.Config, use pgpool.Use, params ma
 	}
 	maps.Copy(settings, params)
 	s.startPath = params["search_path"]
-	conn, err := c.ConnectBy(ctx, use, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		s.wire = newDuplex(r, w, onWait)
+	s.waits.tell = onWait
+	conn, err := c.ConnectBy(ctx, use, settings, s.waits.noticed, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		s.wire = newDuplex(r, w, s.waits.noticedEarly)
 		return s.wire.frontend()
 	})
 	if err != nil {
@@ -273,6 +277,7 @@ func (s *Session) NextTransaction() { s.waived.nextTransaction() }
 
 func (s *Session) Flush() error {
 	s.unread, s.bytes = s.unread+s.bytes, 0
+	s.waits.sending(s.sent)
 	if err := s.wire.flush(s.fe); err != nil {
 		return &BrokenError{err}
 	}
@@ -281,8 +286,9 @@ func (s *Session) Flush() error {
 
 // answers reads the answers to all that was sent, up to the first error.
 func (s *Session) answers() error {
-	defer func() { s.sent, s.unread = s.sent[:0], 0 }()
-	for _, note := range s.sent {
+	defer func() { s.sent, s.unread, s.waits.answering = s.sent[:0], 0, nil }()
+	for i, note := range s.sent {
+		s.waits.answering = &s.sent[i]
 		if err := s.answer(note); err != nil {
 			return err
 		}

@@ -21,6 +21,7 @@ type applyRel struct {
 	pgoutput.Relation                   // but for generated columns
 	sent              []pgoutput.Column // with them; nil: there are none
 	name              string            // quoted
+	plain             string            // schema.name, for messages
 	stmts             map[string]*applyStmt
 	quirk             quirk
 
@@ -77,7 +78,7 @@ func newApplyRel(m pgoutput.Relation, q quirk) *applyRel {
 	if m.Schema == "" {
 		m.Schema = "pg_catalog"
 	}
-	return &applyRel{Relation: m, name: postgres.QuoteIdent(m.Schema, m.Name), stmts: map[string]*applyStmt{}, quirk: q}
+	return &applyRel{Relation: m, name: postgres.QuoteIdent(m.Schema, m.Name), plain: m.Schema + "." + m.Name, stmts: map[string]*applyStmt{}, quirk: q}
 }
 
 // rowChange is an UPDATE or DELETE made ready: what its statement looks like, and its parameters.

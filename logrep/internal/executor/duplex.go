@@ -22,7 +22,7 @@ import (
 // Write must be called by one goroutine at a time.
 type duplex struct {
 	w      io.Writer
-	onWait func() // onWait, if not nil, is called when a NOTICE that is discarded during a blocked write says that the backend waits for a lock.
+	onWait func(head []byte) // onWait, if not nil, gets the beginning of a NOTICE of a lock wait that is discarded during a blocked write.
 	slow   *time.Timer
 	room   int // room is how many more bytes the socket certainly accepts without blocking.
 	// calls is odd during a Read or Write. It changes with each call and each bit of progress, so the watchdog can detect a stall.
@@ -51,7 +51,7 @@ const (
 	noticeHead    = 512 // noticeHead is how many bytes of a notice are searched for the report of a lock wait.
 )
 
-func newDuplex(r io.Reader, w io.Writer, onWait func()) *duplex {
+func newDuplex(r io.Reader, w io.Writer, onWait func(head []byte)) *duplex {
 	d := &duplex{in: bufio.NewReader(r), w: w, onWait: onWait}
 	d.changed.L = &d.mu
 	d.slow = time.AfterFunc(time.Hour, d.readAhead)
@@ -185,7 +185,7 @@ func (d *duplex) dropNotice() (bool, error) {
 		return false, err
 	}
 	if d.onWait != nil && bytes.Contains(head, []byte(postgres.WaitNotice)) {
-		d.onWait()
+		d.onWait(head)
 	}
 	_, err = d.in.Discard(size)
 	return true, err

@@ -67,7 +67,7 @@ func (t *applyTxn) lockTable(l mtm.TableLock) error {
 	name := postgres.QuoteIdent(l.Schema, l.Name)
 	found, err := t.rowsAgain("SELECT relkind FROM pg_catalog.pg_class WHERE oid = pg_catalog.to_regclass($1) AND relkind IN ('r', 'p')", name)
 	if len(found) > 0 {
-		t.sendOnce("LOCK TABLE ONLY "+name+" IN "+l.Mode.SQL()+" MODE", sentStmt{})
+		t.sendOnce("LOCK TABLE ONLY "+name+" IN "+l.Mode.SQL()+" MODE", sentStmt{locks: new(l.Schema + "." + l.Name)})
 	}
 	return err
 }

@@ -261,19 +261,30 @@ const blameTail = 1024
 // blame returns the statement in a call of mtm.run_all that caused err, or the first statement if that is unknown. It also removes the call's own
 // frames from err's context.
 func blame(call []sentStmt, err *pgconn.PgError) sentStmt {
-	found := inContext.FindStringSubmatch(err.Where[max(0, len(err.Where)-blameTail):])
-	if at := strings.Index(err.Where, `SQL statement "`+callMark); at >= 0 {
-		err.Where = strings.TrimSuffix(err.Where[:at], "\n")
+	n, _ := placeInCall(call, err)
+	if users, _, found := strings.Cut(err.Where, callFrame); found {
+		err.Where = strings.TrimSuffix(users, "\n")
 	} else {
-		found = inQuery.FindStringSubmatch(err.InternalQuery[max(0, len(err.InternalQuery)-blameTail):])
 		err.Where = ""
 	}
-	if found != nil {
+	return call[n]
+}
+
+// callFrame begins the frames of a call of mtm.run_all in a context.
+const callFrame = `SQL statement "` + callMark
+
+// placeInCall returns which statement in a call of mtm.run_all caused err, which may be a notice. n is 0 unless that is known.
+func placeInCall(call []sentStmt, err *pgconn.PgError) (n int, known bool) {
+	text, pattern := err.Where, inContext
+	if !strings.Contains(text, callFrame) {
+		text, pattern = err.InternalQuery, inQuery
+	}
+	if found := pattern.FindStringSubmatch(text[max(0, len(text)-blameTail):]); found != nil {
 		if n, err := strconv.Atoi(found[1]); err == nil && n < len(call) {
-			return call[n]
+			return n, true
 		}
 	}
-	return call[0]
+	return 0, len(call) == 1
 }
 
 // tampered reports whether the error st shows that a user's function, such as an index's, has run PREPARE or DEALLOCATE in the worker's session. If

@@ -90,9 +90,9 @@ func (s *Sink) Applied(gid mtm.GID, err *mtm.Error) {
 	s.mu.Unlock()
 	s.Applies <- Applied{gid, err}
 }
-func (s *Sink) Finished(gid mtm.GID)           { s.Finishes <- gid }
-func (s *Sink) Blocked(waiter, holder mtm.GID) { s.Blocks <- [2]mtm.GID{waiter, holder} }
-func (s *Sink) Conflict(_ mtm.GID, _ uint64, pid uint32, _ func() error) bool {
+func (s *Sink) Finished(gid mtm.GID)                     { s.Finishes <- gid }
+func (s *Sink) Blocked(waiter, holder mtm.GID, _ string) { s.Blocks <- [2]mtm.GID{waiter, holder} }
+func (s *Sink) Conflict(_ mtm.GID, _ uint64, pid uint32, _ string, _ func() error) bool {
 	s.Conflicts <- pid
 	return s.Handled
 }

@@ -38,7 +38,7 @@ func (s *RecoverSink) Recovered(at uint64) {
 	await.Signal(s.changed)
 }
 
-func (s *RecoverSink) Conflict(mtm.GID, uint64, uint32, func() error) bool {
+func (s *RecoverSink) Conflict(mtm.GID, uint64, uint32, string, func() error) bool {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	s.Conflicts++

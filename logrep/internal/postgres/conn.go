@@ -16,6 +16,9 @@ import (
 // still waiting for ShareLock on transaction 747 after 2.1 ms". Sent to us as well as to the log it saves all polling.
 const WaitNotice = " still waiting for "
 
+// AcquiredNotice is in the message that ends such a wait: "process 71 acquired ShareLock on transaction 747 after 9.3 ms".
+const AcquiredNotice = " acquired "
+
 // NoticeWaits makes a session tell of its lock waits after d, us and not the server's log.
 func NoticeWaits(params map[string]string, d time.Duration) {
 	params["deadlock_timeout"] = Milliseconds(d)

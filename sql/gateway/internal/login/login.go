@@ -218,3 +218,6 @@ func (a *Login) Admission() (subject string, line int) {
 
 // Database returns the name of the database that the client has asked for.
 func (a *Login) Database() string { return a.who.Database }
+
+// Role returns the role as which the client has logged in.
+func (a *Login) Role() string { return a.who.User }

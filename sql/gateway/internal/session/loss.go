@@ -18,6 +18,7 @@ func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
 	if e == nil {
 		return e
 	}
+	message := s.reportLoss(e)
 	if t.noteError(e.Code); e.Msg != aConflict.Msg || e.Code != aConflict.Code || e.NodeFault {
 		return e
 	}
@@ -34,6 +35,7 @@ func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
 		why = lossReason{but: "lock_timeout ended this one's wait"}
 	}
 	explained := *e
+	explained.Msg = message
 	explained.Detail = strings.TrimSuffix(e.Detail, ".") + ". Transactions that write on different nodes usually wait for each other, but " + why.but + "."
 	explained.Hint = strings.TrimSpace("Nothing was committed: retry the transaction. " + why.remedy)
 	return &explained

@@ -25,6 +25,8 @@ type Env interface {
 	// cluster membership must wait. Cancelling is costly, so the node allows only a few such requests at a time, and a true result reserves one.
 	MayCancelSlow() bool
 	Count(Counter)
+	// Lost logs that the session's transaction has lost a conflict.
+	Lost(mtm.Loss)
 	// StorageError passes on the fields of an error of PostgreSQL's storage layer. A client can provoke one on a healthy node.
 	StorageError(fields []byte)
 }

@@ -62,6 +62,7 @@ func (w *world) Pace() Pace                                       { return Pace{
 func (w *world) Dismissal(bool) *mtm.Error                        { return nil }
 func (w *world) MayCancelSlow() bool                              { return true }
 func (w *world) StorageError([]byte)                              {}
+func (w *world) Lost(mtm.Loss)                                    {}
 func (w *world) Count(Counter)                                    {}
 
 // note adds to the transcript. What one party does in a row makes one line.
