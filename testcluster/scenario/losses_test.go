@@ -19,7 +19,7 @@ import (
 // own, which the other's error must not name.
 func TestALostConflictNamesItsTable(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{AllDatabases: true})
 	execAll(t, c.Node(1).Connect(), "CREATE ROLE clerk LOGIN", "CREATE DATABASE shop OWNER clerk")
 	c = c.In("shop")
 	execAll(t, connectAs(t, c.Node(1), "clerk", nil, nil),
@@ -36,13 +36,12 @@ func TestALostConflictNamesItsTable(t *testing.T) {
 	} {
 		t.Run("an open transaction loses "+tc.name, func(t *testing.T) {
 			winner, loser := beginBoth(t, c.For(t), tc.winner, tc.loser)
-			execSQL(t, winner, "COMMIT")
+			require.Empty(t, stateOf(t, winner, "COMMIT"))
 			requireLoss(t, c.For(t), loser, <-execLater(t, loser, "COMMIT"), "still_open", tc.table)
 		})
 	}
 	t.Run("to long work", func(t *testing.T) {
-		winner, loser := beginBoth(t, c.For(t), "UPDATE orders SET note = 'secret 3' WHERE id = 3", "DELETE FROM orders WHERE id = 3")
-		execSQL(t, winner, becomeLong)
+		_, loser := beginBoth(t, c.For(t), "UPDATE orders SET note = 'secret 3' WHERE id = 3", "DELETE FROM orders WHERE id = 3")
 		requireLoss(t, c.For(t), loser, <-execLater(t, loser, "COMMIT"), "long_work", "public.orders")
 	})
 	t.Run("while both commit", func(t *testing.T) { loseWhileBothCommit(t, c.For(t)) })
@@ -52,7 +51,7 @@ func TestALostConflictNamesItsTable(t *testing.T) {
 func beginBoth(t *testing.T, c *testcluster.Cluster, first, second string) (winner, loser *pgx.Conn) {
 	settings := map[string]string{"mtm.turns": "off"}
 	winner, loser = connectAs(t, c.Node(1), "clerk", settings, nil), connectAs(t, c.Node(2), "clerk", settings, nil)
-	execAll(t, winner, "BEGIN", "INSERT INTO of_winner VALUES ('secret')", first)
+	execAll(t, winner, "BEGIN", "INSERT INTO of_winner VALUES ('secret')", first, becomeLong) // only then it ranks by its start
 	execAll(t, loser, "BEGIN", "INSERT INTO of_loser VALUES ('secret')", second)
 	return winner, loser
 }
