@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )
@@ -18,6 +19,14 @@ const streamsSQL = `SELECT slot_name::text, database::text, (SELECT coalesce(max
 
 // originFilters warns of consumers that leave out changes with an origin: mtm commits under one, also on the node of the client.
 func (mon *Monitor) originFilters(ctx context.Context, conn *pgx.Conn) (warnings []string, err error) {
+	err = pgpool.ReadForeign(ctx, conn, func(bool) (err error) {
+		warnings, err = mon.readOriginFilters(ctx, conn)
+		return err
+	})
+	return warnings, err
+}
+
+func (mon *Monitor) readOriginFilters(ctx context.Context, conn *pgx.Conn) (warnings []string, err error) {
 	rows, err := conn.Query(ctx, streamsSQL)
 	if err != nil {
 		return nil, fmt.Errorf("read the options of slots: %w", err)

@@ -30,7 +30,7 @@ type slot struct {
 const slotsSQL = `SELECT (SELECT json_agg(json_build_object('Name', slot_name, 'OID', CASE WHEN NOT temporary THEN datoid::int8 END,
 		'Confirmed', confirmed_flush_lsn - '0/0', 'Held', held, 'Lost', wal_status = 'lost',
 		'Much', held > least(pg_size_bytes(current_setting('max_wal_size')), safe_wal_size), 'Sender', w.pid,
-		'Command', CASE WHEN w.pid IS NOT NULL THEN (SELECT substring(query, '^[^(]*') FROM pg_stat_get_activity(w.pid)) END) ORDER BY slot_name)
+		'Command', CASE WHEN w.pid IS NOT NULL THEN (SELECT split_part(query, '(', 1) FROM pg_stat_get_activity(w.pid)) END) ORDER BY slot_name)
 	FROM pg_get_replication_slots() LEFT JOIN pg_stat_get_wal_senders() w ON w.pid = active_pid AND w.state IN ('catchup', 'streaming'),
 		greatest(pg_current_wal_insert_lsn() - restart_lsn, 0) held
 	WHERE slot_type = 'physical' OR ` + mtm.UsersSlot + `), (pg_current_wal_insert_lsn() - '0/0')::int8`

@@ -69,7 +69,7 @@ func (w *Watcher) addGatewayWaits(n *mtmpb.NodeLocks) {
 	for _, s := range n.Sessions {
 		text, behind := w.cfg.Sessions().Waiting(int32(s.Pid))
 		if text != "" {
-			s.Query = printable(beforePassword(fmt.Sprintf("%.256s", text)))
+			s.Query = shownQuery(text)
 		}
 		if behind != nil {
 			row := &mtmpb.LockRow{Source: mtmpb.LockSource_LOCK_SOURCE_RETRY, Pid: s.Pid, Locktype: "retry", Blockers: []*mtmpb.LockProcess{processOf(behind.Of)}}
@@ -107,6 +107,25 @@ func describeKey(key mtm.LockKey) (locktype, object string) {
 
 // printable makes text fit for protobuf: a database in SQL_ASCII has any bytes.
 func printable(text string) string { return strings.ToValidUTF8(text, "?") }
+
+func shownQuery(text string) string { return printable(beforePassword(fmt.Sprintf("%.256s", text))) }
+
+// keepASCII masks the other characters in the texts of n that may come from another database. The reader's encoding may lack them.
+func keepASCII(n *mtmpb.NodeLocks) {
+	mask := func(texts ...*string) {
+		for _, text := range texts {
+			*text = notASCII.ReplaceAllString(*text, "?")
+		}
+	}
+	for _, row := range n.Rows {
+		mask(&row.Gid, &row.Database)
+	}
+	for _, s := range n.Sessions {
+		mask(&s.Database, &s.Usename, &s.Query)
+	}
+}
+
+var notASCII = regexp.MustCompile(`[^[:ascii:]]`)
 
 func managerRows(state engine.LockState, waitsOnly bool) (rows []*mtmpb.LockRow) {
 	for _, c := range state.Claims {
@@ -158,7 +177,8 @@ const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks WHERE NOT $
 		WHERE locktype = 'advisory' AND pid = ANY ($4::int4[]) AND application_name = 'mtm_gateway'))
 	SELECT coalesce(l.pid, 0), coalesce(p.gid, ''), coalesce(p.database, ''), l.locktype, l.mode, l.granted,
 		coalesce(l.classid, 0), coalesce(l.objid, 0), coalesce(l.objsubid, 0),
-		coalesce(n.nspname || '.' || c.relname, l.relation::text, l.transactionid::text, l.virtualxid, ''),
+		convert_to(coalesce(n.nspname || '.' || c.relname, l.relation::text, l.transactionid::text, l.virtualxid, ''),
+			CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END),
 		coalesce((extract(epoch FROM l.waitstart) * 1000000)::int8, 0),
 		coalesce((extract(epoch FROM clock_timestamp() - l.waitstart) * 1000000)::int8, 0),
 		CASE WHEN NOT l.granted THEN (pg_blocking_pids(l.pid))[1:$2] END,
@@ -180,10 +200,23 @@ const locksSQL = `WITH every AS MATERIALIZED (SELECT * FROM pg_locks WHERE NOT $
 const indexWorkersSQL = `SELECT pid, split_part(application_name, ' ', 2)::int, split_part(application_name, ' ', 3)::int FROM pg_stat_activity
 	WHERE pid = ANY ($1::int4[]) AND application_name ~ '^mtm_index [1-9][0-9]? [1-9][0-9]{0,8}$'`
 
-const sessionsSQL = `SELECT pid, datname, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity
+// sessionsSQL does not shorten a query, which may be in another encoding (pgpool.ReadForeign).
+const sessionsSQL = `SELECT pid, datname, coalesce(usename, ''), application_name, query FROM pg_stat_activity
 	WHERE datname = current_database() OR $1 AND datname IS NOT NULL`
 
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
+	known := n.Rows
+	return pgpool.ReadForeign(ctx, conn, func(raw bool) error {
+		n.Rows = known
+		err := w.query(ctx, conn, n, waitsOnly)
+		if raw {
+			keepASCII(n)
+		}
+		return err
+	})
+}
+
+func (w *Watcher) query(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
 	var b pgx.Batch
 	own, several := pgpool.OwnProcesses(), w.cfg.Several != nil && w.cfg.Several()
 	b.Queue(`SELECT (1000 * extract(epoch FROM current_setting('deadlock_timeout')::interval))::int8`).QueryRow(func(row pgx.Row) error {
@@ -218,8 +251,9 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 	var key mtm.AdvisoryKey
 	var subID int16
 	var blockers []int32
-	err := from.Scan(&row.Pid, &row.Gid, &row.Database, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &row.Object, &row.Since, &row.Waited, &blockers, &row.Age)
-	if row.Gid, row.Database, row.Object = printable(row.Gid), printable(row.Database), printable(row.Object); row.Locktype == "advisory" {
+	var object []byte
+	err := from.Scan(&row.Pid, &row.Gid, &row.Database, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &object, &row.Since, &row.Waited, &blockers, &row.Age)
+	if row.Gid, row.Database, row.Object = printable(row.Gid), printable(row.Database), printable(string(object)); row.Locktype == "advisory" {
 		key.ObjSubID = uint8(subID)
 		_, row.Object = describeKey(mtm.LockKey{Advisory: key})
 	}
@@ -232,7 +266,7 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 func scanSession(from pgx.CollectableRow) (*mtmpb.LockSession, error) {
 	s := &mtmpb.LockSession{}
 	err := from.Scan(&s.Pid, &s.Database, &s.Usename, &s.ApplicationName, &s.Query)
-	s.Database, s.Usename, s.ApplicationName, s.Query = printable(s.Database), printable(s.Usename), printable(s.ApplicationName), printable(beforePassword(s.Query))
+	s.Database, s.Usename, s.ApplicationName, s.Query = printable(s.Database), printable(s.Usename), printable(s.ApplicationName), shownQuery(s.Query)
 	return s, err
 }
 

@@ -53,3 +53,15 @@ func inItsEncoding[C any](conf *pgconn.Config, connect func() (C, error)) func()
 		return c, err
 	}
 }
+
+// ReadForeign runs read, whose queries return text that sessions of other databases have written, such as their queries or shared catalogs.
+// PostgreSQL takes that text to be in this database's encoding. If it cannot convert it, read runs again with raw set, and gets all text as
+// it is stored. The queries must pass such text to no function that counts characters, such as left() or substring().
+func ReadForeign(ctx context.Context, conn *pgx.Conn, read func(raw bool) error) error {
+	const invalid, untranslatable = "22021", "22P05"
+	err := read(false)
+	if code := SQLState(err); code != invalid && code != untranslatable {
+		return err
+	}
+	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL client_encoding = " + sqlASCII}, func(pgx.Tx) error { return read(true) })
+}
