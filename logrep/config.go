@@ -30,6 +30,7 @@ type Config struct {
 	LockNotice      time.Duration      // a worker waits for a lock for this long, then PostgreSQL tells us; default 2 ms
 	Grace           time.Duration      // how long an apply may run before the lock monitor looks untold; default 50 ms
 	DeadlockTimeout time.Duration      // deadlock_timeout of the other sessions; default 1 s
+	BlockLimit      time.Duration      // how long a remote transaction waits for what is outside the commit protocol; default 5 s
 	FinishConns     int                // connections that end prepared transactions; default 4
 	Catalog         *nodestate.Catalog // shared by all parts of a node
 	RecoverOrigin   string             // replication origin of recovery; default "mtm_recovered"
@@ -107,6 +108,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.LockNotice, 2*time.Millisecond)
 	setDefault(&c.Grace, 50*time.Millisecond)
 	setDefault(&c.DeadlockTimeout, time.Second)
+	setDefault(&c.BlockLimit, 5*time.Second)
 	setDefault(&c.FinishConns, 4)
 	if c.Catalog == nil {
 		c.Catalog = nodestate.NewCatalog()

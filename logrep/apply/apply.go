@@ -60,7 +60,8 @@ type Applier struct {
 // applyJob is one Apply.
 type applyJob struct {
 	executor.Job
-	interrupter // the lock monitor's
+	interrupter           // the lock monitor's
+	obstacles   obstacles // the lock monitor's
 
 	age     uint64
 	crowded atomic.Bool            // cancelled to make room

@@ -181,6 +181,9 @@ func (m *lockMonitor) examine(ctx context.Context, s lockwait.Session, probes, c
 		return err
 	}
 	m.mark(probes, waits)
+	for _, p := range probes {
+		p.job.obstacles.keep(p.pid, waits)
+	}
 	for _, w := range waits {
 		if job := byPID[w.PID]; job != nil && m.runs(job) {
 			if err := m.tell(ctx, s, job, w); err != nil {
@@ -222,7 +225,7 @@ func (m *lockMonitor) mark(probes []suspect, waits []lockwait.Wait) {
 	m.dispatch()
 }
 
-// tell reports one wait, or ends what causes it.
+// tell reports one wait, or ends what causes it. A wait that neither the commit protocol nor a reservation settles must pass through bound.
 func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) error {
 	if w.Blocker == 0 {
 		user, users := mtm.ParseUserName(w.GID)
@@ -232,6 +235,7 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 		}
 		if !ours && !users && w.Conflicts() {
 			taskPassPrepared.Failed(m.cfg.Log, fmt.Errorf("%q holds a lock that they need", w.GID))
+			m.bound(job, w)
 		}
 		if !ours || !w.Conflicts() {
 			return nil
@@ -251,6 +255,7 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 	if m.behindReservation(job, w.Blocker) {
 		return nil
 	}
+	m.bound(job, w)
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return s.Cancel(ctx, w.Blocker)
