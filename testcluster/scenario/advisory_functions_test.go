@@ -39,6 +39,7 @@ func advisoryInFunctions(t *testing.T, c *testcluster.Cluster) {
 			run  func(*testing.T, wrappers)
 		}{
 			{"tries", wrappedTries}, {"counts", wrappedCounts}, {"waits", wrappedWaits}, {"queue", wrappedQueue}, {"fails", wrappedFails}, {"turns", wrappedTurns},
+			{"sharers", wrappedSharers},
 		} {
 			t.Run(fmt.Sprint(test.name, " ", mode), func(t *testing.T) {
 				w := wrappers{c.For(t), mode}
@@ -126,6 +127,28 @@ func wrappedWaits(t *testing.T, w wrappers) {
 		require.Equal(t, want, sqlState(err))
 		require.Zero(t, one[int](t, b, ownLocks))
 	}
+}
+
+// wrappedSharers: on each of two nodes, a function waits behind a sharer of its lock, and so is in the way of the other sharer's applier.
+func wrappedSharers(t *testing.T, w wrappers) {
+	sharers := []*pgx.Conn{w.connect(t, 1), w.connect(t, 2)}
+	execAll(t, sharers[0], "CREATE TABLE shares (n int)",
+		"CREATE FUNCTION count_shares() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM take(603); ASSERT (SELECT count(*) FROM shares) = 2; END'")
+	for _, db := range sharers {
+		execAll(t, db, "BEGIN", "SELECT pg_advisory_xact_lock_shared(603)", "INSERT INTO shares VALUES (1)")
+	}
+	var all []<-chan error
+	for i, db := range sharers {
+		all = append(all, inBackground(t, w.connect(t, i+1), "SELECT count_shares()"))
+		awaitRows(t, w.Cluster, db, "SELECT objid::text FROM pg_locks WHERE locktype = 'advisory' AND objid = 603 AND NOT granted", "603")
+	}
+	for _, db := range sharers {
+		all = append(all, inBackground(t, db, "COMMIT"))
+	}
+	for _, done := range all {
+		require.NoError(t, <-done)
+	}
+	execAll(t, sharers[0], "DROP TABLE shares", "DROP FUNCTION count_shares")
 }
 
 func wrappedQueue(t *testing.T, w wrappers) {

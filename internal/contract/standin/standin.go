@@ -5,7 +5,7 @@
 // lock in PostgreSQL's queue. It need not: while the gateway occupies the lock, no local session has it either. Two further locks make
 // that safe:
 //
-//   - The gateway has the sign exactly while it occupies the lock.
+//   - The gateway has the sign only while it occupies the lock.
 //   - The gateway takes or releases the lock and the sign only while it has the gate exclusively.
 //
 // A worker that does not get the lock at once takes the gate in share mode, until its transaction ends. If it then finds the sign taken, it

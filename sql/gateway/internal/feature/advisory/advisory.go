@@ -208,6 +208,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 		granted, e := a.acquire(ctx, r)
 		if r.answer = r.ticket; granted {
 			a.Occupier.grant(r.turn)
+			a.Occupier.awaitFree(ctx, r.lock)
 		} else {
 			r.answer++
 		}

@@ -22,11 +22,15 @@ type Occupier struct {
 
 	mu       sync.Mutex
 	users    map[mtm.AdvisoryLock]map[*occupation]bool // by the lock that Conn holds, or would if it had been free
-	held     lockSet                                   // the locks that Conn holds
+	held     lockSet                                   // the locks that Conn holds, or may hold after a failed query
 	yielded  lockSet                                   // those of users that the last look gave up
 	turns    map[*turn]bool
 	seen     map[localLock]time.Time // when each wait in pg_locks was first seen
 	draining bool                    // drain runs
+
+	holder *pgx.Conn // the session of Conn that has held
+	lost   lockSet   // the locks that ended with an earlier session, and that an applier may have passed (lost.go)
+	mended time.Time // when a lock last left lost
 }
 
 // occupation is one run's use of the Occupier.
@@ -69,7 +73,7 @@ func (o *Occupier) occupy(run *occupation, denied lockSet, pins bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.users == nil {
-		o.users, o.held = map[mtm.AdvisoryLock]map[*occupation]bool{}, lockSet{}
+		o.users, o.held, o.lost = map[mtm.AdvisoryLock]map[*occupation]bool{}, lockSet{}, lockSet{}
 	}
 	run.pins = run.pins || pins
 	for lock := range denied {
@@ -122,14 +126,15 @@ func (o *Occupier) release() {
 	}
 }
 
-// tryRelease reports whether no unwanted lock remains.
+// tryRelease reports whether nothing is left for drain to do.
 func (o *Occupier) tryRelease() bool {
 	o.call(releaseSQL, slices.DeleteFunc(o.held.list(), o.wanted))
-	return len(slices.DeleteFunc(o.held.list(), o.wanted)) == 0
+	err := o.mend()
+	return len(slices.DeleteFunc(o.held.list(), o.wanted)) == 0 && (len(o.lost) == 0 || err != nil)
 }
 
 // drain releases locks as the appliers' transactions end. No session waits for it, because a transaction may be in doubt for long. It ends
-// with the connection at the latest.
+// when PostgreSQL cannot be reached, at the latest.
 func (o *Occupier) drain() {
 	for n, more := 1, true; more; n++ {
 		time.Sleep(mtm.Backoff(quickLook, lastLook, n))
@@ -141,44 +146,49 @@ func (o *Occupier) drain() {
 }
 
 // takeSQL and releaseSQL work on the locks that are named in $1, whose gates and signs are in $2 and $3. They return whether the connection
-// then holds each. They ask pg_locks which of them it holds before, so that it holds each at most once, whatever has failed earlier.
+// then holds each. They may fail at any point, so they have a sign only together with its lock, and ask pg_locks what the connection holds before.
 const (
+	ownSQL   = `WITH mine AS MATERIALIZED (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) `
 	namedSQL = ` FROM (SELECT n, gate, sign, l[3] = '1' AS one, l[4] = 'ShareLock' AS shared, l[1]::int8 << 32 | l[2]::int8 AS key,
-			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2,
-			name = ANY (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) AS own
+			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2, name IN (TABLE mine) AS own,
+			concat_ws(' ', (sign >> 32) & 4294967295, sign & 4294967295, '1 ExclusiveLock') IN (TABLE mine) AS signed
 		FROM unnest($1::text[], $2::int8[], $3::int8[]) WITH ORDINALITY u (name, gate, sign, n), string_to_array(name, ' ') l) l`
-	takeSQL = `SELECT n, CASE WHEN own THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN false WHEN NOT pg_try_advisory_lock(sign) THEN false
-		WHEN CASE WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
+	takeSQL = ownSQL + `SELECT n, CASE WHEN signed THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN own
+		WHEN CASE WHEN own THEN true WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
 			WHEN shared THEN pg_try_advisory_lock_shared(key1, key2) ELSE pg_try_advisory_lock(key1, key2) END
-		THEN true ELSE NOT pg_advisory_unlock(sign) END` + namedSQL
-	releaseSQL = `SELECT n, CASE WHEN NOT own THEN false WHEN NOT pg_try_advisory_xact_lock(gate) THEN true
-		WHEN pg_advisory_unlock(sign) IS NOT NULL THEN NOT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
-			WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END END` + namedSQL
+		THEN pg_try_advisory_lock(sign) IS NOT NULL ELSE false END` + namedSQL
+	releaseSQL = ownSQL + `SELECT n, CASE WHEN NOT own THEN false WHEN NOT pg_try_advisory_xact_lock(gate) THEN true
+		WHEN CASE WHEN signed THEN pg_advisory_unlock(sign) ELSE true END
+		THEN NOT CASE WHEN one AND shared THEN pg_advisory_unlock_shared(key) WHEN one THEN pg_advisory_unlock(key)
+			WHEN shared THEN pg_advisory_unlock_shared(key1, key2) ELSE pg_advisory_unlock(key1, key2) END ELSE true END` + namedSQL
 )
 
-// call runs takeSQL or releaseSQL. If that fails, it closes the connection, so that no key stays occupied.
+// call runs takeSQL or releaseSQL. If that fails, the locks count as held, until a later call finds out.
 func (o *Occupier) call(sql string, locks []mtm.AdvisoryLock) {
 	if len(locks) == 0 {
 		return
 	}
+	_ = o.use(func(ctx context.Context, conn *pgx.Conn) error {
+		maps.Copy(o.held, setOf(locks))
+		return dropFalse(ctx, conn, sql, locks, o.held)
+	})
+}
+
+// dropFalse runs a query of the form of takeSQL, and deletes from set the locks for which it returns false.
+func dropFalse(ctx context.Context, conn *pgx.Conn, sql string, locks []mtm.AdvisoryLock, set lockSet) error {
 	names, gates, signs := make([]string, len(locks)), make([]int64, len(locks)), make([]int64, len(locks))
 	for i, lock := range locks {
 		names[i] = nameOf(lock)
 		gates[i], signs[i] = standin.Keys(lock)
 	}
-	if o.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		var n int
-		var held bool
-		rows, _ := conn.Query(ctx, sql, names, gates, signs)
-		_, err := pgx.ForEachRow(rows, []any{&n, &held}, func() error {
-			if o.held[locks[n-1]] = true; !held {
-				delete(o.held, locks[n-1])
-			}
-			return nil
-		})
-		return err
-	}) != nil {
-		o.Conn.Close()
-		clear(o.held)
-	}
+	var n int
+	var stays bool
+	rows, _ := conn.Query(ctx, sql, names, gates, signs)
+	_, err := pgx.ForEachRow(rows, []any{&n, &stays}, func() error {
+		if !stays {
+			delete(set, locks[n-1])
+		}
+		return nil
+	})
+	return err
 }

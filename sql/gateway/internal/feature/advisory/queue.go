@@ -48,6 +48,8 @@ type view struct {
 	pinned lockSet
 	// early is true if a run that is ahead in PostgreSQL's queue has yet to ask the cluster.
 	early bool
+	// delays is for how long an applier has queued behind the backend's request, or 0.
+	delays time.Duration
 }
 
 // expect records that the backend pid has asked the cluster for lock, until forget.
@@ -66,7 +68,7 @@ func (o *Occupier) expect(pid int32, lock mtm.AdvisoryLock) *turn {
 func (o *Occupier) grant(t *turn) {
 	o.mu.Lock()
 	t.granted = true
-	occupied := slices.ContainsFunc(conflicting(t.AdvisoryLock), func(lock mtm.AdvisoryLock) bool { return o.held[lock] })
+	occupied := o.held.blocks(t.AdvisoryLock)
 	o.mu.Unlock()
 	if occupied {
 		_, _ = o.look(t.pid) // it releases the key even if pg_locks cannot be read
@@ -118,6 +120,11 @@ func (o *Occupier) look(pid int32) (view, error) {
 		if at := slices.IndexFunc(queue, func(l localLock) bool { return l.pid == pid }); at >= 0 {
 			v.awaits, v.waited, v.pinned = &queue[at].AdvisoryLock, time.Since(seen[queue[at]]), o.pinsAgainst(queue[at].AdvisoryLock)
 			v.early = slices.ContainsFunc(queue[:at], func(l localLock) bool { return runs[l.pid] && o.isStranger(l, 0) && !o.isStranger(l, strangerLimit) })
+			for _, l := range queue[at+1:] {
+				if l.applier && l.Mode.Conflicts(v.awaits.Mode) {
+					v.delays = max(v.delays, time.Since(seen[l]))
+				}
+			}
 		}
 	}
 	return v, err
@@ -177,7 +184,7 @@ const localLocksSQL = `SELECT classid, objid, objsubid, mode, pid, granted, coal
 
 // read returns the locks of the given processes, and all waits in the order of their beginning.
 func (o *Occupier) read(pids []int32) (locks []localLock, err error) {
-	err = o.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
+	err = o.use(func(ctx context.Context, conn *pgx.Conn) error {
 		rows, _ := conn.Query(ctx, localLocksSQL, pids)
 		locks, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (l localLock, err error) {
 			var mode string

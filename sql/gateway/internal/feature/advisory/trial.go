@@ -49,6 +49,7 @@ type trial struct {
 	// before has the session-level locks from before the statement. It is nil if they are not known, or the statement does not change them.
 	before counts
 	began  time.Time
+	ran    time.Time // when the current or last run began
 	stuck  time.Time // when the statement last waited, or was denied a new lock
 
 	granted  lockSet            // the locks that were claimed for the statement, and are not yet the session's
@@ -160,6 +161,7 @@ func (t *trial) beginRun() {
 		t.a.trial.Store(t)
 	}
 	if t.stop == nil {
+		t.ran = time.Now()
 		t.ungranted.Store(nil)
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
@@ -196,7 +198,7 @@ func (t *trial) watch(ctx context.Context) {
 		} else {
 			t.ungranted.Store(nil)
 		}
-		if len(t.denied) > 0 {
+		if t.makeWay(v); len(t.denied) > 0 {
 			a.Owner.Preempt(t.errDenied())
 		} else if time.Since(began) > lastLook {
 			t.vacateFreed()
@@ -206,6 +208,15 @@ func (t *trial) watch(ctx context.Context) {
 			nextSurvey = now.Add(max(lastLook, 20*time.Since(now)))
 		}
 	}
+}
+
+// makeWay denies the lock for which the run waits, if an applier has queued behind it. The holder ahead of the run may be committing, and so be
+// waiting for that applier's like on another node. The statement then waits in the cluster. One that would fail instead first gets some time.
+func (t *trial) makeWay(v view) {
+	if v.delays == 0 || len(t.denied) > 0 || t.once && v.delays < strangerLimit || t.granted[*v.awaits] || t.a.asking.Load() {
+		return
+	}
+	t.denied, t.waited = []mtm.AdvisoryLock{*v.awaits}, &place{*v.awaits, v.held}
 }
 
 // claimEarly claims those of the running statement's locks that are new, and reports whether all were granted.
@@ -221,6 +232,9 @@ func (t *trial) claim(ctx context.Context, locks []mtm.AdvisoryLock, last bool) 
 		claim = t.a.insist
 	}
 	denied, e := claim(ctx, locks, t.granted)
+	if e == nil && len(denied) == 0 {
+		denied = t.a.Occupier.exposed(locks, t.ran)
+	}
 	if e == nil {
 		t.denied = denied
 	}
