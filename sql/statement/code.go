@@ -94,7 +94,7 @@ func (c *Code) read(w words, depth int) {
 		if i > 0 && (depth == 0 || !w.BeginsCommand(i)) {
 			continue
 		}
-		if w.Among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET) {
+		if w.Among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE, t.Token_SET, t.Token_RESET, t.Token_LOCK_P) {
 			long++
 		}
 		if long > maxLong {
@@ -297,7 +297,9 @@ func (c *Code) readCommand(w words, depth int) {
 	case t.Token_NOTIFY, t.Token_UNLISTEN:
 		c.Effects |= Unpreparable
 	case t.Token_LOCK_P:
-		c.Effects |= LocksTable
+		if c.Effects |= LocksTable; depth > 0 {
+			c.Commands |= lockCommand(w)
+		}
 	case t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH:
 		c.readBulk(w)
 	case t.Token_PREPARE, t.Token_DEALLOCATE:

@@ -171,6 +171,19 @@ func TestWhichRelationsCodeNames(t *testing.T) {
 	}
 }
 
+func TestHowCodeLocksTables(t *testing.T) {
+	for source, want := range map[string]Commands{
+		"begin lock a, only b in share mode nowait; end":           LocksNoWait,
+		"begin execute format('lock table %I nowait', name); end":  LocksNoWait,
+		"begin if x then lock a nowait; else lock a; end if; end":  LocksNoWait | LocksWaiting,
+		"begin lock a in row exclusive mode nowait; end":           0,
+		"begin lock a; perform from a for update nowait; end":      LocksWaiting,
+		"begin lock := 1; raise notice 'lock a nowait'; lock; end": LocksWaiting,
+	} {
+		require.Equal(t, want, ReadCode(source).Commands&(LocksNoWait|LocksWaiting), source)
+	}
+}
+
 func TestWhichCodeChangesRoles(t *testing.T) {
 	for source, want := range map[string]bool{
 		"CREATE ROLE r": true, "GRANT label TO app": true, "ALTER USER u LOGIN": true, "GRANT staff TO app": true, "REVOKE ADMIN OPTION FOR a FROM b": true, "REASSIGN OWNED BY a TO b": true,

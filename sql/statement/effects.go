@@ -35,7 +35,7 @@ const (
 )
 
 // Commands are statements in code that the gateway must know of beforehand.
-type Commands uint8
+type Commands uint16
 
 // The commands.
 const (
@@ -47,6 +47,8 @@ const (
 	OpensSequence                      // a call of currval(), lastval() or setval(), whose sequence is not among the names
 	SetsUnnamed                        // set_config() with a computed name, which may switch PostgreSQL's statistics off for a while
 	SetsPath                           // it may change search_path or the role, if only for the transaction
+	LocksNoWait                        // LOCK TABLE … NOWAIT, in a mode of TableLocks
+	LocksWaiting                       // the same without NOWAIT
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.

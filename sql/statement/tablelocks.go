@@ -69,6 +69,18 @@ func tableLocks(w words, s *Statement) {
 	}
 }
 
+// lockCommand classifies a LOCK TABLE in code.
+func lockCommand(w words) Commands {
+	r := &lockReader{words: w}
+	switch r.lock(); {
+	case r.found.NoWait:
+		return LocksNoWait
+	case r.found.Explicit:
+		return LocksWaiting
+	}
+	return 0
+}
+
 // one reads [ONLY] [schema.]name [*] at token i, adds it as l, and returns the index behind it.
 func (r *lockReader) one(i int, l NamedLock) int {
 	if l.Reach == "" {

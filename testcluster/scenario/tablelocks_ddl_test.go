@@ -150,6 +150,40 @@ func nestedDDLWaitsForReader(t *testing.T, c lockedCluster) {
 	}
 }
 
+func nestedNoWait(t *testing.T, c lockedCluster) {
+	db, user, _ := c.owners(t, "hurrier")
+	sendEach(t, db, "CREATE TABLE busy (id int); CREATE TABLE notes (id int)",
+		"CREATE FUNCTION grab() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('LOCK %I IN SHARE MODE NOWAIT', 'busy'); END $$",
+		"CREATE PROCEDURE tidy() LANGUAGE plpgsql AS $$ BEGIN LOCK busy NOWAIT; INSERT INTO notes VALUES (1); COMMIT; END $$")
+	statements := []string{
+		inCode("LOCK busy NOWAIT; ALTER TABLE busy ADD v int"), inCode("LOCK busy NOWAIT; TRUNCATE busy"), inCode("LOCK busy NOWAIT"),
+		"SELECT grab()", "CALL tidy()",
+	}
+	sendEach(t, user, "BEGIN", "INSERT INTO busy VALUES (1)")
+	for _, sql := range statements {
+		require.Equal(t, "55P03", sqlState(sendOnce(t, db, sql)), sql)
+	}
+	sendEach(t, db, "BEGIN")
+	_, err := db.Exec(t.Context(), "SELECT grab(), $1::int", 1)
+	require.Equal(t, "55P03", sqlState(err))
+	sendEach(t, db, "ROLLBACK", inCode("BEGIN LOCK busy NOWAIT; DROP TABLE busy; EXCEPTION WHEN lock_not_available THEN INSERT INTO notes VALUES (2); END"))
+	require.Equal(t, 2, one[int](t, db, "SELECT sum(id)::int FROM notes"))
+
+	done := c.sendQueued(t, db, inCode("LOCK busy; COMMENT ON TABLE notes IS NULL")) // the session has forgotten NOWAIT
+	sendEach(t, user, "COMMIT")
+	require.NoError(t, <-done)
+	for _, sql := range statements {
+		sendEach(t, db, sql)
+	}
+	for _, sql := range []string{inCode("PERFORM grab(); PERFORM 1 / 0"), "SELECT 1; " + inCode("PERFORM grab(); PERFORM 1 / 0") + "; SELECT 1"} {
+		require.Equal(t, "22012", sqlState(sendOnce(t, db, sql)), sql)
+	}
+	sendEach(t, db, "BEGIN", "SELECT grab()")
+	c.awaitRows(t, 2, "hurrier.busy", "ShareLock")
+	sendEach(t, db, "COMMIT")
+	c.awaitRows(t, 2, "hurrier.busy", "")
+}
+
 // The reader has locked the view on its node, and queues at the table.
 func viewDDLPassesQueuedReader(t *testing.T, c lockedCluster) {
 	db, reader, _ := c.owners(t, "viewer")

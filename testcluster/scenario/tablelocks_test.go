@@ -43,6 +43,7 @@ func TestTableLocksHoldOnAllNodes(t *testing.T) {
 		{"a function catches the later creator's error", creatorCatchesTheError},
 		{"waits for a name end", nameWaitsEnd},
 		{"nested DDL waits for a reader", nestedDDLWaitsForReader},
+		{"NOWAIT in code does not wait", nestedNoWait},
 		{"a view's DDL passes a queued reader", viewDDLPassesQueuedReader},
 		{"nested DDL deadlocks", nestedDDLDeadlocks},
 		{"nested DDL that is undone unlocks", undoneNestedDDLUnlocks},

@@ -35,22 +35,27 @@ func mayLockLate(st plan.Statement) bool {
 var blocksReaders = plan.Declare("blocks_readers", plan.Qualify(`SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock')`))
 
-// lateSQL lists the replicated tables and the views that process $1 has locked against readers, parents first. Another session runs it, and so sees
+// lateSQL lists the replicated tables and the views that process $1 has locked in one of the modes $2, parents first. Another session runs it, and so sees
 // them as the other nodes do: with their committed names, also if they are dropped, and without new ones.
-var lateSQL = `SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = ANY ('{v,m}')
+var lateSQL = `SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = ANY ('{v,m}'), l.mode
 FROM pg_locks l, LATERAL (SELECT * FROM pg_class WHERE oid = l.relation OFFSET 0) c, LATERAL (SELECT * FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
-WHERE l.pid = $1 AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND l.granted AND n.nspname <> 'mtm'
+WHERE l.pid = $1 AND l.locktype = 'relation' AND l.mode = ANY ($2::text[]) AND l.granted AND n.nspname <> 'mtm'
   AND (pg_relation_is_publishable(c.oid) OR c.relkind = ANY ('{v,m}') AND c.relpersistence = 'p')
 ORDER BY c.relhassubclass DESC, c.oid LIMIT ` + strconv.Itoa(maxLockedTables)
 
 // lockLate reserves the late locks of a transaction that is about to commit on all nodes, within the session's timeouts.
 func (f *Feature) lockLate(ctx context.Context, c plan.Conn) *mtm.Error {
+	if f.nowait.Load() {
+		if e := f.reserveAtOnce(ctx, c); e != nil {
+			return e
+		}
+	}
 	if !c.State().Block.DDL { // spare the shared connection the commits of code that is merely unreadable
 		if blocks, e := c.Ask(blocksReaders); e != nil || blocks != "t" {
 			return plan.Bare(e)
 		}
 	}
-	tables, views := f.lateLocks()
+	tables, views := f.lateLocks(mtm.LockAccessExclusive)
 	if e := f.awaitReaders(ctx, c, views); e != nil || len(tables) == 0 {
 		return e
 	}
@@ -62,22 +67,28 @@ func (f *Feature) lockLate(ctx context.Context, c plan.Conn) *mtm.Error {
 	})
 }
 
-// lateLocks returns what the transaction has locked against readers on this node only, or nothing if the lookup fails.
-func (f *Feature) lateLocks() (tables []lockedTable, views []mtm.TableName) {
+// lateLocks returns what the transaction has locked on this node only, in the mode weakest or a stronger one, or nothing if the lookup fails.
+func (f *Feature) lateLocks(weakest mtm.LockMode) (tables []lockedTable, views []mtm.TableName) {
 	type relation struct {
 		OID          uint32
 		Schema, Name string
 		View         bool
+		Mode         string
+	}
+	var modes []string
+	for mode := weakest; mode.Valid(); mode++ {
+		modes = append(modes, mode.String())
 	}
 	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]relation, error) {
-		rows, _ := conn.Query(ctx, lateSQL, f.PID) // rows has the error
+		rows, _ := conn.Query(ctx, lateSQL, f.PID, modes) // rows has the error
 		return pgx.CollectRows(rows, pgx.RowToStructByPos[relation])
 	})
 	if err != nil {
 		f.Log.Debug("could not read the table locks of a commit", "err", err)
 	}
 	for _, r := range found {
-		table := lockedTable{OID: r.OID, TableLock: mtm.TableLock{TableName: mtm.TableName{Schema: r.Schema, Name: r.Name}, Mode: mtm.LockAccessExclusive}}
+		mode, _ := mtm.ParseLockMode(r.Mode)
+		table := lockedTable{OID: r.OID, TableLock: mtm.TableLock{TableName: mtm.TableName{Schema: r.Schema, Name: r.Name}, Mode: mode}}
 		if r.View {
 			views = append(views, table.TableName)
 		} else if !f.reserved(table) {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/mtm"
+	"mtm/internal/pg/pgpool"
 	"mtm/sql/channel"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
@@ -33,6 +34,11 @@ type request struct {
 	// Nth says which statement of Text runs, from 1. It counts only DDL, unless CountsAll is set, and goes on counting when Text runs again.
 	Nth       int  `json:"nth"`
 	CountsAll bool `json:"counts_all"`
+}
+
+// unavailable is the answer that makes the backend raise 55P03 itself, so that an exception handler can catch it.
+type unavailable struct {
+	Message string `json:"unavailable"`
 }
 
 func (r request) needs() needs {
@@ -109,9 +115,13 @@ func (f *Feature) serve(ctx context.Context, at channel.Address) {
 		openGate = open
 	}
 	defer openGate()
-	if <-locked; failure == nil {
+	switch <-locked; {
+	case failure == nil:
 		openGate()
-	} else if ctx.Err() == nil {
+	case ctx.Err() != nil:
+	case failure.Code == pgpool.CodeLockTimeout && sent.Mailbox().Put(f.Signals, unavailable{failure.Msg}) == nil:
+		openGate()
+	default:
 		f.Owner.Fail(failure)
 	}
 	<-ctx.Done()
@@ -119,8 +129,16 @@ func (f *Feature) serve(ctx context.Context, at channel.Address) {
 
 // lockNested takes no lock for a deferred trigger: its commit is admitted already, and must not wait for other nodes.
 func (f *Feature) lockNested(ctx context.Context, r request) *mtm.Error {
+	if committing, _ := f.Owner.Committing(); committing {
+		return nil
+	}
+	if f.nowait.Load() {
+		if e := f.reserveAtOnce(ctx, nil); e != nil {
+			return e
+		}
+	}
 	n := r.needs()
-	if committing, _ := f.Owner.Committing(); committing || n.none() || len(f.names) >= maxNames {
+	if n.none() || len(f.names) >= maxNames {
 		return nil
 	}
 	if f.stale.Swap(false) {

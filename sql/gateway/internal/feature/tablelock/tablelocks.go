@@ -6,7 +6,7 @@
 // commit: each node that applies a transaction locks the tables that it changed or locked explicitly.
 //
 // A statement that creates an object also takes a key for its name (namelocks.go). DDL in a function asks for both kinds while it runs (nested.go),
-// and a commit reserves the locks that no text has shown (late.go).
+// and a commit reserves the locks that no text has shown (late.go). nowait.go serves LOCK … NOWAIT in a function.
 package tablelock
 
 import (
@@ -55,6 +55,8 @@ type Feature struct {
 	// late is true if a statement since the last commit may have taken a late lock.
 	late  bool
 	stale atomic.Bool // a rollback or a commit may have unlocked tables here that must now be unlocked on the other nodes too
+	// nowait is true while a statement runs whose code locks tables with NOWAIT.
+	nowait atomic.Bool
 	// serving, if not nil, stops the goroutine that serves DDL in a function, and waits for it.
 	serving func()
 }
@@ -68,6 +70,7 @@ const (
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
+	f.planNoWait(p)
 	if !p.Where.Open() || p.Locks == nil && p.Kind != statement.DDL {
 		return
 	}
@@ -132,6 +135,9 @@ func (f *Feature) Observe(e plan.Event) {
 
 // Chore implements plan.Feature.
 func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
+	if at == plan.BetweenRequests {
+		f.nowait.Store(false)
+	}
 	if at == plan.BeforeClusterCommit {
 		late := f.late && s.Block.LocksTables() || s.Block.MayLockUnnamed()
 		if f.late = false; !late {
