@@ -169,6 +169,7 @@ func nestedNoWait(t *testing.T, c lockedCluster) {
 	sendEach(t, db, "ROLLBACK", inCode("BEGIN LOCK busy NOWAIT; DROP TABLE busy; EXCEPTION WHEN lock_not_available THEN INSERT INTO notes VALUES (2); END"))
 	require.Equal(t, 2, one[int](t, db, "SELECT sum(id)::int FROM notes"))
 
+	sendEach(t, user, "COMMIT", "BEGIN", "TABLE busy")
 	done := c.sendQueued(t, db, inCode("LOCK busy; COMMENT ON TABLE notes IS NULL")) // the session has forgotten NOWAIT
 	sendEach(t, user, "COMMIT")
 	require.NoError(t, <-done)

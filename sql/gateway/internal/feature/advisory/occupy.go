@@ -150,8 +150,8 @@ func (o *Occupier) drain() {
 const (
 	ownSQL   = `WITH mine AS MATERIALIZED (SELECT concat_ws(' ', classid, objid, objsubid, mode) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) `
 	namedSQL = ` FROM (SELECT n, gate, sign, l[3] = '1' AS one, l[4] = 'ShareLock' AS shared, l[1]::int8 << 32 | l[2]::int8 AS key,
-			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2, name IN (TABLE mine) AS own,
-			concat_ws(' ', (sign >> 32) & 4294967295, sign & 4294967295, '1 ExclusiveLock') IN (TABLE mine) AS signed
+			l[1]::oid::int4 AS key1, l[2]::oid::int4 AS key2, name = ANY (TABLE mine) AS own,
+			concat_ws(' ', (sign >> 32) & 4294967295, sign & 4294967295, '1 ExclusiveLock') = ANY (TABLE mine) AS signed
 		FROM unnest($1::text[], $2::int8[], $3::int8[]) WITH ORDINALITY u (name, gate, sign, n), string_to_array(name, ' ') l) l`
 	takeSQL = ownSQL + `SELECT n, CASE WHEN signed THEN true WHEN NOT pg_try_advisory_xact_lock(gate) THEN own
 		WHEN CASE WHEN own THEN true WHEN one AND shared THEN pg_try_advisory_lock_shared(key) WHEN one THEN pg_try_advisory_lock(key)
