@@ -36,6 +36,9 @@ type LockBatch []Event
 // LockAnswered is the action by which the state machine answers a session's request for a cluster-wide lock (AcquireLock). No event follows.
 type LockAnswered struct{ locks.Answer }
 
+// Marked is the action that tells all marks of the cluster (package turns), whenever they change. No event follows.
+type Marked struct{ Marks []mtm.Mark }
+
 // LocksLost lists the sessions whose cluster-wide locks were lost in a change of generation, so that other sessions may have held them. When the gate
 // opens again (OpenGate), it must refuse the commits of the listed sessions. No event answers LocksLost.
 type LocksLost struct{ PIDs []uint32 }
@@ -46,6 +49,7 @@ func (ReleaseLock) event()   {}
 func (ReleaseLocks) event()  {}
 func (LockBatch) event()     {}
 func (LockAnswered) action() {}
+func (Marked) action()       {}
 func (LocksLost) action()    {}
 
 // LockClaims lists the cluster-wide locks that this node's sessions hold or wait for.
@@ -107,6 +111,9 @@ func (n *Node) takeLocks() {
 	r := n.locks.Ready()
 	for _, m := range r.Send {
 		n.send(m.To, m.Body)
+	}
+	if r.NewMarks {
+		n.do(Marked{r.Marks})
 	}
 	for _, a := range r.Answers {
 		n.do(LockAnswered{a})

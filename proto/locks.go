@@ -40,9 +40,16 @@ func decodeLockedName(b []byte) (string, mtm.RowID) {
 }
 
 func encodeLockReply(r mtm.LockReply) *mtmpb.Message_LockReply {
-	return &mtmpb.Message_LockReply{LockReply: &mtmpb.LockReply{
+	p := &mtmpb.LockReply{
 		Epoch: encodeLockEpoch(r.Epoch), Seq: r.Seq, Poll: r.Poll, Probe: r.Probe, Granted: convert[uint64](r.Granted), Denied: convert[uint64](r.Denied),
-	}}
+		MarksSeq: r.MarksSeq,
+	}
+	for _, m := range r.Marks {
+		p.Marks = append(p.Marks, &mtmpb.TableMark{
+			Database: uint64(m.Database), Table: []byte(m.Table), Kind: uint32(m.Kind), Nodes: uint64(m.Nodes), Pid: m.PID, Newest: m.Newest,
+		})
+	}
+	return &mtmpb.Message_LockReply{LockReply: p}
 }
 
 func encodeLockEpoch(e mtm.LockEpoch) *mtmpb.LockEpoch {
@@ -82,11 +89,21 @@ func (d *decoder) lockClaim(p *mtmpb.LockClaim) mtm.LockClaim {
 	}
 }
 
-func decodeLockReply(p *mtmpb.LockReply) mtm.LockReply {
-	return mtm.LockReply{
-		Epoch: decodeLockEpoch(p.GetEpoch()), Seq: p.GetSeq(), Poll: p.GetPoll(), Probe: p.GetProbe(),
+func (d *decoder) lockReply(p *mtmpb.LockReply) mtm.LockReply {
+	r := mtm.LockReply{
+		Epoch: decodeLockEpoch(p.GetEpoch()), Seq: p.GetSeq(), Poll: p.GetPoll(), Probe: p.GetProbe(), MarksSeq: p.GetMarksSeq(),
 		Granted: convert[mtm.LockTicket](p.GetGranted()), Denied: convert[mtm.LockTicket](p.GetDenied()),
 	}
+	for _, m := range p.GetMarks() {
+		if m.GetKind() < uint32(mtm.MarkQueue) || m.GetKind() > uint32(mtm.MarkUnkeyed) {
+			d.note(fmt.Errorf("mark of kind %d", m.GetKind()))
+		}
+		r.Marks = append(r.Marks, mtm.Mark{
+			Database: mtm.DatabaseID(m.GetDatabase()), Table: string(m.GetTable()), Kind: mtm.MarkKind(m.GetKind()), Nodes: mtm.NodeSet(m.GetNodes()),
+			PID: m.GetPid(), Newest: m.GetNewest(),
+		})
+	}
+	return r
 }
 
 func convert[To, From ~uint64](from []From) (to []To) {

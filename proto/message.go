@@ -115,7 +115,7 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 	case *mtmpb.Message_LockReport:
 		body = d.lockReport(b.LockReport)
 	case *mtmpb.Message_LockReply:
-		body = decodeLockReply(b.LockReply)
+		body = d.lockReply(b.LockReply)
 	default:
 		body = d.generations(p)
 	}

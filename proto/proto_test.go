@@ -61,7 +61,8 @@ var bodies = []mtm.Body{
 		{Ticket: 7, PID: 8, Key: mtm.LockKey{Advisory: mtm.AdvisoryKey{ClassID: 9, ObjID: 10, ObjSubID: 2}}, Mode: mtm.LockShare, Try: true},
 		{Ticket: 12, Key: mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "t"}, Row: 1 << 56}, Mode: mtm.LockExclusive},
 		{Ticket: 11, Key: mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "\xff"}}, Mode: mtm.LockAccessExclusive, Held: true}}},
-	mtm.LockReply{Epoch: mtm.LockEpoch{Gen: 1, Master: 2, Member: 3}, Seq: 4, Poll: true, Probe: 5, Granted: []mtm.LockTicket{6}, Denied: []mtm.LockTicket{7, 8}},
+	mtm.LockReply{Epoch: mtm.LockEpoch{Gen: 1, Master: 2, Member: 3}, Seq: 4, Poll: true, Probe: 5, Granted: []mtm.LockTicket{6}, Denied: []mtm.LockTicket{7, 8},
+		Marks: []mtm.Mark{{Database: 9, Table: "t", Kind: mtm.MarkInserts, Nodes: mtm.NodeSet(0).With(2), PID: 10, Newest: 11}}, MarksSeq: 12},
 	mtm.RecoverDone{Stream: 1, Seq: 2, Life: 3, Gen: 4, Behind: 5, Large: true, Forgotten: mtm.Deps{{Origin: 1, Upto: 9}}},
 }
 

@@ -45,7 +45,7 @@ func sizeOf(key mtm.LockKey) int { return claimBytes + len(key.Table.Schema) + l
 // room returns which of two size limits a lock on key counts against: 1 for rows, 0 for all others. The limits are separate so that many row
 // locks cannot keep a session from taking an advisory lock.
 func room(key mtm.LockKey) int {
-	if key.Row != 0 {
+	if key.Row != 0 && key.Mark() == 0 {
 		return 1
 	}
 	return 0

@@ -10,6 +10,7 @@
 // a release may be on its way (K6).
 //
 // A node's turn at writing is a key like any other, except that the master recalls it from its holders when a request waits (package turns).
+// A mark is a key that its node grants by itself, and of which the master tells all members (marks.go).
 //
 // # Rules, each kept by the line that names it
 //

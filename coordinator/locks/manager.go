@@ -52,6 +52,9 @@ type Ready struct {
 	Send    []mtm.Message
 	Answers []Answer
 	Lost    []uint32 // Lost lists the sessions that have lost their locks, and must commit nothing more.
+	// Marks replaces the marks of the cluster if NewMarks is true. That must take effect before Answers.
+	Marks    []mtm.Mark
+	NewMarks bool
 }
 
 // Manager is one node's part of the lock manager. It is not safe for concurrent use.
@@ -64,6 +67,7 @@ type Manager struct {
 	master *master // master is the lock master's state, or nil if this node is not the lock master.
 	// local queues the reports and replies that this node sends to itself when it is the master, since it also has sessions of its own.
 	local []mtm.Body
+	marks []mtm.Mark // as the master has last listed them
 	ready Ready
 }
 

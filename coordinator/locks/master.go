@@ -17,6 +17,7 @@ type master struct {
 	// tries are the blocked tries, which are denied only after their probes are answered (K6).
 	tries  []*entry
 	probes uint64
+	marks  marks
 
 	// touched lists the keys on which the report that is being processed has added or removed a claim. Their queues are then checked for claims that
 	// can be granted.
@@ -33,7 +34,9 @@ type reporter struct {
 	entries     map[mtm.LockTicket]*entry
 }
 
-func newMaster(m *Manager) *master { return &master{m: m, queues: map[mtm.LockKey]queue{}} }
+func newMaster(m *Manager) *master {
+	return &master{m: m, queues: map[mtm.LockKey]queue{}, marks: marks{keys: map[mtm.LockKey]bool{}}}
+}
 
 func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
 	p := &s.members[from]
@@ -67,6 +70,7 @@ func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
 		s.touched = s.keys()
 	}
 	s.grant()
+	s.publishMarks()
 	s.sendReplies()
 }
 
@@ -91,6 +95,7 @@ func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
 	s.members[from].entries[c.Ticket] = e
 	s.queues[c.Key] = append(s.queues[c.Key], e)
 	s.touched = append(s.touched, c.Key)
+	s.noteMark(e, true)
 }
 
 func (s *master) remove(e *entry) {
@@ -99,6 +104,7 @@ func (s *master) remove(e *entry) {
 		delete(s.queues, e.Key)
 	}
 	s.touched = append(s.touched, e.Key)
+	s.noteMark(e, false)
 }
 
 func (s *master) dropExcept(id mtm.NodeID, keep []mtm.LockClaim) {
@@ -242,7 +248,7 @@ func (s *master) replyTo(id mtm.NodeID) *mtm.LockReply {
 func (s *master) sendReplies() {
 	for id, r := range s.replies {
 		if r != nil {
-			s.replies[id] = nil
+			s.replies[id], r.Marks, r.MarksSeq = nil, s.marks.list, s.marks.seq
 			s.m.send(mtm.NodeID(id), *r)
 		}
 	}

@@ -29,6 +29,8 @@ type masterLink struct {
 	acked  uint64
 	probe  uint64
 
+	marksSeq uint64 // of the last list of marks from this master
+
 	due     reportKind
 	added   []mtm.LockClaim // added lists the new claims, which have yet to be reported.
 	dropped []mtm.LockTicket
@@ -65,17 +67,26 @@ func (m *Manager) Acquire(r Request) {
 	}
 	c := &claim{Request: r}
 	m.own.add(c)
-	m.ask(c)
+	if r.Key.Mark() == 0 {
+		m.ask(c)
+		return
+	}
+	m.report(c, held)
+	m.answer(Answer{Ticket: r.Ticket, Granted: true})
 }
 
 // ask queues the deferred claim c for the next report. c stays deferred while the session's earlier claim on the key is releasing, because the master
 // would treat the session as a holder, and let it skip the queue. The same goes for a new session with the same process ID.
 func (m *Manager) ask(c *claim) {
 	if c.state == deferred && !m.own.isReleasing(c.PID, c.Key) {
-		c.state = waiting
-		m.link.added = append(m.link.added, c.encode())
-		m.link.due = max(m.link.due, reportChanges)
+		m.report(c, waiting)
 	}
+}
+
+func (m *Manager) report(c *claim, as claimState) {
+	c.state = as
+	m.link.added = append(m.link.added, c.encode())
+	m.link.due = max(m.link.due, reportChanges)
 }
 
 // Withdraw cancels a request whose answer is no longer awaited. If the lock was granted meanwhile, it is released.
@@ -147,8 +158,7 @@ func (m *Manager) fail(c *claim, why *mtm.Error) {
 	m.answer(Answer{Ticket: c.Ticket, Err: why})
 }
 
-// refuseWaiting fails all pending lock requests if none can be granted: this node is excluded from the cluster, or a member runs a release
-// without cluster-wide locks.
+// refuseWaiting fails all pending lock requests if none can be granted, because this node is excluded from the cluster.
 func (m *Manager) refuseWaiting() {
 	why := m.unavailable()
 	if why == nil {
@@ -165,7 +175,7 @@ func (m *Manager) refuseWaiting() {
 func (m *Manager) loseAll() {
 	var lost []uint32
 	for _, c := range m.own.all() {
-		if c.state == held {
+		if c.state == held && c.Key.Mark() == 0 {
 			lost = append(lost, c.PID)
 		}
 		if c.granted() {
@@ -218,7 +228,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		return
 	}
 	if r.Epoch.Master > l.master {
-		l.master, l.acked, l.probe, l.due = r.Epoch.Master, 0, 0, reportFull
+		l.master, l.acked, l.probe, l.marksSeq, l.due = r.Epoch.Master, 0, 0, 0, reportFull
 	}
 	if r.Poll {
 		l.due = reportFull
@@ -230,6 +240,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		return // The reply is for another incarnation of this node, so the tickets that it grants or denies mean nothing here.
 	}
 	l.acked = max(l.acked, r.Seq)
+	m.takeMarks(r)
 	for _, ticket := range r.Granted {
 		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
 			c.state = held

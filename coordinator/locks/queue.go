@@ -17,6 +17,7 @@ type entry struct {
 	probed mtm.NodeSet
 	// recalled is true for a turn whose holder has been told that a request waits for it.
 	recalled bool
+	serial   uint64 // of a mark, in the order of arrival
 }
 
 func (e *entry) owner() mtm.LockOwner { return mtm.LockOwner{Node: e.node, PID: e.PID} }

@@ -19,6 +19,7 @@ import (
 //	lock node= pid= key= [row] [mode=] [try]    tickets count from 1 in each cluster; mode is as in pg_locks, by default ExclusiveLock
 //	unlock node= pid= [key= [mode=]] [after=]    without a key, all; after is the number of an unfinished transaction
 //	lock node= turn [mode=]          unlock node= turn [after=]    the node's turn; its recall shows as a denial
+//	lock node= pid= mark=            unlock node= pid= mark= [after=]    a mark of that kind on table t
 //	withdraw node= ticket=           finish node= seq=
 //	enter nodes= gen= members= donors= [unsettled]    settle node=
 //	restart node= [unsettled]        tick nodes=
@@ -123,6 +124,9 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 	if d.HasArg("turn") {
 		pid, key = turns.Owner, turns.Key(mtm.HomeDatabase)
 	}
+	if d.HasArg("mark") {
+		key, mode = mtm.MarkKey("t", mtm.MarkKind(number(t, d, "mark"))), mtm.MarkMode
+	}
 	switch d.Cmd {
 	case "lock":
 		s.ticket++
@@ -133,7 +137,7 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 			after = mtm.GID{Origin: id, Seq: uint64(seq)}
 			s.unfinished[after] = true
 		}
-		if d.HasArg("key") || d.HasArg("turn") {
+		if d.HasArg("key") || d.HasArg("turn") || d.HasArg("mark") {
 			m.Release(pid, key, mode, after)
 		} else {
 			m.ReleaseAll(pid, after)
@@ -174,6 +178,9 @@ func (s *stage) drain(id mtm.NodeID) {
 	}
 	if len(r.Lost) > 0 {
 		s.say(id, "lost the locks of %v", r.Lost)
+	}
+	if r.NewMarks {
+		s.say(id, "marks %v", r.Marks)
 	}
 	for _, a := range r.Answers {
 		switch {
@@ -225,6 +232,23 @@ func (s *stage) run(first int) {
 		s.network = slices.Delete(s.network, first, first+1)
 		s.receive(m)
 	}
+}
+
+func TestTheListOfMarksIsBounded(t *testing.T) {
+	m := New(Config{ID: 1, Incarnation: 1})
+	m.Enter(mtm.Generation{Num: 1, Members: mtm.Nodes(1)}, true)
+	m.Settle()
+	mark := func(n int) []mtm.Mark {
+		m.Acquire(Request{Ticket: mtm.LockTicket(n), PID: 7, Key: mtm.MarkKey(fmt.Sprint("t", n), mtm.MarkRows), Mode: mtm.MarkMode})
+		return m.Ready().Marks
+	}
+	for n := 1; n <= MaxMarks; n++ {
+		require.Len(t, mark(n), n)
+	}
+	require.Equal(t, []mtm.Mark{{Table: mtm.EveryTable, Kind: mtm.MarkRows, Nodes: mtm.Nodes(1), PID: 7, Newest: MaxMarks + 1}}, mark(MaxMarks+1))
+	m.ReleaseAll(7, mtm.GID{})
+	require.Equal(t, Ready{NewMarks: true}, m.Ready())
+	require.Empty(t, m.master.marks.keys)
 }
 
 func TestClaimsOfANodeAreBounded(t *testing.T) {

@@ -20,10 +20,10 @@ type Wait struct {
 	Ticket          mtm.LockTicket // Ticket identifies the waiter's request.
 }
 
-// Claims lists the claims of this node, but for turns, the oldest first.
+// Claims lists the claims of this node, but for turns and marks, the oldest first.
 func (m *Manager) Claims() (list []Claim) {
 	for _, c := range m.own.all() {
-		if !turns.IsKey(c.Key) {
+		if !turns.IsKey(c.Key) && c.Key.Mark() == 0 {
 			list = append(list, Claim{Request: c.Request, Granted: c.granted()})
 		}
 	}

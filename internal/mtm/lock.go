@@ -158,6 +158,9 @@ type LockReply struct {
 	Probe   uint64 // asks for a report that repeats this number; 0: does not
 	Granted []LockTicket
 	Denied  []LockTicket // tries that have failed, and granted turns that another node waits for
+	// Marks lists those of the whole cluster. MarksSeq counts the changes of that list, and is 0 before the first.
+	Marks    []Mark
+	MarksSeq uint64
 }
 
 func (LockReport) body() {}

@@ -2845,6 +2845,8 @@ type LockReply struct {
 	Probe         uint64                 `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`
 	Granted       []uint64               `protobuf:"varint,5,rep,packed,name=granted,proto3" json:"granted,omitempty"`
 	Denied        []uint64               `protobuf:"varint,6,rep,packed,name=denied,proto3" json:"denied,omitempty"`
+	Marks         []*TableMark           `protobuf:"bytes,7,rep,name=marks,proto3" json:"marks,omitempty"`
+	MarksSeq      uint64                 `protobuf:"varint,8,opt,name=marks_seq,json=marksSeq,proto3" json:"marks_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2921,6 +2923,105 @@ func (x *LockReply) GetDenied() []uint64 {
 	return nil
 }
 
+func (x *LockReply) GetMarks() []*TableMark {
+	if x != nil {
+		return x.Marks
+	}
+	return nil
+}
+
+func (x *LockReply) GetMarksSeq() uint64 {
+	if x != nil {
+		return x.MarksSeq
+	}
+	return 0
+}
+
+// See mtm.Mark.
+type TableMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Database      uint64                 `protobuf:"fixed64,1,opt,name=database,proto3" json:"database,omitempty"`
+	Table         []byte                 `protobuf:"bytes,2,opt,name=table,proto3" json:"table,omitempty"`
+	Kind          uint32                 `protobuf:"varint,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Nodes         uint64                 `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	Pid           uint32                 `protobuf:"varint,5,opt,name=pid,proto3" json:"pid,omitempty"`
+	Newest        uint64                 `protobuf:"varint,6,opt,name=newest,proto3" json:"newest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TableMark) Reset() {
+	*x = TableMark{}
+	mi := &file_peer_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TableMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TableMark) ProtoMessage() {}
+
+func (x *TableMark) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TableMark.ProtoReflect.Descriptor instead.
+func (*TableMark) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *TableMark) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
+func (x *TableMark) GetTable() []byte {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+func (x *TableMark) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *TableMark) GetNodes() uint64 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+func (x *TableMark) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *TableMark) GetNewest() uint64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
+}
+
 // See mtm.Pace.
 type Pace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2948,7 +3049,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3061,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3074,7 @@ func (x *Pace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pace.ProtoReflect.Descriptor instead.
 func (*Pace) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{36}
+	return file_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Pace) GetUsual() uint64 {
@@ -3117,7 +3218,7 @@ type AheadChunk struct {
 
 func (x *AheadChunk) Reset() {
 	*x = AheadChunk{}
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3230,7 @@ func (x *AheadChunk) String() string {
 func (*AheadChunk) ProtoMessage() {}
 
 func (x *AheadChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3243,7 @@ func (x *AheadChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AheadChunk.ProtoReflect.Descriptor instead.
 func (*AheadChunk) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{37}
+	return file_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AheadChunk) GetHello() *Hello {
@@ -3195,7 +3296,7 @@ type AwaitResponse struct {
 
 func (x *AwaitResponse) Reset() {
 	*x = AwaitResponse{}
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3207,7 +3308,7 @@ func (x *AwaitResponse) String() string {
 func (*AwaitResponse) ProtoMessage() {}
 
 func (x *AwaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3220,7 +3321,7 @@ func (x *AwaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitResponse.ProtoReflect.Descriptor instead.
 func (*AwaitResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{38}
+	return file_peer_proto_rawDescGZIP(), []int{39}
 }
 
 type HoldRequest struct {
@@ -3233,7 +3334,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3245,7 +3346,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3258,7 +3359,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{39}
+	return file_peer_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HoldRequest) GetNode() uint32 {
@@ -3284,7 +3385,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_peer_proto_msgTypes[40]
+	mi := &file_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3296,7 +3397,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[40]
+	mi := &file_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3309,7 +3410,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{40}
+	return file_peer_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HoldResponse) GetId() uint64 {
@@ -3331,7 +3432,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_peer_proto_msgTypes[41]
+	mi := &file_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3444,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[41]
+	mi := &file_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3457,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{41}
+	return file_peer_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReserveRequest) GetId() uint64 {
@@ -3398,7 +3499,7 @@ type ReservedTable struct {
 
 func (x *ReservedTable) Reset() {
 	*x = ReservedTable{}
-	mi := &file_peer_proto_msgTypes[42]
+	mi := &file_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3511,7 @@ func (x *ReservedTable) String() string {
 func (*ReservedTable) ProtoMessage() {}
 
 func (x *ReservedTable) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[42]
+	mi := &file_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3524,7 @@ func (x *ReservedTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservedTable.ProtoReflect.Descriptor instead.
 func (*ReservedTable) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{42}
+	return file_peer_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReservedTable) GetSchema() string {
@@ -3459,7 +3560,7 @@ type ReserveResponse struct {
 
 func (x *ReserveResponse) Reset() {
 	*x = ReserveResponse{}
-	mi := &file_peer_proto_msgTypes[43]
+	mi := &file_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3572,7 @@ func (x *ReserveResponse) String() string {
 func (*ReserveResponse) ProtoMessage() {}
 
 func (x *ReserveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[43]
+	mi := &file_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3585,7 @@ func (x *ReserveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveResponse.ProtoReflect.Descriptor instead.
 func (*ReserveResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{43}
+	return file_peer_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReserveResponse) GetSqlstate() string {
@@ -3518,7 +3619,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_peer_proto_msgTypes[44]
+	mi := &file_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3631,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[44]
+	mi := &file_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3644,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{44}
+	return file_peer_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BindRequest) GetId() uint64 {
@@ -3568,7 +3669,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_peer_proto_msgTypes[45]
+	mi := &file_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3681,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[45]
+	mi := &file_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3694,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{45}
+	return file_peer_proto_rawDescGZIP(), []int{46}
 }
 
 type ShareRowsRequest struct {
@@ -3604,7 +3705,7 @@ type ShareRowsRequest struct {
 
 func (x *ShareRowsRequest) Reset() {
 	*x = ShareRowsRequest{}
-	mi := &file_peer_proto_msgTypes[46]
+	mi := &file_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3717,7 @@ func (x *ShareRowsRequest) String() string {
 func (*ShareRowsRequest) ProtoMessage() {}
 
 func (x *ShareRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[46]
+	mi := &file_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3730,7 @@ func (x *ShareRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRowsRequest.ProtoReflect.Descriptor instead.
 func (*ShareRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{46}
+	return file_peer_proto_rawDescGZIP(), []int{47}
 }
 
 type ShareRowsResponse struct {
@@ -3640,7 +3741,7 @@ type ShareRowsResponse struct {
 
 func (x *ShareRowsResponse) Reset() {
 	*x = ShareRowsResponse{}
-	mi := &file_peer_proto_msgTypes[47]
+	mi := &file_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3652,7 +3753,7 @@ func (x *ShareRowsResponse) String() string {
 func (*ShareRowsResponse) ProtoMessage() {}
 
 func (x *ShareRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[47]
+	mi := &file_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3665,7 +3766,7 @@ func (x *ShareRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRowsResponse.ProtoReflect.Descriptor instead.
 func (*ShareRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{47}
+	return file_peer_proto_rawDescGZIP(), []int{48}
 }
 
 type HeldRowsRequest struct {
@@ -3680,7 +3781,7 @@ type HeldRowsRequest struct {
 
 func (x *HeldRowsRequest) Reset() {
 	*x = HeldRowsRequest{}
-	mi := &file_peer_proto_msgTypes[48]
+	mi := &file_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3793,7 @@ func (x *HeldRowsRequest) String() string {
 func (*HeldRowsRequest) ProtoMessage() {}
 
 func (x *HeldRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[48]
+	mi := &file_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3806,7 @@ func (x *HeldRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRowsRequest.ProtoReflect.Descriptor instead.
 func (*HeldRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{48}
+	return file_peer_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HeldRowsRequest) GetDatabase() uint64 {
@@ -3745,7 +3846,7 @@ type HeldRowsResponse struct {
 
 func (x *HeldRowsResponse) Reset() {
 	*x = HeldRowsResponse{}
-	mi := &file_peer_proto_msgTypes[49]
+	mi := &file_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3757,7 +3858,7 @@ func (x *HeldRowsResponse) String() string {
 func (*HeldRowsResponse) ProtoMessage() {}
 
 func (x *HeldRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[49]
+	mi := &file_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +3871,7 @@ func (x *HeldRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRowsResponse.ProtoReflect.Descriptor instead.
 func (*HeldRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{49}
+	return file_peer_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HeldRowsResponse) GetRows() []uint64 {
@@ -3793,7 +3894,7 @@ type PrecedeRequest struct {
 
 func (x *PrecedeRequest) Reset() {
 	*x = PrecedeRequest{}
-	mi := &file_peer_proto_msgTypes[50]
+	mi := &file_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3906,7 @@ func (x *PrecedeRequest) String() string {
 func (*PrecedeRequest) ProtoMessage() {}
 
 func (x *PrecedeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[50]
+	mi := &file_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3919,7 @@ func (x *PrecedeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrecedeRequest.ProtoReflect.Descriptor instead.
 func (*PrecedeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{50}
+	return file_peer_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PrecedeRequest) GetDatabase() uint64 {
@@ -3864,7 +3965,7 @@ type PrecedeResponse struct {
 
 func (x *PrecedeResponse) Reset() {
 	*x = PrecedeResponse{}
-	mi := &file_peer_proto_msgTypes[51]
+	mi := &file_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3876,7 +3977,7 @@ func (x *PrecedeResponse) String() string {
 func (*PrecedeResponse) ProtoMessage() {}
 
 func (x *PrecedeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[51]
+	mi := &file_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3889,7 +3990,7 @@ func (x *PrecedeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrecedeResponse.ProtoReflect.Descriptor instead.
 func (*PrecedeResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{51}
+	return file_peer_proto_rawDescGZIP(), []int{52}
 }
 
 type ListLocksRequest struct {
@@ -3901,7 +4002,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_peer_proto_msgTypes[52]
+	mi := &file_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3913,7 +4014,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[52]
+	mi := &file_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3926,7 +4027,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{52}
+	return file_peer_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListLocksRequest) GetWaitsOnly() bool {
@@ -3951,7 +4052,7 @@ type NodeLocks struct {
 
 func (x *NodeLocks) Reset() {
 	*x = NodeLocks{}
-	mi := &file_peer_proto_msgTypes[53]
+	mi := &file_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4064,7 @@ func (x *NodeLocks) String() string {
 func (*NodeLocks) ProtoMessage() {}
 
 func (x *NodeLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[53]
+	mi := &file_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3976,7 +4077,7 @@ func (x *NodeLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLocks.ProtoReflect.Descriptor instead.
 func (*NodeLocks) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{53}
+	return file_peer_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NodeLocks) GetNode() uint32 {
@@ -4039,7 +4140,7 @@ type LockProcess struct {
 
 func (x *LockProcess) Reset() {
 	*x = LockProcess{}
-	mi := &file_peer_proto_msgTypes[54]
+	mi := &file_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4051,7 +4152,7 @@ func (x *LockProcess) String() string {
 func (*LockProcess) ProtoMessage() {}
 
 func (x *LockProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[54]
+	mi := &file_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4064,7 +4165,7 @@ func (x *LockProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockProcess.ProtoReflect.Descriptor instead.
 func (*LockProcess) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{54}
+	return file_peer_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LockProcess) GetNode() uint32 {
@@ -4102,7 +4203,7 @@ type LockRow struct {
 
 func (x *LockRow) Reset() {
 	*x = LockRow{}
-	mi := &file_peer_proto_msgTypes[55]
+	mi := &file_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4114,7 +4215,7 @@ func (x *LockRow) String() string {
 func (*LockRow) ProtoMessage() {}
 
 func (x *LockRow) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[55]
+	mi := &file_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4127,7 +4228,7 @@ func (x *LockRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRow.ProtoReflect.Descriptor instead.
 func (*LockRow) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{55}
+	return file_peer_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LockRow) GetSource() LockSource {
@@ -4234,7 +4335,7 @@ type LockSession struct {
 
 func (x *LockSession) Reset() {
 	*x = LockSession{}
-	mi := &file_peer_proto_msgTypes[56]
+	mi := &file_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4246,7 +4347,7 @@ func (x *LockSession) String() string {
 func (*LockSession) ProtoMessage() {}
 
 func (x *LockSession) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[56]
+	mi := &file_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4259,7 +4360,7 @@ func (x *LockSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSession.ProtoReflect.Descriptor instead.
 func (*LockSession) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{56}
+	return file_peer_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LockSession) GetPid() uint32 {
@@ -4309,7 +4410,7 @@ type QueuedLock struct {
 
 func (x *QueuedLock) Reset() {
 	*x = QueuedLock{}
-	mi := &file_peer_proto_msgTypes[57]
+	mi := &file_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +4422,7 @@ func (x *QueuedLock) String() string {
 func (*QueuedLock) ProtoMessage() {}
 
 func (x *QueuedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[57]
+	mi := &file_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +4435,7 @@ func (x *QueuedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedLock.ProtoReflect.Descriptor instead.
 func (*QueuedLock) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{57}
+	return file_peer_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *QueuedLock) GetNode() uint32 {
@@ -4377,7 +4478,7 @@ type HiddenIndex struct {
 
 func (x *HiddenIndex) Reset() {
 	*x = HiddenIndex{}
-	mi := &file_peer_proto_msgTypes[58]
+	mi := &file_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4490,7 @@ func (x *HiddenIndex) String() string {
 func (*HiddenIndex) ProtoMessage() {}
 
 func (x *HiddenIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[58]
+	mi := &file_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4503,7 @@ func (x *HiddenIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HiddenIndex.ProtoReflect.Descriptor instead.
 func (*HiddenIndex) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{58}
+	return file_peer_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HiddenIndex) GetId() string {
@@ -4495,7 +4596,7 @@ type IndexResult struct {
 
 func (x *IndexResult) Reset() {
 	*x = IndexResult{}
-	mi := &file_peer_proto_msgTypes[59]
+	mi := &file_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4507,7 +4608,7 @@ func (x *IndexResult) String() string {
 func (*IndexResult) ProtoMessage() {}
 
 func (x *IndexResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[59]
+	mi := &file_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4520,7 +4621,7 @@ func (x *IndexResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexResult.ProtoReflect.Descriptor instead.
 func (*IndexResult) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{59}
+	return file_peer_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *IndexResult) GetCode() string {
@@ -4564,7 +4665,7 @@ type AnalyzeRequest struct {
 
 func (x *AnalyzeRequest) Reset() {
 	*x = AnalyzeRequest{}
-	mi := &file_peer_proto_msgTypes[60]
+	mi := &file_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4576,7 +4677,7 @@ func (x *AnalyzeRequest) String() string {
 func (*AnalyzeRequest) ProtoMessage() {}
 
 func (x *AnalyzeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[60]
+	mi := &file_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4589,7 +4690,7 @@ func (x *AnalyzeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalyzeRequest.ProtoReflect.Descriptor instead.
 func (*AnalyzeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{60}
+	return file_peer_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AnalyzeRequest) GetStatements() [][]byte {
@@ -4638,7 +4739,7 @@ type AnalyzeResponse struct {
 
 func (x *AnalyzeResponse) Reset() {
 	*x = AnalyzeResponse{}
-	mi := &file_peer_proto_msgTypes[61]
+	mi := &file_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4650,7 +4751,7 @@ func (x *AnalyzeResponse) String() string {
 func (*AnalyzeResponse) ProtoMessage() {}
 
 func (x *AnalyzeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[61]
+	mi := &file_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4663,7 +4764,7 @@ func (x *AnalyzeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalyzeResponse.ProtoReflect.Descriptor instead.
 func (*AnalyzeResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{61}
+	return file_peer_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AnalyzeResponse) GetSqlstate() string {
@@ -4896,14 +4997,23 @@ const file_peer_proto_rawDesc = "" +
 	"\x04full\x18\x03 \x01(\bR\x04full\x12\x18\n" +
 	"\adropped\x18\x04 \x03(\x04R\adropped\x12)\n" +
 	"\x06claims\x18\x05 \x03(\v2\x11.mtm.v1.LockClaimR\x06claims\x12\x14\n" +
-	"\x05probe\x18\x06 \x01(\x04R\x05probe\"\xa2\x01\n" +
+	"\x05probe\x18\x06 \x01(\x04R\x05probe\"\xe8\x01\n" +
 	"\tLockReply\x12'\n" +
 	"\x05epoch\x18\x01 \x01(\v2\x11.mtm.v1.LockEpochR\x05epoch\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04poll\x18\x03 \x01(\bR\x04poll\x12\x14\n" +
 	"\x05probe\x18\x04 \x01(\x04R\x05probe\x12\x18\n" +
 	"\agranted\x18\x05 \x03(\x04R\agranted\x12\x16\n" +
-	"\x06denied\x18\x06 \x03(\x04R\x06denied\"\xc6\x03\n" +
+	"\x06denied\x18\x06 \x03(\x04R\x06denied\x12'\n" +
+	"\x05marks\x18\a \x03(\v2\x11.mtm.v1.TableMarkR\x05marks\x12\x1b\n" +
+	"\tmarks_seq\x18\b \x01(\x04R\bmarksSeq\"\x91\x01\n" +
+	"\tTableMark\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\x06R\bdatabase\x12\x14\n" +
+	"\x05table\x18\x02 \x01(\fR\x05table\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\rR\x04kind\x12\x14\n" +
+	"\x05nodes\x18\x04 \x01(\x04R\x05nodes\x12\x10\n" +
+	"\x03pid\x18\x05 \x01(\rR\x03pid\x12\x16\n" +
+	"\x06newest\x18\x06 \x01(\x04R\x06newest\"\xc6\x03\n" +
 	"\x04Pace\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
@@ -5096,7 +5206,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_peer_proto_goTypes = []any{
 	(LockSource)(0),           // 0: mtm.v1.LockSource
 	(*End)(nil),               // 1: mtm.v1.End
@@ -5135,44 +5245,45 @@ var file_peer_proto_goTypes = []any{
 	(*LockClaim)(nil),         // 34: mtm.v1.LockClaim
 	(*LockReport)(nil),        // 35: mtm.v1.LockReport
 	(*LockReply)(nil),         // 36: mtm.v1.LockReply
-	(*Pace)(nil),              // 37: mtm.v1.Pace
-	(*AheadChunk)(nil),        // 38: mtm.v1.AheadChunk
-	(*AwaitResponse)(nil),     // 39: mtm.v1.AwaitResponse
-	(*HoldRequest)(nil),       // 40: mtm.v1.HoldRequest
-	(*HoldResponse)(nil),      // 41: mtm.v1.HoldResponse
-	(*ReserveRequest)(nil),    // 42: mtm.v1.ReserveRequest
-	(*ReservedTable)(nil),     // 43: mtm.v1.ReservedTable
-	(*ReserveResponse)(nil),   // 44: mtm.v1.ReserveResponse
-	(*BindRequest)(nil),       // 45: mtm.v1.BindRequest
-	(*BindResponse)(nil),      // 46: mtm.v1.BindResponse
-	(*ShareRowsRequest)(nil),  // 47: mtm.v1.ShareRowsRequest
-	(*ShareRowsResponse)(nil), // 48: mtm.v1.ShareRowsResponse
-	(*HeldRowsRequest)(nil),   // 49: mtm.v1.HeldRowsRequest
-	(*HeldRowsResponse)(nil),  // 50: mtm.v1.HeldRowsResponse
-	(*PrecedeRequest)(nil),    // 51: mtm.v1.PrecedeRequest
-	(*PrecedeResponse)(nil),   // 52: mtm.v1.PrecedeResponse
-	(*ListLocksRequest)(nil),  // 53: mtm.v1.ListLocksRequest
-	(*NodeLocks)(nil),         // 54: mtm.v1.NodeLocks
-	(*LockProcess)(nil),       // 55: mtm.v1.LockProcess
-	(*LockRow)(nil),           // 56: mtm.v1.LockRow
-	(*LockSession)(nil),       // 57: mtm.v1.LockSession
-	(*QueuedLock)(nil),        // 58: mtm.v1.QueuedLock
-	(*HiddenIndex)(nil),       // 59: mtm.v1.HiddenIndex
-	(*IndexResult)(nil),       // 60: mtm.v1.IndexResult
-	(*AnalyzeRequest)(nil),    // 61: mtm.v1.AnalyzeRequest
-	(*AnalyzeResponse)(nil),   // 62: mtm.v1.AnalyzeResponse
-	nil,                       // 63: mtm.v1.NodeLocks.ReservedEntry
-	nil,                       // 64: mtm.v1.NodeLocks.IndexWorkersEntry
-	nil,                       // 65: mtm.v1.HiddenIndex.SettingsEntry
-	nil,                       // 66: mtm.v1.AnalyzeRequest.SettingsEntry
-	(*GID)(nil),               // 67: mtm.v1.GID
-	(*OriginDeps)(nil),        // 68: mtm.v1.OriginDeps
-	(*Payload)(nil),           // 69: mtm.v1.Payload
-	(*Error)(nil),             // 70: mtm.v1.Error
-	(*Ballot)(nil),            // 71: mtm.v1.Ballot
-	(*Generation)(nil),        // 72: mtm.v1.Generation
-	(*OriginHave)(nil),        // 73: mtm.v1.OriginHave
-	(*Winner)(nil),            // 74: mtm.v1.Winner
+	(*TableMark)(nil),         // 37: mtm.v1.TableMark
+	(*Pace)(nil),              // 38: mtm.v1.Pace
+	(*AheadChunk)(nil),        // 39: mtm.v1.AheadChunk
+	(*AwaitResponse)(nil),     // 40: mtm.v1.AwaitResponse
+	(*HoldRequest)(nil),       // 41: mtm.v1.HoldRequest
+	(*HoldResponse)(nil),      // 42: mtm.v1.HoldResponse
+	(*ReserveRequest)(nil),    // 43: mtm.v1.ReserveRequest
+	(*ReservedTable)(nil),     // 44: mtm.v1.ReservedTable
+	(*ReserveResponse)(nil),   // 45: mtm.v1.ReserveResponse
+	(*BindRequest)(nil),       // 46: mtm.v1.BindRequest
+	(*BindResponse)(nil),      // 47: mtm.v1.BindResponse
+	(*ShareRowsRequest)(nil),  // 48: mtm.v1.ShareRowsRequest
+	(*ShareRowsResponse)(nil), // 49: mtm.v1.ShareRowsResponse
+	(*HeldRowsRequest)(nil),   // 50: mtm.v1.HeldRowsRequest
+	(*HeldRowsResponse)(nil),  // 51: mtm.v1.HeldRowsResponse
+	(*PrecedeRequest)(nil),    // 52: mtm.v1.PrecedeRequest
+	(*PrecedeResponse)(nil),   // 53: mtm.v1.PrecedeResponse
+	(*ListLocksRequest)(nil),  // 54: mtm.v1.ListLocksRequest
+	(*NodeLocks)(nil),         // 55: mtm.v1.NodeLocks
+	(*LockProcess)(nil),       // 56: mtm.v1.LockProcess
+	(*LockRow)(nil),           // 57: mtm.v1.LockRow
+	(*LockSession)(nil),       // 58: mtm.v1.LockSession
+	(*QueuedLock)(nil),        // 59: mtm.v1.QueuedLock
+	(*HiddenIndex)(nil),       // 60: mtm.v1.HiddenIndex
+	(*IndexResult)(nil),       // 61: mtm.v1.IndexResult
+	(*AnalyzeRequest)(nil),    // 62: mtm.v1.AnalyzeRequest
+	(*AnalyzeResponse)(nil),   // 63: mtm.v1.AnalyzeResponse
+	nil,                       // 64: mtm.v1.NodeLocks.ReservedEntry
+	nil,                       // 65: mtm.v1.NodeLocks.IndexWorkersEntry
+	nil,                       // 66: mtm.v1.HiddenIndex.SettingsEntry
+	nil,                       // 67: mtm.v1.AnalyzeRequest.SettingsEntry
+	(*GID)(nil),               // 68: mtm.v1.GID
+	(*OriginDeps)(nil),        // 69: mtm.v1.OriginDeps
+	(*Payload)(nil),           // 70: mtm.v1.Payload
+	(*Error)(nil),             // 71: mtm.v1.Error
+	(*Ballot)(nil),            // 72: mtm.v1.Ballot
+	(*Generation)(nil),        // 73: mtm.v1.Generation
+	(*OriginHave)(nil),        // 74: mtm.v1.OriginHave
+	(*Winner)(nil),            // 75: mtm.v1.Winner
 }
 var file_peer_proto_depIdxs = []int32{
 	1,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
@@ -5209,94 +5320,95 @@ var file_peer_proto_depIdxs = []int32{
 	35,  // 31: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
 	36,  // 32: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
 	13,  // 33: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
-	67,  // 34: mtm.v1.Message.recall:type_name -> mtm.v1.GID
-	67,  // 35: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
-	67,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	68,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	69,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	67,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
-	67,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	70,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	67,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	71,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	67,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	71,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	67,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	71,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	67,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	71,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	71,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	67,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	71,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	71,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	67,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	67,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	67,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	67,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	72,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	37,  // 59: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
-	72,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	72,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	72,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	73,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	67,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	67,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	68,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	69,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	68,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	68,  // 34: mtm.v1.Message.recall:type_name -> mtm.v1.GID
+	68,  // 35: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
+	68,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	69,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	70,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	68,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
+	68,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	71,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	68,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	72,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	68,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	72,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	68,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	72,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	68,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	72,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	72,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	68,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	72,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	72,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	68,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	68,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	68,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	68,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	73,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	38,  // 59: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
+	73,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	73,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	73,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	74,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	68,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	68,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	69,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	70,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	69,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
 	33,  // 69: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
 	34,  // 70: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
 	33,  // 71: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	2,   // 72: mtm.v1.AheadChunk.hello:type_name -> mtm.v1.Hello
-	1,   // 73: mtm.v1.AheadChunk.peer:type_name -> mtm.v1.End
-	8,   // 74: mtm.v1.AheadChunk.head:type_name -> mtm.v1.BulkHead
-	9,   // 75: mtm.v1.AheadChunk.tail:type_name -> mtm.v1.BulkTail
-	43,  // 76: mtm.v1.ReserveRequest.tables:type_name -> mtm.v1.ReservedTable
-	56,  // 77: mtm.v1.NodeLocks.rows:type_name -> mtm.v1.LockRow
-	57,  // 78: mtm.v1.NodeLocks.sessions:type_name -> mtm.v1.LockSession
-	58,  // 79: mtm.v1.NodeLocks.queued:type_name -> mtm.v1.QueuedLock
-	63,  // 80: mtm.v1.NodeLocks.reserved:type_name -> mtm.v1.NodeLocks.ReservedEntry
-	64,  // 81: mtm.v1.NodeLocks.index_workers:type_name -> mtm.v1.NodeLocks.IndexWorkersEntry
-	0,   // 82: mtm.v1.LockRow.source:type_name -> mtm.v1.LockSource
-	55,  // 83: mtm.v1.LockRow.blockers:type_name -> mtm.v1.LockProcess
-	55,  // 84: mtm.v1.QueuedLock.blockers:type_name -> mtm.v1.LockProcess
-	65,  // 85: mtm.v1.HiddenIndex.settings:type_name -> mtm.v1.HiddenIndex.SettingsEntry
-	66,  // 86: mtm.v1.AnalyzeRequest.settings:type_name -> mtm.v1.AnalyzeRequest.SettingsEntry
-	55,  // 87: mtm.v1.NodeLocks.ReservedEntry.value:type_name -> mtm.v1.LockProcess
-	55,  // 88: mtm.v1.NodeLocks.IndexWorkersEntry.value:type_name -> mtm.v1.LockProcess
-	5,   // 89: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	7,   // 90: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	38,  // 91: mtm.v1.Ahead.Follow:input_type -> mtm.v1.AheadChunk
-	74,  // 92: mtm.v1.Winners.Await:input_type -> mtm.v1.Winner
-	40,  // 93: mtm.v1.Reservations.Hold:input_type -> mtm.v1.HoldRequest
-	42,  // 94: mtm.v1.Reservations.Lock:input_type -> mtm.v1.ReserveRequest
-	45,  // 95: mtm.v1.Reservations.Bind:input_type -> mtm.v1.BindRequest
-	47,  // 96: mtm.v1.RowLocks.ShareRows:input_type -> mtm.v1.ShareRowsRequest
-	49,  // 97: mtm.v1.RowLocks.HeldRows:input_type -> mtm.v1.HeldRowsRequest
-	51,  // 98: mtm.v1.RowLocks.Precede:input_type -> mtm.v1.PrecedeRequest
-	53,  // 99: mtm.v1.LockWatch.ListLocks:input_type -> mtm.v1.ListLocksRequest
-	59,  // 100: mtm.v1.Indexes.Build:input_type -> mtm.v1.HiddenIndex
-	59,  // 101: mtm.v1.Indexes.Drop:input_type -> mtm.v1.HiddenIndex
-	61,  // 102: mtm.v1.Statistics.Analyze:input_type -> mtm.v1.AnalyzeRequest
-	6,   // 103: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	10,  // 104: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	10,  // 105: mtm.v1.Ahead.Follow:output_type -> mtm.v1.BulkAck
-	39,  // 106: mtm.v1.Winners.Await:output_type -> mtm.v1.AwaitResponse
-	41,  // 107: mtm.v1.Reservations.Hold:output_type -> mtm.v1.HoldResponse
-	44,  // 108: mtm.v1.Reservations.Lock:output_type -> mtm.v1.ReserveResponse
-	46,  // 109: mtm.v1.Reservations.Bind:output_type -> mtm.v1.BindResponse
-	48,  // 110: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
-	50,  // 111: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
-	52,  // 112: mtm.v1.RowLocks.Precede:output_type -> mtm.v1.PrecedeResponse
-	54,  // 113: mtm.v1.LockWatch.ListLocks:output_type -> mtm.v1.NodeLocks
-	60,  // 114: mtm.v1.Indexes.Build:output_type -> mtm.v1.IndexResult
-	60,  // 115: mtm.v1.Indexes.Drop:output_type -> mtm.v1.IndexResult
-	62,  // 116: mtm.v1.Statistics.Analyze:output_type -> mtm.v1.AnalyzeResponse
-	103, // [103:117] is the sub-list for method output_type
-	89,  // [89:103] is the sub-list for method input_type
-	89,  // [89:89] is the sub-list for extension type_name
-	89,  // [89:89] is the sub-list for extension extendee
-	0,   // [0:89] is the sub-list for field type_name
+	37,  // 72: mtm.v1.LockReply.marks:type_name -> mtm.v1.TableMark
+	2,   // 73: mtm.v1.AheadChunk.hello:type_name -> mtm.v1.Hello
+	1,   // 74: mtm.v1.AheadChunk.peer:type_name -> mtm.v1.End
+	8,   // 75: mtm.v1.AheadChunk.head:type_name -> mtm.v1.BulkHead
+	9,   // 76: mtm.v1.AheadChunk.tail:type_name -> mtm.v1.BulkTail
+	44,  // 77: mtm.v1.ReserveRequest.tables:type_name -> mtm.v1.ReservedTable
+	57,  // 78: mtm.v1.NodeLocks.rows:type_name -> mtm.v1.LockRow
+	58,  // 79: mtm.v1.NodeLocks.sessions:type_name -> mtm.v1.LockSession
+	59,  // 80: mtm.v1.NodeLocks.queued:type_name -> mtm.v1.QueuedLock
+	64,  // 81: mtm.v1.NodeLocks.reserved:type_name -> mtm.v1.NodeLocks.ReservedEntry
+	65,  // 82: mtm.v1.NodeLocks.index_workers:type_name -> mtm.v1.NodeLocks.IndexWorkersEntry
+	0,   // 83: mtm.v1.LockRow.source:type_name -> mtm.v1.LockSource
+	56,  // 84: mtm.v1.LockRow.blockers:type_name -> mtm.v1.LockProcess
+	56,  // 85: mtm.v1.QueuedLock.blockers:type_name -> mtm.v1.LockProcess
+	66,  // 86: mtm.v1.HiddenIndex.settings:type_name -> mtm.v1.HiddenIndex.SettingsEntry
+	67,  // 87: mtm.v1.AnalyzeRequest.settings:type_name -> mtm.v1.AnalyzeRequest.SettingsEntry
+	56,  // 88: mtm.v1.NodeLocks.ReservedEntry.value:type_name -> mtm.v1.LockProcess
+	56,  // 89: mtm.v1.NodeLocks.IndexWorkersEntry.value:type_name -> mtm.v1.LockProcess
+	5,   // 90: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	7,   // 91: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	39,  // 92: mtm.v1.Ahead.Follow:input_type -> mtm.v1.AheadChunk
+	75,  // 93: mtm.v1.Winners.Await:input_type -> mtm.v1.Winner
+	41,  // 94: mtm.v1.Reservations.Hold:input_type -> mtm.v1.HoldRequest
+	43,  // 95: mtm.v1.Reservations.Lock:input_type -> mtm.v1.ReserveRequest
+	46,  // 96: mtm.v1.Reservations.Bind:input_type -> mtm.v1.BindRequest
+	48,  // 97: mtm.v1.RowLocks.ShareRows:input_type -> mtm.v1.ShareRowsRequest
+	50,  // 98: mtm.v1.RowLocks.HeldRows:input_type -> mtm.v1.HeldRowsRequest
+	52,  // 99: mtm.v1.RowLocks.Precede:input_type -> mtm.v1.PrecedeRequest
+	54,  // 100: mtm.v1.LockWatch.ListLocks:input_type -> mtm.v1.ListLocksRequest
+	60,  // 101: mtm.v1.Indexes.Build:input_type -> mtm.v1.HiddenIndex
+	60,  // 102: mtm.v1.Indexes.Drop:input_type -> mtm.v1.HiddenIndex
+	62,  // 103: mtm.v1.Statistics.Analyze:input_type -> mtm.v1.AnalyzeRequest
+	6,   // 104: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	10,  // 105: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	10,  // 106: mtm.v1.Ahead.Follow:output_type -> mtm.v1.BulkAck
+	40,  // 107: mtm.v1.Winners.Await:output_type -> mtm.v1.AwaitResponse
+	42,  // 108: mtm.v1.Reservations.Hold:output_type -> mtm.v1.HoldResponse
+	45,  // 109: mtm.v1.Reservations.Lock:output_type -> mtm.v1.ReserveResponse
+	47,  // 110: mtm.v1.Reservations.Bind:output_type -> mtm.v1.BindResponse
+	49,  // 111: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
+	51,  // 112: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
+	53,  // 113: mtm.v1.RowLocks.Precede:output_type -> mtm.v1.PrecedeResponse
+	55,  // 114: mtm.v1.LockWatch.ListLocks:output_type -> mtm.v1.NodeLocks
+	61,  // 115: mtm.v1.Indexes.Build:output_type -> mtm.v1.IndexResult
+	61,  // 116: mtm.v1.Indexes.Drop:output_type -> mtm.v1.IndexResult
+	63,  // 117: mtm.v1.Statistics.Analyze:output_type -> mtm.v1.AnalyzeResponse
+	104, // [104:118] is the sub-list for method output_type
+	90,  // [90:104] is the sub-list for method input_type
+	90,  // [90:90] is the sub-list for extension type_name
+	90,  // [90:90] is the sub-list for extension extendee
+	0,   // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -5338,7 +5450,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   66,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   8,
 		},
