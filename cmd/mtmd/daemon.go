@@ -26,7 +26,7 @@ import (
 	"mtm/daemon/large"
 	"mtm/daemon/localpg"
 	"mtm/daemon/locking/lockwatch"
-	"mtm/daemon/locking/solelock"
+	"mtm/daemon/locking/rowpeers"
 	"mtm/daemon/members/drain"
 	"mtm/daemon/members/forcequorum"
 	"mtm/daemon/members/leader"
@@ -71,7 +71,7 @@ type daemon struct {
 	settings   *settings.Cluster
 	pgConfig   *serverconf.Keeper
 	router     *leader.Router
-	soleLock   *solelock.Lease
+	rowPeers   *rowpeers.Peers
 	drain      *drain.Service
 	databases  *databases.Registry
 	feeds      *feeds.Keeper

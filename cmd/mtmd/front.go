@@ -63,7 +63,7 @@ func (d *daemon) frontConfig(s *served) gateway.DatabaseConfig {
 	cfg := gateway.DatabaseConfig{
 		Commits: core.Commits(), Audit: core.Audit, LargeObjects: core, Asked: s.publisher.Asked, Channels: s.relay,
 		Catalog: core.CatalogState, CatalogLog: d.engine.CatalogLog(),
-		Locks: core.Locks(), Reserve: s.reserve.Begin, OldestUser: d.locks.OldestUser(s.id), Rows: core.Rows(), SoleLocker: d.soleLock, Certifier: core.Certifier(),
+		Locks: core.Locks(), Reserve: s.reserve.Begin, OldestUser: d.locks.OldestUser(s.id), Rows: core.Rows(), RowPeers: d.rowPeers, Certifier: core.Certifier(),
 		Indexes: s.indexes, Reindex: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes() }, Analyze: s.statistics.OnOthers,
 		Writer: d.router.Writer, Numbers: s.blocks, Teller: s.teller, Heads: s.heads, Log: d.log,
 		StorageError: func(err error) {

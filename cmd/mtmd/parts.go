@@ -31,7 +31,7 @@ import (
 	"mtm/daemon/large"
 	"mtm/daemon/localpg"
 	"mtm/daemon/locking/lockwatch"
-	"mtm/daemon/locking/solelock"
+	"mtm/daemon/locking/rowpeers"
 	"mtm/daemon/members/drain"
 	"mtm/daemon/members/forcequorum"
 	"mtm/daemon/members/leader"
@@ -130,10 +130,8 @@ func (d *daemon) makeMembership() {
 		Connect: func(id mtm.DatabaseID) localpg.ConnectFunc { return d.databases.Connect(id) }, Several: func() bool { return d.databases.Any() },
 		Metrics: d.metrics.Locks, Log: log,
 	})
-	d.soleLock = solelock.New(solelock.Config{
-		NodeID: cfg.NodeID, Core: d.engine, Claim: func(ctx context.Context) { d.gateway.ClaimRows(ctx) }, Dial: d.members.Dial,
-	})
-	d.engine.OnHandover(d.soleLock.HandOver)
+	d.rowPeers = rowpeers.New(rowpeers.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Upgraded: d.engine.KnowHeads})
+	d.engine.OnLapse(func(pids []uint32) { d.gateway.Lapse(pids) })
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(),
 		Connect: d.pg.Connect, Log: log, RefuseNewRoute: d.monitor.RefuseNewRoute,
@@ -299,7 +297,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Logins: func(failing bool) { d.engine.Post(coordinator.LoginsTested{Failing: failing}) },
 		}, d.guard),
 		[]func(context.Context) error{
-			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.others.run,
+			marks.Run, d.locks.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.others.run,
 			d.databases.RunSweeper, d.databases.RunYielder,
 		},
 		d.home.parts(),
@@ -347,7 +345,7 @@ func (d *daemon) register(s *grpc.Server) {
 	d.reinit.Register(s, d.store, d.engine.Status, d.members)
 	membership.RegisterRemoval(s, membership.RemovalConfig{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(guarded)
-	d.soleLock.Register(s)
+	d.rowPeers.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)
 	d.settings.Register(s)

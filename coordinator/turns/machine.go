@@ -1,7 +1,6 @@
 package turns
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -10,15 +9,16 @@ import (
 
 // Ready is the output of a Machine, in the order in which it is due.
 type Ready struct {
+	Marks    []MarkChange
 	Withdraw bool         // withdraw the node's last request from the lock manager, granted or not
 	Release  mtm.LockMode // unless 0, release the key, which the node has in this mode, after the transaction After
 	After    mtm.GID
 	Ask      mtm.LockMode // unless 0, request the key in this mode. Answers to earlier requests must be ignored from now on
 	Answers  []Answer
-	Lapsed   int // how many transactions have lapsed
+	Lapse    []uint32 // the processes whose transactions are to take the keys of their rows, and then tell Keyed
 }
 
-// Answer ends the wait of a transaction.
+// Answer ends the wait of a transaction, which then calls Enter again. Standing is None unless it has waited for the turn itself.
 type Answer struct {
 	PID      uint32
 	Standing Standing
@@ -26,14 +26,17 @@ type Answer struct {
 
 // Plant holds bugs that the simulator can inject, to check that it finds them.
 type Plant struct {
-	HandsOverEarly bool // the node gives the key up while transactions are admitted (breaks T1)
-	ForgetsCommits bool // the release does not wait for the node's commits (breaks T2)
+	HandsOverEarly    bool // the node gives the key up while transactions are admitted (breaks T1)
+	ForgetsCommits    bool // the release does not wait for the node's commits (breaks T2)
+	LapsesWithoutKeys bool // a transaction lapses before it has its keys and marks (breaks T5)
 }
 
 // Machine is one node's part in the turn of one database. It is not safe for concurrent use.
 type Machine struct {
+	node      mtm.NodeID
 	plant     Plant
 	available bool
+	previous  bool
 	refusedTo Time
 
 	claim    claim
@@ -42,12 +45,13 @@ type Machine struct {
 	admitted int
 	last     mtm.GID // the latest commit of a transaction that was admitted under the claim
 
-	// left is when the last transaction ended that was admitted in a slice, and leftSince when it was admitted.
-	left, leftSince Time
+	left Time // when the last admitted transaction ended
+
+	marks   []seenMark
+	delayed []*txn // those that wait for marks, in order of arrival
 
 	usual    average // how long transactions stay admitted, unless they lapse
-	waryTo   Time
-	strictTo Time // the node shares no turn until then
+	strictTo Time    // the node shares no turn until then
 	sharing  sharing
 	ready    Ready
 }
@@ -61,24 +65,29 @@ type claim struct {
 	sliceEnd Time
 	linger   Time // see lingerEnd
 	recalled bool
-	// recalledAt is the time of the first recall.
-	recalledAt Time
-	// stretched is true while an unusually long transaction delays the handover, so that others may as well run.
-	stretched bool
 }
 
 type txn struct {
 	Request
 	standing Standing
 	asked    Time
-	since    Time // of its first admission; 0 before
-	stands   Time // see HoldLimit
-	blocked  Time // since when it waits for a cluster-wide lock, or 0
-	late     bool // it was admitted after the slice
+	since    Time // of its latest admission
+	active   Time // when it last began a statement, its commit, or to lapse
+	marks    []mtm.LockKey
+
+	delayedAt, delayedTo Time // since and until when its statement waits for marks
+
+	used      bool // it has begun a statement
+	lapsed    bool // ever since then
+	paused    bool // it is not expected to go on soon
+	commits   bool
+	asksAgain bool // its next statement waits until it has lapsed
 }
 
 // New returns a Machine that gives no turns until SetAvailable. All times that it is told must be above 0.
-func New(plant Plant) *Machine { return &Machine{plant: plant, txns: map[uint32]*txn{}} }
+func New(node mtm.NodeID, plant Plant) *Machine {
+	return &Machine{node: node, plant: plant, txns: map[uint32]*txn{}}
+}
 
 // Ready returns and clears the output. It must be called after each input.
 func (m *Machine) Ready() Ready {
@@ -87,25 +96,37 @@ func (m *Machine) Ready() Ready {
 	return r
 }
 
-// Enter asks for the turn, before each statement that may collide. Only a transaction's first request counts, unless it stands Aside.
-func (m *Machine) Enter(now Time, r Request) Standing {
+// Enter precedes each statement that may collide, and asks for the turn unless the transaction has it, or has done without. If the Verdict is
+// Waiting, an Answer follows.
+func (m *Machine) Enter(now Time, r Request, statement Needer) Verdict {
 	t := m.txns[r.PID]
-	switch {
-	case t == nil:
+	if t == nil {
 		t = &txn{}
 		m.txns[r.PID] = t
-	case t.standing != Aside:
-		t.blocked = 0
-		return t.standing
-	case now-t.since >= t.scale(HoldLimit):
-		t.standing = Lapsed
-		return Lapsed
 	}
+	if t.Request, t.paused, t.commits = r, false, false; t.standing == Lapsing || t.standing == Waiting {
+		t.asksAgain = t.standing == Lapsing
+		return Verdict{Standing: Waiting}
+	}
+	m.delayed = slices.DeleteFunc(m.delayed, func(o *txn) bool { return o == t })
+	v, until := m.judge(t, statement)
+	if m.delay(now, t, until) {
+		return Verdict{Standing: Waiting}
+	}
+	if t.standing == None || t.standing == Lapsed {
+		m.request(now, t)
+	}
+	if v.Standing = t.standing; t.standing != Waiting {
+		t.used, t.active, t.delayedAt = true, now, 0
+	}
+	return v
+}
+
+func (m *Machine) request(now Time, t *txn) {
 	m.notePause(now)
-	if r.Strict {
+	if t.asked = now; t.Strict {
 		m.strictTo = now + StrictFactor*WaitLimit
 	}
-	t.Request, t.asked, t.blocked = r, now, 0
 	switch {
 	case !m.available || now < m.refusedTo:
 		t.standing = Unavailable
@@ -117,41 +138,46 @@ func (m *Machine) Enter(now Time, r Request) Standing {
 		t.standing, m.queue = Waiting, append(m.queue, t)
 		m.advance(now)
 	}
-	return t.standing
 }
 
-// Leave ends a transaction's wait, or its use of the turn. last is the session's last transaction that may have committed.
+// Leave ends a transaction's wait, its use of the turn, and its marks. last is the session's last transaction that may have committed.
 func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 	t := m.txns[pid]
 	if t == nil {
 		return
 	}
 	delete(m.txns, pid)
-	switch took := now - t.since; {
-	case t.standing == Waiting:
-		m.queue = slices.DeleteFunc(m.queue, func(o *txn) bool { return o == t })
-	case t.standing.admitted():
-		m.admitted--
-		if !t.late {
-			m.left, m.leftSince, m.claim.stretched = now, t.since, false
-		}
-		m.usual.add(min(took, HoldLimit))
-		m.sharing.took(min(took, HoldLimit), max(t.since-t.asked, 0))
+	is := func(o *txn) bool { return o == t }
+	m.queue, m.delayed = slices.DeleteFunc(m.queue, is), slices.DeleteFunc(m.delayed, is)
+	for _, key := range t.marks {
+		m.ready.Marks = append(m.ready.Marks, MarkChange{PID: pid, Key: key, Release: true, After: last})
+	}
+	if t.standing.admitted() {
+		took := min(now-t.since, maxOpen)
+		m.admitted, m.left = m.admitted-1, now
+		m.usual.add(took)
+		m.sharing.took(took, t.since-t.asked)
 		if last.Seq > m.last.Seq && !m.plant.ForgetsCommits {
 			m.last = last
 		}
-	case t.standing == Lapsed && took < HoldLimit && m.sharing.metAt > t.since-HoldLimit:
-		m.waryTo = 0
 	}
 	m.advance(now)
 }
 
-// SetBlocked tells whether the transaction of process pid, if it has asked for the turn, may be waiting for a cluster-wide lock.
-func (m *Machine) SetBlocked(now Time, pid uint32, blocked bool) {
-	if t := m.txns[pid]; t != nil && blocked {
-		t.blocked = cmp.Or(t.blocked, now)
-	} else if t != nil {
-		t.blocked = 0
+// Commits tells that the transaction of process pid has begun its commit.
+func (m *Machine) Commits(now Time, pid uint32) {
+	if t := m.txns[pid]; t != nil && t.standing.Writes() {
+		t.commits, t.active = true, now
+	}
+}
+
+// SetPaused tells whether the transaction of process pid is not expected to go on soon, as when it waits for a cluster-wide lock. It then lapses
+// after one tick if somebody waits for the turn.
+func (m *Machine) SetPaused(now Time, pid uint32, paused bool) {
+	if t := m.txns[pid]; t != nil {
+		if t.paused = paused; paused && t.standing.Writes() {
+			t.active = now
+		}
 	}
 }
 
@@ -168,7 +194,7 @@ func (m *Machine) Granted(now Time) {
 // Recalled tells that another node waits for the key.
 func (m *Machine) Recalled(now Time) {
 	if c := &m.claim; c.granted && !c.recalled {
-		c.recalled, c.recalledAt = true, now
+		c.recalled = true
 		m.Tick(now)
 	}
 }
@@ -184,6 +210,7 @@ func (m *Machine) Lost(now Time) {
 	for _, t := range m.txns {
 		if t.standing.admitted() {
 			t.standing = Unavailable
+			m.answerLapsing(t)
 		}
 	}
 	m.ready.Withdraw = m.claim.mode != 0
@@ -205,12 +232,17 @@ func (m *Machine) busy() bool { return len(m.queue) > 0 || m.claim.recalled }
 // Due returns when Tick is due, or 0 if it is not.
 func (m *Machine) Due(now Time) Time {
 	switch {
-	case !m.busy():
-		return 0
-	case m.claim.granted && m.admitted == 0:
+	case m.busy() && m.claim.granted && m.admitted == 0:
 		return m.lingerEnd()
+	case m.busy(), m.crowded(), len(m.delayed) > 0:
+		return now + TickEvery
 	}
-	return now + TickEvery
+	return 0
+}
+
+// crowded reports whether admitted transactions run beside the writers of other nodes, or keep them waiting.
+func (m *Machine) crowded() bool {
+	return m.admitted > 0 && (m.busy() || m.claim.mode == mtm.LockShare)
 }
 
 // lingerEnd returns until when a recalled key that is unused is kept, for the next transaction of a client that has just ended one.
@@ -219,10 +251,11 @@ func (m *Machine) lingerEnd() Time { return min(m.claim.sliceEnd, m.left+m.claim
 // Tick applies the limits. It takes time in proportion to the open transactions.
 func (m *Machine) Tick(now Time) {
 	m.dismiss(func(t *txn) bool { return m.overdue(now, t) }, Overdue)
-	if m.claim.granted && m.busy() {
+	m.wake(func(t *txn) bool { return now >= t.delayedTo })
+	if m.crowded() {
 		m.lapse(now)
-		m.admitWaiting(now)
 	}
+	m.admitWaiting(now)
 	m.advance(now)
 }
 
@@ -237,20 +270,17 @@ func (m *Machine) mode(now Time) mtm.LockMode {
 // admits reports whether t may begin to use the turn (T1, T4).
 func (m *Machine) admits(now Time, t *txn) bool {
 	c := &m.claim
-	if !c.granted || c.mode == mtm.LockShare && (t.Strict || !c.stretched && m.mode(now) != mtm.LockShare) {
+	if !c.granted || c.mode == mtm.LockShare && (t.Strict || m.mode(now) != mtm.LockShare) {
 		return false
 	}
-	return !c.recalled || now < c.sliceEnd || c.stretched
+	return !c.recalled || now < c.sliceEnd
 }
 
 func (m *Machine) admit(now Time, t *txn) {
-	c := &m.claim
-	if t.standing, t.late = Alone, c.stretched; c.mode == mtm.LockShare {
+	if t.standing = Alone; m.claim.mode == mtm.LockShare {
 		t.standing = Shared
 	}
-	if m.admitted++; t.since == 0 {
-		t.since = now
-	}
+	m.admitted, t.since, t.active = m.admitted+1, now, now
 }
 
 func (m *Machine) admitWaiting(now Time) {
@@ -324,18 +354,24 @@ func (m *Machine) Standing(pid uint32) Standing {
 	return None
 }
 
-// Use is a transaction that is admitted, or has waited since Asked.
+// Use is a transaction that has the turn or marks, or has waited for one of them since Asked.
 type Use struct {
 	PID      uint32
-	Standing Standing
+	Standing Standing // Waiting, Alone or Shared; Lapsed stands for marks
+	Marks    bool     // it has marks, or waits for them to go
 	Asked    Time
 }
 
-// Uses lists the transactions that are admitted or wait, by process ID.
+// Uses lists the transactions that keep others waiting, or wait, by process ID.
 func (m *Machine) Uses() (list []Use) {
 	for _, pid := range slices.Sorted(maps.Keys(m.txns)) {
-		if t := m.txns[pid]; t.standing == Waiting || t.standing.admitted() {
-			list = append(list, Use{pid, t.standing, t.asked})
+		switch t := m.txns[pid]; {
+		case slices.Contains(m.delayed, t):
+			list = append(list, Use{pid, Waiting, true, t.delayedAt})
+		case t.standing == Waiting || t.standing.Writes():
+			list = append(list, Use{pid, t.standing, false, t.asked})
+		case len(t.marks) > 0:
+			list = append(list, Use{pid, Lapsed, true, t.asked})
 		}
 	}
 	return list

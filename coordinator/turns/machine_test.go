@@ -21,20 +21,21 @@ type node struct {
 
 func newNode(t *testing.T) *node {
 	t.Helper()
-	n := &node{Machine: turns.New(turns.Plant{}), t: t, now: 1000 * ms}
+	n := &node{Machine: turns.New(1, turns.Plant{}), t: t, now: 1000 * ms}
 	n.SetAvailable(n.now, true)
 	return n
 }
 
-// holding returns a node whose process 1 has just been admitted.
+// holding returns a node whose process 1 has just begun a statement under the turn.
 func holding(t *testing.T, r turns.Request) *node {
 	t.Helper()
 	n := newNode(t)
 	r.PID = 1
-	require.Equal(t, turns.Waiting, n.Enter(n.now, r))
+	require.Equal(t, turns.Waiting, n.Enter(n.now, r, writes{}).Standing)
 	n.expect(turns.Ready{Ask: mtm.LockExclusive})
 	n.Granted(n.now)
 	n.expect(turns.Ready{Answers: []turns.Answer{{1, turns.Alone}}})
+	require.Equal(t, turns.Verdict{Standing: turns.Alone}, n.Enter(n.now, r, writes{}))
 	return n
 }
 
@@ -44,8 +45,18 @@ func (n *node) expect(want turns.Ready) {
 	require.NoError(n.t, n.Check())
 }
 
-func (n *node) enter(pid uint32) turns.Standing { return n.Enter(n.now, turns.Request{PID: pid}) }
-func (n *node) leave(pid uint32)                { n.Leave(n.now, pid, mtm.GID{}) }
+// writes is a statement that reaches the table t.
+type writes turns.Need
+
+func (w writes) Need() turns.Need {
+	w.Reaches = func(table string) bool { return table == "t" }
+	return turns.Need(w)
+}
+
+func (n *node) enter(pid uint32) turns.Standing {
+	return n.Enter(n.now, turns.Request{PID: pid}, writes{}).Standing
+}
+func (n *node) leave(pid uint32) { n.Leave(n.now, pid, mtm.GID{}) }
 
 // pass lets time go by, with the ticks that are due.
 func (n *node) pass(d turns.Time) {
@@ -104,36 +115,6 @@ func TestAnUnusedTurnIsKeptOnlyForABusyClient(t *testing.T) {
 	require.Zero(t, n.Due(n.now))
 }
 
-func TestAnOpenTransactionDelaysTheOthersOnce(t *testing.T) {
-	for strict, limit := range map[bool]turns.Time{false: turns.HoldLimit, true: 10 * turns.HoldLimit} {
-		n := holding(t, turns.Request{Strict: strict})
-		n.Recalled(n.now)
-		n.pass(limit - 1)
-		require.Equal(t, turns.Alone, n.enter(2), "this node's other writers go on meanwhile")
-		n.leave(2)
-		n.expect(turns.Ready{})
-		n.pass(1)
-		n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 1})
-		require.Equal(t, turns.Lapsed, n.enter(1))
-		n.expect(turns.Ready{})
-	}
-}
-
-func TestAQueueAtARowKeepsTheTurnWhileItMoves(t *testing.T) {
-	n := holding(t, turns.Request{})
-	for pid := range uint32(10) {
-		n.enter(pid + 2)
-	}
-	n.Recalled(n.now)
-	for pid := range uint32(5) {
-		n.pass(500 * ms)
-		n.leave(pid + 1)
-		n.expect(turns.Ready{})
-	}
-	n.pass(500 * ms)
-	n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 6})
-}
-
 func TestANodeWaitsLongerWhileOthersCommit(t *testing.T) {
 	n := newNode(t)
 	n.enter(1)
@@ -146,55 +127,16 @@ func TestANodeWaitsLongerWhileOthersCommit(t *testing.T) {
 	n.expect(turns.Ready{Answers: []turns.Answer{{1, turns.Overdue}}})
 }
 
-func TestASeriesOfLongTransactionsDelaysTheOthersLess(t *testing.T) {
-	n := holding(t, turns.Request{})
-	delay := func(lasts turns.Time) (took turns.Time) {
-		began := n.now
-		for n.Recalled(n.now); n.Ready().Release == 0; {
-			n.pass(ms)
-		}
-		took = n.now - began
-		n.pass(lasts - took)
-		n.leave(1)
-		n.enter(1)
-		n.Granted(n.now)
-		return took
-	}
-	require.Equal(t, turns.HoldLimit, delay(2000*ms))
-	for range 10 {
-		require.Equal(t, 100*ms, delay(2000*ms))
-	}
-	require.Equal(t, 100*ms, delay(500*ms))
-	n.Met(n.now)
-	require.Equal(t, 100*ms, delay(500*ms))
-	require.Equal(t, turns.HoldLimit, delay(2000*ms), "the last one would have ended in time, and rows meet")
-}
-
-func TestTransactionsThatAllWaitForLocksStandAside(t *testing.T) {
-	n := holding(t, turns.Request{})
-	n.enter(2)
-	n.Recalled(n.now)
-	n.SetBlocked(n.now, 1, true)
-	n.pass(300 * ms)
-	n.expect(turns.Ready{}) // the other one may hold the lock
-	n.leave(2)
-	n.pass(turns.TickEvery)
-	n.expect(turns.Ready{Release: mtm.LockExclusive, Lapsed: 1})
-	n.SetBlocked(n.now, 1, false)
-	require.Equal(t, turns.Waiting, n.enter(1))
-}
-
 func TestEveryWaitIsBounded(t *testing.T) {
 	n := newNode(t)
 	n.enter(1)
-	n.Enter(n.now, turns.Request{PID: 2, Strict: true})
-	n.Enter(n.now, turns.Request{PID: 3, Brief: true})
+	n.Enter(n.now, turns.Request{PID: 2, Strict: true}, writes{})
 	n.expect(turns.Ready{Ask: mtm.LockExclusive})
 	began := n.now
 	for _, due := range []struct {
 		pid   uint32
 		after turns.Time
-	}{{3, 250 * ms}, {1, turns.WaitLimit}, {2, 10 * turns.WaitLimit}} {
+	}{{1, turns.WaitLimit}, {2, 10 * turns.WaitLimit}} {
 		n.pass(began + due.after - 1 - n.now)
 		n.expect(turns.Ready{})
 		n.pass(1)

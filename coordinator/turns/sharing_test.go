@@ -24,7 +24,7 @@ type load struct {
 // run plays rounds of l, and returns in how many the node shared the turn.
 func (n *node) run(random *rand.Rand, l load, rounds int) (shared int) {
 	for range rounds {
-		if n.Enter(n.now, turns.Request{PID: 1, Strict: l.strict}) == turns.Waiting {
+		if n.Enter(n.now, turns.Request{PID: 1, Strict: l.strict}, writes{}).Standing == turns.Waiting {
 			n.Granted(n.now)
 		}
 		shares := n.Standing(1) == turns.Shared
@@ -192,4 +192,14 @@ func TestSharingEnds(t *testing.T) {
 			require.Greater(t, n.run(random, apart, 500), 470, "and it begins again")
 		})
 	}
+}
+
+func TestAnOpenTransactionTakesKeysWhileTheTurnIsShared(t *testing.T) {
+	n := newNode(t)
+	n.run(rand.New(rand.NewPCG(1, 2)), load{rows: 20_000}, 200)
+	require.Equal(t, turns.Shared, n.enter(1))
+	n.lapsesAfter(turns.OpenLimit)
+	n.Keyed(n.now, 1, nil)
+	n.expect(turns.Ready{})
+	require.Equal(t, turns.Lapsed, n.Standing(1))
 }

@@ -1,9 +1,9 @@
 // Package turns decides when the writers of one database may run on this node, so that they wait for those of other nodes instead of conflicting
-// with them. It does no I/O, and has no clock. docs/contributing/design-turns.md has the design, and the rules T1 to T4.
+// with them. It does no I/O, and has no clock. docs/contributing/design-turns.md has the design, and the rules T1 to T6.
 //
 // The turn is a key of the lock manager, which a node claims for all its sessions. A transaction is admitted while it counts as using the turn,
-// and lapses when it stops counting before its end. The master recalls the key when another node waits for it. Nodes that share the turn all
-// write at once.
+// and lapses if it stays open: it then has keys for its rows, and marks on their tables, instead. The master recalls the turn when another node
+// waits for it. Nodes that share the turn all write at once.
 //
 // Nothing here bears on safety: the commit protocol settles any conflict that a turn has not prevented.
 package turns
@@ -25,7 +25,7 @@ var name = mtm.TableName{Name: "turn"}
 func Key(database mtm.DatabaseID) mtm.LockKey { return mtm.LockKey{Table: name, Database: database} }
 
 // IsKey reports whether key is that of a turn.
-func IsKey(key mtm.LockKey) bool { return key.Table == name }
+func IsKey(key mtm.LockKey) bool { return key.Table == name && key.Row == 0 }
 
 // Time is a duration, or a reading of a monotonic clock, in microseconds.
 type Time int64
@@ -43,7 +43,7 @@ type Mode uint8
 const (
 	On Mode = iota
 	Off
-	Strict // the turn is never shared, and all limits are StrictFactor times as long
+	Strict // the turn is never shared, and the session waits StrictFactor times as long
 )
 
 // ParseMode reads a value of Setting. The empty one is that of a setting that was never set.
@@ -66,7 +66,6 @@ func ParseMode(value string) (Mode, *mtm.Error) {
 type Request struct {
 	PID    uint32
 	Strict bool
-	Brief  bool // the transaction has table locks, for which an admitted one may be waiting
 }
 
 // Standing says what has become of a transaction's Request.
@@ -78,26 +77,31 @@ const (
 	Waiting                     // an Answer follows, unless the transaction leaves first
 	Alone                       // admitted, and no other node has the turn
 	Shared                      // admitted, and other nodes may have the turn too
-	Aside                       // lapsed while it waited for a cluster-wide lock; it may ask again
-	Lapsed                      // lapsed by its age
+	Lapsing                     // admitted until it has keys for its rows; it begins no statement that may collide
+	Lapsed                      // it has given the turn up, and may ask again
 	Overdue                     // it has waited in vain
 	Unavailable                 // the lock manager gives this node no turn, or has taken it away
 )
 
-func (s Standing) admitted() bool { return s == Alone || s == Shared }
+// Writes reports whether the transaction may begin a statement under the turn.
+func (s Standing) Writes() bool { return s == Alone || s == Shared }
 
-var standingNames = [...]string{"none", "waiting", "alone", "shared", "aside", "lapsed", "overdue", "unavailable"}
+func (s Standing) admitted() bool { return s.Writes() || s == Lapsing }
+
+var standingNames = [...]string{"none", "waiting", "alone", "shared", "lapsing", "lapsed", "overdue", "unavailable"}
 
 // String is the standing as a metric's label.
 func (s Standing) String() string { return standingNames[s] }
 
 // Taker is a Machine with its driver, as the sessions of a database use it. It is safe for concurrent use, and no method blocks.
 type Taker interface {
-	// Enter is Machine.Enter. If the result is Waiting, answered is closed when that ends.
-	Enter(Request) (_ Standing, answered <-chan struct{})
+	// Enter is Machine.Enter. If the transaction is Waiting, answered is closed when it is to call Enter again.
+	Enter(Request, Needer) (_ Verdict, answered <-chan struct{})
 	Leave(pid uint32, last mtm.GID)
-	// Block tells that the transaction may be waiting for table locks, until its next Enter.
-	Block(pid uint32)
+	Commits(pid uint32)
+	// Pauses is Machine.SetPaused, until the transaction's next Enter.
+	Pauses(pid uint32)
+	Keyed(pid uint32, marks []mtm.LockKey)
 	Standing(pid uint32) Standing
 	Met()
 }

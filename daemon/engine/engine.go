@@ -82,6 +82,7 @@ func New(cfg Config) *Engine {
 	// last mtmd process's promise to serve no read before it had committed them.
 	e.readers.pledged.Store(true)
 	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
+	e.locks.turns.node, e.locks.turns.upgraded = cfg.NodeID, e.KnowHeads
 	return e
 }
 

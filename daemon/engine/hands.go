@@ -258,6 +258,8 @@ func (a *actor) act(action coordinator.Action) {
 		a.applier.Touch()
 	case coordinator.LockAnswered:
 		a.locks.answered(x.Answer)
+	case coordinator.Marked:
+		a.locks.turns.marked(x.Marks)
 	case coordinator.LocksLost:
 		for _, pid := range a.locks.turns.lost(x.PIDs) {
 			a.locks.metrics.Lost.Inc()

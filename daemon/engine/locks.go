@@ -46,7 +46,7 @@ func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lo
 		post: post, lease: l, metrics: m, waiting: map[mtm.LockTicket]lockWait{}, turnOf: map[mtm.LockTicket]*turnDriver{},
 		tables: map[uint32]map[mtm.TableLock]bool{},
 	}
-	c.turns = &allTurns{locks: c, zero: time.Now(), handsOver: func() {}, drivers: map[mtm.DatabaseID]*turnDriver{}}
+	c.turns = &allTurns{locks: c, zero: time.Now(), drivers: map[mtm.DatabaseID]*turnDriver{}}
 	return c
 }
 

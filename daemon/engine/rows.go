@@ -15,17 +15,29 @@ func (d Database) Rows() api.Rows { return rowsIn{d} }
 type rowsIn struct{ d Database }
 
 // Locked implements api.Rows.
-func (r rowsIn) Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
+func (r rowsIn) Locked(ctx context.Context, span mtm.LockSpan) (mtm.TakenRows, error) {
 	_, capture, release, err := r.d.useCapture(ctx)
 	if err != nil {
-		return nil, false, err
+		return mtm.TakenRows{}, err
 	}
 	defer release()
-	rows, whole, err = capture.LockedRows(ctx, span)
-	for i := range rows {
-		rows[i].Key.Database = r.d.id
+	taken, err := capture.LockedRows(ctx, span)
+	for i := range taken.Rows {
+		taken.Rows[i].Key.Database = r.d.id
 	}
-	return rows, whole, err
+	return taken, err
+}
+
+// At implements api.Rows.
+func (r rowsIn) At(ctx context.Context, place mtm.RowPlace) (row mtm.LockedRow, found bool) {
+	_, capture, release, err := r.d.useCapture(ctx)
+	if err != nil {
+		return row, false
+	}
+	defer release()
+	row, found = capture.RowAt(ctx, place)
+	row.Key.Database = r.d.id
+	return row, found
 }
 
 // Search implements api.Rows.
@@ -80,6 +92,17 @@ func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (grant
 func (r rowsIn) Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error {
 	_, e := r.d.locks.Acquire(ctx, pid, row.Key, row.Mode, false)
 	return e
+}
+
+// Queue implements api.Rows.
+func (r rowsIn) Queue(pid int32, row mtm.LockedRow) (withdraw func()) {
+	c := r.d.locks
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last++
+	request := locks.Request{Ticket: c.last, PID: uint32(pid), Key: row.Key, Mode: row.Mode}
+	c.post(coordinator.AcquireLock{Request: request})
+	return func() { c.withdraw([]locks.Request{request}) }
 }
 
 // Release implements api.Rows.

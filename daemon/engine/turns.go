@@ -18,14 +18,17 @@ import (
 
 // allTurns has the node's turnDrivers. Its mutex comes before a driver's, and that before lockClient.mu.
 type allTurns struct {
-	locks *lockClient
-	zero  time.Time
-	// handsOver is called before the node releases a turn. It is set before any session begins.
-	handsOver func()
+	locks    *lockClient
+	zero     time.Time
+	node     mtm.NodeID
+	upgraded func() bool // no node runs the previous release
+	// lapse has sessions take the keys of their rows, in the background. It is set before any session begins.
+	lapse func(pids []uint32)
 
 	mu        sync.RWMutex
 	drivers   map[mtm.DatabaseID]*turnDriver
 	available bool
+	marks     []mtm.Mark
 }
 
 // turnDriver implements turns.Taker for one database.
@@ -49,18 +52,20 @@ type turnWait struct {
 	measured func()
 }
 
-// OnHandover has do called before this node releases a turn. do must not block. Call OnHandover before any session begins.
-func (e *Engine) OnHandover(do func()) { e.locks.turns.handsOver = do }
+// OnLapse has do called with the processes whose transactions must exchange the turn for keys. do must not block. Call OnLapse before any
+// session begins.
+func (e *Engine) OnLapse(do func(pids []uint32)) { e.locks.turns.lapse = do }
 
 // in returns the driver of a database, which it makes if need be.
 func (a *allTurns) in(database mtm.DatabaseID) *turnDriver {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.drivers[database] == nil {
-		d := &turnDriver{all: a, database: database, metrics: a.locks.metrics, machine: turns.New(turns.Plant{}), waits: map[uint32]turnWait{}}
+		d := &turnDriver{all: a, database: database, metrics: a.locks.metrics, machine: turns.New(a.node, turns.Plant{}), waits: map[uint32]turnWait{}}
 		d.timer = time.AfterFunc(time.Hour, d.tick)
 		d.timer.Stop()
 		d.input(func(now turns.Time) { d.machine.SetAvailable(now, a.available) })
+		d.marked(a.marks)
 		a.drivers[database] = d
 	}
 	return a.drivers[database]
@@ -83,6 +88,21 @@ func (a *allTurns) open() {
 	for _, d := range a.drivers {
 		d.input(func(now turns.Time) { d.machine.SetAvailable(now, true) })
 	}
+}
+
+// marked handles coordinator.Marked.
+func (a *allTurns) marked(marks []mtm.Mark) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.marks = marks
+	for _, d := range a.drivers {
+		d.marked(marks)
+	}
+}
+
+func (d *turnDriver) marked(all []mtm.Mark) {
+	own := slices.DeleteFunc(slices.Clone(all), func(m mtm.Mark) bool { return m.Database != d.database })
+	d.input(func(now turns.Time) { d.machine.Marked(now, own) })
 }
 
 // lost handles coordinator.LocksLost, and returns those of its processes that are sessions.
@@ -110,9 +130,9 @@ func (a *allTurns) forget(database mtm.DatabaseID) {
 
 // blocked records that the session of process pid waits for an advisory lock or a row, until done is called.
 func (a *allTurns) blocked(database mtm.DatabaseID, pid uint32) (done func()) {
-	a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetBlocked(now, pid, true) })
+	a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetPaused(now, pid, true) })
 	return func() {
-		a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetBlocked(now, pid, false) })
+		a.with(database, func(d *turnDriver, now turns.Time) { d.machine.SetPaused(now, pid, false) })
 	}
 }
 
@@ -145,12 +165,14 @@ func (d *turnDriver) input(give func(now turns.Time)) {
 		invariants.Hold(d.machine.Check())
 	}
 	r, client, key := d.machine.Ready(), d.all.locks, turns.Key(d.database)
+	if len(r.Marks) > 0 {
+		client.changeMarks(d.database, r.Marks)
+	}
 	var batch coordinator.LockBatch
 	if r.Withdraw {
 		batch = append(batch, coordinator.WithdrawLock{Ticket: d.ticket})
 	}
 	if r.Release != 0 {
-		d.all.handsOver()
 		batch = append(batch, coordinator.ReleaseLock{PID: turns.Owner, Key: key, Mode: r.Release, After: r.After})
 		d.metrics.Handovers.Inc()
 	}
@@ -158,11 +180,15 @@ func (d *turnDriver) input(give func(now turns.Time)) {
 		d.ticket = client.renewTurn(d, batch, r.Ask)
 	}
 	for _, a := range r.Answers {
-		d.metrics.Turn(a.Standing)
-		d.endWait(a.PID)
+		if d.endWait(a.PID); a.Standing != turns.None {
+			d.metrics.Turn(a.Standing)
+		}
 	}
-	for range r.Lapsed {
+	for range r.Lapse {
 		d.metrics.Turn(turns.Lapsed)
+	}
+	if len(r.Lapse) > 0 {
+		d.all.lapse(r.Lapse)
 	}
 	if due := d.machine.Due(now); due != 0 && (d.due == 0 || due < d.due) {
 		d.due = due
@@ -189,7 +215,7 @@ func (d *turnDriver) endWait(pid uint32) {
 // answered handles the lock manager's answer to one of the driver's requests.
 func (d *turnDriver) answered(a locks.Answer) {
 	d.input(func(now turns.Time) {
-		switch {
+		switch d.machine.SetPrevious(!d.all.upgraded()); {
 		case a.Ticket != d.ticket:
 		case a.Err != nil:
 			d.machine.Refused(now)
@@ -202,19 +228,20 @@ func (d *turnDriver) answered(a locks.Answer) {
 }
 
 // Enter implements turns.Taker.
-func (d *turnDriver) Enter(r turns.Request) (standing turns.Standing, answered <-chan struct{}) {
+func (d *turnDriver) Enter(r turns.Request, statement turns.Needer) (v turns.Verdict, answered <-chan struct{}) {
 	d.input(func(now turns.Time) {
 		before := d.machine.Standing(r.PID)
-		switch standing = d.machine.Enter(now, r); standing {
-		case before:
+		switch v = d.machine.Enter(now, r, statement); v.Standing {
 		case turns.Waiting:
+			d.endWait(r.PID)
 			d.waits[r.PID] = turnWait{make(chan struct{}), time.Now(), d.metrics.Wait(metrics.WaitTurn)}
+			answered = d.waits[r.PID].answered
+		case before:
 		default:
-			d.metrics.Turn(standing)
+			d.metrics.Turn(v.Standing)
 		}
-		answered = d.waits[r.PID].answered
 	})
-	return standing, answered
+	return v, answered
 }
 
 // Leave implements turns.Taker.
@@ -225,9 +252,19 @@ func (d *turnDriver) Leave(pid uint32, last mtm.GID) {
 	})
 }
 
-// Block implements turns.Taker.
-func (d *turnDriver) Block(pid uint32) {
-	d.input(func(now turns.Time) { d.machine.SetBlocked(now, pid, true) })
+// Commits implements turns.Taker.
+func (d *turnDriver) Commits(pid uint32) {
+	d.input(func(now turns.Time) { d.machine.Commits(now, pid) })
+}
+
+// Pauses implements turns.Taker.
+func (d *turnDriver) Pauses(pid uint32) {
+	d.input(func(now turns.Time) { d.machine.SetPaused(now, pid, true) })
+}
+
+// Keyed implements turns.Taker.
+func (d *turnDriver) Keyed(pid uint32, marks []mtm.LockKey) {
+	d.input(func(now turns.Time) { d.machine.Keyed(now, pid, marks) })
 }
 
 // Standing implements turns.Taker.
@@ -251,6 +288,22 @@ func (c *lockClient) renewTurn(d *turnDriver, batch coordinator.LockBatch, mode 
 	}
 	c.postAll(batch)
 	return ticket
+}
+
+// changeMarks takes and releases marks. Nobody waits for the answers.
+func (c *lockClient) changeMarks(database mtm.DatabaseID, changes []turns.MarkChange) {
+	batch := make(coordinator.LockBatch, len(changes))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, m := range changes {
+		if m.Key.Database = database; m.Release {
+			batch[i] = coordinator.ReleaseLock{PID: m.PID, Key: m.Key, Mode: mtm.MarkMode, After: m.After}
+			continue
+		}
+		c.last++
+		batch[i] = coordinator.AcquireLock{Request: locks.Request{Ticket: c.last, PID: m.PID, Key: m.Key, Mode: mtm.MarkMode}}
+	}
+	c.postAll(batch)
 }
 
 // homeCommits is the gate as the sessions of the main database use it.

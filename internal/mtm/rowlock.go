@@ -18,13 +18,45 @@ type TakenRow struct {
 	Earlier bool // than LockSpan.Since
 }
 
-// LockSpan picks row locks of the open transaction XID by their positions in the log: all from Since on, and from Earlier on those that
-// are at least as strong as Weakest.
+// LockSpan picks rows of the open transaction XID by their positions in the log: all that it has locked or changed from Since on, and from
+// Earlier on the locks that are at least as strong as Weakest.
 type LockSpan struct {
 	XID            uint32
 	Earlier, Since LSN
 	Weakest        LockMode // see RowLockMode.Mode
 	Undone         bool     // from Since on, also those that were rolled back
+	Sums           bool     // TakenRows.Tables is wanted, and no rows are if the log has forgotten some
+}
+
+// TakenRows is what a LockSpan picks.
+type TakenRows struct {
+	Rows   []TakenRow   // in the order of locking
+	Whole  bool         // none is missing
+	Tables []TakenTable // all in which the transaction has rows, whatever the span
+	End    LSN          // up to which the log was read
+}
+
+// TakenTable says what a transaction has done in a table. The name may be EveryTable.
+type TakenTable struct {
+	Name string
+	Changes
+}
+
+// Changes is a set of the things that a transaction can do to the values of a table's unique keys.
+type Changes uint8
+
+// The changes.
+const (
+	Inserted Changes = 1 << iota
+	Deleted          // also for an update that may have changed a key
+	Rekeyed          // an update has changed a key
+)
+
+// RowPlace is a row version in this node's PostgreSQL, and a mode of locking it.
+type RowPlace struct {
+	Tablespace, File, Block uint32
+	Offset                  uint16
+	Mode                    LockMode // see RowLockMode.Mode
 }
 
 // MaxLockedRows is how many rows a transaction can hold in the cluster before its commit.
@@ -42,6 +74,3 @@ func (m RowLockMode) Mode() LockMode {
 	}
 	return LockAccessExclusive
 }
-
-// AllRows is the key that stands for all rows, of all databases. No table has its empty name.
-var AllRows = LockKey{}

@@ -7,36 +7,61 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// LockedRows returns the rows of replicated tables that an open transaction has locked within span, in the order of locking. If whole is false,
-// some rows are missing. Any error is an *mtm.Error.
-func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
-	var exclusive []uint32
-	listed := true
-	locks, err := afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (locks []wal.TakenLock, err error) {
-		s := a.stream
+// LockedRows returns the rows of replicated tables that an open transaction has locked or changed within span. Any error is an *mtm.Error.
+func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (mtm.TakenRows, error) {
+	type logged struct {
+		locks     []wal.TakenLock
+		files     []wal.FileChanges
+		exclusive []uint32
+		whole     bool
+		end       mtm.LSN
+	}
+	l, err := afterWALFlush(ctx, c, func(ctx context.Context, a *auditing) (logged, error) {
+		s, l := a.stream, logged{whole: true, end: a.end}
 		s.logMu.Lock()
 		defer s.logMu.Unlock()
 		if err := s.log.CatchUpOn(ctx, a.conn, a.end); err != nil {
-			return nil, err
+			return l, err
 		}
 		if txn := s.log.Transaction(span.XID); txn != nil {
-			locks, listed = txn.Taken(span)
-			exclusive = txn.Exclusive()
+			l.locks, l.whole = txn.Taken(span)
+			if l.exclusive = txn.Exclusive(); span.Sums {
+				l.files = txn.TakenFiles()
+			}
 		}
-		return locks, nil
+		return l, nil
 	})
 	if err != nil {
-		return nil, false, rowLockRefusal(err)
+		return mtm.TakenRows{}, rowLockRefusal(err)
 	}
-	if len(locks) == 0 {
-		return nil, true, nil
+	if len(l.files) > wal.MaxTakenFiles {
+		return mtm.TakenRows{Tables: []mtm.TakenTable{{Name: mtm.EveryTable}}, End: l.end}, nil
+	}
+	if span.Sums && !l.whole {
+		l.locks = nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
-	if rows, whole, err = c.namer.Name(ctx, locks, exclusive); err != nil {
-		return nil, false, rowLockRefusal(err)
+	taken, err := c.namer.Name(ctx, l.locks, l.files, l.exclusive)
+	if err != nil {
+		return taken, rowLockRefusal(err)
 	}
-	return rows, whole && listed, nil
+	taken.Whole, taken.End = taken.Whole && l.whole, l.end
+	return taken, nil
+}
+
+// RowAt returns the row at place, unless its key cannot be read.
+func (c *Capture) RowAt(ctx context.Context, place mtm.RowPlace) (row mtm.LockedRow, found bool) {
+	ctx, cancel := context.WithTimeout(ctx, auditWait)
+	defer cancel()
+	lock := wal.TakenLock{File: wal.File{Tablespace: place.Tablespace, Node: place.File}, RowLock: wal.RowLock{TID: wal.TID{Block: place.Block, Offset: place.Offset}}}
+	taken, err := c.namer.Name(ctx, []wal.TakenLock{lock}, nil, nil)
+	if err != nil || len(taken.Rows) == 0 {
+		return row, false
+	}
+	row = taken.Rows[0].LockedRow
+	row.Mode = place.Mode
+	return row, true
 }
 
 // SearchRows finds the local copies of rows that other nodes have locked, from ids, the hashes of their keys, so that SKIP LOCKED can skip them. A

@@ -173,7 +173,7 @@ var cases = []useCase{
 		"stored-oid: statement INSERT INTO t",
 	}, one},
 	{"function that only claims", []string{function("PERFORM FROM t FOR UPDATE SKIP LOCKED"), "SELECT f()", "SELECT f()"},
-		[]string{"claim-in-function: function public.f()", "row-lock-in-function: function public.f()"}, one},
+		[]string{"row-lock-in-function: function public.f()"}, many},
 	{"function that claims and updates", []string{function("UPDATE t SET taken = true WHERE id IN (SELECT id FROM t FOR UPDATE SKIP LOCKED)"), "SELECT f()", "SELECT f()"},
 		[]string{"row-lock-in-function: function public.f()"}, many},
 	{"function that locks a table", []string{function("LOCK t; EXECUTE 'SELECT 1'; PERFORM pg_advisory_xact_lock(1)"), "SELECT f()", "SELECT f()"},

@@ -46,7 +46,6 @@ const (
 
 	processID            Kind = "process-id"
 	storedOID            Kind = "stored-oid"
-	claimInFunction      Kind = "claim-in-function"
 	tableLockInFunction  Kind = "table-lock-in-function"
 	advisoryLockRunsOnce Kind = "advisory-lock-runs-once"
 	veryLongTransaction  Kind = "very-long-transaction"
@@ -138,15 +137,12 @@ var advice = []Finding{
 	{Kind: advisoryLockRunsOnce, Level: OneWriter,
 		Cause:  "These take an advisory lock and run dynamic SQL, so they cannot be repeated. One gets 40001 if another node has just taken the lock.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
-	{Kind: claimInFunction, Level: OneWriter,
-		Cause:  "These lock rows with SKIP LOCKED or NOWAIT and change none, so they do not wait for their node's turn. Sessions on two nodes get the same row, and one gets 40001.",
-		Remedy: chooseOne + ". Or update the row in the same function, or have the client send the locking clause."},
 	{Kind: tableLockInFunction, Level: OneWriter,
 		Cause:  "TRUNCATE and LOCK TABLE in a function, trigger or DO reach other nodes only at commit. The table's writers there get 40001 instead of queuing.",
 		Remedy: chooseOne + ". Or have the client run LOCK TABLE first, or retry on 40001."},
 	{Kind: veryLongTransaction, Level: OneWriter,
-		Cause:  "Transactions that change rows take over 9 s. No node waits that long for another, so a transaction block that writes the same row gets 40001.",
-		Remedy: chooseOne + ". Or shorten them, lock the rows with FOR UPDATE first, or retry on 40001."},
+		Cause:  "Transactions that change rows take over 9 s. No node waits that long for a new key or a running statement, so a transaction block that needs the same gets 40001.",
+		Remedy: chooseOne + ". Or shorten them, or retry on 40001. A transaction that only pauses after updates and deletes needs neither."},
 	{Kind: AdvisoryLockLookup, Level: OneWriter,
 		Cause:  "pg_locks shows the advisory locks of one node, so a holder on another node seems to be gone.",
 		Remedy: chooseOne + ". Or read mtm.locks, or test the lock with pg_try_advisory_lock."},
@@ -161,7 +157,7 @@ var advice = []Finding{
 		Remedy: chooseOne + ". Or route the role that uses it: ALTER ROLE ... SET mtm.route = leader."},
 
 	{Kind: longTransaction, Level: turnsSetting,
-		Cause:  "Transactions that change rows take over 0.9 s. By default no node waits that long for another, so a transaction block that writes the same row gets 40001.",
+		Cause:  "Transactions that change rows take over 0.9 s. By default no node waits that long for a new key or a running statement, so a transaction block that needs the same gets 40001.",
 		Remedy: setStrict},
 	{Kind: busyWriters, Level: turnsSetting,
 		Cause:  "Busy nodes whose rows rarely meet write at once by default. The first few transaction blocks whose rows then meet get 40001.",
@@ -200,9 +196,8 @@ var advice = []Finding{
 		Cause:  "If another node has an advisory lock that a function, trigger, view or DO takes, the statement waits and runs again.",
 		Remedy: "Keep such a statement free of effects outside the database, or have the client take the lock in a statement of its own first."},
 	{Kind: RowLockInFunction, Level: Care,
-		Cause: "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, rely on the node's turn. If the transaction is long, " +
-			"or only locks with SKIP LOCKED or NOWAIT, sessions on two nodes can get the row, and one gets 40001.",
-		Remedy: "Have the client send the locking clause, which then holds across nodes, or retry on 40001. Or choose one writer."},
+		Cause:  "If another node has a row that a function, trigger or DO locks with FOR UPDATE or a relative, the statement waits and runs again. One that cannot be repeated may get 40001.",
+		Remedy: "Keep such a statement free of dynamic SQL and of effects outside the database, or have the client lock the row in a statement of its own first."},
 	{Kind: DenseIDs, Level: Care,
 		Cause:  "These set a sequence, and may expect certain ids next. With many writers, ids ascend but step by 16.",
 		Remedy: "Read ids with RETURNING. Or choose one writer for the whole cluster before the sequences are created: their ids are then dense."},

@@ -14,7 +14,7 @@ import (
 	"mtm/internal/text/units"
 )
 
-// Writers on different nodes wait for each other, except for a long transaction, and while busy nodes share the turn (docs/locks.md).
+// Writers on different nodes wait for each other, except for the new keys and slow statements of a long transaction, and while busy nodes share the turn (docs/locks.md).
 // This file looks for signs of both. They matter to a role that changes rows in blocks under READ COMMITTED: the gateway retries
 // single statements, and at a higher level one server gives 40001 too.
 
@@ -24,7 +24,7 @@ const (
 	// Transactions that mostly update a table of up to hotRows rows meet too often for the turn to be shared.
 	hotRows = 48
 
-	holdLimit   = float64(turns.HoldLimit) / float64(turns.Millisecond)
+	holdLimit   = float64(turns.MarkLimit) / float64(turns.Millisecond)
 	strictLimit = holdLimit * turns.StrictFactor
 )
 

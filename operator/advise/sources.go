@@ -69,7 +69,7 @@ func (s *survey) matchSources() {
 	for _, src := range s.sources {
 		src.kinds = s.tables.kindsOf(src.statements)
 		if !repeated[src] {
-			src.kinds = without(src.kinds, claimInFunction, tableLockInFunction, advisoryLockRunsOnce)
+			src.kinds = without(src.kinds, tableLockInFunction, advisoryLockRunsOnce)
 		}
 		if src.recorded != nil && src.recorded.Calls <= 1 && slices.ContainsFunc(src.statements, migrates) {
 			s.oneOff++

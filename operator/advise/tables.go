@@ -126,9 +126,7 @@ func (t tables) acrossStatements(all []statement, kinds []Kind) (more []Kind) {
 		return s.place == sent && s.some(call("pg_backend_pid")) && !s.mentions("from")
 	}))
 
-	changes := anywhere(all, t.changesRows)
-	add(changesRows, changes)
-	add(claimInFunction, slices.Contains(kinds, RowLockInFunction) && !changes && anywhere(all, either(phrase("skip", "locked"), phrase("nowait"))))
+	add(changesRows, anywhere(all, t.changesRows))
 	add(tableLockInFunction, has(func(s statement) bool {
 		return s.place&nested != 0 && s.some(func(w words, i int) bool { return w.is(i, "lock", "truncate") && t.locks(w, i) })
 	}))

@@ -120,7 +120,7 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		}
 		d.decided(c.GID, r.Err)
 	case session.AwaitTurn:
-		r.OK, r.Err = awaitTurn(ctx, jobConn{d}, c)
+		r.Err = awaitTurn(ctx, jobConn{d}, c)
 	case session.Pause:
 		if time.Sleep(c.For); c.Refill {
 			db.conf.Numbers.Refill(context.Background())

@@ -110,10 +110,9 @@ type DatabaseConfig struct {
 	Reserve func(pid int32) api.Reservation
 	// OldestUser returns the age of the oldest transaction that has a lock on one of the tables on any node, autovacuum apart; 0 if none is known.
 	OldestUser func(ctx context.Context, tables []mtm.TableName) time.Duration
-	// Rows lets statements with a locking clause wait for other nodes while Config.ClusterLocks says so. SoleLocker spares them that while no
-	// other node has any.
-	Rows       api.Rows
-	SoleLocker api.SoleLocker
+	// Rows and RowPeers let statements wait for the rows of other nodes.
+	Rows     api.Rows
+	RowPeers api.RowPeers
 	// Certifier checks SERIALIZABLE transactions while Config.ClusterLocks says so.
 	Certifier api.Certifier
 

@@ -46,7 +46,7 @@ func (h *harness) config() Config {
 		Previous: Previous{Deals: func() bool { return true }},
 		DatabaseConfig: DatabaseConfig{
 			Commits: h.fake, LargeObjects: alone, Channels: newFakeChannels(), CatalogLog: forgetfulLog{}, Locks: locks, OtherLocks: locks,
-			Rows: alone, SoleLocker: loneLocker{}, Certifier: alone, Indexes: fakeIndexes{h.fake.pool}, Numbers: alone, Teller: alone, Heads: alone,
+			Rows: alone, RowPeers: loneLocker{}, Certifier: alone, Indexes: fakeIndexes{h.fake.pool}, Numbers: alone, Teller: alone, Heads: alone,
 			Log:           slog.New(slog.DiscardHandler),
 			Connect:       func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, directURL("postgres")) },
 			Catalog:       func() any { return h.fake.catalog.version.Load() },
@@ -132,9 +132,14 @@ func (loneNode) Bind(mtm.GID)                                                {}
 func (loneNode) Keep(int)                                                    {}
 
 // Rows.
-func (loneNode) Locked(context.Context, mtm.LockSpan) ([]mtm.TakenRow, bool, error) {
-	return nil, true, nil
+func (loneNode) Locked(context.Context, mtm.LockSpan) (mtm.TakenRows, error) {
+	return mtm.TakenRows{Whole: true}, nil
 }
+
+func (loneNode) At(context.Context, mtm.RowPlace) (_ mtm.LockedRow, found bool) {
+	return mtm.LockedRow{}, false
+}
+func (loneNode) Queue(int32, mtm.LockedRow) func() { return func() {} }
 
 func (loneNode) Search(context.Context, mtm.LockedRow, uint32, []mtm.RowID) ([]mtm.LockedRow, error) {
 	return nil, nil
@@ -194,19 +199,14 @@ func (loneReaders) Enter() bool                   { return false }
 func (loneReaders) Leave()                        {}
 func (loneReaders) CatchUp(context.Context) error { return nil }
 
-// loneLocker is always the sole locker.
+// loneLocker has no peers.
 type loneLocker struct{}
 
-func (loneLocker) Use(bool) func()                                          { return func() {} }
+func (loneLocker) Upgraded() bool                                           { return true }
 func (loneLocker) Join(context.Context) *mtm.Error                          { return nil }
 func (loneLocker) HeldElsewhere(context.Context, mtm.LockedRow) []mtm.RowID { return nil }
 func (loneLocker) GoFirst(context.Context, int32, mtm.LockedRow)            {}
 func (loneLocker) Precedences() []api.Precedence                            { return nil }
-
-func (loneLocker) Alone(note func()) bool {
-	note()
-	return true
-}
 
 // loneRouter is always the leader. It is also the listener for relayed clients, of which none comes.
 type loneRouter struct {

@@ -78,7 +78,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 		Reserve: conf.Reserve, OldestUser: conf.OldestUser,
 	}
 	f.rows = rowlock.Feature{
-		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
+		PID: pid, Rows: conf.Rows, Peers: conf.RowPeers, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
+		Turn: sync.OnceValue(conf.Commits.Turns), Exposure: d.exposure,
 		Parsed: func(name string) *statement.Query { return d.session.Parsed(name) },
 	}
 	wantsLeader, _ := l.WantsLeader() // only an invalid mtm.route fails, which was refused during the login
@@ -90,7 +91,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	f.listen = feature.Listen{Channels: conf.Channels, Evict: d.evict}
 
 	d.session = session.New(session.Config{
-		Env: f, Features: f.list(), Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: srv.conf.RetryAutocommit, Turns: turnsOf(conf.Commits, l),
+		Env: f, Features: f.list(), Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: srv.conf.RetryAutocommit,
+		Turns: session.Turns{PID: uint32(pid), Mode: l.Defaults.Turns, Taker: f.rows.Turn},
 	})
 	d.timer = time.AfterFunc(time.Hour, d.tick)
 	if d.timer.Stop(); l.Defaults.ChecksClient {

@@ -1,11 +1,9 @@
 package gateway
 
 import (
-	"context"
 	"crypto/subtle"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"mtm/internal/mtm"
@@ -146,18 +144,6 @@ func (s *Server) KeepsAdvisoryLocks(pid int32) bool {
 	}
 	granted, _ := d.features.advisory.Holds()
 	return granted || d.view().SessionLocks
-}
-
-// ClaimRows makes all sessions take the cluster-wide row locks that they have put off. Those are needless while only this node runs statements such
-// as SELECT FOR UPDATE (Config.SoleLocker), so ClaimRows is called when another node is about to run one.
-func (s *Server) ClaimRows(ctx context.Context) {
-	var claims sync.WaitGroup
-	defer claims.Wait()
-	for _, o := range s.all() {
-		if o.driver != nil {
-			claims.Go(func() { o.driver.features.rows.Claim(ctx) })
-		}
-	}
 }
 
 // Waiting returns the text of the client's statement if the session of process pid is waiting in the gateway. PostgreSQL shows one of the gateway's

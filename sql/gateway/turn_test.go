@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
@@ -23,25 +24,27 @@ type fakeTurns struct {
 
 func (f *fakeCommits) Turns() turns.Taker { return &f.turns }
 
-func (f *fakeTurns) Enter(r turns.Request) (turns.Standing, <-chan struct{}) {
+func (f *fakeTurns) Enter(r turns.Request, _ turns.Needer) (turns.Verdict, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.has[r.PID] != turns.None {
-		return turns.Alone, nil
+		return turns.Verdict{Standing: turns.Alone}, nil
 	}
 	if f.has == nil {
 		f.has = map[uint32]turns.Standing{}
 	}
 	if f.requests, f.has[r.PID] = append(f.requests, r), turns.Alone; f.waits == nil {
-		return turns.Alone, nil
+		return turns.Verdict{Standing: turns.Alone}, nil
 	}
 	answered := make(chan struct{})
 	f.waits <- answered
-	return turns.Waiting, answered
+	return turns.Verdict{Standing: turns.Waiting}, answered
 }
 
 func (f *fakeTurns) Leave(pid uint32, _ mtm.GID) { f.with(func() { delete(f.has, pid) }) }
-func (f *fakeTurns) Block(uint32)                {}
+func (f *fakeTurns) Commits(uint32)              {}
+func (f *fakeTurns) Keyed(uint32, []mtm.LockKey) {}
+func (f *fakeTurns) Pauses(uint32)               {}
 func (f *fakeTurns) Met()                        { f.with(func() { f.met++ }) }
 
 func (f *fakeTurns) Standing(pid uint32) (s turns.Standing) {
@@ -80,7 +83,7 @@ func TestWhichTransactionsTakeTheTurn(t *testing.T) {
 				{[]string{"select 1", "begin", "select * from t", "commit"}, nil, 0},
 				{[]string{write, write}, []turns.Request{plain, plain}, 0},
 				{[]string{"begin", write, write, "commit and chain", write, "rollback and chain", write, "commit"}, []turns.Request{plain, plain, plain}, 0},
-				{[]string{"begin", "lock t", write, "commit"}, []turns.Request{{PID: pid, Brief: true}}, 0},
+				{[]string{"select from t for update skip locked"}, []turns.Request{plain}, 0},
 				{[]string{"delete from t where id = 7", "insert into t values (1, 'x') on conflict do nothing"}, []turns.Request{plain, plain}, 2},
 				{[]string{"set mtm.turns = off", write, "set mtm.turns = strict", write, "reset all", write}, []turns.Request{strict, plain}, 0},
 				{[]string{"begin", "set local mtm.turns = strict", write, "commit", write}, []turns.Request{strict, plain}, 0},
@@ -123,8 +126,8 @@ func TestALostConflictSaysWhyNobodyWaited(t *testing.T) {
 			require.ErrorAs(t, exec("select 1"), &lost)
 			require.Equal(t, "could not commit on all nodes of the cluster", lost.Message)
 			require.Equal(t, "A transaction of node 2 was first. Transactions that write on different nodes usually wait for each other, "+
-				"but not for one that has been open for long, or for DDL.", lost.Detail)
-			require.Equal(t, "Nothing was committed: retry the transaction. Short transactions conflict less often.", lost.Hint)
+				"but only briefly for a new key, for a statement that is slow or cannot be repeated, and for DDL.", lost.Detail)
+			require.Equal(t, "Nothing was committed: retry the transaction. With mtm.turns = strict, transactions wait longer for each other.", lost.Hint)
 			require.NoError(t, exec("rollback"))
 			require.NoError(t, exec("begin"))
 			require.Equal(t, turns.None, h.fake.turns.Standing(pid), "the next block may only read")
@@ -142,7 +145,7 @@ func TestWhatEndsAWaitForTheTurn(t *testing.T) {
 			exec, pid, waits := execIn(conn), conn.PgConn().PID(), make(chan chan struct{}, 1)
 			h.fake.turns.with(func() { h.fake.turns.waits = waits })
 			defer h.fake.turns.with(func() { h.fake.turns.waits = nil })
-			nothing := func(chan struct{}) {}
+			late := func(answered chan struct{}) { time.AfterFunc(400*time.Millisecond, func() { close(answered) }) }
 			for _, c := range []struct {
 				setting string
 				ends    func(answered chan struct{})
@@ -150,8 +153,8 @@ func TestWhatEndsAWaitForTheTurn(t *testing.T) {
 			}{
 				{"lock_timeout = 0", func(answered chan struct{}) { close(answered) }, ""},
 				{"lock_timeout = 0", func(chan struct{}) { require.NoError(t, conn.PgConn().CancelRequest(bg)) }, "57014"},
-				{"statement_timeout = 300", nothing, "57014"},
-				{"lock_timeout = 150", nothing, ""},
+				{"statement_timeout = 200", late, ""},
+				{"lock_timeout = 150", late, ""},
 			} {
 				for _, block := range []bool{false, true} {
 					require.NoError(t, exec("set "+c.setting))

@@ -7,7 +7,7 @@ import (
 	t "github.com/pganalyze/pg_query_go/v6"
 )
 
-// readCollisions notes what decides whether code that changes no row may still need another transaction's: its locking clauses that wait, and
+// readCollisions notes what decides whether code that changes no row may still need another transaction's: its locking clauses, and
 // the columns to which its inserts give values.
 func (c *Code) readCollisions(w words) {
 	for i := range w.Tokens {
@@ -21,22 +21,12 @@ func (c *Code) readCollisions(w words) {
 			} else if w.isName(table) && w.At(next) == '(' { // the list is too long to see the direction
 				c.noteInsert(w, table, []string{AnyName})
 			}
-		case w.waitsForRows(i):
-			c.Flags |= WaitsForRows
+		default:
+			if strength, _ := w.lockingClause(i); strength != 0 {
+				c.Flags |= HasClause
+			}
 		}
 	}
-}
-
-// waitsForRows reports whether token i begins a locking clause without NOWAIT or SKIP LOCKED.
-func (w words) waitsForRows(i int) bool {
-	strength, next := w.lockingClause(i)
-	if strength == 0 {
-		return false
-	}
-	for more := w.At(next) == t.Token_OF; more; more = w.At(next) == ',' {
-		next += 2
-	}
-	return w.At(next) != t.Token_NOWAIT && !w.Is(next, t.Token_SKIP, t.Token_LOCKED)
 }
 
 // readInsert reads an INSERT from the name of its table on.

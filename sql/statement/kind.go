@@ -69,7 +69,7 @@ const (
 
 	// These are in Code.Flags, since a routine can have them too.
 
-	WaitsForRows    // it has a locking clause with neither NOWAIT nor SKIP LOCKED
+	HasClause       // it has a locking clause
 	Seeds           // it sets the seed of random() as a setting
 	SetsLockTimeout // it changes lock_timeout, if only for the transaction
 	Truncates       // it runs TRUNCATE

@@ -31,12 +31,9 @@ func TestTutorial(t *testing.T) {
 
 	a, b := r.psql("node 1"), r.psql("node 2")
 	require.Equal(t, "BEGIN\nUPDATE 1\n", a.run(r.take("sql")))
-	r.await("SELECT FROM pg_stat_activity WHERE query LIKE 'UPDATE accounts%' AND xact_start < now() - interval '2 s'") // the reader changes terminals
-	lost, found := strings.CutPrefix(b.run(r.take("sql")), "BEGIN\nUPDATE 1\n")
-	require.True(t, found, lost)
-	r.shows(lost)
+	require.Equal(t, "UPDATE 2\n", b.run(r.take("sql")))
 	b.send(r.take("sql"))
-	r.await("SELECT FROM mtm.locks WHERE node = 2 AND locktype = 'retry'")
+	r.await("SELECT FROM mtm.locks WHERE node = 2 AND locktype = 'tuple'")
 	require.Equal(t, "COMMIT\n", a.run(r.take("sql")))
 	require.Equal(t, "UPDATE 1\n", b.answer())
 	a.quit()
@@ -112,14 +109,14 @@ func (r *tutorialReader) paste(block string) {
 	r.pasted = strings.ReplaceAll(block, dir, r.cluster)
 }
 
-// varies matches what differs from run to run: a process ID, a duration, and the blanks that psql leaves at the end of a line.
-var varies = regexp.MustCompile(`(?m)(process )\d+|(running for )[\d.m]+s| +$`)
+// padding matches the blanks that psql leaves at the end of a line.
+var padding = regexp.MustCompile(`(?m) +$`)
 
 // shows requires the page's next block to be the last lines of out.
 func (r *tutorialReader) shows(out string) {
 	r.t.Helper()
 	lines := func(text string) []string {
-		return strings.Split(strings.TrimRight(varies.ReplaceAllString(text, "$1$2"), "\n"), "\n")
+		return strings.Split(strings.TrimRight(padding.ReplaceAllString(text, ""), "\n"), "\n")
 	}
 	shown, got := lines(r.take("text")), lines(out)
 	require.Equal(r.t, shown, got[max(0, len(got)-len(shown)):], out)

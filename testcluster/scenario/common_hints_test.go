@@ -23,7 +23,6 @@ var operatorActs = map[string]func(task){
 	"See mtmctl status":                                                                noAct,
 	"Connect to another node, and see mtmctl status":                                   noAct,
 	"Retry the transaction":                                                            noAct,
-	"Short transactions conflict less often":                                           noAct,
 	"With mtm.turns = strict, transactions wait longer for each other":                 noAct,
 	"Try again":                     noAct,
 	"<word> shows who has the turn": noAct,

@@ -256,7 +256,7 @@ func eachDatabaseHasATurn(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, holder, bump)
 	require.Equal(t, "1postgres 2shop", one[string](t, viewer, "SELECT string_agg(node || database, ' ' ORDER BY node) FROM mtm.locks WHERE locktype = 'turn' AND granted"))
 	done := inBackground(t, later, bump)
-	awaitTurnWaiter(t, c, viewer, later, holder)
+	awaitWriter(t, c, shop.Node(1).Connect(), later, holder, forRow)
 	execSQL(t, holder, "COMMIT")
 	require.NoError(t, <-done)
 	execSQL(t, later, "COMMIT")

@@ -54,7 +54,7 @@ func execLater(t *testing.T, db *pgx.Conn, sql string) <-chan error {
 }
 
 func writerWaitsForLongWork(t *testing.T, c *testcluster.Cluster) {
-	long, writer := c.Node(1).Connect(), c.Node(2).Connect()
+	long, writer := c.Node(1).Connect(), withoutTurns(t, c.Node(2).Connect())
 	const add = "UPDATE jobs SET n = n + 1 WHERE id = 1"
 	execAll(t, long, "BEGIN", "UPDATE jobs SET n = 10 WHERE id = 1", becomeLong)
 	err := execIn(t.Context(), writer, true, add)
@@ -79,7 +79,7 @@ func longWorkOnADirectConnection(t *testing.T, c *testcluster.Cluster) {
 }
 
 func olderWorkWins(t *testing.T, c *testcluster.Cluster) {
-	older, younger := c.Node(2).Connect(), c.Node(1).Connect()
+	older, younger := c.Node(2).Connect(), withoutTurns(t, c.Node(1).Connect())
 	execAll(t, older, "BEGIN", "UPDATE jobs SET n = 1 WHERE id = 4")
 	execAll(t, younger, "BEGIN", "UPDATE jobs SET n = 2 WHERE id = 4", becomeLong)
 	require.Empty(t, stateOf(t, older, "COMMIT"))

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"mtm/internal/mtm"
 	"mtm/testcluster"
 )
 
@@ -37,10 +38,13 @@ func TestWritersTakeTurns(t *testing.T) {
 	}{
 		{"a lone writer keeps the turn", loneWriterKeepsTheTurn},
 		{"rows apart, and then a hot one", nodesShareUntilRowsMeet}, // before a strict session prevents that
-		{"row locks outlast the turn", rowLocksOutlastTheTurn},      // before SKIP LOCKED keeps the nodes from being alone
+		{"row locks outlast the turn", rowLocksOutlastTheTurn},
 		{"the later writer waits", laterWriterWaits},
 		{"what cannot collide does not wait", harmlessWorkDoesNotWait},
-		{"an open transaction gives up its turn", openTransactionLapses},
+		{"an open transaction keeps its rows", openTransactionKeepsItsRows},
+		{"waiters of all nodes keep their order", waitersKeepTheirOrder},
+		{"a new key is awaited once", newKeyIsAwaitedOnce},
+		{"a lock that did not hold is not silent", lockWithoutAKeyIsNotSilent},
 		{"a wait can be ended", waitForTheTurnEnds},
 		{"check names a slow turn", slowTurnIsNamed},
 		{"cycles with locks", turnsInCycles},
@@ -58,19 +62,25 @@ func clerk(t *testing.T, c *testcluster.Cluster, node int) *pgx.Conn {
 	return connectAs(t, c.Node(node), "clerk", nil, nil)
 }
 
-// holdTurn returns a session whose open transaction has run sql. It is strict, so that it keeps the turn on a slow machine too.
-func holdTurn(t *testing.T, c *testcluster.Cluster, node int, sql string) *pgx.Conn {
+// leaveOpen returns a session whose open transaction has run sql.
+func leaveOpen(t *testing.T, c *testcluster.Cluster, node int, sql string) *pgx.Conn {
 	t.Helper()
-	conn := connectAs(t, c.Node(node), "patient", nil, nil)
+	conn := clerk(t, c, node)
 	execAll(t, conn, "BEGIN", sql)
 	return conn
 }
 
-// awaitTurnWaiter returns when mtm.locks shows that waiter waits for the turn of holder.
-func awaitTurnWaiter(t *testing.T, c *testcluster.Cluster, viewer, waiter, holder *pgx.Conn) {
+// What a writer waits for, as conditions on mtm.locks.
+const (
+	forRow  = "locktype IN ('tuple', 'transactionid')"
+	forMark = "locktype = 'turn' AND mode = 'RowExclusiveLock'"
+)
+
+// awaitWriter returns when mtm.locks shows that waiter waits for what holder has.
+func awaitWriter(t *testing.T, c *testcluster.Cluster, viewer, waiter, holder *pgx.Conn, what string) {
 	t.Helper()
-	awaitRows(t, c, viewer, fmt.Sprint("SELECT blocking_pids::text FROM mtm.locks WHERE locktype = 'turn' AND NOT granted AND pid = ", waiter.PgConn().PID()),
-		fmt.Sprintf("{%d}", holder.PgConn().PID()))
+	awaitRows(t, c, viewer, fmt.Sprintf("SELECT (%d = ANY (blocking_pids))::text FROM mtm.locks WHERE (%s) AND NOT granted AND pid = %d",
+		holder.PgConn().PID(), what, waiter.PgConn().PID()), "true")
 }
 
 // turnMetric adds up a metric over all nodes.
@@ -121,10 +131,10 @@ func laterWriterWaits(t *testing.T, c *testcluster.Cluster) {
 		if k.second == "" {
 			k.second = k.first
 		}
-		holder := holdTurn(t, c, 2, k.first)
+		holder := leaveOpen(t, c, 2, k.first)
 		execAll(t, later, "BEGIN")
 		done := inBackground(t, later, k.second)
-		awaitTurnWaiter(t, c, viewer, later, holder)
+		awaitWriter(t, c, viewer, later, holder, forRow+" OR "+forMark)
 		execAll(t, holder, "COMMIT")
 		require.Equal(t, k.code, sqlState(<-done), k.second)
 		execAll(t, later, "COMMIT")
@@ -133,48 +143,99 @@ func laterWriterWaits(t *testing.T, c *testcluster.Cluster) {
 }
 
 func harmlessWorkDoesNotWait(t *testing.T, c *testcluster.Cluster) {
-	holder, other := holdTurn(t, c, 1, "SELECT bump(7)"), clerk(t, c, 2)
+	holder, other := leaveOpen(t, c, 1, "SELECT bump(7)"), clerk(t, c, 2)
 	before := turnMetric(t, c, turnWaits)
 	execAll(t, other, "SELECT count(*) FROM counters", "INSERT INTO log (what) VALUES ('x')", "CREATE TEMP TABLE mine (id int PRIMARY KEY)",
-		"INSERT INTO mine VALUES (1)", "SELECT FROM counters WHERE id = 8 FOR UPDATE SKIP LOCKED", "SET mtm.turns = off", "SELECT bump(8)")
+		"INSERT INTO mine VALUES (1)", "SET mtm.turns = off", "SELECT bump(8)")
 	require.Equal(t, before, turnMetric(t, c, turnWaits))
 	execAll(t, holder, "COMMIT")
 }
 
-func openTransactionLapses(t *testing.T, c *testcluster.Cluster) {
-	open, other := clerk(t, c, 1), clerk(t, c, 2)
-	execAll(t, open, "BEGIN", "SELECT bump(9)")
-	before := turnMetric(t, c, turnWaits)
-	for range 5 {
+func openTransactionKeepsItsRows(t *testing.T, c *testcluster.Cluster) {
+	viewer, open, other := c.Node(3).Connect(), leaveOpen(t, c, 1, "SELECT bump(9)"), clerk(t, c, 2)
+	execAll(t, other, "SET statement_timeout = '1min'")
+	for id := 30; id < 35; id++ { // each takes the turn from the other
 		execAll(t, other, "SELECT bump(10)")
-		execAll(t, open, "SELECT bump(9)")
+		execAll(t, open, fmt.Sprintf("SELECT bump(%d)", id))
 	}
-	require.Equal(t, before+1, turnMetric(t, c, turnWaits))
-	execAll(t, open, becomeLong)
-	err := execIn(t.Context(), other, true, "SELECT bump(9)")
-	require.Equal(t, "40001", sqlState(err))
-	require.Contains(t, detailOf(err), "but not for one that has been open for long")
-	execAll(t, other, "SET mtm.turns = off")
+	execAll(t, open, "SAVEPOINT s", "SELECT bump(35)", becomeLong)
+	execAll(t, other, "SET lock_timeout = 50")
+	for _, sql := range []string{"SELECT bump(9)", "SELECT bump(35)", "DELETE FROM counters WHERE id = 34", "SELECT FROM counters WHERE id = 30 FOR SHARE NOWAIT"} {
+		require.Equal(t, "55P03", sqlState(execIn(t.Context(), other, true, sql)), sql)
+	}
+	require.Equal(t, 36, one[int](t, other, "SELECT id FROM counters WHERE id >= 30 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"))
+	execAll(t, open, "ROLLBACK TO s")
+	execAll(t, other, "RESET lock_timeout", "SELECT bump(35)", "SET mtm.turns = off")
 	require.Contains(t, detailOf(execIn(t.Context(), other, true, "SELECT bump(9)")), "because mtm.turns is off")
+
+	execAll(t, other, "RESET mtm.turns")
+	done := inBackground(t, other, "SELECT bump(36); SELECT bump(9)")
+	awaitWriter(t, c, viewer, other, open, forRow)
 	execAll(t, open, "COMMIT")
-	require.Equal(t, 6, one[int](t, other, "SELECT n FROM counters WHERE id = 9"))
+	require.NoError(t, <-done)
+	require.Equal(t, "2 1 1", one[string](t, other, "SELECT string_agg(n::text, ' ' ORDER BY id) FROM counters WHERE id IN (9, 35, 36)"))
+	awaitRows(t, c, viewer, "SELECT count(*)::text FROM mtm.locks WHERE locktype = 'turn'", "0")
+}
+
+// waitersKeepTheirOrder has a first waiter that waits in its own PostgreSQL, before the holder has a key.
+func waitersKeepTheirOrder(t *testing.T, c *testcluster.Cluster) {
+	viewer, holder := c.Node(1).Connect(), leaveOpen(t, c, 1, "UPDATE counters SET n = 1 WHERE id = 50")
+	var waiters []*pgx.Conn
+	var done []<-chan error
+	for i, node := range []int{1, 2, 3} {
+		waiter := clerk(t, c, node)
+		execAll(t, waiter, "BEGIN")
+		waiters, done = append(waiters, waiter), append(done, inBackground(t, waiter, fmt.Sprintf("UPDATE counters SET n = 10 * n + %d WHERE id = 50", i+2)))
+		awaitWriter(t, c, viewer, waiter, holder, forRow)
+	}
+	execAll(t, clerk(t, c, 2), "SELECT bump(51)")
+	for i, waiter := range waiters {
+		execAll(t, holder, "COMMIT")
+		require.NoError(t, <-done[i])
+		holder = waiter
+	}
+	execAll(t, holder, "COMMIT")
+	require.Equal(t, 1234, one[int](t, holder, "SELECT n FROM counters WHERE id = 50"))
+}
+
+func newKeyIsAwaitedOnce(t *testing.T, c *testcluster.Cluster) {
+	open, other := leaveOpen(t, c, 1, "INSERT INTO tags (name) VALUES ('open')"), clerk(t, c, 2)
+	execAll(t, other, "SET statement_timeout = '800ms'", "INSERT INTO tags (name) VALUES ('beside')", "RESET statement_timeout")
+	before := turnMetric(t, c, turnWaits)
+	execAll(t, other, "INSERT INTO tags (name) VALUES ('after')")
+	require.Equal(t, before, turnMetric(t, c, turnWaits))
+	execAll(t, open, becomeLong)
+	err := execIn(t.Context(), other, true, "INSERT INTO tags (name) VALUES ('open')")
+	require.Equal(t, "40001", sqlState(err))
+	require.Contains(t, detailOf(err), "only briefly for a new key")
+	execAll(t, open, "COMMIT")
+}
+
+func lockWithoutAKeyIsNotSilent(t *testing.T, c *testcluster.Cluster) {
+	reader := clerk(t, c, 2)
+	execAll(t, reader, fmt.Sprintf("CREATE TABLE many AS SELECT generate_series(1, %d) AS id, 0 AS n", mtm.MaxLockedRows+1))
+	bulk := leaveOpen(t, c, 1, "UPDATE many SET n = 1")
+	execAll(t, reader, "BEGIN", "SELECT FROM counters WHERE id = 52 FOR UPDATE", "COMMIT")
+	execAll(t, reader, "BEGIN", "SELECT FROM many WHERE id = 1 FOR UPDATE")
+	require.Equal(t, "40001", stateOf(t, reader, "COMMIT"))
+	execAll(t, bulk, "ROLLBACK")
+	execAll(t, reader, "BEGIN", "SELECT FROM many WHERE id = 1 FOR UPDATE", "COMMIT")
 }
 
 func waitForTheTurnEnds(t *testing.T, c *testcluster.Cluster) {
-	viewer, waiter, holder := c.Node(3).Connect(), connectAs(t, c.Node(3), "patient", nil, nil), holdTurn(t, c, 1, "SELECT bump(11)")
-	done := inBackground(t, waiter, "SELECT bump(12)")
+	viewer, waiter := c.Node(3).Connect(), connectAs(t, c.Node(3), "patient", nil, nil)
+	holder := leaveOpen(t, c, 1, "INSERT INTO tags (name) VALUES ('held')")
+	done := inBackground(t, waiter, "INSERT INTO tags (name) VALUES ('cancelled')")
 	awaitRows(t, c, viewer, fmt.Sprint("SELECT pg_cancel_backend(pid)::text FROM pg_stat_activity WHERE wait_event = 'advisory' AND pid = ", waiter.PgConn().PID()), "true")
 	require.Equal(t, "57014", sqlState(<-done))
-	execAll(t, waiter, "SET statement_timeout = 200")
-	require.Equal(t, "57014", sqlState(<-inBackground(t, waiter, "SELECT bump(12)")))
 	execAll(t, holder, "COMMIT")
-	require.Zero(t, one[int](t, holder, "SELECT n FROM counters WHERE id = 12"))
+	require.Zero(t, one[int](t, holder, "SELECT count(*) FROM tags WHERE name = 'cancelled'"))
 }
 
 func slowTurnIsNamed(t *testing.T, c *testcluster.Cluster) {
-	waiter, holder := connectAs(t, c.Node(3), "patient", nil, nil), holdTurn(t, c, 2, "SELECT bump(41)")
-	done := inBackground(t, waiter, "SELECT bump(42)")
-	awaitTurnWaiter(t, c, c.Node(1).Connect(), waiter, holder)
+	waiter, holder := connectAs(t, c.Node(3), "patient", nil, nil), leaveOpen(t, c, 2, "INSERT INTO tags (name) VALUES ('first')")
+	done := inBackground(t, waiter, "INSERT INTO tags (name) VALUES ('second')")
+	awaitWriter(t, c, c.Node(1).Connect(), waiter, holder, forMark)
 	execAll(t, clerk(t, c, 2), "INSERT INTO log (what) VALUES ('meanwhile')")
 	await(t, c, "the warning", func() error {
 		if out, _ := mtmctl(t, "check", "--dev", c.Dev().Dir()); !regexp.MustCompile(`node 3: a write has waited \d+ s for the turn, while node 2 wrote`).MatchString(out) {
@@ -221,11 +282,9 @@ func serializableRetryTakesTheTurnFirst(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, winner, begin, write+"17", "COMMIT")
 	require.Equal(t, "40001", sqlState(execIn(t.Context(), loser, false, write+"18; COMMIT")))
 	execAll(t, loser, "ROLLBACK")
-	execAll(t, winner, begin, write+"17")
-	begun := inBackground(t, loser, begin)
-	awaitTurnWaiter(t, c, c.Node(1).Connect(), loser, winner)
-	execAll(t, winner, "COMMIT")
-	require.NoError(t, <-begun)
+	execAll(t, winner, begin, write+"17", "COMMIT")
+	execAll(t, loser, begin)
+	awaitRows(t, c, winner, "SELECT pid::text FROM mtm.locks WHERE locktype = 'turn' AND granted", fmt.Sprint(loser.PgConn().PID()))
 	execAll(t, loser, write+"17", "COMMIT")
 }
 
@@ -310,11 +369,11 @@ func proceduresTakeTurns(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, 30, one[int](t, clerk(t, c, 1), "SELECT n FROM counters WHERE id = 20"))
 }
 
-// holderOfTheTurnFreezes loses the holder, which is the lock master too.
+// holderOfTheTurnFreezes loses the holder of a row, which is the lock master too.
 func holderOfTheTurnFreezes(t *testing.T, c *testcluster.Cluster) {
-	holder, waiter := holdTurn(t, c, 1, "SELECT bump(21)"), connectAs(t, c.Node(2), "patient", nil, nil)
+	holder, waiter := leaveOpen(t, c, 1, "SELECT bump(21)"), connectAs(t, c.Node(2), "patient", nil, nil)
 	done := inBackground(t, waiter, "SELECT bump(21)")
-	awaitTurnWaiter(t, c, c.Node(3).Connect(), waiter, holder)
+	awaitWriter(t, c, c.Node(3).Connect(), waiter, holder, forRow)
 	before := turnMetric(t, c, `mtm_turns_total{result="overdue"}`)
 	c.Node(1).Freeze()
 	require.NoError(t, <-done)

@@ -76,6 +76,7 @@ func (c *client) begin() {
 	if w.slotEvery() != 0 && w.mode != modeSteady && w.chance(0.2) {
 		c.x.finished = func() { c.audit(c.commit) }
 	}
+	c.x.finished = w.turns.linger(c, c.x.finished)
 	c.x.ended = c.ended
 	c.x.next(0)
 }

@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"mtm/coordinator"
-	"mtm/coordinator/turns"
 	"mtm/internal/mtm"
 )
 
@@ -60,9 +59,10 @@ func (n *node) act(a coordinator.Action) {
 			n.w.locks.answered(a.Answer)
 		}
 	case coordinator.LocksLost:
-		if n.w.locks.lost(n, a.PIDs); slices.Contains(a.PIDs, turns.Owner) {
-			n.w.turns.lost(n)
-		}
+		n.w.locks.lost(n, a.PIDs)
+		n.w.turns.lost(n, a.PIDs)
+	case coordinator.Marked:
+		n.w.turns.marked(n, a.Marks)
 	case coordinator.Outdated:
 		n.w.fail("n%d takes itself for an older copy", n.id)
 	case coordinator.Gone:

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"mtm/coordinator"
 	"mtm/coordinator/locks"
@@ -11,11 +12,15 @@ import (
 
 // Faults of turns.
 const (
-	plantTurnEarly  = "turn-handed-over-early" // a node gives the turn up while its transactions use it
-	plantTurnUnseen = "turn-forgets-commits"   // … or before its commits are visible on the others
+	plantTurnEarly   = "turn-handed-over-early"   // a node gives the turn up while its transactions use it
+	plantTurnUnseen  = "turn-forgets-commits"     // … or before its commits are visible on the others
+	plantTurnKeyless = "turn-lapses-without-keys" // … or before a transaction that stays open has its keys
 )
 
-var turnPlants = []string{plantTurnEarly, plantTurnUnseen}
+var turnPlants = []string{plantTurnEarly, plantTurnUnseen, plantTurnKeyless}
+
+// firstTurnPID is above the processes of lockWorkload, which releases all locks of one at once.
+const firstTurnPID = 1000
 
 // firstTurnTicket is above the tickets of lockWorkload.
 const firstTurnTicket mtm.LockTicket = 1 << 32
@@ -52,6 +57,8 @@ type turnUse struct {
 	calm     bool           // the cluster was whole when it asked
 	standing turns.Standing // when it ended
 	gid      mtm.GID
+	waits    bool // for an answer of the turn or the lock manager
+	turnRow
 }
 
 func (u *turnUse) String() string { return fmt.Sprintf("client %d on n%d", u.c.id, u.on.n.id) }
@@ -65,7 +72,9 @@ func (l *turnWorkload) now() turns.Time { return turns.Time(l.w.now + 1) }
 
 func (l *turnWorkload) of(n *node) *turnNode {
 	if l.nodes[n] == nil {
-		l.nodes[n] = &turnNode{n: n, Machine: turns.New(turns.Plant{HandsOverEarly: l.w.plant == plantTurnEarly, ForgetsCommits: l.w.plant == plantTurnUnseen})}
+		l.nodes[n] = &turnNode{n: n, Machine: turns.New(n.id, turns.Plant{
+			HandsOverEarly: l.w.plant == plantTurnEarly, ForgetsCommits: l.w.plant == plantTurnUnseen, LapsesWithoutKeys: l.w.plant == plantTurnKeyless,
+		})}
 		l.nodes[n].SetAvailable(l.now(), true)
 	}
 	return l.nodes[n]
@@ -86,16 +95,26 @@ func (l *turnWorkload) begin(c *client, n *node) bool {
 		if !l.on || w.chance(0.1) {
 			return true
 		}
-		u = &turnUse{c: c, on: l.of(n), Request: turns.Request{PID: uint32(c.id + 1), Strict: !l.apart && w.chance(0.05), Brief: w.chance(0.02)}}
+		u = &turnUse{c: c, on: l.of(n), turnRow: l.pickRow(), Request: turns.Request{PID: firstTurnPID + uint32(c.id), Strict: !l.apart && w.chance(0.05)}}
 		l.uses[c] = u
 	}
 	u.asked, u.calm = w.now, l.whole()
-	standing := u.on.Enter(l.now(), u.Request)
-	if l.carry(u.on); standing == turns.Waiting {
+	v := u.on.Enter(l.now(), u.Request, u)
+	needsKey := v.Standing != turns.Waiting && v.Marked != 0 && !u.keyed
+	if needsKey {
+		l.count[turns.None]++
+		l.awaitKey(u)
+	}
+	waits := needsKey || v.Standing == turns.Waiting
+	u.waits = waits
+	if l.carry(u.on); waits {
 		return false
 	}
-	if l.count[standing]++; standing == turns.Alone || standing == turns.Shared {
-		l.rely(u, standing)
+	if l.count[v.Standing]++; v.Standing.Writes() {
+		l.rely(u, v.Standing)
+	}
+	if v.Standing == turns.Alone && !v.Blind {
+		l.relyOnRow(u)
 	}
 	return true
 }
@@ -133,6 +152,9 @@ func (l *turnWorkload) permitted(c *client) {
 	if !l.on {
 		return
 	}
+	if u := l.uses[c]; u != nil {
+		u.on.Commits(l.now(), u.PID)
+	}
 	count, rows := 1, []uint64{}
 	for _, image := range c.x.images {
 		rows = append(rows, uint64(image.key))
@@ -155,12 +177,11 @@ func (l *turnWorkload) end(c *client, acknowledged bool) {
 		return
 	}
 	delete(l.uses, c)
-	if u.standing = u.on.Standing(u.PID); u.standing == turns.Lapsed || u.standing == turns.Aside {
-		l.count[turns.Lapsed]++
-	}
+	u.standing = u.on.Standing(u.PID)
 	if acknowledged {
 		u.gid, l.ended = c.gid, append(l.ended, u)
 	}
+	l.releaseKey(u)
 	u.on.Leave(l.now(), u.PID, u.gid)
 	l.carry(u.on)
 }
@@ -168,7 +189,7 @@ func (l *turnWorkload) end(c *client, acknowledged bool) {
 // blocked tells that c begins or ends a wait for a cluster-wide lock.
 func (l *turnWorkload) blocked(c *client, waits bool) {
 	if u := l.uses[c]; u != nil {
-		u.on.SetBlocked(l.now(), u.PID, waits)
+		u.on.SetPaused(l.now(), u.PID, waits)
 	}
 }
 
@@ -176,7 +197,7 @@ func (l *turnWorkload) blocked(c *client, waits bool) {
 func (l *turnWorkload) carry(on *turnNode) {
 	on.n.holds(on.Check())
 	r, n, key := on.Ready(), on.n, turns.Key(mtm.HomeDatabase)
-	if r.Withdraw {
+	if l.changeMarks(n, r.Marks); r.Withdraw {
 		n.push(coordinator.WithdrawLock{Ticket: on.ticket})
 	}
 	if r.Release != 0 {
@@ -192,6 +213,11 @@ func (l *turnWorkload) carry(on *turnNode) {
 	}
 	for _, a := range r.Answers {
 		l.wake(on, a)
+	}
+	for _, c := range l.w.clients {
+		if u := l.uses[c]; u != nil && u.on == on && slices.Contains(r.Lapse, u.PID) {
+			l.lapse(u)
+		}
 	}
 	if due := on.Due(l.now()); due != 0 && (on.due == 0 || due < on.due) {
 		on.due = due
@@ -217,6 +243,7 @@ func (l *turnWorkload) wake(on *turnNode, a turns.Answer) {
 		case a.Standing == turns.Overdue && waited >= turns.WaitLimit && l.moved < u.asked && u.calm && l.whole() && !l.anyStrict():
 			l.w.fail("%v has waited for a turn that did not move, although all nodes serve", u)
 		}
+		u.waits = false
 		l.w.after(1, c.begin)
 	}
 }
@@ -234,6 +261,7 @@ func (l *turnWorkload) answered(n *node, a locks.Answer) {
 	on := l.of(n)
 	switch {
 	case a.Ticket != on.ticket:
+		l.keyAnswered(a)
 	case a.Err != nil:
 		on.Refused(l.now())
 	case a.Granted:
@@ -245,17 +273,24 @@ func (l *turnWorkload) answered(n *node, a locks.Answer) {
 	l.carry(on)
 }
 
-func (l *turnWorkload) lost(n *node) {
-	on := l.of(n)
-	on.Lost(l.now())
-	l.carry(on)
+func (l *turnWorkload) lost(n *node, pids []uint32) {
+	for _, u := range l.uses {
+		if u.on.n == n && (slices.Contains(pids, u.PID) || slices.Contains(pids, turns.Owner)) {
+			u.keyed, u.sure = false, false
+		}
+	}
+	if slices.Contains(pids, turns.Owner) {
+		on := l.of(n)
+		on.Lost(l.now())
+		l.carry(on)
+	}
 }
 
 // crashed forgets n's machine. Its clients that were waiting go elsewhere.
 func (l *turnWorkload) crashed(n *node) {
 	for _, c := range l.w.clients {
 		if u := l.uses[c]; u != nil && u.on.n == n {
-			if delete(l.uses, c); u.on.Standing(u.PID) == turns.Waiting {
+			if delete(l.uses, c); u.waits {
 				l.w.after(l.w.between(1*ms, 50*ms), c.begin)
 			}
 		}

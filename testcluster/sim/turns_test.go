@@ -21,7 +21,7 @@ func TestRunsExerciseTurns(t *testing.T) {
 	}
 	t.Log(count)
 	require.Greater(t, count[turns.Alone], 1000)
-	for _, standing := range []turns.Standing{turns.Shared, turns.Lapsed, turns.Overdue} {
+	for _, standing := range []turns.Standing{turns.Shared, turns.Lapsed, turns.Overdue, turns.None} { // None counts the waits for a key
 		require.Greater(t, count[standing], 5, standing)
 	}
 }

@@ -17,9 +17,15 @@ const turnType = "turn"
 
 var turnModes = map[turns.Standing]string{turns.Alone: mtm.LockExclusive.String(), turns.Shared: mtm.LockShare.String()}
 
+// markMode is the mode of a transaction that has marks, or waits for them to go.
+var markMode = mtm.LockRowExclusive.String()
+
 func turnRows(uses []engine.TurnUse) (rows []*mtmpb.LockRow) {
 	for _, u := range uses {
 		row := &mtmpb.LockRow{Source: mtmpb.LockSource_LOCK_SOURCE_RETRY, Pid: u.PID, Locktype: turnType, Mode: turnModes[u.Standing]}
+		if u.Marks {
+			row.Mode = markMode
+		}
 		if row.Granted = u.Standing != turns.Waiting; !row.Granted {
 			row.Since, row.Waited = u.Since.UnixMicro(), time.Since(u.Since).Microseconds()
 		}
@@ -28,17 +34,22 @@ func turnRows(uses []engine.TurnUse) (rows []*mtmpb.LockRow) {
 	return rows
 }
 
-// joinTurns lets the sessions that have a database's turn block those that wait for it.
+// joinTurns lets the sessions that have a database's turn, or marks in it, block those that wait for the same.
 func joinTurns(rows []schema.Lock) {
-	nodes, pids := map[string][]mtm.NodeID{}, map[string][]uint32{}
+	type awaited struct {
+		database string
+		marks    bool
+	}
+	nodes, pids := map[awaited][]mtm.NodeID{}, map[awaited][]uint32{}
 	for _, r := range rows {
-		if r.Type == turnType && r.Granted && len(pids[r.Database]) < locks.MaxBlockers {
-			nodes[r.Database], pids[r.Database] = append(nodes[r.Database], r.Node), append(pids[r.Database], r.PID)
+		if of := (awaited{r.Database, r.Mode == markMode}); r.Type == turnType && r.Granted && len(pids[of]) < locks.MaxBlockers {
+			nodes[of], pids[of] = append(nodes[of], r.Node), append(pids[of], r.PID)
 		}
 	}
 	for i := range rows {
 		if r := &rows[i]; r.Type == turnType && !r.Granted {
-			r.BlockingNodes, r.BlockingPIDs = nodes[r.Database], pids[r.Database]
+			of := awaited{r.Database, r.Mode == markMode}
+			r.BlockingNodes, r.BlockingPIDs = nodes[of], pids[of]
 		}
 	}
 }

@@ -47,30 +47,38 @@ func (n *Namer) Run(ctx context.Context) {
 
 // Name translates row locks from the TIDs that the WAL has to hashes of the rows' primary or unique keys, which are valid on all nodes. It keeps
 // their order, and omits a lock that is no stronger than an earlier one on the same row. It also omits row versions that only the locking transaction
-// sees, unreplicated tables, and the exclusively locked tables in exclusive. whole is false if a table could not be read.
-func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uint32) (rows []mtm.TakenRow, whole bool, err error) {
+// sees, unreplicated tables, and the exclusively locked tables in exclusive. The result also names the tables of files. It is not whole if a table
+// could not be read.
+func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, files []wal.FileChanges, exclusive []uint32) (mtm.TakenRows, error) {
 	places := map[wal.File][]wal.TID{}
+	for _, f := range files {
+		places[f.File] = nil
+	}
 	for _, l := range locks {
 		places[l.File] = append(places[l.File], l.TID)
 	}
-	answers := make(map[wal.File]answer, len(places))
-	whole = true
+	answers, taken := make(map[wal.File]answer, len(places)), mtm.TakenRows{Whole: true}
 	for file, list := range places {
 		a, err := n.ask(ctx, question{file: file, places: list, exclusive: exclusive})
 		if err != nil {
-			return nil, false, err
+			return mtm.TakenRows{}, err
 		}
-		answers[file], whole = a, whole && a.err == nil
+		answers[file], taken.Whole = a, taken.Whole && a.err == nil
+	}
+	for _, f := range files {
+		if a := answers[f.File]; a.relation != 0 || a.err != nil { // then its name is EveryTable
+			taken.Tables = append(taken.Tables, mtm.TakenTable{Name: a.table.Name, Changes: f.Changes})
+		}
 	}
 	strongest := map[mtm.LockKey]mtm.LockMode{}
 	for _, l := range locks {
 		a, place := answers[l.File], l.TID.String()
 		row := mtm.LockedRow{Key: mtm.LockKey{Table: a.table, Row: a.ids[place]}, Mode: l.Strength.Mode().Mode(), Relation: a.relation, Place: place}
 		if row.Key.Row != 0 && row.Mode > strongest[row.Key] {
-			strongest[row.Key], rows = row.Mode, append(rows, mtm.TakenRow{LockedRow: row, XID: l.XID, Earlier: l.Earlier})
+			strongest[row.Key], taken.Rows = row.Mode, append(taken.Rows, mtm.TakenRow{LockedRow: row, XID: l.XID, Earlier: l.Earlier})
 		}
 	}
-	return rows, whole, nil
+	return taken, nil
 }
 
 func (n *Namer) ask(ctx context.Context, q question) (answer, error) {

@@ -124,7 +124,7 @@ func (l *lockTable) locked(t *Transaction, r *record, c *cursor) {
 	}
 	l.add(r.pages[0], mark{owner: t, xid: r.xid, offset: offset, strength: strength})
 	t.locks.tallies.count(r.pages[0].file, r.xid, 1)
-	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start, multi: bits&xmaxIsMulti != 0})
+	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start, multi: bits&xmaxIsMulti != 0}, 0)
 }
 
 func (l *lockTable) add(p page, m mark) {
@@ -153,7 +153,9 @@ func (l *lockTable) inserted(t *Transaction, r *record, c *cursor) {
 func (l *lockTable) deleted(t *Transaction, r *record, c *cursor) {
 	c.u32() // skip the deleted row's xmax in the WAL record
 	t.locks.tallies.rekey(r.pages[0].file)
-	l.changed(r.pages[0], mark{owner: t, xid: r.xid, offset: c.u16(), kind: markDeleted})
+	offset := c.u16()
+	t.taken.change(r, r.pages[0], offset, Update, mtm.Deleted)
+	l.changed(r.pages[0], mark{owner: t, xid: r.xid, offset: offset, kind: markDeleted})
 }
 
 // updated handles the record of an update by transaction t. The record's first page has the new row version, and its last page the old one.
@@ -161,8 +163,10 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	from, to := r.pages[len(r.pages)-1], r.pages[0]
 	c.u32() // the old xmax
 	oldOffset := c.u16()
+	strength := NoKeyUpdate
 	if c.u8()&xmaxKeysUpdated != 0 {
 		t.locks.tallies.rekey(from.file)
+		strength = Update
 	}
 	c.take(5) // flags, and the new xmax
 	newOffset := c.u16()
@@ -174,6 +178,7 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 	if from != to {
 		l.dropLockOfUpdate(from, mark{owner: t, xid: r.xid, offset: oldOffset})
 	}
+	t.taken.change(r, from, oldOffset, strength, t.keyChange(r, from.file, strength))
 	for _, m := range l.marks[from] {
 		if m.offset == oldOffset && m.owner != t && m.kind == markLocked && m.strength == KeyShare { // only KeyShare permits an update
 			m.offset = newOffset
@@ -181,6 +186,18 @@ func (l *lockTable) updated(t *Transaction, r *record, c *cursor) {
 		}
 	}
 	l.changed(from, mark{owner: t, xid: r.xid, offset: oldOffset, kind: markUpdated})
+}
+
+// keyChange says what the update r, which locks its row with strength, does to a unique key. An update also keeps the strength of the
+// transaction's own FOR UPDATE.
+func (t *Transaction) keyChange(r *record, file File, strength Strength) mtm.Changes {
+	switch {
+	case strength != Update || r.info&opMask == heapHotUpdate:
+		return 0
+	case t.locks.tallies.any(file):
+		return mtm.Deleted
+	}
+	return mtm.Rekeyed
 }
 
 // dropLockOfUpdate removes the row lock that an update takes while it looks for another page for the new version. That lock need not be

@@ -34,6 +34,18 @@ func (t tallies) rekey(file File) {
 	}
 }
 
+// any reports whether the transaction may have locked a row of file, other than by changing it.
+func (t tallies) any(file File) bool {
+	if of := t[file]; of != nil {
+		for _, locks := range of.locks {
+			if locks > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Tallies returns a Tally for each file in which the transaction has row locks.
 func (t *Transaction) Tallies() map[File]Tally {
 	all := make(map[File]Tally, len(t.locks.tallies))

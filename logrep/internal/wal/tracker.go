@@ -22,6 +22,7 @@ const (
 	heapHotUpdate = 0x40
 	heapLock      = 0x60
 
+	heap2MultiInsert = 0x50
 	heap2LockUpdated = 0x60
 	heap2NewCID      = 0x70
 
@@ -282,6 +283,7 @@ func (k *tracker) heap(r *record, c *cursor) {
 	switch t := k.owner(r); r.info & opMask {
 	case heapInsert:
 		k.rows.inserted(t, r, c)
+		t.taken.note(r.pages[0].file, mtm.Inserted)
 		k.marked(t, r)
 	case heapDelete:
 		k.rows.deleted(t, r, c)
@@ -296,6 +298,8 @@ func (k *tracker) heap2(r *record, c *cursor) {
 	switch op := r.info & opMask; {
 	case op == heap2LockUpdated && k.inDatabase(r):
 		k.rows.locked(k.owner(r), r, c)
+	case op == heap2MultiInsert && k.inDatabase(r):
+		k.owner(r).taken.note(r.pages[0].file, mtm.Inserted)
 	case op == heap2NewCID && r.xid != 0:
 		k.newCID(r, c)
 	}

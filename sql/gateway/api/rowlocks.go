@@ -10,9 +10,10 @@ import (
 // Rows finds the rows that a transaction has locked in PostgreSQL, and takes cluster-wide locks on them. pid is the PostgreSQL process of the
 // session. Errors are *mtm.Error.
 type Rows interface {
-	// Locked returns the rows of replicated tables that an open transaction has locked, in the order of locking. If whole is false, some are
-	// missing.
-	Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error)
+	// Locked returns the rows of replicated tables that an open transaction has locked or changed.
+	Locked(ctx context.Context, span mtm.LockSpan) (mtm.TakenRows, error)
+	// At returns the row at place, unless its key cannot be read.
+	At(ctx context.Context, place mtm.RowPlace) (row mtm.LockedRow, found bool)
 	// Search finds where the given rows, which other nodes have locked, are stored on this node, so that SKIP LOCKED can be made to skip them. To
 	// bound the cost, it reads only so many table pages around the row near. It locks nothing, and labels each result with the lock mode of near.
 	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
@@ -21,6 +22,8 @@ type Rows interface {
 	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
 	// Await waits until the session has the cluster-wide lock on row. If ctx ends first, no lock is taken.
 	Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error
+	// Queue is Await for a session that waits in PostgreSQL instead, and does not block. withdraw ends the request, unless Release has released it.
+	Queue(pid int32, row mtm.LockedRow) (withdraw func())
 	// Release releases cluster-wide row locks, without blocking. after is the session's last transaction that may have committed, or zero. Nobody
 	// gets the locks until all nodes have committed or rolled back that transaction, so that the next holder sees its changes.
 	Release(pid int32, rows []mtm.LockedRow, after mtm.GID)
@@ -29,17 +32,11 @@ type Rows interface {
 	Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error)
 }
 
-// SoleLocker knows whether only this node runs statements such as SELECT FOR UPDATE, which can then put off their cluster-wide row locks. It also
-// knows which rows the other nodes have locked.
-type SoleLocker interface {
-	// Use notes, until done is called, that a transaction has or may take row locks. The node gives up its claim while none does.
-	Use(hurried bool) (done func())
-	// Alone reports, without waiting, whether only this node runs statements such as SELECT FOR UPDATE, so that cluster-wide row locks can be put
-	// off. If so, it calls note while that cannot change, for the caller to record what it puts off. Feature.Claim takes those locks before another
-	// node may run such a statement.
-	Alone(note func()) bool
-	// Join tells the other nodes that this node runs statements such as SELECT FOR UPDATE. A node that was the only one to run them has put off its
-	// cluster-wide row locks; Join waits until that node has taken them.
+// RowPeers is the other nodes, as far as the lock manager does not speak for them.
+type RowPeers interface {
+	// Upgraded reports, without waiting, whether no node runs the previous release, which takes no keys when it gives up the turn.
+	Upgraded() bool
+	// Join precedes a request for keys. It waits until the nodes of the previous release have taken theirs.
 	Join(ctx context.Context) *mtm.Error
 	// HeldElsewhere returns the rows of like's table that other nodes have locked in a mode that conflicts with like's. It omits nodes that do
 	// not answer.

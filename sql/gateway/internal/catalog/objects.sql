@@ -40,7 +40,6 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
             OR class = 'pg_policy'::regclass AND strpos(tree, '{SUBLINK') > 0) -- each part depends on its own table, but only these may read it
     UNION SELECT owner, e.* FROM part p, LATERAL (VALUES (kind, owner, 'f', 5::oid), ('l', 0, 'u', owner)) e (kind, id, used_kind, used)
         WHERE strpos(tree, '{ROWMARKCLAUSE') > 0 AND (e.kind <> 'l' OR class = 'pg_rewrite'::regclass)
-    UNION SELECT owner, kind, owner, 'f', 7::oid FROM part WHERE strpos(tree, ':waitPolicy 0') > 0
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
     UNION SELECT oid, 'V', 0, 'u', oid FROM pg_class c WHERE oid = ANY ($1) AND relreplident = 'f'
         AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v' OFFSET 0)

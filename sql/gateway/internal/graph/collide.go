@@ -15,10 +15,12 @@ type Risk uint8
 
 // The findings.
 const (
-	Collides    Risk = 1 << iota // it may change, or wait to lock, a replicated row or a large object, or insert a key that is not fresh
+	Collides    Risk = 1 << iota // it may change or lock a replicated row or a large object, or insert a key that is not fresh
 	Uncataloged                  // it writes a relation that the graph lacks, such as a temporary table
 	Modifies                     // it writes some relation
 	Unreadable                   // it runs code that is statement.Obscure
+	Inserts                      // it may insert a key that is not fresh
+	Locks                        // it collides by a locking clause
 )
 
 // Table says how the rows of one table can collide. Columns have their names in the catalog.
@@ -50,13 +52,16 @@ func (g *Graph) OwnRisk(code *statement.Code, keysOf func(table string) FreshKey
 	for _, table := range code.Changed {
 		risk |= g.riskOfTarget(table)
 	}
+	if len(code.Changed) > 0 && Mentions(code, "merge") { // its inserts are not read
+		risk |= Inserts
+	}
 	for _, insert := range code.Inserts {
-		if risk |= g.riskOfTarget(insert.Table); risk&Collides == 0 && !keysOf(insert.Table).admit(insert.Columns) {
-			risk |= Collides
+		if risk |= g.riskOfTarget(insert.Table); risk&Inserts == 0 && !keysOf(insert.Table).admit(insert.Columns) {
+			risk |= Collides | Inserts
 		}
 	}
-	if code.Has(statement.WaitsForRows) {
-		risk |= Collides
+	if code.Has(statement.HasClause) || code.Effects&statement.LocksRows != 0 {
+		risk |= Collides | Locks
 	}
 	return risk
 }

@@ -170,8 +170,6 @@ var (
 	lockingClause = Node{Kind: Call, OID: 5}
 	// namedValue represents currval() or lastval() in a text, where the lexer reads which value each call may return.
 	namedValue = Node{Kind: Call, OID: 6}
-	// waitingClause accompanies a lockingClause that has neither NOWAIT nor SKIP LOCKED.
-	waitingClause = Node{Kind: Call, OID: 7}
 )
 
 // Given returns the pseudo-objects by which the gateway predicts side effects that no function body shows: nextval() on a known sequence,
@@ -183,7 +181,6 @@ func Given() map[uint32]*Object {
 		namedValue.OID:    {Code: &statement.Code{}, Refused: true},
 		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}, Session: UsesForeign},
 		lockingClause.OID: {Code: &statement.Code{Effects: statement.LocksRows}},
-		waitingClause.OID: {Code: &statement.Code{}, Risk: Collides},
 		anySetting.OID:    {Code: &statement.Code{Effects: statement.Sets, Commands: statement.Unlisted, Settings: []string{statement.AnyName}}},
 		settingsView: {Edges: []Edge{
 			{Node{Kind: Use, Name: "pg_settings"}, Node{Kind: Use, OID: settingsView}}, {Node{Kind: Write, OID: settingsView}, anySetting},

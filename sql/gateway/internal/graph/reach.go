@@ -186,6 +186,9 @@ func (w *walker) follow(n Node, by way) {
 			}
 			l.to.Kind = n.Kind
 		}
+		if n.OID != 0 && l.to.Kind == Fill { // a view or a rule writes, with columns that are not known
+			w.found.Risk |= Inserts
+		}
 		w.visit(l.to, by)
 	}
 }

@@ -20,6 +20,7 @@ type Wait struct {
 	// Waited is the time already spent waiting for this lock, and counts against lock_timeout. Passed is the time since the statement began, and
 	// counts against statement_timeout.
 	Waited, Passed time.Duration
+	Untimed        bool // neither timeout applies
 }
 
 // blockAfter is how long a session may wait in the gateway, such as for a cluster-wide lock, before its backend is made to wait too, on an advisory
@@ -47,21 +48,31 @@ func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	if lock > 0 {
+	if lock > 0 && !w.Untimed {
 		defer time.AfterFunc(lock*time.Millisecond-w.Waited, func() { end(plan.Timeout("lock", w.Detail)) }).Stop()
 	}
-	if statement > 0 {
+	if statement > 0 && !w.Untimed {
 		defer time.AfterFunc(statement*time.Millisecond-w.Passed, func() { end(plan.Timeout("statement", w.Detail)) }).Stop()
 	}
 	lasts, over := context.WithCancel(ctx)
 	defer over()
+	check := func() *mtm.Error { return c.Block(lasts) }
+	if w.Untimed && lock+statement > 0 { // PostgreSQL would apply them to a backend that waits
+		check = func() *mtm.Error {
+			if idle == 0 {
+				return nil
+			}
+			_, e := c.Ask(timeouts) // that resets the timer of idle sessions
+			return plan.Bare(e)
+		}
+	}
 	return c.Await(ctx, plan.Wait{
 		Run: func(ctx context.Context) *mtm.Error {
 			defer over()
 			return w.Run(ctx)
 		},
 		Every: min(blockAfter, cmp.Or(idle*time.Millisecond/2, blockAfter)),
-		Check: func() *mtm.Error { return c.Block(lasts) },
+		Check: check,
 	})
 }
 

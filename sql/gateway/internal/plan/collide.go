@@ -13,7 +13,7 @@ func (s *State) MayCollide(st Statement) bool {
 		return false
 	case st.Statement == LargeCall.Statement:
 		return st.changesLarge
-	case st.Kind == statement.Unknown:
+	case st.Kind == statement.Unknown, st.hasClause():
 		return true
 	case !st.usesRows():
 		return false
@@ -61,8 +61,8 @@ func (st Statement) usesRows() bool {
 // riskOf returns the findings about st and all that it reaches in the cached catalog.
 func (s *State) riskOf(st Statement) graph.Risk {
 	known, code := s.Node.Catalog, st.Body
-	if st.Kind == statement.Read { // these names follow a plain EXPLAIN, or a column that is called update
-		code.Written, code.Changed = nil, nil
+	if st.Kind == statement.Read { // these follow a plain EXPLAIN, or a column that is called update; a cursor's clause is a flag too
+		code.Written, code.Changed, code.Effects = nil, nil, code.Effects&^statement.LocksRows
 	}
 	risk := known.Risk(&code)
 	for _, oid := range st.Types {

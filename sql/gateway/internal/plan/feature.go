@@ -48,6 +48,8 @@ const (
 	BeforeLocalCommit
 	// BeforeClusterCommit is when a transaction is about to commit on all nodes, and has no permit yet. An error of the Job rolls it back.
 	BeforeClusterCommit
+	// OutsideTurn is when a request that may collide has ended without its node's turn, and its transaction stays open.
+	OutsideTurn
 )
 
 // Passive is a Feature that adds nothing. A feature embeds it for the methods that it does not need.

@@ -3,6 +3,7 @@ package plan
 import (
 	"strings"
 
+	"mtm/coordinator/turns"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
@@ -31,6 +32,8 @@ type State struct {
 	// Undone is true if the last statement failed or was a rollback, so that the SETs of a transaction that ends now count as reverted.
 	Undone bool
 	Block  Block
+	// Turn says under which conditions the coming statements run. It is zero until the session has asked for the turn for them.
+	Turn turns.Verdict
 
 	// Temporary is true if the session has done something that makes PREPARE TRANSACTION fail, usually creating a temporary object. Each commit then
 	// checks whether it used one, and if so commits unprepared. Temporary and all fields below it persist across transactions.

@@ -91,6 +91,7 @@ type history struct {
 
 func (s *Session) distribute(d *distribution) {
 	d.s = s
+	s.turn.commitUnderTurn()
 	// Nothing is sent to PostgreSQL while a cancel request is in flight. Wait for those before the commit coordinator admits this commit, because
 	// from then on any delay also holds up changes of cluster membership.
 	s.await(forCancels, d.request)

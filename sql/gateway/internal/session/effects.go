@@ -131,7 +131,7 @@ type (
 		Since time.Time // when the wait for the cluster's decision began, for the average duration of commits
 	}
 
-	// AwaitTurn waits for the node's turn at writing. Result.OK is true if Answered was closed.
+	// AwaitTurn waits until Answered is closed, for the node's turn at writing or for marks to go.
 	AwaitTurn struct {
 		Answered <-chan struct{}
 		MayAsk   bool // the gateway may run SQL in the session meanwhile
@@ -317,7 +317,7 @@ func (s *Session) Waiting() string {
 	switch r := &s.request; {
 	case !s.calls.interruptible:
 	case s.trial != nil:
-		return s.trial.text
+		return s.trial.plan.Source
 	case r.script != nil:
 		return r.script.plan.Source
 	case len(r.stmts) > 0:

@@ -31,8 +31,6 @@ func (s *Session) explainLoss(e *mtm.Error) *mtm.Error {
 	why := whyNoWait[standing]
 	if mode, _ := turns.ParseMode(t.Mode); mode == turns.Off {
 		why = lossReason{but: "this one did not, because mtm.turns is off"}
-	} else if t.gaveUp {
-		why = lossReason{but: "lock_timeout ended this one's wait"}
 	}
 	explained := *e
 	explained.Msg = message
@@ -47,18 +45,19 @@ type lossReason struct {
 	remedy string // a sentence of the HINT; may be empty
 }
 
-const (
-	keepShort  = "Short transactions conflict less often."
-	waitLonger = "With mtm.turns = strict, transactions wait longer for each other."
-)
+const waitLonger = "With mtm.turns = strict, transactions wait longer for each other."
 
-var whyNoWait = map[turns.Standing]lossReason{
-	turns.None:        {but: "not for statements like those of this one"},
-	turns.Waiting:     {but: "not for statements like those that this one had run so far"},
-	turns.Alone:       {"not for one that has been open for long, or for DDL", keepShort},
-	turns.Shared:      {"the nodes had stopped waiting, because they had been writing different rows", waitLonger},
-	turns.Aside:       {"the others stopped waiting for this one while it waited for a lock", waitLonger},
-	turns.Lapsed:      {"the others stopped waiting for this one, because it was open for too long", keepShort + " " + waitLonger},
-	turns.Overdue:     {"this one's wait timed out", waitLonger},
-	turns.Unavailable: {but: "not while the cluster's members change"},
-}
+var (
+	keyless = lossReason{"only briefly for a new key, for a statement that is slow or cannot be repeated, and for DDL", waitLonger}
+
+	whyNoWait = map[turns.Standing]lossReason{
+		turns.None:        {but: "not for statements like those of this one"},
+		turns.Waiting:     keyless,
+		turns.Alone:       keyless,
+		turns.Shared:      {"the nodes had stopped waiting, because they had been writing different rows", waitLonger},
+		turns.Lapsing:     keyless,
+		turns.Lapsed:      keyless,
+		turns.Overdue:     {"this one's wait timed out", waitLonger},
+		turns.Unavailable: {but: "not while the cluster's members change"},
+	}
+)

@@ -147,7 +147,7 @@ func (s receiver) route() {
 	case way == plan.Wrapped, s.exposesWrites(way):
 		startWrapped(s.Session)
 	case way == plan.Forward && s.plan.Status == plan.InBlock && s.anyCollides(r.plans):
-		s.takeTurn(atOnce, s.forward)
+		s.takeTurn(r.plans, atOnce, s.forward)
 	case way != plan.Stepwise:
 		direct{s.Session, way}.start()
 	case len(r.plans) == 1 && r.plans[0].Alone && r.plans[0].Action == plan.Replace && r.vetoes == nil && r.messages[len(r.messages)-1].to == 1:
@@ -161,9 +161,12 @@ func (s receiver) route() {
 
 // forward sends a request in the client's block, unless its wait for the turn has failed with e.
 func (s receiver) forward(e *mtm.Error) {
-	if e != nil {
+	switch {
+	case e != nil:
 		s.refuse(e)
-	} else {
+	case s.needsSteps():
+		newScript(s.Session).start()
+	default:
 		direct{s.Session, plan.Forward}.start()
 	}
 }
@@ -223,7 +226,9 @@ func (s receiver) finished() {
 	if s.tellDraws(s.plan.Status == plan.Idle || s.plan.Status == plan.Failed && !s.turn.savepoint, s.finish) {
 		return
 	}
-	s.leaveTurnIfOver()
+	if s.leaveTurnIfOver(); s.restTurn(s.finish) {
+		return
+	}
 	s.out.Hold(reply.None)
 	if s.request.apart {
 		s.request.skipped = s.out.Failed()

@@ -22,7 +22,7 @@ import (
 type trial struct {
 	s    *Session
 	of   plan.Trial
-	text string   // the statement's SQL text
+	plan *plan.Plan
 	runs *message // the Query or Execute that runs the statement
 	bind *message // the Bind that recreates the Execute's portal, or nil if it is not available
 	next func()
@@ -89,7 +89,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 		return
 	}
 	s.pg.Enclose()
-	t := &trial{s: s, of: p.Trial, text: p.Source, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
+	t := &trial{s: s, of: p.Trial, plan: p, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
 	switch {
 	case t.runs.typ == 'E' && t.bind == nil || !p.Repeats():
 		t.undo, t.last = never, true
@@ -292,14 +292,8 @@ func (t *trial) again(pause time.Duration) {
 	s := t.s
 	s.out.Discard()
 	repeat := t.repeat
-	if t.undo == byRestart && s.turn.entered { // the rollback gives up the turn, which the lock's holder may need
-		repeat = func(e *mtm.Error) {
-			if e != nil {
-				t.repeat(e)
-			} else {
-				s.takeTurn(atOnce, t.repeat)
-			}
-		}
+	if s.turn.entered {
+		repeat = t.retakeTurn
 	}
 	undone := func(e *mtm.Error) {
 		if t.phase, s.history.retreated = settled, s.env.Now(); e != nil {
@@ -328,6 +322,23 @@ func (t *trial) restart(next func()) {
 			s.plan.Block, s.result = block, answer
 			next()
 		})
+	})
+}
+
+// retakeTurn precedes a further run. A restart has given up the turn, which the lock's holder may need, and a wait may have.
+func (t *trial) retakeTurn(e *mtm.Error) {
+	s, catch := t.s, t.s.result.catch
+	var plans []plan.Plan
+	if s.collides(t.plan) {
+		plans = []plan.Plan{*t.plan}
+	}
+	if e != nil || plans == nil && t.undo != byRestart {
+		t.repeat(e)
+		return
+	}
+	s.takeTurn(plans, atOnce, func(e *mtm.Error) {
+		s.result.catch = catch
+		t.repeat(e)
 	})
 }
 

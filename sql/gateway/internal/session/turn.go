@@ -2,6 +2,7 @@ package session
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"mtm/coordinator/turns"
@@ -26,9 +27,10 @@ type turn struct {
 	// entered is true from the transaction's request for the turn to its end.
 	entered bool
 	// kept is true if the transaction has ended, but the session has the turn until its draws are told (untold.go).
-	kept bool
-	// gaveUp is true if the transaction's lock_timeout has ended its wait, so that it runs without the turn.
-	gaveUp bool
+	kept    bool
+	commits bool // the transaction has begun its commit on all nodes
+	colliding
+	one [1]plan.Plan // for takeTurn
 	// serializable is true if the session's last transaction that may collide may have had that level.
 	serializable bool
 	savepoint    bool // the transaction has set one, so that it may keep locks after an error
@@ -75,18 +77,24 @@ func (s *Session) anyCollides(plans []plan.Plan) bool {
 
 // takeTurn precedes each statement that is not refused. A transaction that has no BEGIN yet, for a procedure's sake, would get one by the gateway's SQL.
 func (sc *script) takeTurn() {
-	if t, p := &sc.s.turn, &sc.plan; !sc.where.Open() || !sc.s.collides(p) {
+	s, p := sc.s, &sc.plan
+	if t := &s.turn; !sc.where.Open() || !s.collides(p) {
 		if t.entered && (p.Kind == statement.DDL || p.Locks != nil) {
-			t.taker.Block(t.PID)
+			t.taker.Pauses(t.PID)
 		}
 		sc.act()
 		return
 	}
 	confirm := func(next func()) { sc.confirm(true, next) }
-	if sc.s.pg.Bare() {
+	if s.pg.Bare() {
 		confirm = nil
 	}
-	sc.s.takeTurn(confirm, func(e *mtm.Error) {
+	s.turn.one[0] = *p
+	s.takeTurn(s.turn.one[:], confirm, func(e *mtm.Error) {
+		if e == nil && p.Contested() {
+			s.plan.Plan(p, p.Statement, p.Where, p.Alone)
+			e = p.Refusal
+		}
 		if e != nil {
 			sc.refuse(e)
 		} else {
@@ -95,24 +103,34 @@ func (sc *script) takeTurn() {
 	})
 }
 
+// needsSteps follows the turn for a whole request. It plans the request again, since a statement may now have to be checked, and reports whether
+// one is.
+func (s *Session) needsSteps() bool {
+	checked := false
+	for i := range s.request.plans {
+		if p := &s.request.plans[i]; p.Contested() && s.collides(p) {
+			s.plan.Plan(p, p.Statement, p.Where, p.Alone)
+			checked = checked || p.Trial != nil
+		}
+	}
+	return checked
+}
+
 // nextTurn ends the turn of a procedure's transaction, and takes that of its next one.
 func (c *calling) nextTurn(next func(*mtm.Error)) {
 	if c.s.leaveTurn(); c.s.collides(c.plan) {
-		c.s.takeTurn(nil, next)
+		c.s.takeTurn([]plan.Plan{*c.plan}, nil, next)
 	} else {
 		next(nil)
 	}
 }
 
-// takeTurn calls next when the transaction may write, with or without the turn, or with the error that has ended its wait. confirm must precede
-// any SQL of the gateway's. If it is nil, none may run, so that only a cancel request and the turn's own limit end the wait.
-func (s *Session) takeTurn(confirm speech, next func(*mtm.Error)) {
-	switch t := &s.turn; {
-	case t.gaveUp:
-		next(nil)
-	case confirm != nil && !t.entered && s.turnModeUnknown():
+// takeTurn calls next when the statements of plans may run, with or without the turn, or with the error that has ended their wait. confirm must
+// precede any SQL of the gateway's. If it is nil, none may run, so that only a driver's cancel request and the turn's own limit end the wait.
+func (s *Session) takeTurn(plans []plan.Plan, confirm speech, next func(*mtm.Error)) {
+	if s.turn.plans = plans; confirm != nil && !s.turn.entered && s.turnModeUnknown() {
 		confirm(func() { s.readTurnMode(func(e *mtm.Error) { s.enterTurn(e, atOnce, next) }) })
-	default:
+	} else {
 		s.enterTurn(nil, confirm, next)
 	}
 }
@@ -131,7 +149,7 @@ func (s *Session) beforeBlock(p *plan.Plan, next func(*mtm.Error)) {
 		return
 	}
 	c.retries = false
-	s.takeTurn(confirm, next)
+	s.takeTurn(nil, confirm, next)
 }
 
 func (s *Session) readTurnMode(next func(*mtm.Error)) {
@@ -149,40 +167,43 @@ func (s *Session) readTurnMode(next func(*mtm.Error)) {
 func (s *Session) enterTurn(e *mtm.Error, confirm speech, next func(*mtm.Error)) {
 	t := &s.turn
 	mode, invalid := turns.ParseMode(t.Mode)
-	if e = cmp.Or(e, invalid); e != nil || mode == turns.Off {
+	// Only the turn's holder makes the transactions of other nodes take their keys, so a locking clause needs it in any mode.
+	if e = cmp.Or(e, invalid); e != nil || mode == turns.Off && !(due{s}).locks() {
 		next(e)
 		return
 	}
 	if t.taker == nil {
 		t.taker = t.Taker()
 	}
-	t.entered, t.kept = true, false
-	standing, answered := t.taker.Enter(turns.Request{PID: t.PID, Strict: mode == turns.Strict, Brief: s.plan.Block.LocksTables()})
+	t.entered, t.kept, t.commits = true, false, false
+	verdict, answered := t.taker.Enter(turns.Request{PID: t.PID, Strict: mode == turns.Strict}, due{s})
 	switch {
-	case standing != turns.Waiting:
+	case verdict.Standing != turns.Waiting:
+		s.plan.Turn = verdict
+		for i := range t.plans {
+			if p := &t.plans[i]; len(t.plans) == 1 || s.plan.MayCollide(p.Statement) {
+				t.run(p.Statement)
+			}
+		}
 		next(nil)
 	case confirm == nil:
-		s.awaitTurn(AwaitTurn{Answered: answered}, next)
+		s.awaitTurn(AwaitTurn{Answered: answered}, nil, next)
 	default:
-		confirm(func() { s.awaitTurn(AwaitTurn{Answered: answered, MayAsk: true}, next) })
+		confirm(func() { s.awaitTurn(AwaitTurn{Answered: answered, MayAsk: true}, atOnce, next) })
 	}
 }
 
-func (s *Session) awaitTurn(call AwaitTurn, next func(*mtm.Error)) {
+func (s *Session) awaitTurn(call AwaitTurn, confirm speech, next func(*mtm.Error)) {
 	s.call(call, func(r Result) {
 		e := r.Err
 		if s.result = (result{}); e == nil && s.cancel.byClient {
 			e = errCanceled
 		}
-		if t := &s.turn; !r.OK {
-			t.taker.Leave(t.PID, mtm.GID{})
-			t.entered, t.gaveUp = false, e == nil
-		}
 		if s.end.cause != nil {
 			s.then(closer{s}.lost)
 			return
 		}
-		next(e)
+		s.enterTurn(e, confirm, next)
 	})
 }
 
@@ -195,18 +216,22 @@ func (s *Session) leaveTurn() {
 	if t.touchedNow {
 		t.readAt = unread
 	}
-	t.entered, t.kept, t.gaveUp, t.touchedNow, t.savepoint = false, false, false, false, false
+	t.entered, t.kept, t.commits, t.touchedNow, t.savepoint = false, false, false, false, false
+	t.reset()
+	s.plan.Turn = turns.Verdict{}
 }
 
 // leaveTurnWhenTold is leaveTurn for a transaction whose end is about to be sent.
 func (s *Session) leaveTurnWhenTold() {
 	t := &s.turn
-	keep := (t.entered || t.kept) && s.Untold().Traits&graph.Shared != 0
-	if keep {
-		t.entered, t.kept = false, false
+	if !t.entered && !t.kept || s.Untold().Traits&graph.Shared == 0 {
+		s.leaveTurn()
+		return
 	}
+	drew := slices.Clone(t.all)
+	t.entered, t.kept = false, false
 	s.leaveTurn()
-	t.kept = keep
+	t.kept, t.all = true, drew
 }
 
 // leaveTurnIfOver follows a request. An error has released all locks of a block that has no savepoint.
@@ -216,6 +241,13 @@ func (s *Session) leaveTurnIfOver() {
 	} else if t := &s.turn; t.kept {
 		t.taker.Leave(t.PID, s.history.live)
 		t.kept = false
+	}
+}
+
+// commitUnderTurn precedes a commit on all nodes.
+func (t *turn) commitUnderTurn() {
+	if t.commits = t.entered; t.entered {
+		t.taker.Commits(t.PID)
 	}
 }
 

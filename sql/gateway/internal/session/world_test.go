@@ -48,11 +48,16 @@ func newWorld() *world {
 // loneTaker admits every transaction at once.
 type loneTaker struct{}
 
-func (loneTaker) Enter(turns.Request) (turns.Standing, <-chan struct{}) { return turns.Alone, nil }
-func (loneTaker) Standing(uint32) turns.Standing                        { return turns.Alone }
-func (loneTaker) Leave(uint32, mtm.GID)                                 {}
-func (loneTaker) Block(uint32)                                          {}
-func (loneTaker) Met()                                                  {}
+func (loneTaker) Enter(turns.Request, turns.Needer) (turns.Verdict, <-chan struct{}) {
+	return turns.Verdict{Standing: turns.Alone}, nil
+}
+
+func (loneTaker) Standing(uint32) turns.Standing { return turns.Alone }
+func (loneTaker) Leave(uint32, mtm.GID)          {}
+func (loneTaker) Commits(uint32)                 {}
+func (loneTaker) Keyed(uint32, []mtm.LockKey)    {}
+func (loneTaker) Pauses(uint32)                  {}
+func (loneTaker) Met()                           {}
 
 func (w *world) Now() time.Time                                   { return w.now }
 func (w *world) Node() plan.Node                                  { return plan.Node{Catalog: w.known} }

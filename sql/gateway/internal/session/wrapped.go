@@ -43,6 +43,11 @@ func (w *wrapped) start() {
 	s, r := w.s, &w.s.request
 	s.env.Count(Wrapped)
 	w.takeTurn(func(e *mtm.Error) {
+		if e == nil && s.needsSteps() && len(r.plans) > 1 && !w.sentBefore {
+			s.out.Hold(reply.None)
+			newScript(s).start()
+			return
+		}
 		w.began, w.attempt = s.env.Now(), s.plan.FirstAttempt(r.plans, r.repeatable())
 		w.try(e)
 	})
@@ -56,7 +61,7 @@ func (w *wrapped) takeTurn(next func(*mtm.Error)) {
 	case s.cancel.byClient:
 		next(errCanceled)
 	case s.anyCollides(s.request.plans):
-		s.takeTurn(atOnce, next)
+		s.takeTurn(s.request.plans, atOnce, next)
 	default:
 		next(nil)
 	}

@@ -26,7 +26,9 @@ type locked struct {
 // statement's weakest clause (from.weakest) and may lack a cluster-wide lock. The caller holds mu.
 func (f *Feature) span(from logMark) mtm.LockSpan {
 	span := mtm.LockSpan{XID: uint32(from.xid), Since: from.at, Weakest: from.weakest}
-	if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
+	if from.weakest == 0 { // the statement has no locking clause
+		span.Earlier = from.at
+	} else if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
 		span.Earlier = min(f.claimed.at, from.at)
 	}
 	return span
@@ -40,10 +42,10 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 	span := f.span(from)
 	f.mu.Unlock()
 	span.Undone = undone
-	rows, whole, err := f.Rows.Locked(ctx, span)
+	taken, err := f.Rows.Locked(ctx, span)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.unheld(from.xid, rows, whole), err
+	return f.unheld(from.xid, taken), err
 }
 
 // earlierRoom limits the cluster-wide locks for rows that a transaction's earlier statements have locked, for example by foreign key
@@ -54,10 +56,10 @@ const earlierRoom = mtm.MaxLockedRows / 10
 // unheld picks, from the rows that the transaction has locked in PostgreSQL (taken), those for which it must still request cluster-wide locks. It
 // stops at mtm.MaxLockedRows per transaction, and sooner (earlierRoom) for rows of earlier statements. A conflict over a row that is left out is
 // detected only at commit. The caller holds mu.
-func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
+func (f *Feature) unheld(xid uint64, taken mtm.TakenRows) locked {
 	f.releaseRolledBack()
-	l := locked{xids: make(map[claim]uint64, len(taken)), whole: whole}
-	for _, row := range slices.Backward(taken) {
+	l := locked{xids: make(map[claim]uint64, len(taken.Rows)), whole: taken.Whole}
+	for _, row := range slices.Backward(taken.Rows) {
 		switch count := len(f.held) + len(l.rows); {
 		case f.held[claimOf(row.LockedRow)]:
 		case count >= mtm.MaxLockedRows, row.Earlier && count >= earlierRoom:
@@ -79,7 +81,7 @@ func (f *Feature) holds(row mtm.LockedRow) bool {
 // add records that the transaction was granted cluster-wide locks on rows, which are among those of l. The caller holds mu.
 func (f *Feature) add(l locked, rows []mtm.LockedRow) {
 	for _, row := range rows {
-		if f.held[claimOf(row)] { // another goroutine, in Claim, has recorded this cluster-wide lock meanwhile
+		if f.held[claimOf(row)] { // another goroutine, in TakeKeys, has recorded this cluster-wide lock meanwhile
 			continue
 		}
 		if xid := l.xids[claimOf(row)]; len(f.steps) == 0 || f.steps[len(f.steps)-1].xid != xid {
@@ -94,44 +96,12 @@ func (f *Feature) add(l locked, rows []mtm.LockedRow) {
 	}
 }
 
-// deferKeys records that the transaction has locked rows without cluster-wide locks since the WAL position from. Claim takes those locks later.
-func (f *Feature) deferKeys(from logMark) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.unclaimed.xid != from.xid {
-		f.unclaimed = from
-	}
-	f.unclaimed.weakest = min(f.unclaimed.weakest, from.weakest)
-	f.holding.Store(true)
-}
-
-// Claim takes the cluster-wide row locks that the transaction has put off. They are needless while only this node runs statements such as SELECT FOR
-// UPDATE, so Claim is called when another node is about to run one. Any goroutine may call it.
-func (f *Feature) Claim(ctx context.Context) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	from := f.unclaimed
-	if f.unclaimed = (logMark{}); from.xid == 0 {
-		return
-	}
-	rows, whole, err := f.Rows.Locked(ctx, f.span(from))
-	if l := f.unheld(from.xid, rows, whole); len(l.rows) > 0 {
-		granted, _, e := f.Rows.Try(ctx, f.PID, l.rows)
-		if f.add(l, granted); e != nil {
-			err = e
-		}
-	}
-	if err != nil {
-		f.Log.Warn("could not hold a session's row locks in the cluster; other nodes do not wait for them", "err", err)
-	}
-}
-
 const abortedSQL = "SELECT ARRAY(SELECT x FROM unnest($1::pg_catalog.int8[]) x WHERE pg_xact_status(x::text::xid8) = 'aborted')"
 
 // releaseRolledBack releases the cluster-wide row locks of subtransactions that were rolled back. If the lookup in PostgreSQL fails, the locks
 // stay until the transaction ends. The caller holds mu.
 func (f *Feature) releaseRolledBack() {
-	if !f.stale || len(f.steps) == 0 {
+	if !f.stale || len(f.steps)+len(f.lapse.queued) == 0 {
 		f.stale = false
 		return
 	}
@@ -156,8 +126,9 @@ func (f *Feature) releaseRolledBack() {
 // releaseAll releases all cluster-wide row locks after the transaction has ended, unless its commit is still under way. The caller holds mu.
 func (f *Feature) releaseAll() {
 	if f.release(func(step) bool { return true }) {
-		f.steps, f.held, f.unclaimed = nil, nil, logMark{}
-		f.holding.Store(!f.use.end())
+		f.steps, f.held, f.lapse = nil, nil, lapse{}
+		f.unsure.Store(false)
+		f.holding.Store(f.inTrial.Load())
 	}
 }
 
@@ -182,5 +153,6 @@ func (f *Feature) release(ended func(step) bool) bool {
 	if len(rows) > 0 {
 		f.Rows.Release(f.PID, rows, after)
 	}
+	f.unqueue(after)
 	return true
 }

@@ -1,6 +1,6 @@
-// Package rowlock makes a statement with a locking clause, such as FOR UPDATE, wait for the sessions of other nodes.
+// Package rowlock makes a statement wait for the rows that sessions of other nodes have locked or changed.
 //
-// The statement runs as a plan.Trial: its answer is held back, and a run can be undone and repeated. After a run, the WAL shows which rows it
+// A statement with a locking clause, such as FOR UPDATE, and any other that may reach a table with marks (package turns), runs as a plan.Trial: its answer is held back, and a run can be undone and repeated. After a run, the WAL shows which rows it
 // has locked, and the session asks the cluster's lock manager for a lock on each. The code calls such a cluster-wide lock the row's "key". If
 // the session gets all keys, the run is accepted. The run has then seen the latest row versions: the previous holder's transaction was finished
 // on this node before the key was released (K5), and could not have been finished while the session had the row locked. If a key is denied, the
@@ -10,7 +10,7 @@
 // Locking a row that the transaction has already locked, in a function or by a foreign key, writes no new WAL record. Therefore a run also takes
 // keys for the transaction's earlier locks that are at least as strong as its own, and have no key yet.
 //
-// While no other node runs locking statements, a run is accepted at once, and its keys are taken only when another node begins to run some.
+// While the node has the turn alone, and the tables have no marks, a run is accepted at once. Its keys are taken only if the transaction lapses.
 //
 // A statement's text determines only whether it runs as a trial, and whether it may have SKIP LOCKED or NOWAIT. This package only orders waits.
 // Safety comes from the transaction's footprint, which sends its row locks to all nodes at commit.
@@ -22,6 +22,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"mtm/coordinator/turns"
 	"mtm/internal/mtm"
 	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/own"
@@ -33,12 +34,15 @@ import (
 // Feature takes and releases the cluster-wide row locks of the session whose PostgreSQL process is PID.
 type Feature struct {
 	plan.Passive
-	PID  int32
-	Rows api.Rows
-	Sole api.SoleLocker
-	Busy *Busy
-	Own  *own.Conn
-	Log  *slog.Logger
+	PID   int32
+	Rows  api.Rows
+	Peers api.RowPeers
+	Busy  *Busy
+	Own   *own.Conn
+	Log   *slog.Logger
+	Turn  func() turns.Taker
+	// Exposure may block.
+	Exposure func() plan.Exposure
 	// Committing reports whether the session is committing. after is the transaction being committed, or else the last that may have committed. All
 	// nodes must commit or roll it back before another session gets one of this session's row locks, so that the next holder sees its changes.
 	Committing func() (committing bool, after mtm.GID)
@@ -47,14 +51,17 @@ type Feature struct {
 	Parsed func(name string) *statement.Query
 
 	stored  stored
-	trial   *trial // the session's latest statement with a locking clause
+	trial   *trial // the session's latest one
 	screens screens
-	use     use
+	// inTrial is true while a statement may be undone by a rollback, and keep its cluster-wide locks for the next run.
+	inTrial atomic.Bool
+	// unsure is true if a locking clause of the transaction may have a row that another node has too.
+	unsure atomic.Bool
 	// behind is the locking statement of another node that the session is waiting for, or nil. That statement has priority on a table, because it
 	// kept losing its rows to other sessions.
 	behind atomic.Pointer[api.Precedence]
 
-	// holding is set if the transaction may have cluster-wide row locks, or have put off taking some. While it is clear, a commit or a rollback has nothing
+	// holding is set if the transaction may have cluster-wide row locks. While it is clear, a commit or a rollback has nothing
 	// to release, and skips the mutex.
 	holding atomic.Bool
 	mu      sync.Mutex
@@ -65,9 +72,8 @@ type Feature struct {
 	// claimed is where in the WAL the transaction's last statement such as SELECT FOR UPDATE ended. The gateway finds locked rows by reading the WAL,
 	// and has already taken cluster-wide locks for those before this position.
 	claimed logMark
-	// unclaimed is the WAL position since which the transaction has locked rows in PostgreSQL only, or zero. Cluster-wide locks are put off until
-	// another node runs a statement such as SELECT FOR UPDATE; the rows are then found by reading the WAL from here.
-	unclaimed logMark
+	lapse   lapse
+	closed  bool
 }
 
 // logMark says where to start reading the WAL to learn which rows transaction xid has locked, since PostgreSQL keeps no list of row locks. weakest is
@@ -94,23 +100,39 @@ func claimOf(row mtm.LockedRow) claim { return claim{row.Key, row.Mode} }
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	q, node := p.Query, &p.State.Node
-	if q == nil {
+	clauses, s := f.clausesOf(p), p.State
+	if clauses.Weakest != 0 && s.Node.ClusterLocks {
+		p.AddTrial(&trial{f: f, state: s, locks: true, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest], claimsJob: clauses.Hurried && p.Where == plan.Explicit})
 		return
+	}
+	if !p.Contested() || !s.MayCollide(p.Statement) {
+		return
+	}
+	locks := clauses.Weakest != 0 || p.Facts().All()&statement.LocksRows != 0
+	if locks && s.Node.ClusterLocks && !s.MayCommit(p.Statement) && !p.Has(statement.BlockOnly) && p.Kind != statement.CopyFrom {
+		p.TriedOnce = p.TriedOnce || p.Kind != statement.Read && p.Kind != statement.Write
+	} else if s.Turn.Marked == 0 || !p.Checkable() {
+		return
+	}
+	p.AddTrial(&trial{f: f, state: s, locks: locks && s.Node.ClusterLocks, skipsOrFails: locks})
+}
+
+// clausesOf returns the locking clauses that the statement's own text runs.
+func (f *Feature) clausesOf(p *plan.Plan) (clauses statement.Clauses) {
+	q, known := p.Query, p.State.Node.Catalog
+	if q == nil {
+		return clauses
 	}
 	if q.Stored != "" {
-		f.stored.note(q, node.Catalog)
-		return
+		f.stored.note(q, known)
+		return clauses
 	}
-	clauses := f.stored.clauses(q, node.Catalog)
-	if q.Executes != "" {
+	if clauses = f.stored.clauses(q, known); q.Executes != "" {
 		if parsed := f.Parsed(q.Executes); parsed != nil {
-			clauses = clauses.And(f.stored.clauses(parsed, node.Catalog))
+			clauses = clauses.And(f.stored.clauses(parsed, known))
 		}
 	}
-	if clauses.Weakest != 0 && node.ClusterLocks {
-		p.AddTrial(&trial{f: f, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest]})
-	}
+	return clauses
 }
 
 var modes = map[statement.RowStrength]mtm.LockMode{
@@ -140,12 +162,24 @@ func (f *Feature) Answer(msg []byte, more bool) {
 
 // Chore implements plan.Feature. It releases a transaction's cluster-wide row locks once the outcome of the transaction is known.
 func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
-	if at != plan.AfterTransaction || s.Began || !f.holding.Load() {
+	switch {
+	case at == plan.OutsideTurn:
+		return func(ctx context.Context, _ plan.Conn) *mtm.Error {
+			ctx, cancel := context.WithTimeout(ctx, screenLimit)
+			defer cancel()
+			f.TakeKeys(ctx)
+			f.Mark(ctx)
+			return nil
+		}
+	case at == plan.BeforeLocalCommit && f.unsure.Load() && s.Node.ClusterLocks:
+		return func(context.Context, plan.Conn) *mtm.Error { return errUnsure }
+	case at != plan.AfterTransaction && at != plan.BetweenRequests, s.Began, !f.holding.Load():
 		return nil
 	}
 	return func(context.Context, plan.Conn) *mtm.Error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
+		f.inTrial.Store(f.inTrial.Load() && at == plan.AfterTransaction)
 		f.releaseAll()
 		return nil
 	}
@@ -161,7 +195,5 @@ func (f *Feature) Close() {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.unclaimed = logMark{}
-	f.use.inTrial.Store(false)
-	f.use.end()
+	f.closed = true
 }

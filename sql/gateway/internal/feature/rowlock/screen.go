@@ -7,11 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"mtm/internal/mtm"
 	"mtm/sql/gateway/api"
-	"mtm/sql/gateway/internal/own"
 )
 
 // A slow SELECT FOR UPDATE may lock a row in PostgreSQL, before it has the row's cluster-wide lock, and so block a remote transaction that is being
@@ -149,27 +146,22 @@ func (t *trial) screen() api.RowTitle {
 	if len(denied) == 0 {
 		return api.RowsEntitled
 	}
-	t.planRetry(rows, denied, t.waits())
+	t.planRetry(ctx, rows, denied, t.waits())
 	return api.RowsIntruding
 }
-
-const xidSQL = "SELECT coalesce(max(backend_xid::text::int8), 0) FROM pg_stat_get_activity($1)"
 
 // lockedSoFar returns the rows that the transaction has locked in mode weakest or stronger, and still needs cluster-wide locks for. PostgreSQL keeps
 // no list of row locks, so they are read from the WAL. The running statement's start there is not known yet, so the search begins where the previous
 // locking statement ended.
 func (f *Feature) lockedSoFar(ctx context.Context, weakest mtm.LockMode) ([]mtm.LockedRow, error) {
-	xid, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (xid uint32, err error) {
-		err = conn.QueryRow(ctx, xidSQL, f.PID).Scan(&xid)
-		return xid, err
-	})
+	xid, err := f.transactionID(ctx)
 	if xid == 0 {
 		return nil, err
 	}
-	from := logMark{xid: uint64(xid), weakest: weakest}
+	from := logMark{xid: xid, weakest: weakest}
 	f.mu.Lock()
-	if uint32(f.claimed.xid) == xid {
-		from.xid, from.at = f.claimed.xid, f.claimed.at
+	if f.claimed.xid == xid {
+		from.at = f.claimed.at
 	}
 	f.mu.Unlock()
 	found, err := f.find(ctx, from, false)

@@ -124,7 +124,7 @@ func (t *trial) search(ctx context.Context) {
 		return
 	}
 	t.skip.found[near.Key.Table] = t.skip.runs
-	unknown := t.f.Busy.lacks(near.Key.Table, t.f.Sole.HeldElsewhere(ctx, near))
+	unknown := t.f.Busy.lacks(near.Key.Table, t.f.Peers.HeldElsewhere(ctx, near))
 	if len(unknown) == 0 {
 		return
 	}

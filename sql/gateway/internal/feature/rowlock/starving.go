@@ -128,7 +128,7 @@ func (h *starvation) leads() bool {
 // goFirst is called before a statement is rerun because another session held one of its rows. If others keep taking new rows ahead of it, goFirst
 // makes other nodes' statements wait before they lock rows of that table, for longer each time. It returns an error if the statement still loses
 // after they have waited for MaxPrecedence.
-func (h *starvation) goFirst(sole api.SoleLocker, pid int32) *mtm.Error {
+func (h *starvation) goFirst(peers api.RowPeers, pid int32) *mtm.Error {
 	if h.runs < starvingRuns || time.Since(h.since) < starvingAfter || !h.moving || h.leads() {
 		return nil
 	}
@@ -142,7 +142,7 @@ func (h *starvation) goFirst(sole api.SoleLocker, pid int32) *mtm.Error {
 	h.over, h.stop = over, stop
 	go func() {
 		defer close(over)
-		sole.GoFirst(ctx, pid, at)
+		peers.GoFirst(ctx, pid, at)
 		<-ctx.Done()
 	}()
 	return nil
@@ -163,7 +163,7 @@ func (t *trial) preceded(rows []mtm.LockedRow) bool {
 	if t.behind != nil || t.starvation.leads() {
 		return false
 	}
-	for _, p := range t.f.Sole.Precedences() {
+	for _, p := range t.f.Peers.Precedences() {
 		at := func(key mtm.LockKey) bool { return key.Table == p.Table.Table && key.Database == p.Table.Database }
 		if slices.ContainsFunc(rows, func(row mtm.LockedRow) bool { return at(row.Key) }) && !t.hasKey(at) {
 			t.behind = &p

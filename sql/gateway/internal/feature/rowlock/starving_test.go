@@ -12,7 +12,7 @@ import (
 )
 
 // others is the other nodes, which let any statement go first.
-type others struct{ api.SoleLocker }
+type others struct{ api.RowPeers }
 
 func (others) GoFirst(ctx context.Context, _ int32, _ mtm.LockedRow) { <-ctx.Done() }
 

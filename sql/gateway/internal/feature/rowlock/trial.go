@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"mtm/coordinator/turns"
 	"mtm/internal/mtm"
 	"mtm/sql/gateway/api"
 	"mtm/sql/gateway/internal/patience"
@@ -31,12 +32,16 @@ var (
 	}
 )
 
-// trial implements plan.Trial for one statement with a locking clause: it has the statement repeated until a run gets all its cluster-wide row
+// trial implements plan.Trial for one statement: it has the statement repeated until a run gets all its cluster-wide row
 // locks.
 type trial struct {
 	f            *Feature
-	skipsOrFails bool         // the statement has SKIP LOCKED or NOWAIT
-	weakest      mtm.LockMode // the weakest mode among the statement's locking clauses
+	state        *plan.State   // only Steps may read it
+	turn         turns.Verdict // under which the latest run began
+	locks        bool          // the statement may run a locking clause
+	skipsOrFails bool          // the statement may have SKIP LOCKED or NOWAIT
+	claimsJob    bool          // so that its client is likely to work on that next
+	weakest      mtm.LockMode  // the weakest mode among the locking clauses of its own text; 0: it has none
 	// errors counts how often the statement, such as SELECT FOR UPDATE, failed with an error and was run again. The error may be due to an outdated
 	// row: another node may have changed the row before the statement got its cluster-wide lock.
 	errors int
@@ -63,7 +68,9 @@ func (t *trial) Steps() (before, behind plan.Step) {
 	if t.run.first.IsZero() {
 		t.f.trial, t.kept = t, map[claim]mtm.LockedRow{}
 	}
-	t.f.beginUse(t.skipsOrFails)
+	t.turn = t.state.Turn
+	t.f.inTrial.Store(true)
+	t.f.holding.Store(true)
 	t.f.screens.begin(t)
 	return t.run.steps()
 }
@@ -77,7 +84,10 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	}
 	if e == nil && run != plan.Rehearsal {
 		t.starvation.end()
-		t.f.use.inTrial.Store(false)
+		t.f.inTrial.Store(false)
+	}
+	if e == nil && run != plan.Rehearsal && t.claimsJob {
+		t.f.Turn().Pauses(uint32(t.f.PID))
 	}
 	return e
 }
@@ -85,7 +95,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
 	waits := t.waits()
 	from := logMark{xid: t.run.xid, at: t.run.from, weakest: t.weakest}
-	if t.awaited, t.skip.denied = nil, nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.deferKeys(from) }) {
+	if t.awaited, t.skip.denied = nil, nil; from.xid == 0 || t.Sure() {
 		t.keepOnly(nil)
 		return nil
 	}
@@ -111,7 +121,7 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		return e
 	}
 	if len(denied) > 0 {
-		t.planRetry(rows, denied, waits)
+		t.planRetry(ctx, rows, denied, waits)
 		return plan.ErrAgain
 	}
 	// A statement that failed with an error is repeated if it got any cluster-wide row lock only after it had run. Another node may have held that
@@ -123,20 +133,25 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	if run == plan.Rehearsal || run == plan.Erring {
 		return nil
 	}
-	if !found.whole || len(t.kept) < len(rows) {
+	if t.weakest != 0 && (!found.whole || len(t.kept) < len(rows)) {
 		c.Warn(warnUnheld)
+	}
+	if t.locks && len(rows) > 0 && (t.turn.Blind || t.turn.Standing == turns.Overdue || t.turn.Standing == turns.Unavailable) {
+		t.f.unsure.Store(true)
 	}
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
 	t.f.add(found, slices.DeleteFunc(rows, func(row mtm.LockedRow) bool { return !t.has(row) }))
-	t.f.claimed = logMark{xid: from.xid, at: t.run.to, weakest: t.weakest}
+	if t.weakest != 0 {
+		t.f.claimed = logMark{xid: from.xid, at: t.run.to, weakest: t.weakest}
+	}
 	clear(t.kept)
 	return nil
 }
 
 // planRetry prepares to repeat a statement that locked rows in PostgreSQL, but did not get the cluster-wide locks on those in denied. The next
 // execution waits for the first denied row, or, if waits is false (SKIP LOCKED, NOWAIT), skips them all.
-func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
+func (t *trial) planRetry(ctx context.Context, rows, denied []mtm.LockedRow, waits bool) {
 	// The statement will wait for the first denied row. On a single server it would then hold only the rows that precede that row in locking order,
 	// so only those keep their cluster-wide locks.
 	if t.starvation.note(rows, denied[0], waits); waits {
@@ -144,11 +159,31 @@ func (t *trial) planRetry(rows, denied []mtm.LockedRow, waits bool) {
 	} else {
 		t.skip.denied = denied
 	}
-	t.keepOnly(rows)
+	if !t.queues() {
+		t.keepOnly(nil)
+		return
+	}
+	// Writers that take no keys must not pass the statement, which may be without the turn until its next run.
+	marks := map[mtm.LockedRow]bool{}
+	for _, row := range append(slices.Clone(rows), denied[0]) {
+		key := mtm.MarkKey(row.Key.Table.Name, mtm.MarkQueue)
+		key.Database = row.Key.Database
+		marks[mtm.LockedRow{Key: key, Mode: mtm.MarkMode}] = true
+	}
+	_, _ = t.try(ctx, slices.Collect(maps.Keys(marks))) // the wait that follows reports an error
+	t.keepOnly(slices.AppendSeq(slices.Clone(rows), maps.Keys(marks)))
+}
+
+// queues reports whether the statement keeps its place among the waiters for a row. One that only waits behind other waiters does not, or the
+// marks on a hot row's table would never go.
+func (t *trial) queues() bool {
+	return t.turn.Marked >= mtm.MarkRows || t.turn.Standing != turns.Alone || !t.f.Peers.Upgraded()
 }
 
 // Sure implements plan.Trial.
-func (t *trial) Sure() bool { return t.f.Sole.Alone(func() {}) }
+func (t *trial) Sure() bool {
+	return t.turn.Standing == turns.Alone && t.turn.Marked == 0 && t.f.Turn().Standing(uint32(t.f.PID)) == turns.Alone && t.f.Peers.Upgraded()
+}
 
 // try asks for the cluster-wide locks on those of rows that the statement has not been granted yet, without waiting for their holders. It returns the
 // rows that other sessions hold or await.
@@ -158,7 +193,7 @@ func (t *trial) try(ctx context.Context, rows []mtm.LockedRow) (denied []mtm.Loc
 		return nil, nil
 	}
 	t.neededNewLocks = true
-	if e := t.f.Sole.Join(ctx); e != nil {
+	if e := t.f.Peers.Join(ctx); e != nil {
 		return nil, e
 	}
 	granted, denied, e := t.f.Rows.Try(ctx, t.f.PID, rows)
@@ -196,7 +231,7 @@ func (t *trial) release(rows []mtm.LockedRow) {
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
 	// Only this statement's own cluster-wide locks are released. Those in f.held belong to earlier statements, and last until the transaction ends.
-	// They may have been put off, and taken only just now (Claim), because another node has begun to lock rows.
+	// They may have been put off, and taken only just now (TakeKeys).
 	if rows = slices.DeleteFunc(slices.Clone(rows), func(row mtm.LockedRow) bool { return t.f.held[claimOf(row)] }); len(rows) > 0 {
 		t.f.Rows.Release(t.f.PID, rows, mtm.GID{})
 	}
@@ -233,7 +268,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
 	}
 	t.starvation.count()
-	if e := t.starvation.goFirst(t.f.Sole, t.f.PID); e != nil {
+	if e := t.starvation.goFirst(t.f.Peers, t.f.PID); e != nil {
 		return e
 	}
 	if e := t.awaitPrecedence(ctx, c); e != nil {
@@ -243,6 +278,9 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 		t.awaited, t.starvation.waited = nil, row
 		if e := t.await(ctx, c, *row, false); e != nil {
 			return e
+		}
+		if !t.queues() {
+			t.keepOnly(nil)
 		}
 	}
 	pause, e := t.noteDenied()
@@ -261,7 +299,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 
 // Abandon implements plan.Trial.
 func (t *trial) Abandon(context.Context, plan.Conn) *mtm.Error {
-	defer t.f.use.inTrial.Store(false)
+	defer t.f.inTrial.Store(false)
 	t.f.screens.end()
 	t.starvation.end()
 	t.vacate()

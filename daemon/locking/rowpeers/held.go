@@ -1,4 +1,4 @@
-package solelock
+package rowpeers
 
 import (
 	"context"
@@ -18,11 +18,11 @@ import (
 const heldLimit = time.Second
 
 // HeldRows implements the service RowLocks.
-func (l *Lease) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.HeldRowsResponse, error) {
+func (p *Peers) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.HeldRowsResponse, error) {
 	if !mtm.LockMode(r.GetMode()).Valid() {
 		return nil, status.Errorf(codes.InvalidArgument, "unknown lock mode %d", r.GetMode())
 	}
-	state, err := l.cfg.Core.LockState(ctx)
+	state, err := p.cfg.Core.LockState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -35,13 +35,13 @@ func (l *Lease) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.
 	return answer, nil
 }
 
-// HeldElsewhere implements api.SoleLocker.
-func (l *Lease) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID {
-	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(l.cfg.Core.Status(), heldLimit))
+// HeldElsewhere implements api.RowPeers.
+func (p *Peers) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID {
+	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(p.cfg.Core.Status(), heldLimit))
 	defer cancel()
 	var mu sync.Mutex
 	var all []mtm.RowID
-	l.askOthers(ctx, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
+	p.askOthers(ctx, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
 		rows, err := conn.HeldRows(ctx, like) // after an error, the statement still finds the rows, one by one
 		mu.Lock()
 		defer mu.Unlock()

@@ -1,4 +1,4 @@
-package solelock
+package rowpeers
 
 import (
 	"context"
@@ -53,7 +53,7 @@ func TestAMemberThatReturnsIsAskedToShare(t *testing.T) {
 	core := &taken{locks: takenLocks{shared: make(chan struct{})}}
 	core.elect(1, mtm.Nodes(1, 2))
 	share := sync.OnceFunc(func() { close(core.locks.shared) })
-	lease := New(Config{NodeID: 1, Core: core, Claim: func(context.Context) {}, Dial: func(id mtm.NodeID) (*admin.Conn, error) {
+	peers := New(Config{NodeID: 1, Core: core, Upgraded: func() bool { return false }, Dial: func(id mtm.NodeID) (*admin.Conn, error) {
 		if id == 2 {
 			core.elect(2, mtm.Nodes(1, 3))
 		} else {
@@ -63,45 +63,5 @@ func TestAMemberThatReturnsIsAskedToShare(t *testing.T) {
 	}})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	require.Nil(t, lease.join(ctx))
-}
-
-// free is a lock manager that grants everything, and counts the exclusive locks that are held.
-type free struct {
-	api.Locks
-	exclusive int
-}
-
-type freeCore struct {
-	Core
-	locks *free
-}
-
-func (freeCore) Status() *coordinator.Status { return nil }
-func (c freeCore) Locks() api.Locks          { return c.locks }
-
-func (f *free) Acquire(context.Context, int32, mtm.LockKey, mtm.LockMode, bool) (bool, *mtm.Error) {
-	f.exclusive++
-	return true, nil
-}
-
-func (f *free) Release(_ int32, _ mtm.LockKey, mode mtm.LockMode, _ mtm.GID) {
-	if mode == mtm.LockExclusive {
-		f.exclusive--
-	}
-}
-
-func TestTheKeyGoesWithTheTurnUnlessItIsNeeded(t *testing.T) {
-	for hurried, left := range map[bool]int{false: 0, true: 1} {
-		locks := &free{}
-		lease := New(Config{NodeID: 1, Core: freeCore{locks: locks}})
-		done := lease.Use(hurried)
-		require.Nil(t, lease.join(t.Context()))
-		lease.HandOver()
-		require.Equal(t, 1, locks.exclusive)
-		done()
-		lease.HandOver()
-		require.Equal(t, left, locks.exclusive)
-		require.Equal(t, hurried, lease.Alone(func() {}))
-	}
+	require.Nil(t, peers.Join(ctx))
 }
