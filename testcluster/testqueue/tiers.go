@@ -57,6 +57,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"internal/pg/pgpool/", "HostileSettings"},
 	{"internal/text/anybytes/ internal/pg/pgpool/ internal/network/remote/codec.go", "TestAnyBytes"},
 	{"testcluster/scenario/testdata/bytes/", "TestAnyBytes"},
+	{"coordinator/turns/ daemon/engine/turns.go sql/gateway/internal/feature/rowlock/", "SessionsWaitAsOnPlainServer LockingSelects ApplicationsRelyOnLocks"},
 	{"daemon/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
 	{"sql/channel/ sql/schema/channel.sql", "TestProceduresCommit TableLocksHold LockViewAndDeadlocks OneFullDisk"},
 	{"cmd/ daemon/adminserver/ admin/ daemon/health/ operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
