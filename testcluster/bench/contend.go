@@ -125,6 +125,8 @@ func (b block) run(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
+var errAllFailed = errors.New("all transactions failed")
+
 // attempt is repeat for clients that count an error from the server, and go on with a new transaction. After a success a client waits for
 // a random time whose mean is thinking.
 func (all sessions) attempt(ctx context.Context, length, thinking time.Duration, do transaction) (sample, error) {
@@ -145,7 +147,7 @@ func (all sessions) attempt(ctx context.Context, length, thinking time.Duration,
 	failed := int(failures.Load())
 	count := attempts.count - failed
 	if count == 0 {
-		return sample{}, fmt.Errorf("all %d transactions failed", failed)
+		return sample{failed: failed}, fmt.Errorf("%w: %d", errAllFailed, failed)
 	}
 	return sample{count: count, failed: failed, rate: attempts.rate * float64(count) / float64(attempts.count)}, nil
 }

@@ -57,6 +57,7 @@ var subjects = []subject{
 	{name: "all-nodes", measure: (*lab).allNodes, programs: ownerPrograms, ownClusters: true},
 	{name: "far-nodes", measure: (*lab).farNodes, programs: ownerPrograms, ownClusters: true},
 	{name: "contend", measure: (*lab).contend, ownClusters: true},
+	{name: "long", measure: (*lab).long, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
 	{name: "rotation", measure: (*lab).rotation, ownClusters: true},
 	{name: "growth", measure: (*lab).growth, ownClusters: true, optional: true},
