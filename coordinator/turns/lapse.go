@@ -22,9 +22,15 @@ var unknownRows = mtm.MarkKey(mtm.EveryTable, mtm.MarkUnkeyed)
 
 // lapse has the transactions that stay open take their keys, and stops waiting for those that are slow at it.
 func (m *Machine) lapse(now Time) {
+	moved := m.left
+	for _, t := range m.txns {
+		if t.standing.Writes() && t.commits { // others may queue behind it, and the turn cannot go before it ends
+			moved = now
+		}
+	}
 	var due []*txn
 	for _, t := range m.txns {
-		if t.standing.Writes() && m.staysOpen(now, t) || t.standing == Lapsing && now-t.active >= maxOpen {
+		if t.standing.Writes() && m.staysOpen(now, moved, t) || t.standing == Lapsing && now-t.active >= maxOpen {
 			due = append(due, t)
 		}
 	}

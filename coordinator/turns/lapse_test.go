@@ -65,6 +65,19 @@ func TestACommitKeepsTheTurnForLonger(t *testing.T) {
 	n.lapsesAfter(400 * ms)
 }
 
+func TestATransactionBehindASlowCommitDoesNotStandStill(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.pass(300 * ms)
+	n.leave(1) // so transactions usually take long here
+	n.enter(1)
+	n.enter(2)
+	n.Commits(n.now, 2)
+	n.Recalled(n.now)
+	n.pass(200 * ms)
+	n.leave(2)
+	n.lapsesAfter(turns.OpenLimit)
+}
+
 func TestAQueueAtARowKeepsTheTurnWhileItMoves(t *testing.T) {
 	n := holding(t, turns.Request{})
 	for pid := range uint32(20) {

@@ -37,8 +37,8 @@ func (m *Machine) overdue(now Time, t *txn) bool {
 	return now-t.asked >= t.scale(MaxWait)
 }
 
-// staysOpen reports whether t, which may write, is due to lapse.
-func (m *Machine) staysOpen(now Time, t *txn) bool {
+// staysOpen reports whether t, which may write, is due to lapse. Until the time moved, it may have queued behind a transaction that was ending.
+func (m *Machine) staysOpen(now, moved Time, t *txn) bool {
 	switch age := now - t.since; {
 	case m.keptForPrevious(now, t):
 		return false
@@ -48,7 +48,7 @@ func (m *Machine) staysOpen(now Time, t *txn) bool {
 		return true
 	case t.lapsed:
 		return age >= OpenLimit
-	default: // it may have queued behind the transaction that has left
-		return now-max(t.active, m.left) >= OpenLimit || age >= min(max(4*m.usual.value, OpenLimit), maxOpen)
+	default:
+		return now-max(t.active, moved) >= OpenLimit || age >= min(max(4*m.usual.value, OpenLimit), maxOpen)
 	}
 }
