@@ -85,7 +85,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	execAll(t, viewer, "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app")
 	var warnings []string
 	holder := connectAs(t, c.Node(1), "app", nil, func(n *pgconn.Notice) { warnings = append(warnings, n.Message) })
-	waiter := connectAs(t, c.Node(2), "app", map[string]string{"mtm.turns": "off"}, nil) // or it would wait for the turn, not for the row
+	waiter := connectAs(t, c.Node(2), "app", map[string]string{"mtm.turns": "off"}, nil) // a locking clause must wait even so
 	execSQL(t, holder, rowWaitTables)
 	run := func(name string, test func(rowWaits)) {
 		t.Run(name, func(t *testing.T) {

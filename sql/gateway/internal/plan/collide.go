@@ -44,6 +44,9 @@ func (s *State) MayCollide(st Statement) bool {
 	return s.writesUnseen(st)
 }
 
+// MayCollide is that of the State, with what the features know of the statement.
+func (p *Plan) MayCollide() bool { return p.Locking || p.State.MayCollide(p.Statement) }
+
 // codeWords has a keyword of each statement that defines code through which another statement may write or lock.
 var codeWords = []string{"function", "procedure", "rule", "trigger", "view"}
 

@@ -95,6 +95,8 @@ type Plan struct {
 	// Trial, if not nil, checks each run of the statement, and may have it undone and repeated, as when SELECT FOR UPDATE has locked a row that
 	// another node has locked too. If Trial is nil, the first run is final.
 	Trial Trial
+	// Locking is true if the statement is known to run a locking clause that must hold on all nodes, also by way of the session's own objects.
+	Locking bool
 	// TriedOnce is true if Trial cannot have the statement repeated.
 	TriedOnce bool
 	// Restore, if not nil, undoes what the statement's runs have done to the session-level advisory locks, so that those do not forbid a repeat.

@@ -59,7 +59,7 @@ func (s *Session) noteRun(st plan.Statement) {
 }
 
 func (s *Session) collides(p *plan.Plan) bool {
-	if !s.plan.MayCollide(p.Statement) {
+	if !p.MayCollide() {
 		return false
 	}
 	s.turn.serializable = p.Serializable
@@ -181,7 +181,7 @@ func (s *Session) enterTurn(e *mtm.Error, confirm speech, next func(*mtm.Error))
 	case verdict.Standing != turns.Waiting:
 		s.plan.Turn = verdict
 		for i := range t.plans {
-			if p := &t.plans[i]; len(t.plans) == 1 || s.plan.MayCollide(p.Statement) {
+			if p := &t.plans[i]; len(t.plans) == 1 || p.MayCollide() {
 				t.run(p.Statement)
 			}
 		}

@@ -47,7 +47,7 @@ type due struct{ *Session }
 
 func (s due) statements() (list []plan.Statement, once bool) {
 	for i := range s.turn.plans {
-		if p := &s.turn.plans[i]; s.plan.MayCollide(p.Statement) {
+		if p := &s.turn.plans[i]; p.MayCollide() {
 			list, once = append(list, p.Statement), once || !p.Checkable()
 		}
 	}
@@ -60,7 +60,7 @@ func (s due) locks() bool {
 		return false
 	}
 	list, _ := s.statements()
-	return s.plan.RowsOf(list...).Locks
+	return slices.ContainsFunc(s.turn.plans, func(p plan.Plan) bool { return p.Locking }) || s.plan.RowsOf(list...).Locks
 }
 
 // Need implements turns.Needer.

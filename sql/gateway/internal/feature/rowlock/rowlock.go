@@ -102,6 +102,7 @@ func claimOf(row mtm.LockedRow) claim { return claim{row.Key, row.Mode} }
 func (f *Feature) Statement(p *plan.Plan) {
 	clauses, s := f.clausesOf(p), p.State
 	if clauses.Weakest != 0 && s.Node.ClusterLocks {
+		p.Locking = true
 		p.AddTrial(&trial{f: f, state: s, locks: true, skipsOrFails: clauses.Hurried, weakest: modes[clauses.Weakest], claimsJob: clauses.Hurried && p.Where == plan.Explicit})
 		return
 	}
