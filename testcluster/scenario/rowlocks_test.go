@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"encoding/hex"
 	"slices"
 	"strings"
 	"testing"
@@ -209,7 +210,7 @@ func lockInOwnFile(t *testing.T, c *testcluster.Cluster, first, second *pgx.Conn
 	execSQL(t, first, "BEGIN")
 	locks()
 	execSQL(t, first, "INSERT INTO done DEFAULT VALUES")
-	execSQL(t, second, "BEGIN; DO 'BEGIN PERFORM FROM small FOR KEY SHARE; END'; INSERT INTO done DEFAULT VALUES")
+	execSQL(t, second, "BEGIN; "+unseen("SELECT FROM small FOR KEY SHARE")+"; INSERT INTO done DEFAULT VALUES")
 	done := sendAside(t, first, "COMMIT")
 	awaitRows(t, c, c.Node(2).ConnectPg(), "SELECT mode FROM pg_locks WHERE relation = 'small'::regclass AND NOT granted", "AccessExclusiveLock")
 	require.Equal(t, "40001", stateOf(t, second, "COMMIT"))
@@ -225,7 +226,6 @@ func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other strin
 }
 
 // commitInTurn runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
-// second takes its lock in DO, where it does not wait for other nodes.
 func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other string) (committed [2]bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -234,7 +234,7 @@ func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other str
 	execSQL(t, first, "ROLLBACK; BEGIN")
 	locks()
 	execSQL(t, first, write)
-	execSQL(t, second, "ROLLBACK; BEGIN; DO $do$ BEGIN EXECUTE $sql$"+other+"$sql$; END $do$; "+write)
+	execSQL(t, second, "ROLLBACK; BEGIN; "+unseen(other)+"; "+write)
 	for i, db := range []*pgx.Conn{first, second} {
 		_, err := db.Exec(ctx, "COMMIT")
 		if committed[i] = err == nil; err != nil {
@@ -242,6 +242,11 @@ func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other str
 		}
 	}
 	return committed
+}
+
+// unseen runs sql in code that the gateway cannot read. In a session without turns, its locks then wait for no other node.
+func unseen(sql string) string {
+	return "DO $$ BEGIN EXECUTE convert_from(decode('" + hex.EncodeToString([]byte(sql)) + "', 'hex'), 'UTF8'); END $$"
 }
 
 // sameResults checks that a locking clause changes nothing in a result.
