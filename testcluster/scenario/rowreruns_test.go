@@ -96,15 +96,16 @@ func lockedBefore(w rowWaits) {
 	}
 
 	sendEach(w.T, w.holder, "BEGIN", "SAVEPOINT s", "SELECT lock_counter(1)", "ROLLBACK TO s", "INSERT INTO child VALUES (1)", counterLock(2))
-	w.fails("", counterLock(1)+" NOWAIT") // one lock is undone, and the other is weaker than the statement's
+	w.fails("", "SELECT FROM counter WHERE id = 1 FOR NO KEY UPDATE NOWAIT") // that lock is undone
+	w.fails("55P03", counterLock(1)+" NOWAIT")                               // the foreign key's is not
 }
 
 func waiterLockedBefore(w rowWaits) {
 	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
-	sendEach(w.T, w.waiter, "BEGIN", "SELECT lock_counter(1)")
+	sendEach(w.T, w.waiter, "BEGIN", unseen(counterLock(1)))
 	w.fails("40001", counterLock(1)+" SKIP LOCKED") // it cannot skip its own row, and must not give it
 
-	sendEach(w.T, w.waiter, "ROLLBACK", "BEGIN", "SELECT lock_counter(1)")
+	sendEach(w.T, w.waiter, "ROLLBACK", "BEGIN", unseen(counterLock(1)))
 	done := sendAside(w.T, w.waiter, counterLock(1))
 	w.awaitWaiter()
 	sendEach(w.T, w.holder, "ROLLBACK")

@@ -76,8 +76,12 @@ func slowRunKeepsFreeRows(w rowWaits) {
 	defer w.asLongWork()()
 	done := sendAside(w.T, w.waiter, slowLock(9))
 	w.awaitWaiterIn(w.c.Node(2).ConnectPg(), "PgSleep")
-	sendEach(w.T, w.holder, "BEGIN", "UPDATE many SET n = 9 WHERE id = 1")
-	require.Equal(w, "40001", sqlState(sendOnce(w.T, w.holder, "COMMIT")), "a plain writer does not hold the row")
+	const write = "UPDATE many SET n = 9 WHERE id = 1"
+	sendEach(w.T, w.holder, "BEGIN", "SET LOCAL mtm.turns = off", write)
+	require.Equal(w, "40001", sqlState(sendOnce(w.T, w.holder, "COMMIT")), "a writer without turns does not hold the row")
+	sendEach(w.T, w.holder, "BEGIN", "SET LOCAL lock_timeout = '100ms'")
+	require.Equal(w, "55P03", sqlState(sendOnce(w.T, w.holder, write)), "any other writer waits for it")
+	sendEach(w.T, w.holder, "ROLLBACK")
 	require.NoError(w, w.waiter.PgConn().CancelRequest(w.Context()))
 	require.Equal(w, "57014", sqlState(<-done))
 	sendEach(w.T, w.holder, "SELECT FROM many WHERE id = 1 FOR UPDATE") // its keys are free again

@@ -135,7 +135,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("savepoints", releasesWithSavepoint)
 	run("deadlock", endsRowDeadlock)
 	run("too many rows", func(w rowWaits) {
-		sendEach(w.T, waiter, "BEGIN", counterLock(1))
+		sendEach(w.T, waiter, "BEGIN", "SELECT FROM many WHERE id = 1 FOR SHARE") // or the holder would need no keys
 		sendEach(w.T, holder, "BEGIN", "SELECT FROM many FOR SHARE")
 		require.Contains(w, warnings, "some rows are locked only on this node until the transaction commits")
 	})
