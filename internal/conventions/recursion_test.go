@@ -55,6 +55,7 @@ var recursions = map[string]string{
 
 	"sql/gateway/internal/session: Session.askUntil":     asNextState,
 	"sql/gateway/internal/session: Session.askUntil.try": asNextState,
+	"sql/gateway/internal/session: Session.awaitTurn":    asNextState,
 	"sql/gateway/internal/session: Session.chain.try":    asNextState,
 	"sql/gateway/internal/session: Session.chores":       asNextState,
 	"sql/gateway/internal/session: Session.run":          asNextState,

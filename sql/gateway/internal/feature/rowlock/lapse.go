@@ -215,12 +215,12 @@ const lookSQL = `WITH reached AS (SELECT DISTINCT relname FROM pg_class WHERE oi
 		listed AS (SELECT count(*) <= $3 AND NOT $4 AS yes FROM reached)
 	SELECT ARRAY(SELECT convert_to(relname, 'UTF8') FROM (SELECT relname FROM reached WHERE (SELECT count(*) <= $3 FROM reached)
 			UNION SELECT relname FROM pg_locks JOIN pg_class c ON c.oid = relation WHERE NOT (SELECT yes FROM listed) AND pid = $1
-				AND mode IN ('RowShareLock', 'RowExclusiveLock') AND relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384) t LIMIT $3 + 1),
+				AND mode = ANY ('{RowShareLock,RowExclusiveLock}') AND relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384) t LIMIT $3 + 1),
 		(SELECT yes FROM listed), coalesce(a.wait_event = 'PgSleep', false),
 		coalesce(l.reltablespace, 0), coalesce(l.file, 0), coalesce(l.page, 0), coalesce(l.tuple, 0), coalesce(l.mode, '')
 	FROM pg_stat_get_activity($1) a LEFT JOIN LATERAL (SELECT c.reltablespace, pg_relation_filenode(c.oid) AS file, page, tuple, mode
 		FROM pg_locks JOIN pg_class c ON c.oid = relation
-		WHERE a.wait_event IN ('transactionid', 'tuple') AND locktype = 'tuple' AND pid = $1 LIMIT 1) l ON true`
+		WHERE a.wait_event = ANY ('{transactionid,tuple}') AND locktype = 'tuple' AND pid = $1 LIMIT 1) l ON true`
 
 func (f *Feature) look(ctx context.Context, rows plan.Rows) (s sight) {
 	var names [][]byte
