@@ -139,17 +139,19 @@ func repeatsTimeOut(t *testing.T, r repeater) {
 	require.NoError(t, <-done)
 }
 
-// repeatsRestoreLocks: a statement that is retried after a conflict takes its session-level locks once.
+// repeatsRestoreLocks: a statement that is repeated, after a conflict or a wait for its row, takes its session-level locks once.
 func repeatsRestoreLocks(t *testing.T, r repeater) {
-	execAll(t, r.waiter, "SELECT pg_advisory_lock(803)")
-	execAll(t, r.holder, "BEGIN", "UPDATE counter SET n = n + 1 WHERE id = 2")
-	awaitRows(t, r.Cluster, r.holder, "SELECT (clock_timestamp() - now() > '1.1 s')::text", "true") // it is long work
-	done := inBackground(t, r.waiter, "UPDATE counter SET n = n + 1 WHERE id = 2 RETURNING (SELECT keep(803))")
-	awaitRows(t, r.Cluster, r.viewer, "SELECT node::text FROM mtm.locks WHERE usename = 'repeater' AND locktype = 'retry'", "2")
-	execAll(t, r.holder, "COMMIT")
-	require.NoError(t, <-done)
-	require.Equal(t, []bool{true, true, false, true, false}, one[[]bool](t, r.waiter,
-		"SELECT ARRAY[pg_advisory_unlock(803), pg_advisory_unlock(803), pg_advisory_unlock(803), pg_advisory_unlock_shared(804), pg_advisory_unlock_shared(804)]"))
+	for turns, locktype := range map[string]string{"off": "retry", "DEFAULT": "tuple"} {
+		execAll(t, r.waiter, "SET mtm.turns = "+turns, "SELECT pg_advisory_lock(803)")
+		execAll(t, r.holder, "BEGIN", "UPDATE counter SET n = n + 1 WHERE id = 2")
+		awaitRows(t, r.Cluster, r.holder, "SELECT (clock_timestamp() - now() > '1.1 s')::text", "true") // it is long work
+		done := inBackground(t, r.waiter, "UPDATE counter SET n = n + 1 WHERE id = 2 RETURNING (SELECT keep(803))")
+		awaitRows(t, r.Cluster, r.viewer, "SELECT node::text FROM mtm.locks WHERE usename = 'repeater' AND NOT granted AND locktype = '"+locktype+"'", "2")
+		execAll(t, r.holder, "COMMIT")
+		require.NoError(t, <-done)
+		require.Equal(t, []bool{true, true, false, true, false}, one[[]bool](t, r.waiter,
+			"SELECT ARRAY[pg_advisory_unlock(803), pg_advisory_unlock(803), pg_advisory_unlock(803), pg_advisory_unlock_shared(804), pg_advisory_unlock_shared(804)]"), turns)
+	}
 }
 
 // repeatsInProcedure: a procedure that commits waits, also for a lock that was taken after the call began, and sees its holder's writes.
