@@ -47,7 +47,7 @@ func hidesOwnObjects(t *testing.T, c *testcluster.Cluster) {
 
 // retriesLongAnswers has a single statement lose against another node after it has given its rows.
 func retriesLongAnswers(t *testing.T, c *testcluster.Cluster) {
-	holder, db := c.Node(2).Connect(), c.Node(1).Connect()
+	holder, db := c.Node(2).Connect(), withoutTurns(t, c.Node(1).Connect())
 	execSQL(t, db, "CREATE TABLE contested AS SELECT 1 AS id, 0 AS n; ALTER TABLE contested ADD PRIMARY KEY (id)")
 	sendEach(t, holder, "BEGIN", "SELECT pg_advisory_lock(1)", "UPDATE contested SET n = n + 1") // the lock makes it long work
 	answer := make(chan string, 1)
