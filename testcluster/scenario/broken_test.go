@@ -95,14 +95,20 @@ func regclassExcludesNobody(t *testing.T, c *testcluster.Cluster, db *pgx.Conn) 
 		defer execSQL(t, pg, "ROLLBACK")
 		return one[int64](t, pg, lastOID, n)
 	}
-	first, second := takeOIDs(1, 1), takeOIDs(2, 1)
-	goal := max(first, second) + 1
-	require.Equal(t, takeOIDs(1, goal-first), takeOIDs(2, goal-second))
-	takeOIDs(3, 1000)
-	execAll(t, third, "CREATE TABLE gone ()", "INSERT INTO reg VALUES ('gone')", "DROP TABLE gone")
-
 	key := func(node int) string { return one[string](t, c.Node(node).Connect(), "SELECT r::text FROM reg") }
-	require.Equal(t, key(1), key(2))
+	await(t, c, "the same OID on nodes 1 and 2", func() error { // other work may take some meanwhile
+		execSQL(t, third, "TRUNCATE reg")
+		first, second := takeOIDs(1, 1), takeOIDs(2, 1)
+		goal := max(first, second) + 1
+		takeOIDs(1, goal-first)
+		takeOIDs(2, goal-second)
+		takeOIDs(3, 1000)
+		execAll(t, third, "CREATE TABLE gone ()", "INSERT INTO reg VALUES ('gone')", "DROP TABLE gone")
+		if a, b := key(1), key(2); a != b {
+			return fmt.Errorf("they have %s and %s", a, b)
+		}
+		return nil
+	})
 	require.NotEqual(t, key(1), key(3))
 
 	before := one[int64](t, db, "SELECT gen_num FROM mtm.status()")
