@@ -218,7 +218,7 @@ func aheadRolledBack(x *largeTxn) {
 }
 
 func aheadBlocked(x *largeTxn) {
-	client := x.c.Node(2).Connect()
+	client := withoutTurns(x.t, x.c.Node(2).Connect())
 	execAll(x.t, client, "BEGIN", "UPDATE "+x.table+" SET v = 'small'")
 	x.load(3)
 	x.ended([]int{2}, apply.AheadBlocked)

@@ -354,7 +354,7 @@ func tokensAreSecret(t *testing.T, c *testcluster.Cluster) {
 // namedLikeOurs: a session that calls itself like one of mtm's gives way like any other.
 func namedLikeOurs(t *testing.T, c *testcluster.Cluster) {
 	db := connectAs(t, c.Node(1), "mallory", map[string]string{"application_name": "mtm_apply"}, nil)
-	older := c.Node(2).Connect()
+	older := withoutTurns(t, c.Node(2).Connect())
 	execAll(t, older, "BEGIN", becomeLong)
 	execSQL(t, db, "BEGIN")
 	execSQL(t, db, "UPDATE own.t SET v = 'mine' WHERE id = 1")
