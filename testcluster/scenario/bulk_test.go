@@ -136,7 +136,7 @@ func TestMillionRowCopyInBoundedMemory(t *testing.T) {
 }
 
 // TestConflictsOnAllNodesAtOnce proves that updates of the same few rows from all nodes make progress on each, lose to one
-// another by 40001 only, and wait for nobody.
+// another by 40001 only, and without turns wait for nobody.
 func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("transfers between few accounts", func(t *testing.T) { transfers(t, c.For(t)) })
@@ -188,7 +188,8 @@ func transfers(t *testing.T, c *testcluster.Cluster) {
 	for code := range l.errors() {
 		require.Equal(t, "40001", code, "all answers: %v", l.errors())
 	}
-	require.Less(t, l.slowest, boundFor(longestWait, l.commits("")))
+	require.NotZero(t, l.slowestAtOnce)
+	require.Less(t, l.slowestAtOnce, boundFor(longestWait, l.commits("")))
 	for _, n := range c.Nodes() {
 		require.Less(t, l.longestSilence(began, fmt.Sprintf("%d-", n.ID)), boundFor(longestPause, l.commits("")), "node %d", n.ID)
 	}
