@@ -36,6 +36,9 @@ type Config struct {
 	RecoverOrigin   string             // replication origin of recovery; default "mtm_recovered"
 	Revival         *Revival           // shared by all parts of a node; nil: nobody tells them that PostgreSQL is back
 
+	// Upgraded is closed once schema mtm is that of this release; nil: it is.
+	Upgraded <-chan struct{}
+
 	// Proves reports whether this node's gateway made proof for use, which is a purpose (mtm.ProofOfDDL) and a transaction id; nil: it made none.
 	Proves func(proof, use string) bool
 

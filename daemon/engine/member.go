@@ -81,6 +81,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr.SlotLost = renew.slotLost
 	m := &Member{Queue: queue, peerFeatures: r.peerFeatures, gateway: links.Gateway, holds: &e.gate.holds, ledger: r.ledger, gone: make(chan struct{}), older: make(chan struct{})}
 	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
+	lr.Upgraded = e.upgrading.begin(links.Upgrade != nil)
 	m.Capture, m.applier = capture.NewCapture(lr, sink), apply.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
@@ -117,7 +118,6 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	effects := hands{send: send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
 	m.loop, loop.readers, loop.awaitNote = loop, e.readers, e.cfg.AwaitNote
-	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
 	slow := &slowHistory{log: log}
 	loop.shown = func(s coordinator.Status) coordinator.Status {

@@ -15,7 +15,19 @@ import (
 
 // upgrading refuses clients while the SQL schema mtm is still that of an older mtmd, because the gateway calls functions that the schema may
 // lack. The node takes part in the cluster meanwhile, since the upgrade may have to wait for a prepared transaction.
-type upgrading struct{ on atomic.Bool }
+type upgrading struct {
+	on   atomic.Bool
+	done chan struct{}
+}
+
+// begin returns a channel that run closes, or nil if no upgrade is due.
+func (u *upgrading) begin(due bool) <-chan struct{} {
+	if u.on.Store(due); !due {
+		return nil
+	}
+	u.done = make(chan struct{})
+	return u.done
+}
 
 var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd shows what the upgrade is waiting for.")
 
@@ -33,6 +45,7 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 		if err == nil {
 			log.Info("upgraded schema mtm")
 			u.on.Store(false)
+			close(u.done)
 			return nil
 		}
 		taskUpgrade.Failed(log, err)

@@ -15,7 +15,7 @@ import (
 
 func TestNoClientIsServedUntilTheSchemaIsUpgraded(t *testing.T) {
 	var u upgrading
-	u.on.Store(true)
+	done := u.begin(true)
 	online := coordinator.Status{Status: mtm.StatusOnline, LeaseEnd: 100}
 	recoverer, log := applymissed.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
 	ended, cancel := context.WithCancel(t.Context())
@@ -28,6 +28,7 @@ func TestNoClientIsServedUntilTheSchemaIsUpgraded(t *testing.T) {
 		require.Equal(t, ErrStopping, u.refusal(ErrStopping))
 		return nil
 	}, recoverer, log))
+	<-done
 	require.Equal(t, uint64(100), u.lease(100))
 	require.Equal(t, online, u.status(online))
 	require.Nil(t, u.refusal(nil))

@@ -158,8 +158,15 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		}
 		var settled bool
 		var err error
+		upgrading := a.upgrading()
 		if s, settled, err = a.applyOnce(ctx, w, s, job); settled {
 			return s, err
+		}
+		if upgrading && mayLackObject(err) {
+			if err := a.awaitUpgrade(ctx); err != nil {
+				return s, err
+			}
+			continue
 		}
 		again, news := s.Curable(err)
 		if job.IsCancelled() || n >= applyAttempts || !again {
