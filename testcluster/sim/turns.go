@@ -37,6 +37,7 @@ type turnWorkload struct {
 	ended []*turnUse // those that were admitted until their commit was acknowledged
 	last  mtm.LockTicket
 	moved uint64 // when a node last got the turn
+	deaf  uint64 // if not 0, no holder hears a recall from the first one until this time, or until the faults end
 	count map[turns.Standing]int
 }
 
@@ -267,10 +268,18 @@ func (l *turnWorkload) answered(n *node, a locks.Answer) {
 	case a.Granted:
 		l.moved = l.w.now
 		on.Granted(l.now())
-	default:
+	case !l.losesRecall():
 		on.Recalled(l.now())
 	}
 	l.carry(on)
+}
+
+// losesRecall keeps the turn from moving in some runs, until waits for it are overdue.
+func (l *turnWorkload) losesRecall() bool {
+	if l.deaf == 0 && l.w.seed%3 == 2 {
+		l.deaf = l.w.now + uint64(turns.WaitLimit+turns.MarkLimit)
+	}
+	return l.w.now < l.deaf && !l.w.calm
 }
 
 func (l *turnWorkload) lost(n *node, pids []uint32) {
