@@ -48,7 +48,7 @@ func TestOnlyErrorsFromTheServerCountAsFailures(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, [2]int{1, 1}, [2]int{got.count, got.failed})
 	_, err = attempt(sessions{failing}, conflict)
-	require.ErrorContains(t, err, "all 1 transactions failed")
+	require.ErrorIs(t, err, errAllFailed)
 	_, err = attempt(sessions{failing, succeeding}, io.EOF)
 	require.ErrorIs(t, err, io.EOF)
 }
