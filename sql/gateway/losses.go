@@ -1,41 +1,35 @@
 package gateway
 
 import (
-	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"mtm/internal/mtm"
 	"mtm/internal/process/logkey"
 )
 
-// A node logs at most lossLines lost conflicts in each lossPeriod.
-const (
-	lossLines  = 10
-	lossPeriod = 10 * time.Second
-)
+// lossBurst is how many lost conflicts a node logs at once. After those, it logs one in a second.
+const lossBurst = 10
 
-// lossLimit bounds the rate of the log's lines about lost conflicts. The zero value is ready to use.
+// lossLimit bounds the rate of the log's lines about lost conflicts.
 type lossLimit struct {
-	mu         sync.Mutex
-	ends       time.Time // of the period
-	lines      int       // in the period
-	suppressed int       // since the last line
+	lines      *rate.Limiter
+	suppressed atomic.Int64 // since the last line
+}
+
+func newLossLimit() *lossLimit {
+	return &lossLimit{lines: rate.NewLimiter(rate.Every(time.Second), lossBurst)}
 }
 
 // admit reports whether a loss at the time now gets a line, and then how many have got none since the last line.
-func (l *lossLimit) admit(now time.Time) (suppressed int, admitted bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !now.Before(l.ends) {
-		l.ends, l.lines = now.Add(lossPeriod), 0
-	}
-	if l.lines == lossLines {
-		l.suppressed++
+func (l *lossLimit) admit(now time.Time) (suppressed int64, admitted bool) {
+	if !l.lines.AllowN(now, 1) {
+		l.suppressed.Add(1)
 		return 0, false
 	}
-	l.lines++
-	suppressed, l.suppressed = l.suppressed, 0
-	return suppressed, true
+	return l.suppressed.Swap(0), true
 }
 
 // Lost implements session.Env. The line has names only: an error's DETAIL and a statement may quote values.

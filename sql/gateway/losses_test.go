@@ -8,14 +8,17 @@ import (
 )
 
 func TestLostConflictsAreLoggedAtABoundedRate(t *testing.T) {
-	var limit lossLimit
-	start, lines, counted := time.Unix(1000, 0), 0, 0
-	const losses = 3000
-	for i := range losses + 1 { // the last one begins a fourth period
-		if suppressed, admitted := limit.admit(start.Add(3 * lossPeriod * time.Duration(i) / losses)); admitted {
+	limit, now, lines, counted := newLossLimit(), time.Unix(1000, 0), 0, int64(0)
+	lose := func(after time.Duration) {
+		now = now.Add(after)
+		if suppressed, admitted := limit.admit(now); admitted {
 			lines, counted = lines+1, counted+1+suppressed
 		}
 	}
-	require.Equal(t, 3*lossLines+1, lines)
-	require.Equal(t, losses+1, counted)
+	for range 3000 {
+		lose(10 * time.Millisecond)
+	}
+	require.InDelta(t, lossBurst+30, lines, 1)
+	lose(time.Second)
+	require.Equal(t, int64(3001), counted)
 }

@@ -43,7 +43,7 @@ type Server struct {
 	outage    atomic.Pointer[outage] // nil: the node serves
 	exits     exits
 	count     counters
-	losses    lossLimit
+	losses    *lossLimit
 	guard     *contain.Guard
 	work      sync.WaitGroup // what runs beside sessions: cancel requests, and watchOutages
 
@@ -66,7 +66,7 @@ func New(conf Config) (*Server, error) {
 	}
 	s := &Server{
 		conf: conf, main: newServed(conf.DatabaseConfig), cache: statement.NewCache(cacheBytes),
-		sessions: map[int32]*open{}, exits: newExits(), guard: contain.New(conf.Log),
+		sessions: map[int32]*open{}, exits: newExits(), guard: contain.New(conf.Log), losses: newLossLimit(),
 		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	s.gate = login.Gate{
