@@ -26,7 +26,7 @@ func FuzzNarrowingCanBeUndone(f *testing.F) {
 	f.Add("host all all \\\nall md5\nhost a b c d", 1)
 	f.Fuzz(func(t *testing.T, original string, line int) {
 		if strings.Contains(original, "# mtm: ") {
-			t.Skip()
+			t.Skip("the text has the comment by which narrowing marks its own lines")
 		}
 		text, _ := narrowed(original, map[int]narrowing{line: {users: []string{"postgres"}, databases: []string{"cron"}}})
 		require.Equal(t, original, restored(text))
