@@ -95,7 +95,7 @@ func (d *decoder) lockReply(p *mtmpb.LockReply) mtm.LockReply {
 		Granted: convert[mtm.LockTicket](p.GetGranted()), Denied: convert[mtm.LockTicket](p.GetDenied()),
 	}
 	for _, m := range p.GetMarks() {
-		if m.GetKind() < uint32(mtm.MarkQueue) || m.GetKind() > uint32(mtm.MarkUnkeyed) {
+		if m.GetKind() < uint32(mtm.MarkResumed) || m.GetKind() > uint32(mtm.MarkUnkeyed) {
 			d.note(fmt.Errorf("mark of kind %d", m.GetKind()))
 		}
 		r.Marks = append(r.Marks, mtm.Mark{

@@ -22,12 +22,7 @@ var unknownRows = mtm.MarkKey(mtm.EveryTable, mtm.MarkUnkeyed)
 
 // lapse has the transactions that stay open take their keys, and stops waiting for those that are slow at it.
 func (m *Machine) lapse(now Time) {
-	moved := m.left
-	for _, t := range m.txns {
-		if t.standing.Writes() && t.commits { // others may queue behind it, and the turn cannot go before it ends
-			moved = now
-		}
-	}
+	moved := m.moved(now)
 	var due []*txn
 	for _, t := range m.txns {
 		if t.standing.Writes() && m.staysOpen(now, moved, t) || t.standing == Lapsing && now-t.active >= maxOpen {
@@ -50,15 +45,25 @@ func (m *Machine) lapse(now Time) {
 	}
 }
 
-// Keyed tells that the transaction of process pid has keys for its rows, and needs these marks in place of its earlier ones. It answers
-// Ready.Lapse, and may be repeated.
-func (m *Machine) Keyed(now Time, pid uint32, marks []mtm.LockKey) {
+// Keys is what a transaction outside the turn has.
+type Keys struct {
+	Marks   []mtm.LockKey // in place of its earlier ones
+	Chained bool          // it has keys, and waits for a row
+}
+
+// Keyed tells that the transaction of process pid has keys for its rows. It answers Ready.Lapse, and may be repeated.
+func (m *Machine) Keyed(now Time, pid uint32, keys Keys) {
 	t := m.txns[pid]
 	if t == nil {
 		return
 	}
-	if m.setMarks(t, marks); t.standing == Lapsing {
+	if m.setMarks(t, keys.Marks); t.standing == Lapsing {
 		m.stepAside(t)
+	}
+	if keys.Chained {
+		t.chained = true
+	} else {
+		m.resume(t)
 	}
 	m.advance(now)
 }

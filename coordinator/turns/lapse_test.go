@@ -31,7 +31,7 @@ func TestAnOpenTransactionExchangesTheTurnForKeys(t *testing.T) {
 		n.pass(100 * ms)
 		n.expect(turns.Ready{})
 		require.Equal(t, turns.Waiting, n.enter(1), "it begins nothing while it takes its keys")
-		n.Keyed(n.now, 1, []mtm.LockKey{rowsOfT, rowsOfT})
+		n.Keyed(n.now, 1, turns.Keys{Marks: []mtm.LockKey{rowsOfT, rowsOfT}})
 		n.expect(turns.Ready{Marks: []turns.MarkChange{{PID: 1, Key: rowsOfT}}, Release: mtm.LockExclusive, Answers: []turns.Answer{{PID: 1}}})
 		require.Equal(t, turns.Waiting, n.enter(1))
 		n.expect(turns.Ready{Ask: mtm.LockExclusive})
@@ -65,11 +65,31 @@ func TestACommitKeepsTheTurnForLonger(t *testing.T) {
 	n.lapsesAfter(400 * ms)
 }
 
-func TestATransactionBehindASlowCommitDoesNotStandStill(t *testing.T) {
+// slowNode has transactions that usually take 300 ms. Its process 1 runs a statement.
+func slowNode(t *testing.T) *node {
+	t.Helper()
 	n := holding(t, turns.Request{})
 	n.pass(300 * ms)
-	n.leave(1) // so transactions usually take long here
+	n.leave(1)
 	n.enter(1)
+	return n
+}
+
+func TestAStatementGetsMoreTimeThanAClient(t *testing.T) {
+	n := slowNode(t)
+	n.Recalled(n.now)
+	n.lapsesAfter(400 * ms)
+
+	n = slowNode(t)
+	n.Recalled(n.now)
+	n.pass(100 * ms)
+	require.Equal(t, turns.Alone, n.Rests(n.now, 1))
+	n.lapsesAfter(turns.OpenLimit)
+}
+
+func TestNobodyLapsesWhileACommitKeepsTheTurn(t *testing.T) {
+	n := slowNode(t)
+	n.Rests(n.now, 1)
 	n.enter(2)
 	n.Commits(n.now, 2)
 	n.Recalled(n.now)
@@ -87,34 +107,28 @@ func TestAQueueAtARowKeepsTheTurnWhileItMoves(t *testing.T) {
 	for pid := range uint32(9) {
 		n.pass(40 * ms)
 		n.leave(pid + 2)
-		if r := n.Ready(); len(r.Lapse) > 0 {
-			require.Greater(t, pid, uint32(3), "four times the usual transaction")
-			return
-		}
+		n.expect(turns.Ready{})
 	}
 	n.pass(40 * ms)
-	require.NotEmpty(t, n.Ready().Lapse, "after 400 ms at the latest")
+	require.Len(t, n.Ready().Lapse, 12, "after 400 ms at the latest")
 }
 
 func TestABusyTransactionThatHasLapsedGetsNoMoreTime(t *testing.T) {
-	n := holding(t, turns.Request{})
-	n.pass(300 * ms)
-	n.leave(1) // so transactions usually take long here
-	n.enter(1)
+	n := slowNode(t)
 	took := func() turns.Time {
 		began := n.now
 		for n.Recalled(n.now); len(n.Ready().Lapse) == 0; n.pass(turns.TickEvery) {
 			n.enter(1)
 		}
 		defer func() {
-			n.Keyed(n.now, 1, nil)
+			n.Keyed(n.now, 1, turns.Keys{})
 			n.enter(1)
 			n.Granted(n.now)
 		}()
 		return n.now - began
 	}
 	require.Equal(t, 400*ms, took())
-	require.Equal(t, turns.OpenLimit, took())
+	require.Equal(t, turns.OpenLimit+turns.TickEvery, took(), "by a statement that it begins after that time")
 }
 
 func TestKeysThatComeLateDelayNobodyForLong(t *testing.T) {
@@ -124,7 +138,7 @@ func TestKeysThatComeLateDelayNobodyForLong(t *testing.T) {
 	n.pass(400 * ms)
 	unknown := mtm.MarkKey(mtm.EveryTable, mtm.MarkUnkeyed)
 	n.expect(turns.Ready{Marks: []turns.MarkChange{{PID: 1, Key: unknown}}, Release: mtm.LockExclusive})
-	n.Keyed(n.now, 1, []mtm.LockKey{rowsOfT})
+	n.Keyed(n.now, 1, turns.Keys{Marks: []mtm.LockKey{rowsOfT}})
 	n.expect(turns.Ready{Marks: []turns.MarkChange{{PID: 1, Key: rowsOfT}, {PID: 1, Key: unknown, Release: true}}})
 }
 

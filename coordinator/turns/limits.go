@@ -1,11 +1,15 @@
 package turns
 
+import (
+	"mtm/internal/mtm"
+)
+
 // This file bounds how long a transaction waits for the turn, and how long it keeps other nodes waiting.
 
 const (
 	minSlice, maxSlice = 20 * Millisecond, 100 * Millisecond
-	// OpenLimit is how long an admitted transaction may stand still beside other nodes' writers. While the node's transactions go on, it may take
-	// four times as long as they usually do, up to maxOpen. A commit may take maxOpen too, and so may the taking of keys.
+	// OpenLimit is how long an admitted transaction may wait for its client beside other nodes' writers. One that works may take four times as long
+	// as the node's transactions usually do, up to maxOpen. A commit may take maxOpen too, and so may the taking of keys.
 	OpenLimit, maxOpen = 50 * Millisecond, 400 * Millisecond
 	// MarkLimit is how long a mark delays writers, and how long a transaction waits for marks in all.
 	MarkLimit = 900 * Millisecond
@@ -37,18 +41,39 @@ func (m *Machine) overdue(now Time, t *txn) bool {
 	return now-t.asked >= t.scale(MaxWait)
 }
 
-// staysOpen reports whether t, which may write, is due to lapse. Until the time moved, it may have queued behind a transaction that was ending.
+// staysOpen reports whether t, which may write, is due to lapse. Its time counts from moved, if that is after its admission.
 func (m *Machine) staysOpen(now, moved Time, t *txn) bool {
-	switch age := now - t.since; {
+	from, allowed := max(t.since, moved), m.patience()
+	if t.lapsed {
+		allowed = OpenLimit
+	}
+	switch still := now - max(t.active, from); {
 	case m.keptForPrevious(now, t):
 		return false
 	case t.commits:
 		return now-t.active >= maxOpen
-	case t.paused && m.busy() && now-t.active >= TickEvery:
+	case t.paused && m.busy() && now-t.active >= TickEvery, now-t.since >= maxOpen:
 		return true
-	case t.lapsed:
-		return age >= OpenLimit
+	case t.rests:
+		return still >= OpenLimit || now-from >= allowed
 	default:
-		return now-max(t.active, moved) >= OpenLimit || age >= min(max(4*m.usual.value, OpenLimit), maxOpen)
+		return still >= m.patience() || t.active-from >= allowed
 	}
 }
+
+// moved returns until when other transactions have kept the turn here anyway, so that a lapse would not have freed it. It is 0 while the turn is
+// shared, since other nodes write meanwhile.
+func (m *Machine) moved(now Time) Time {
+	if m.claim.mode == mtm.LockShare {
+		return 0
+	}
+	for _, t := range m.txns {
+		if t.standing.Writes() && t.commits {
+			return now
+		}
+	}
+	return m.left
+}
+
+// patience is a time that few of the node's transactions exceed.
+func (m *Machine) patience() Time { return min(max(4*m.usual.value, OpenLimit), maxOpen) }

@@ -48,6 +48,7 @@ type Machine struct {
 	left Time // when the last admitted transaction ended
 
 	marks   []seenMark
+	resumed Time   // when a transaction of any node was last seen to leave a chain
 	delayed []*txn // those that wait for marks, in order of arrival
 
 	usual    average // how long transactions stay admitted, unless they lapse
@@ -72,7 +73,7 @@ type txn struct {
 	standing Standing
 	asked    Time
 	since    Time // of its latest admission
-	active   Time // when it last began a statement, its commit, or to lapse
+	active   Time // when it last began or ended a statement, began its commit, or began to lapse
 	marks    []mtm.LockKey
 
 	delayedAt, delayedTo Time // since and until when its statement waits for marks
@@ -80,6 +81,9 @@ type txn struct {
 	used      bool // it has begun a statement
 	lapsed    bool // ever since then
 	paused    bool // it is not expected to go on soon
+	waited    bool // it has ever been paused from outside, as by a wait for a lock
+	chained   bool // see Machine.Keyed
+	rests     bool // its last statement has ended
 	commits   bool
 	asksAgain bool // its next statement waits until it has lapsed
 }
@@ -104,10 +108,11 @@ func (m *Machine) Enter(now Time, r Request, statement Needer) Verdict {
 		t = &txn{}
 		m.txns[r.PID] = t
 	}
-	if t.Request, t.paused, t.commits = r, false, false; t.standing == Lapsing || t.standing == Waiting {
+	if t.Request, t.paused, t.commits, t.rests = r, false, false, false; t.standing == Lapsing || t.standing == Waiting {
 		t.asksAgain = t.standing == Lapsing
 		return Verdict{Standing: Waiting}
 	}
+	m.resume(t)
 	m.delayed = slices.DeleteFunc(m.delayed, func(o *txn) bool { return o == t })
 	v, until := m.judge(t, statement)
 	if m.delay(now, t, until) {
@@ -164,6 +169,14 @@ func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 	m.advance(now)
 }
 
+// Rests tells that the statement of process pid has ended, and returns the standing of its transaction.
+func (m *Machine) Rests(now Time, pid uint32) Standing {
+	if t := m.txns[pid]; t != nil && t.standing.Writes() {
+		t.rests, t.active = true, now
+	}
+	return m.Standing(pid)
+}
+
 // Commits tells that the transaction of process pid has begun its commit.
 func (m *Machine) Commits(now Time, pid uint32) {
 	if t := m.txns[pid]; t != nil && t.standing.Writes() {
@@ -175,7 +188,7 @@ func (m *Machine) Commits(now Time, pid uint32) {
 // after one tick if somebody waits for the turn.
 func (m *Machine) SetPaused(now Time, pid uint32, paused bool) {
 	if t := m.txns[pid]; t != nil {
-		if t.paused = paused; paused && t.standing.Writes() {
+		if t.paused, t.waited = paused, true; paused && t.standing.Writes() {
 			t.active = now
 		}
 	}

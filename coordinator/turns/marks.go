@@ -60,7 +60,9 @@ func (m *Machine) Marked(now Time, marks []mtm.Mark) {
 		} else if seen = append(seen, sighting{mark.Newest, now}); len(seen) > maxSightings {
 			seen = slices.Delete(seen, 1, 2)
 		}
-		known[i] = seenMark{mark, seen}
+		if known[i] = (seenMark{mark, seen}); mark.Kind == mtm.MarkResumed {
+			m.resumed = max(m.resumed, seen[len(seen)-1].at)
+		}
 	}
 	m.marks = known
 	m.wake(func(*txn) bool { return true })
@@ -71,7 +73,7 @@ func (m *Machine) judge(t *txn, statement Needer) (v Verdict, until Time) {
 	var need Need
 	for _, mark := range m.marks {
 		local := mark.Nodes == mtm.Nodes(m.node)
-		if local && mark.PID == t.PID {
+		if local && mark.PID == t.PID || mark.Kind == mtm.MarkResumed {
 			continue
 		}
 		if need.Reaches == nil {
@@ -85,6 +87,9 @@ func (m *Machine) judge(t *txn, statement Needer) (v Verdict, until Time) {
 		keyless := mark.Kind >= mtm.MarkAll || mark.Kind == mtm.MarkInserts && need.Inserts
 		if !need.Urgent && (keyless && (!local || !t.used) || need.Once && !local) {
 			until = max(until, mark.seen[len(mark.seen)-1].at+t.scale(MarkLimit))
+		}
+		if !need.Urgent {
+			until = max(until, m.drainsUntil(t))
 		}
 	}
 	return v, until

@@ -199,7 +199,7 @@ func TestAnOpenTransactionTakesKeysWhileTheTurnIsShared(t *testing.T) {
 	n.run(rand.New(rand.NewPCG(1, 2)), load{rows: 20_000}, 200)
 	require.Equal(t, turns.Shared, n.enter(1))
 	n.lapsesAfter(turns.OpenLimit)
-	n.Keyed(n.now, 1, nil)
+	n.Keyed(n.now, 1, turns.Keys{})
 	n.expect(turns.Ready{})
 	require.Equal(t, turns.Lapsed, n.Standing(1))
 }

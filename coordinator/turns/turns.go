@@ -98,10 +98,11 @@ type Taker interface {
 	// Enter is Machine.Enter. If the transaction is Waiting, answered is closed when it is to call Enter again.
 	Enter(Request, Needer) (_ Verdict, answered <-chan struct{})
 	Leave(pid uint32, last mtm.GID)
+	Rests(pid uint32) Standing
 	Commits(pid uint32)
 	// Pauses is Machine.SetPaused, until the transaction's next Enter.
 	Pauses(pid uint32)
-	Keyed(pid uint32, marks []mtm.LockKey)
+	Keyed(pid uint32, _ Keys)
 	Standing(pid uint32) Standing
 	Met()
 }

@@ -252,6 +252,12 @@ func (d *turnDriver) Leave(pid uint32, last mtm.GID) {
 	})
 }
 
+// Rests implements turns.Taker.
+func (d *turnDriver) Rests(pid uint32) (standing turns.Standing) {
+	d.input(func(now turns.Time) { standing = d.machine.Rests(now, pid) })
+	return standing
+}
+
 // Commits implements turns.Taker.
 func (d *turnDriver) Commits(pid uint32) {
 	d.input(func(now turns.Time) { d.machine.Commits(now, pid) })
@@ -263,8 +269,8 @@ func (d *turnDriver) Pauses(pid uint32) {
 }
 
 // Keyed implements turns.Taker.
-func (d *turnDriver) Keyed(pid uint32, marks []mtm.LockKey) {
-	d.input(func(now turns.Time) { d.machine.Keyed(now, pid, marks) })
+func (d *turnDriver) Keyed(pid uint32, keys turns.Keys) {
+	d.input(func(now turns.Time) { d.machine.Keyed(now, pid, keys) })
 }
 
 // Standing implements turns.Taker.

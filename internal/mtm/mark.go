@@ -6,7 +6,8 @@ type MarkKind uint8
 
 // The kinds of marks.
 const (
-	MarkQueue   MarkKind = iota + 1 // one of its statements waits for the key of a row, or keeps some for its next run
+	MarkResumed MarkKind = iota + 1 // it has waited for a row while it had keys, and goes on; only on EveryTable
+	MarkQueue                       // one of its statements waits for the key of a row, or keeps some for its next run
 	MarkRows                        // it has keys of rows
 	MarkInserts                     // it has added or removed values of a unique key
 	MarkAll                         // it runs a statement or its commit, or has changed a key

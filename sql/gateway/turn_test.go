@@ -43,9 +43,11 @@ func (f *fakeTurns) Enter(r turns.Request, _ turns.Needer) (turns.Verdict, <-cha
 
 func (f *fakeTurns) Leave(pid uint32, _ mtm.GID) { f.with(func() { delete(f.has, pid) }) }
 func (f *fakeTurns) Commits(uint32)              {}
-func (f *fakeTurns) Keyed(uint32, []mtm.LockKey) {}
+func (f *fakeTurns) Keyed(uint32, turns.Keys)    {}
 func (f *fakeTurns) Pauses(uint32)               {}
 func (f *fakeTurns) Met()                        { f.with(func() { f.met++ }) }
+
+func (f *fakeTurns) Rests(pid uint32) turns.Standing { return f.Standing(pid) }
 
 func (f *fakeTurns) Standing(pid uint32) (s turns.Standing) {
 	f.with(func() { s = f.has[pid] })

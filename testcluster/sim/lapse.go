@@ -33,11 +33,13 @@ func (u *turnUse) Need() turns.Need {
 
 // linger returns what c does after its last statement: commit, perhaps after a pause.
 func (l *turnWorkload) linger(c *client, commit func()) func() {
-	if l.uses[c] == nil || !l.w.chance(0.1) {
+	u := l.uses[c]
+	if u == nil || !l.w.chance(0.1) {
 		return commit
 	}
 	turn := c.turn
 	return func() {
+		u.on.Rests(l.now(), u.PID)
 		l.w.after(l.w.between(20*ms, 600*ms), func() {
 			if c.turn == turn && c.n != nil && c.x.state == xactActive {
 				commit()
@@ -83,7 +85,11 @@ func (l *turnWorkload) lapse(u *turnUse) {
 }
 
 func (l *turnWorkload) mark(u *turnUse, kind mtm.MarkKind) {
-	u.on.Keyed(l.now(), u.PID, []mtm.LockKey{mtm.MarkKey(u.key.Table.Name, kind)})
+	marks := []mtm.LockKey{mtm.MarkKey(u.key.Table.Name, kind)}
+	if u.keyed && l.w.chance(0.3) { // as if it had waited for a second row
+		u.on.Keyed(l.now(), u.PID, turns.Keys{Marks: marks, Chained: true})
+	}
+	u.on.Keyed(l.now(), u.PID, turns.Keys{Marks: marks})
 	l.carry(u.on)
 }
 

@@ -128,7 +128,7 @@ func (c *calling) nextTurn(next func(*mtm.Error)) {
 // takeTurn calls next when the statements of plans may run, with or without the turn, or with the error that has ended their wait. confirm must
 // precede any SQL of the gateway's. If it is nil, none may run, so that only a driver's cancel request and the turn's own limit end the wait.
 func (s *Session) takeTurn(plans []plan.Plan, confirm speech, next func(*mtm.Error)) {
-	if s.turn.plans = plans; confirm != nil && !s.turn.entered && s.turnModeUnknown() {
+	if s.turn.plans, s.turn.need = plans, (turns.Need{}); confirm != nil && !s.turn.entered && s.turnModeUnknown() {
 		confirm(func() { s.readTurnMode(func(e *mtm.Error) { s.enterTurn(e, atOnce, next) }) })
 	} else {
 		s.enterTurn(nil, confirm, next)
@@ -182,7 +182,7 @@ func (s *Session) enterTurn(e *mtm.Error, confirm speech, next func(*mtm.Error))
 		s.plan.Turn = verdict
 		for i := range t.plans {
 			if p := &t.plans[i]; len(t.plans) == 1 || p.MayCollide() {
-				t.run(p.Statement)
+				t.run(p)
 			}
 		}
 		next(nil)

@@ -15,10 +15,12 @@ const maxColliding = 64
 // colliding has the statements of the open transaction that may collide.
 type colliding struct {
 	plans []plan.Plan // those for which the turn was last taken, among others
+	need  turns.Need  // of plans, once it was asked for
 	// all has each of them once. The last running of them have the turn for the current request.
 	all     []plan.Statement
 	running int
 	dropped bool // some earlier ones are missing
+	locking bool // one has a locking clause, perhaps in a prepared statement that it runs
 }
 
 func (c *colliding) reset() {
@@ -26,8 +28,10 @@ func (c *colliding) reset() {
 	*c = colliding{all: c.all[:0]}
 }
 
-// run records that st begins.
-func (c *colliding) run(st plan.Statement) {
+// run records that the statement of p begins.
+func (c *colliding) run(p *plan.Plan) {
+	st := p.Statement
+	c.locking = c.locking || p.Locking
 	at := slices.IndexFunc(c.all, func(o plan.Statement) bool { return o.Statement == st.Statement })
 	if at < 0 && len(c.all) == maxColliding {
 		at, c.dropped = 0, true
@@ -65,16 +69,19 @@ func (s due) locks() bool {
 
 // Need implements turns.Needer.
 func (s due) Need() turns.Need {
-	list, once := s.statements()
-	rows := s.plan.RowsOf(list...)
-	return turns.Need{Reaches: rows.Reaches, Inserts: rows.Inserts, Once: once, Urgent: s.plan.Block.LocksTables()}
+	if s.turn.need.Reaches == nil {
+		list, once := s.statements()
+		rows := s.plan.RowsOf(list...)
+		s.turn.need = turns.Need{Reaches: rows.Reaches, Inserts: rows.Inserts, Once: once, Urgent: s.plan.Block.LocksTables()}
+	}
+	return s.turn.need
 }
 
 // Exposure describes the open transaction to the feature that exchanges its turn for keys.
 func (s *Session) Exposure() plan.Exposure {
 	t := &s.turn
 	x := plan.Exposure{All: s.plan.RowsOf(t.all...), Commits: t.commits, Waits: s.trial != nil && !s.trial.running}
-	if t.dropped {
+	if x.All.Locks = x.All.Locks || t.locking; t.dropped {
 		x.All.Unlisted, x.All.Inserts, x.All.Locks = true, true, true
 	}
 	if t.running > 0 {
@@ -88,7 +95,7 @@ func (s *Session) Exposure() plan.Exposure {
 func (s *Session) restTurn(next func()) bool {
 	t := &s.turn
 	ran := t.running > 0
-	if t.running, s.plan.Turn = 0, (turns.Verdict{}); !ran || !t.entered || s.plan.Status == plan.Idle || t.taker.Standing(t.PID).Writes() {
+	if t.running, s.plan.Turn = 0, (turns.Verdict{}); !ran || !t.entered || s.plan.Status == plan.Idle || t.taker.Rests(t.PID).Writes() {
 		return false
 	}
 	for _, f := range s.plan.Features {

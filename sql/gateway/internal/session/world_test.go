@@ -53,9 +53,10 @@ func (loneTaker) Enter(turns.Request, turns.Needer) (turns.Verdict, <-chan struc
 }
 
 func (loneTaker) Standing(uint32) turns.Standing { return turns.Alone }
+func (loneTaker) Rests(uint32) turns.Standing    { return turns.Alone }
 func (loneTaker) Leave(uint32, mtm.GID)          {}
 func (loneTaker) Commits(uint32)                 {}
-func (loneTaker) Keyed(uint32, []mtm.LockKey)    {}
+func (loneTaker) Keyed(uint32, turns.Keys)       {}
 func (loneTaker) Pauses(uint32)                  {}
 func (loneTaker) Met()                           {}
 

@@ -147,19 +147,20 @@ func (f *Feature) Mark(ctx context.Context) {
 	}
 	marks.add(mtm.MarkUnkeyed, f.lapse.keyless...)
 	marks.add(mtm.MarkAll, x.All.Keyless...)
+	waits := x.Waits
 	if x.Commits {
 		marks.add(mtm.MarkAll, f.look(ctx, x.All).tables...)
 	} else if x.Running != nil && !x.Waits {
-		f.markRunning(ctx, marks, *x.Running)
+		waits = f.markRunning(ctx, marks, *x.Running)
 	} else if x.Running != nil {
 		marks.add(mtm.MarkRows, f.look(ctx, *x.Running).reachable()...)
 	}
-	f.Turn().Keyed(uint32(f.PID), slices.Collect(maps.Keys(marks)))
+	f.Turn().Keyed(uint32(f.PID), turns.Keys{Marks: slices.Collect(maps.Keys(marks)), Chained: waits && len(f.held) > 0})
 }
 
 // markRunning adds the marks for the rows that a statement has yet to lock. Other writers need not wait for one that asks for its keys after
-// its run, that sleeps, or that has its place in the queue for a key.
-func (f *Feature) markRunning(ctx context.Context, marks marks, rows plan.Rows) {
+// its run, that sleeps, or that has its place in the queue for a key. markRunning reports whether the statement waits for a row.
+func (f *Feature) markRunning(ctx context.Context, marks marks, rows plan.Rows) bool {
 	checked, seen := f.inTrial.Load(), f.look(ctx, rows)
 	switch {
 	case seen.sleeps:
@@ -168,6 +169,7 @@ func (f *Feature) markRunning(ctx context.Context, marks marks, rows plan.Rows) 
 	default:
 		marks.add(mtm.MarkAll, seen.tables...)
 	}
+	return seen.awaits != nil
 }
 
 // queueFor requests the key of the row for which the backend waits, and reports whether another session has it. The backend gets the row as soon
