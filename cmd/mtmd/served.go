@@ -62,7 +62,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		EndListeners: func(channels []string) int { return d.gateway.EndListeners(s.front, channels) },
 	})
 	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log, OnDemand: id != mtm.HomeDatabase})
-	s.heads = &seqalloc.Heads{Blocks: s.blocks, Status: core.Status, Fresh: core.Fresh, Dial: dial}
+	s.heads = &seqalloc.Heads{Blocks: s.blocks, Status: core.Status, Fresh: core.Fresh, Dial: dial, Queued: func() bool { return core.Commits().Turns().Queued() }}
 	s.teller = seqalloc.NewTeller(s.blocks, func() bool { return d.router.Writer().Leads })
 	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Fresh: core.Fresh, Log: log})
 	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Database: id, Core: core, Dial: dial, Connect: connect, Log: log})

@@ -239,6 +239,9 @@ func (m *Machine) SetAvailable(now Time, available bool) {
 	}
 }
 
+// Queued reports whether a transaction of this node waits for the turn, or for marks to go.
+func (m *Machine) Queued() bool { return len(m.queue)+len(m.delayed) > 0 }
+
 // busy reports whether a transaction of this node, or another node, waits.
 func (m *Machine) busy() bool { return len(m.queue) > 0 || m.claim.recalled }
 
@@ -347,7 +350,7 @@ func (m *Machine) Saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 
 // notePause precedes a transaction. It is no pause if commits only stall.
 func (m *Machine) notePause(now Time) {
-	if m.admitted+len(m.queue) == 0 {
+	if m.admitted == 0 && !m.Queued() {
 		m.sharing.resume(now)
 	}
 }

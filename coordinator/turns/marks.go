@@ -104,7 +104,9 @@ func (m *Machine) delay(now Time, t *txn, until Time) bool {
 	if t.delayedTo = min(until, t.delayedAt+t.scale(MarkLimit)); t.delayedTo <= now {
 		return false
 	}
-	t.paused, m.delayed = true, append(m.delayed, t)
+	if t.paused, m.delayed = true, append(m.delayed, t); !m.sharing.on { // the wait may hide a meeting
+		m.sharing.met(now)
+	}
 	if !t.used && t.standing.admitted() {
 		m.stepAside(t)
 	}

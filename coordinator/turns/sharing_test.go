@@ -203,3 +203,14 @@ func TestAnOpenTransactionTakesKeysWhileTheTurnIsShared(t *testing.T) {
 	n.expect(turns.Ready{})
 	require.Equal(t, turns.Lapsed, n.Standing(1))
 }
+
+func TestAWaitForAMarkCountsAsAMeeting(t *testing.T) {
+	n, random := newNode(t), rand.New(rand.NewPCG(1, 2))
+	for serial := range uint64(100) {
+		require.Zero(t, n.run(random, load{rows: 1 << 60}, 3))
+		n.Marked(n.now, markOf(2, "t", mtm.MarkAll, serial+1))
+		require.Equal(t, turns.Waiting, n.enter(2))
+		n.Marked(n.now, nil)
+		n.leave(2)
+	}
+}

@@ -104,5 +104,6 @@ type Taker interface {
 	Pauses(pid uint32)
 	Keyed(pid uint32, _ Keys)
 	Standing(pid uint32) Standing
+	Queued() bool
 	Met()
 }

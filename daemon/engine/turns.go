@@ -280,6 +280,13 @@ func (d *turnDriver) Standing(pid uint32) turns.Standing {
 	return d.machine.Standing(pid)
 }
 
+// Queued implements turns.Taker.
+func (d *turnDriver) Queued() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.machine.Queued()
+}
+
 // Met implements turns.Taker.
 func (d *turnDriver) Met() { d.input(d.machine.Met) }
 

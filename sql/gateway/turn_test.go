@@ -44,6 +44,7 @@ func (f *fakeTurns) Enter(r turns.Request, _ turns.Needer) (turns.Verdict, <-cha
 func (f *fakeTurns) Leave(pid uint32, _ mtm.GID) { f.with(func() { delete(f.has, pid) }) }
 func (f *fakeTurns) Commits(uint32)              {}
 func (f *fakeTurns) Keyed(uint32, turns.Keys)    {}
+func (f *fakeTurns) Queued() bool                { return false }
 func (f *fakeTurns) Pauses(uint32)               {}
 func (f *fakeTurns) Met()                        { f.with(func() { f.met++ }) }
 

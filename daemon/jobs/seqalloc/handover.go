@@ -67,9 +67,12 @@ func (hs *Heads) admit(ctx context.Context, request *mtmpb.HeadsRequest) (caller
 
 // beginMoves chooses the heir of each head, or 0 if it ends. Statements wait for those that move, until done is called.
 func (hs *Heads) beginMoves(owned []role, caller mtm.NodeID) (seqs []uint32, heirs []int32, moves uint32, done func()) {
+	over, cost := make(chan struct{}), uint32(1+len(owned)/perMove)
+	if hs.Queued() {
+		cost = max(cost, crowdedMove)
+	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	over, cost := make(chan struct{}), uint32(1+len(owned)/perMove)
 	var moving []*head
 	for _, r := range owned {
 		h, heir, before := hs.of(r.Sequence), caller, uint32(0)

@@ -26,6 +26,9 @@ const (
 	headPause  = 10 * time.Second // until the node asks again for one that it did not get
 	maxMoves   = 32               // a head then ends: nodes would else take turns for ever, even if none draws
 	perMove    = 4                // so many sequences in one request count as a move
+	// crowdedMove is what a move counts for while writers of this node wait for the turn. They are likely to want the head back at once, and each move
+	// costs all of them the time of a DDL statement.
+	crowdedMove = maxMoves / 2
 )
 
 // Heads is both ends of the calls HandOverHeads and ReadReturned.
@@ -34,6 +37,7 @@ type Heads struct {
 	Status func() *coordinator.Status
 	Fresh  func(context.Context) error // waits until this node has the acknowledged commits
 	Dial   admin.Dialer
+	Queued func() bool // a writer of this node waits for the database's turn
 
 	giving sync.Mutex // held during a handover
 	mu     sync.Mutex

@@ -54,6 +54,7 @@ func (loneTaker) Enter(turns.Request, turns.Needer) (turns.Verdict, <-chan struc
 
 func (loneTaker) Standing(uint32) turns.Standing { return turns.Alone }
 func (loneTaker) Rests(uint32) turns.Standing    { return turns.Alone }
+func (loneTaker) Queued() bool                   { return false }
 func (loneTaker) Leave(uint32, mtm.GID)          {}
 func (loneTaker) Commits(uint32)                 {}
 func (loneTaker) Keyed(uint32, turns.Keys)       {}
