@@ -48,6 +48,8 @@ func (l *turnWorkload) linger(c *client, commit func()) func() {
 	}
 }
 
+func (l *turnWorkload) hasKey(c *client) bool { return l.uses[c] != nil && l.uses[c].keyed }
+
 // askKey requests the key of u's row.
 func (l *turnWorkload) askKey(u *turnUse, try bool) {
 	l.last++

@@ -75,7 +75,7 @@ func (l *lockWorkload) begin(c *client, n *node) bool {
 		l.use(c.lock)
 		return true
 	}
-	if !w.chance(l.chance) {
+	if !w.chance(l.chance) || w.turns.hasKey(c) { // the other order would deadlock, and no client here is chosen as a victim
 		return true
 	}
 	id := len(l.sessions) + 1
