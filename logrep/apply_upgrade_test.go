@@ -31,7 +31,7 @@ func applyBeforeUpgrade(t *testing.T, limit time.Duration) (b *pgtest.Node, sink
 func TestAnApplyWaitsForTheUpgradeThatItNeeds(t *testing.T) {
 	b, sink, upgrade := applyBeforeUpgrade(t, time.Hour)
 	pgtest.Until(t, "the first attempt has failed", func() bool {
-		return len(b.Rows("SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND application_name = '" + postgres.AppApply + "' AND query ~ 'ROLLBACK'")) > 0
+		return len(b.Rows("SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND application_name = '"+postgres.AppApply+"' AND query ~ 'ROLLBACK'")) > 0
 	})
 	upgrade()
 	require.Nil(t, pgtest.Wait(t, sink.Applies, "Applied").Err)

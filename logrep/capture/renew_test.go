@@ -45,8 +45,12 @@ func TestASlotThatIsFarBehindIsReplaced(t *testing.T) {
 	// A crash between the two left both: the one that was read further is read, the other goes.
 	_, err = slots.Create(t.Context(), p.A.Conn, p.A.Cfg.Slot+"_2")
 	require.NoError(t, err)
+	ended := p.capture.walsender.Load()
 	p.A.Exec("SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = '" + p.A.Cfg.Slot + "'")
-	pgtest.Until(t, "one is read", func() bool { return p.capture.walsender.Load() != 0 })
+	pgtest.Until(t, "one is read again", func() bool {
+		pid := p.capture.walsender.Load()
+		return pid != 0 && pid != ended
+	})
 	_, _, err = p.capture.tend(t.Context(), "")
 	require.NoError(t, err)
 	require.Contains(t, []string{first, second}, p.slots())
