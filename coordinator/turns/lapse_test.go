@@ -204,6 +204,31 @@ func TestWhatMarksAskOfAStatement(t *testing.T) {
 	}
 }
 
+func TestABlockedStatementDelaysNobodyWhoHasKeys(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.Keyed(n.now, 1, turns.Keys{Marks: []mtm.LockKey{rowsOfT}})
+	n.Ready()
+	n.Marked(n.now, markOf(2, "t", mtm.MarkBlocked, 1))
+	waited, v := n.waitsFor(turns.Request{PID: 1}, writes{})
+	require.Zero(t, waited)
+	require.Equal(t, mtm.MarkBlocked, v.Marked)
+	waited, _ = n.waitsFor(turns.Request{PID: 2}, writes{})
+	require.Equal(t, turns.MarkLimit, waited)
+}
+
+func TestTheRunsOfAStatementShareOneLimit(t *testing.T) {
+	n := holding(t, turns.Request{})
+	waited := func(serial uint64) turns.Time {
+		n.Marked(n.now, markOf(2, "t", mtm.MarkAll, serial))
+		took, _ := n.waitsFor(turns.Request{PID: 1}, writes{})
+		return took
+	}
+	require.Equal(t, turns.MarkLimit, waited(1))
+	require.Zero(t, waited(2))
+	n.Rests(n.now, 1)
+	require.Equal(t, turns.MarkLimit, waited(3))
+}
+
 func TestAMarkDelaysOnce(t *testing.T) {
 	n := holding(t, turns.Request{})
 	waited := func(pid uint32) turns.Time {

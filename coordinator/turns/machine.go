@@ -122,7 +122,7 @@ func (m *Machine) Enter(now Time, r Request, statement Needer) Verdict {
 		m.request(now, t)
 	}
 	if v.Standing = t.standing; t.standing != Waiting {
-		t.used, t.active, t.delayedAt = true, now, 0
+		t.used, t.active = true, now
 	}
 	return v
 }
@@ -171,8 +171,10 @@ func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 
 // Rests tells that the statement of process pid has ended, and returns the standing of its transaction.
 func (m *Machine) Rests(now Time, pid uint32) Standing {
-	if t := m.txns[pid]; t != nil && t.standing.Writes() {
-		t.rests, t.active = true, now
+	if t := m.txns[pid]; t != nil {
+		if t.delayedAt = 0; t.standing.Writes() {
+			t.rests, t.active = true, now
+		}
 	}
 	return m.Standing(pid)
 }

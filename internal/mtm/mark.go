@@ -10,6 +10,7 @@ const (
 	MarkQueue                       // one of its statements waits for the key of a row, or keeps some for its next run
 	MarkRows                        // it has keys of rows
 	MarkInserts                     // it has added or removed values of a unique key
+	MarkBlocked                     // its statement waits in PostgreSQL for a row whose holder has no key
 	MarkAll                         // it runs a statement or its commit, or has changed a key
 	MarkUnkeyed                     // it has rows without keys
 )

@@ -166,6 +166,8 @@ func (f *Feature) markRunning(ctx context.Context, marks marks, rows plan.Rows) 
 	case seen.sleeps:
 	case checked || seen.awaits != nil && f.queueFor(ctx, *seen.awaits):
 		marks.add(mtm.MarkRows, seen.reachable()...)
+	case seen.awaits != nil:
+		marks.add(mtm.MarkBlocked, seen.tables...)
 	default:
 		marks.add(mtm.MarkAll, seen.tables...)
 	}
