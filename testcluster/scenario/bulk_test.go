@@ -188,7 +188,8 @@ func transfers(t *testing.T, c *testcluster.Cluster) {
 	for code := range l.errors() {
 		require.Equal(t, "40001", code, "all answers: %v", l.errors())
 	}
-	require.Less(t, l.slowest, boundFor(longestWait, l.commits("")))
+	require.NotZero(t, l.slowestAtOnce)
+	require.Less(t, l.slowestAtOnce, boundFor(longestWait, l.commits("")))
 	for _, n := range c.Nodes() {
 		require.Less(t, l.longestSilence(began, fmt.Sprintf("%d-", n.ID)), boundFor(longestPause, l.commits("")), "node %d", n.ID)
 	}

@@ -84,13 +84,15 @@ type load struct {
 	codes   map[string]int   // what went wrong, by SQLSTATE
 	wrong   []string         // violations seen while it ran
 	slowest time.Duration
-	tx      atomic.Int64   // numbers transactions
-	acked   []atomic.Int64 // by node
-	awaited atomic.Int32   // see hurry
-	stop    atomic.Bool
-	running sync.WaitGroup
-	cleaned sync.WaitGroup // the cleaner, see users
-	runs    bool           // for the goroutine that starts and ends it
+	// slowestAtOnce counts only the clients without turns. The others queue for rows, which has no limit.
+	slowestAtOnce time.Duration
+	tx            atomic.Int64   // numbers transactions
+	acked         []atomic.Int64 // by node
+	awaited       atomic.Int32   // see hurry
+	stop          atomic.Bool
+	running       sync.WaitGroup
+	cleaned       sync.WaitGroup // the cleaner, see users
+	runs          bool           // for the goroutine that starts and ends it
 }
 
 // newLoad makes the tables, anew if an earlier load was here, and a load that does not run yet.
@@ -161,6 +163,11 @@ func (l *load) client(node int, turns string) {
 		beforeCommit, err := l.transact(write.conn, id)
 		f := fateOf(err, beforeCommit)
 		l.note(node, id, f, err, span{began, time.Now()})
+		if took := time.Since(began); turns == "off" {
+			l.mu.Lock()
+			l.slowestAtOnce = max(l.slowestAtOnce, took)
+			l.mu.Unlock()
+		}
 		if f == committed && (!l.simple || write.number%16 == 0) && read.open() {
 			l.readBack(&read, id)
 		}
