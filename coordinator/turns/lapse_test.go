@@ -223,10 +223,14 @@ func TestTheRunsOfAStatementShareOneLimit(t *testing.T) {
 		took, _ := n.waitsFor(turns.Request{PID: 1}, writes{})
 		return took
 	}
-	require.Equal(t, turns.MarkLimit, waited(1))
-	require.Zero(t, waited(2))
+	n.Marked(n.now, markOf(2, "t", mtm.MarkAll, 1))
+	n.pass(600 * ms)
+	require.Equal(t, 300*ms, waited(1))
+	n.pass(5000 * ms)
+	require.Equal(t, 600*ms, waited(2))
+	require.Zero(t, waited(3))
 	n.Rests(n.now, 1)
-	require.Equal(t, turns.MarkLimit, waited(3))
+	require.Equal(t, turns.MarkLimit, waited(4))
 }
 
 func TestAMarkDelaysOnce(t *testing.T) {

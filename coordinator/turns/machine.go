@@ -77,6 +77,7 @@ type txn struct {
 	marks    []mtm.LockKey
 
 	delayedAt, delayedTo Time // since and until when its statement waits for marks
+	waitedFor            Time // how long the earlier runs of that statement have
 
 	used      bool // it has begun a statement
 	lapsed    bool // ever since then
@@ -122,7 +123,9 @@ func (m *Machine) Enter(now Time, r Request, statement Needer) Verdict {
 		m.request(now, t)
 	}
 	if v.Standing = t.standing; t.standing != Waiting {
-		t.used, t.active = true, now
+		if t.used, t.active = true, now; t.delayedAt != 0 {
+			t.waitedFor, t.delayedAt = t.waitedFor+min(now, t.delayedTo)-t.delayedAt, 0
+		}
 	}
 	return v
 }
@@ -172,7 +175,7 @@ func (m *Machine) Leave(now Time, pid uint32, last mtm.GID) {
 // Rests tells that the statement of process pid has ended, and returns the standing of its transaction.
 func (m *Machine) Rests(now Time, pid uint32) Standing {
 	if t := m.txns[pid]; t != nil {
-		if t.delayedAt = 0; t.standing.Writes() {
+		if t.waitedFor = 0; t.standing.Writes() {
 			t.rests, t.active = true, now
 		}
 	}

@@ -102,7 +102,7 @@ func (m *Machine) delay(now Time, t *txn, until Time) bool {
 		return false
 	}
 	t.delayedAt = cmp.Or(t.delayedAt, now)
-	if t.delayedTo = min(until, t.delayedAt+t.scale(MarkLimit)); t.delayedTo <= now {
+	if t.delayedTo = min(until, t.delayedAt+t.scale(MarkLimit)-t.waitedFor); t.delayedTo <= now {
 		return false
 	}
 	if t.paused, m.delayed = true, append(m.delayed, t); !m.sharing.on { // the wait may hide a meeting
