@@ -175,7 +175,7 @@ func (m *Manager) refuseWaiting() {
 func (m *Manager) loseAll() {
 	var lost []uint32
 	for _, c := range m.own.all() {
-		if c.state == held && c.Key.Mark() == 0 {
+		if c.state == held {
 			lost = append(lost, c.PID)
 		}
 		if c.granted() {

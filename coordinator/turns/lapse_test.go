@@ -152,6 +152,15 @@ func TestALostTurnEndsTheWaitOfALapsingTransaction(t *testing.T) {
 	require.Equal(t, turns.Unavailable, n.enter(1))
 }
 
+func TestALostTurnShowsInATransactionThatHasLapsed(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.Recalled(n.now)
+	n.lapsesAfter(turns.OpenLimit)
+	n.Keyed(n.now, 1, turns.Keys{Marks: []mtm.LockKey{rowsOfT}})
+	n.Lost(n.now)
+	require.Equal(t, turns.Unavailable, n.Standing(1))
+}
+
 func markOf(node mtm.NodeID, table string, kind mtm.MarkKind, newest uint64) []mtm.Mark {
 	return []mtm.Mark{{Table: table, Kind: kind, Nodes: mtm.Nodes(node), PID: 1, Newest: newest}}
 }

@@ -223,10 +223,10 @@ func (m *Machine) Refused(now Time) {
 	m.dismiss(func(*txn) bool { return true }, Unavailable)
 }
 
-// Lost tells that the node may have lost the key in a change of generation.
+// Lost tells that the node may have lost the key in a change of generation. The marks of a transaction that has just lapsed may have come too late.
 func (m *Machine) Lost(now Time) {
 	for _, t := range m.txns {
-		if t.standing.admitted() {
+		if t.standing.admitted() || t.standing == Lapsed && t.used {
 			t.standing = Unavailable
 			m.answerLapsing(t)
 		}

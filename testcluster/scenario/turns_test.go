@@ -52,6 +52,7 @@ func TestWritersTakeTurns(t *testing.T) {
 		{"a serializable retry", serializableRetryTakesTheTurnFirst},
 		{"procedures", proceduresTakeTurns},
 		{"the holder freezes", holderOfTheTurnFreezes},
+		{"a lock that went with the turn is not silent", lockUnderALostTurnIsNotSilent},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(t, c.For(t)) })
 	}
@@ -384,4 +385,19 @@ func holderOfTheTurnFreezes(t *testing.T, c *testcluster.Cluster) {
 	require.NoError(t, execIn(t.Context(), clerk(t, c, 1), true, "SELECT bump(21)"))
 	require.Equal(t, 2, one[int](t, waiter, "SELECT n FROM counters WHERE id = 21"))
 	c.RequireEqual()
+}
+
+// lockUnderALostTurnIsNotSilent has rows locked without their keys, since no other node wants the turn until theirs is excluded.
+func lockUnderALostTurnIsNotSilent(t *testing.T, c *testcluster.Cluster) {
+	const direct, nested = "SELECT FROM counters WHERE id = 22 FOR UPDATE", "SELECT hold(23)"
+	other := connectAs(t, c.Node(2), "patient", nil, nil)
+	execAll(t, other, "CREATE FUNCTION hold(which int) RETURNS int LANGUAGE sql AS 'SELECT n FROM counters WHERE id = which FOR UPDATE'", "SELECT bump(24)")
+	holders := []*pgx.Conn{leaveOpen(t, c, 3, direct), leaveOpen(t, c, 3, nested)}
+	c.Node(3).FreezeMtmd()
+	execAll(t, other, "BEGIN", direct, nested, "COMMIT")
+	c.Node(3).ThawMtmd()
+	c.WaitOnline()
+	for _, holder := range holders {
+		require.Equal(t, "40001", stateOf(t, holder, "COMMIT"))
+	}
 }

@@ -14,11 +14,11 @@ import (
 
 // turnRow is the row of a turnUse.
 type turnRow struct {
-	key      mtm.LockKey
-	ticket   mtm.LockTicket // of its request for the key, or 0
-	keyed    bool
-	sure     bool   // it has begun with the row to itself, and has lost no lock since
-	lapsedIn uint64 // the generation, or 0
+	key    mtm.LockKey
+	ticket mtm.LockTicket // of its request for the key, or 0
+	keyed  bool
+	sure   bool // it has begun with the row to itself, and has lost no lock since
+	lapsed bool
 }
 
 func (l *turnWorkload) pickRow() turnRow {
@@ -73,7 +73,7 @@ func (l *turnWorkload) awaitKey(u *turnUse) {
 // lapse answers turns.Ready.Lapse, sometimes later than the turn waits for.
 func (l *turnWorkload) lapse(u *turnUse) {
 	w := l.w
-	u.lapsedIn = u.on.n.brain.Status().Generation.Num
+	u.lapsed = true
 	l.count[turns.Lapsed]++
 	w.after(w.between(1, pick[uint64](w.rng, 2*ms, 20*ms, 20*ms, 600*ms)), func() {
 		switch {
@@ -128,11 +128,10 @@ func (l *turnWorkload) relyOnRow(u *turnUse) {
 	w, n := l.w, u.on.n
 	u.sure = true
 	had := func(o *turnUse) bool {
-		return o.sure && o.lapsedIn != 0 && o.key == u.key && o.on.n != n && !o.on.n.lost
+		return o.sure && o.lapsed && o.key == u.key && o.on.n != n && !o.on.n.lost
 	}
 	for _, c := range w.clients {
-		// A node is not told that it has lost a mark, so only a key counts in a later generation.
-		if o := l.uses[c]; o != nil && had(o) && o.on.n.readable() && (o.keyed || o.lapsedIn == o.on.n.brain.Status().Generation.Num) {
+		if o := l.uses[c]; o != nil && had(o) && o.on.n.readable() {
 			w.fail("%v has the row of %v, which has lapsed", u, o)
 		}
 	}

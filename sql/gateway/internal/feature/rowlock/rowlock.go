@@ -172,8 +172,13 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 			f.Mark(ctx)
 			return nil
 		}
-	case at == plan.BeforeLocalCommit && f.unsure.Load() && s.Node.ClusterLocks:
-		return func(context.Context, plan.Conn) *mtm.Error { return errUnsure }
+	case at == plan.BeforeLocalCommit && s.Node.ClusterLocks && (f.unsure.Load() || f.Turn().Standing(uint32(f.PID)) == turns.Unavailable):
+		return func(context.Context, plan.Conn) *mtm.Error {
+			if f.unsure.Load() || f.Exposure().All.Locks { // the lost turn may have stood for their keys
+				return errUnsure
+			}
+			return nil
+		}
 	case at != plan.AfterTransaction && at != plan.BetweenRequests, s.Began, !f.holding.Load():
 		return nil
 	}
