@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/mtm"
 	"mtm/internal/pg/pgpool"
+	"mtm/sql/gateway/internal/wire"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -61,10 +61,7 @@ func LookUp[T any](o *Conn, f func(context.Context, *pgx.Conn) (T, error)) (valu
 	case r := <-done:
 		return r.value, r.err
 	case <-time.After(briefLimit):
-		return value, &mtm.Error{
-			Code: mtm.CodeSerialization, Msg: "a query that mtmd needs for this statement took too long",
-			Detail: "PostgreSQL is overloaded, or a system catalog is locked.", Hint: "The transaction might succeed if retried.",
-		}
+		return value, wire.AsError(context.DeadlineExceeded)
 	}
 }
 

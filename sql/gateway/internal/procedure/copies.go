@@ -128,8 +128,6 @@ func (st *Statement) Hook(ctx context.Context, lookups *own.Conn) (hooks *Hooks,
 	})
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
 		err = &mtm.Error{Code: refusal.Code, Msg: refusal.Message, Detail: refusal.Detail, Hint: refusal.Hint}
-	} else if errors.Is(err, context.DeadlineExceeded) {
-		err = mtm.Conflict("The procedure could not be looked up in time.")
 	}
 	return hooks, err
 }

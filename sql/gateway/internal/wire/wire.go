@@ -214,7 +214,13 @@ func AsError(err error) *mtm.Error {
 	if e, ok := errors.AsType[*mtm.Error](err); ok {
 		return e
 	}
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.DeadlineExceeded) { // a client's own timeout is a cause of type *mtm.Error
+		return &mtm.Error{
+			Code: mtm.CodeSerialization, Msg: "a step that mtmd needs for this statement took too long", Err: err,
+			Detail: "PostgreSQL is overloaded, or a system catalog is locked.", Hint: "The transaction might succeed if retried.",
+		}
+	}
+	if errors.Is(err, context.Canceled) {
 		return &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to user request", Err: err}
 	}
 	return &mtm.Error{Code: "XX000", Msg: err.Error(), Err: err}
