@@ -83,15 +83,18 @@ func (m *Machine) judge(t *txn, statement Needer) (v Verdict, until Time) {
 			continue
 		}
 		v.Marked, v.Blind = max(v.Marked, mark.Kind), v.Blind || mark.Kind == mtm.MarkUnkeyed && !local
+		if need.Urgent {
+			continue
+		}
 		// PostgreSQL orders the writers of one node. A new transaction waits for that node's marks all the same, so that the other nodes get their chance.
 		keyless := mark.Kind >= mtm.MarkAll || mark.Kind == mtm.MarkInserts && need.Inserts
 		keyless = keyless || mark.Kind == mtm.MarkBlocked && len(t.marks) == 0 // with keys, t may be what that statement waits for
-		if !need.Urgent && (keyless && (!local || !t.used) || need.Once && !local) {
+		if keyless && (!local || !t.used) || need.Once && !local {
 			until = max(until, mark.seen[len(mark.seen)-1].at+t.scale(MarkLimit))
 		}
-		if !need.Urgent {
-			until = max(until, m.drainsUntil(t))
-		}
+	}
+	if v.Marked != 0 && !need.Urgent {
+		until = max(until, m.drainsUntil(t))
 	}
 	return v, until
 }

@@ -16,17 +16,20 @@ import (
 // upgrading refuses clients while the SQL schema mtm is still that of an older mtmd, because the gateway calls functions that the schema may
 // lack. The node takes part in the cluster meanwhile, since the upgrade may have to wait for a prepared transaction.
 type upgrading struct {
-	on   atomic.Bool
-	done chan struct{}
+	done atomic.Pointer[chan struct{}] // nil unless an upgrade is due
 }
+
+func (u *upgrading) due() bool { return u.done.Load() != nil }
 
 // begin returns a channel that run closes, or nil if no upgrade is due.
 func (u *upgrading) begin(due bool) <-chan struct{} {
-	if u.on.Store(due); !due {
+	if !due {
+		u.done.Store(nil)
 		return nil
 	}
-	u.done = make(chan struct{})
-	return u.done
+	done := make(chan struct{})
+	u.done.Store(&done)
+	return done
 }
 
 var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd shows what the upgrade is waiting for.")
@@ -44,8 +47,7 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 		err := recoverer.Between(func() error { return attempt(ctx) })
 		if err == nil {
 			log.Info("upgraded schema mtm")
-			u.on.Store(false)
-			close(u.done)
+			close(*u.done.Swap(nil))
 			return nil
 		}
 		taskUpgrade.Failed(log, err)
@@ -61,7 +63,7 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 
 // lease returns the end of the read lease that applies to clients: the state machine's value end, or 0 (no lease) during a schema upgrade.
 func (u *upgrading) lease(end uint64) uint64 {
-	if u.on.Load() {
+	if u.due() {
 		return 0
 	}
 	return end
@@ -69,7 +71,7 @@ func (u *upgrading) lease(end uint64) uint64 {
 
 // status returns the status that the node publishes: the state machine's status s, but "recovery" in place of "online" during a schema upgrade.
 func (u *upgrading) status(s coordinator.Status) coordinator.Status {
-	if u.on.Load() && s.Status == mtm.StatusOnline {
+	if u.due() && s.Status == mtm.StatusOnline {
 		s.Status, s.LeaseEnd = mtm.StatusRecovery, 0
 	}
 	return s
@@ -77,7 +79,7 @@ func (u *upgrading) status(s coordinator.Status) coordinator.Status {
 
 // refusal returns the error for clients: other if it is not nil, or else errUpgrading during a schema upgrade.
 func (u *upgrading) refusal(other *mtm.Error) *mtm.Error {
-	if other == nil && u.on.Load() {
+	if other == nil && u.due() {
 		return errUpgrading
 	}
 	return other
