@@ -66,3 +66,16 @@ func TestNewcomersGoOnWhenTheChainsHaveEnded(t *testing.T) {
 	n.expect(turns.Ready{Answers: []turns.Answer{{PID: 2}}})
 	require.Equal(t, turns.Alone, n.enter(2))
 }
+
+func TestASliceEndsEarlyWhileChainsMove(t *testing.T) {
+	n := holding(t, turns.Request{})
+	n.Marked(n.now, markOf(2, mtm.EveryTable, mtm.MarkResumed, 1))
+	require.Equal(t, turns.Alone, n.enter(2), "no other node waits")
+	n.Recalled(n.now)
+	require.Equal(t, turns.Waiting, n.enter(3))
+	n.leave(1)
+	n.leave(2)
+	n.expect(turns.Ready{Release: mtm.LockExclusive, Ask: mtm.LockExclusive})
+	n.Granted(n.now)
+	n.expect(turns.Ready{Answers: []turns.Answer{{PID: 3, Standing: turns.Alone}}})
+}

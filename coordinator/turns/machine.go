@@ -294,7 +294,7 @@ func (m *Machine) admits(now Time, t *txn) bool {
 	if !c.granted || c.mode == mtm.LockShare && (t.Strict || m.mode(now) != mtm.LockShare) {
 		return false
 	}
-	return !c.recalled || now < c.sliceEnd
+	return !c.recalled || now < c.sliceEnd && (len(t.marks) > 0 || now >= m.chainsMoveUntil())
 }
 
 func (m *Machine) admit(now Time, t *txn) {

@@ -190,6 +190,8 @@ func transfers(t *testing.T, c *testcluster.Cluster) {
 	}
 	require.NotZero(t, l.slowestAtOnce)
 	require.Less(t, l.slowestAtOnce, boundFor(longestWait, l.commits("")))
+	const queues = 3 // a transfer with turns waits for each of its rows, where the others fail
+	require.Less(t, l.slowest, queues*boundFor(longestWait, l.commits("")))
 	for _, n := range c.Nodes() {
 		require.Less(t, l.longestSilence(began, fmt.Sprintf("%d-", n.ID)), boundFor(longestPause, l.commits("")), "node %d", n.ID)
 	}

@@ -84,7 +84,7 @@ type load struct {
 	codes   map[string]int   // what went wrong, by SQLSTATE
 	wrong   []string         // violations seen while it ran
 	slowest time.Duration
-	// slowestAtOnce counts only the clients without turns. The others queue for rows, which has no limit.
+	// slowestAtOnce counts only the clients without turns. The others queue for rows.
 	slowestAtOnce time.Duration
 	tx            atomic.Int64   // numbers transactions
 	acked         []atomic.Int64 // by node
