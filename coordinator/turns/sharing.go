@@ -1,6 +1,10 @@
 package turns
 
-import "mtm/internal/mtm"
+import (
+	"cmp"
+
+	"mtm/internal/mtm"
+)
 
 // This file decides whether the node shares the turn. Two transactions meet if they are of different nodes, and write one row at about the same
 // time. A run is a series of transactions without a meeting. The demand is the number of nodes that would write at a time if none had to wait.
@@ -109,9 +113,11 @@ func (s *sharing) saw(now Time, origin mtm.NodeID, count int, rows []uint64) {
 		telling = now-s.latest(origin) <= window
 		window = max(window, min(s.streak.absent+s.hold.value+minSlice, maxWindow))
 	}
+	before := s.rows.count - s.streak.count
 	s.streak.count += count
 	meetings, news := s.rows.add(now, window, origin, count, rows)
 	if !s.on {
+		meetings += s.rows.flared(before, rows)
 		news = meetings
 	}
 	for range min(news, count) {
@@ -179,6 +185,22 @@ type write struct {
 	at     Time
 	count  int // recentRows.count then
 	met    int // how often in succession the row has met
+	first  int // recentRows.count at the row's first write
+	times  int // how many payloads have written it
+}
+
+// flare is the write with which a new row has become hot.
+const flare = 3
+
+// flared counts those of rows that have just become hot, and were unknown up to transaction number before. Such a row is no node's own, and may
+// be out of use again before the turn moves.
+func (r *recentRows) flared(before int, rows []uint64) (hot int) {
+	for _, row := range rows {
+		if w := r.newer[row]; w.first > before && w.times == flare {
+			hot++
+		}
+	}
+	return hot
 }
 
 // echoes is how often one conflict can show again at its row, in transactions that are sent again or retried.
@@ -203,7 +225,10 @@ func (r *recentRows) add(now, window Time, origin mtm.NodeID, count int, rows []
 				news++
 			}
 		}
-		r.newer[row] = write{origin, now, r.count, last.met}
+		if last.count != r.count {
+			last.times++
+		}
+		r.newer[row] = write{origin, now, r.count, last.met, cmp.Or(last.first, r.count), last.times}
 	}
 	return met, news
 }

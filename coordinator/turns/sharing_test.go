@@ -115,6 +115,17 @@ func TestASliceHidesNoMeeting(t *testing.T) {
 	}
 }
 
+// On a slow machine, a key that changes with the time is out of use before the turn has moved.
+func TestARowThatIsHotForOneSliceCountsAsAMeeting(t *testing.T) {
+	for writes, want := range map[uint64]bool{2: true, 3: false, 6: false} {
+		n, count, shares := newNode(t), uint64(0), false
+		for range 20 {
+			shares = n.cycle(6, func(mtm.NodeID, turns.Time) uint64 { count++; return (count - 1) / writes }) || shares
+		}
+		require.Equal(t, want, shares, "each row is written %d times", writes)
+	}
+}
+
 // The demand is low, since this node does not know that the other one's transactions are long.
 func TestANodeSharesWithOneThatKeepsItWaiting(t *testing.T) {
 	n, row, alone := newNode(t), uint64(0), 0
