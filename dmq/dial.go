@@ -118,7 +118,7 @@ func (l *link) dialBy(ctx context.Context, limit time.Duration, reach func(conte
 	cc, err = remote.Dial(nodeName(l.node),
 		grpc.WithContextDialer(once.dial), remote.WithOwnHeartbeats(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // conn is TLS already
-		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithDisableHealthCheck(), grpc.WithNoProxy(),
+		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithDisableHealthCheck(),
 		grpc.WithInitialWindowSize(window), grpc.WithInitialConnWindowSize(2*window),
 		grpc.WithWriteBufferSize(64<<10), grpc.WithReadBufferSize(64<<10),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxGRPC), grpc.MaxCallSendMsgSize(maxGRPC)),

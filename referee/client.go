@@ -84,7 +84,7 @@ func (c *ClientConfig) dial() (*grpc.ClientConn, error) {
 		return err
 	}
 	return remote.Dial(c.Addr, grpc.WithTransportCredentials(credentials.NewTLS(conf)),
-		grpc.WithDisableServiceConfig(), grpc.WithNoProxy(),
+		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},

@@ -29,12 +29,12 @@ const (
 // FirstCall is what the distance adds to a call that has to connect: a round trip each for TCP, TLS, HTTP/2 and the call, and one to spare.
 func FirstCall(roundTrip time.Duration) time.Duration { return 5 * roundTrip }
 
-// Dial prepares to call target, which is not resolved further. Later options override the defaults.
+// Dial prepares to call target, which is not resolved further, and never through a web proxy. Later options override the defaults.
 func Dial(target string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: clientQuiet, Timeout: clientWait}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: ConnectWait}),
-		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(newCodec())),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(newCodec())), grpc.WithNoProxy(),
 	}, opts...)...)
 }
 

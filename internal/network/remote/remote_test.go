@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -51,6 +52,25 @@ func (c cable) Close() error {
 		return nil
 	}
 	return c.Conn.Close()
+}
+
+func TestAWebProxyIsNotUsed(t *testing.T) {
+	listen := func() net.Listener {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		return l
+	}
+	node, proxy, server := listen(), listen(), NewServer(0)
+	require.NoError(t, proxy.Close())
+	t.Setenv("HTTPS_PROXY", "http://"+proxy.Addr().String())
+	t.Setenv("NO_PROXY", "none")
+	go func() { _ = server.Serve(node) }()
+	defer server.Stop()
+	// In capitals, the name is not exempt from the proxy.
+	conn, err := Dial(strings.Replace(node.Addr().String(), "127.0.0.1", "LOCALHOST", 1), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close()) }()
+	require.Equal(t, codes.Unimplemented, status.Code(conn.Invoke(t.Context(), "/none/None", &emptypb.Empty{}, &emptypb.Empty{})))
 }
 
 func TestALongCallLastsUntilThePeerIsSilent(t *testing.T) { synctest.Test(t, longCall) }
