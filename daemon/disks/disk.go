@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// The pauses between the probes of a blind disk that stays full. Each probe leaves it without free space for a moment.
+	// The pauses between the probes of a blind disk that stays full. For each, PostgreSQL runs a program.
 	firstProbe = 5 * time.Second
 	lastProbe  = time.Minute
 
@@ -143,7 +143,7 @@ func (d *disk) probe(ctx context.Context, now occasion) (probed bool, err error)
 		return false, nil
 	}
 	d.probed, d.probes, d.doubted = time.Now(), d.probes+1, false
-	if d.free, err = d.blind.Probe(ctx, int64(pieces-d.count())*d.piece()+d.working()+2*d.margin()); err != nil {
+	if d.free, err = d.blind.Free(ctx); err != nil {
 		d.doubted = true
 		return false, fmt.Errorf("measure the disk of %s: %w", d.path, err)
 	}

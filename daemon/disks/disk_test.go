@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/daemon/localpg"
+	"mtm/internal/mtm"
 	"mtm/internal/pg/fulldisk"
 	"mtm/internal/process/durable"
 	"mtm/internal/testutil/testpg"
@@ -121,4 +123,45 @@ func TestNeedWaitsForTheNextLook(t *testing.T) {
 	}
 	require.NoError(t, k.look(t.Context()))
 	<-done
+}
+
+func TestADiskIsMeasuredWithoutBeingFilled(t *testing.T) {
+	small := testpg.NewSmallDisk(t, 200*mib)
+	pg := serverWith(t, small, "data/pg_wal")
+	for _, left := range []int64{70 * mib, 0} {
+		small.Fill(t, left)
+		free, err := pg.shelf(fulldisk.InWAL).Free(t.Context())
+		require.NoError(t, err)
+		require.InDelta(t, left, free, mib)
+	}
+	made, err := filepath.Glob(filepath.Join(pg.wal(), "xlogtemp*"))
+	require.NoError(t, err)
+	require.Empty(t, made)
+}
+
+func TestWritersAreAbortedUntilTheyHaveEnded(t *testing.T) {
+	postgres := testpg.New(t)
+	connect := func() *pgx.Conn {
+		conn, err := pgx.Connect(t.Context(), postgres.DSN("postgres"))
+		require.NoError(t, err)
+		t.Cleanup(func() { localpg.CloseNow(conn) })
+		return conn
+	}
+	write := func(conn *pgx.Conn) {
+		require.NoError(t, conn.PgConn().Exec(t.Context(), "ROLLBACK; BEGIN; SELECT pg_current_xact_id()").Close())
+	}
+	var aborted []uint32
+	k, early := New(Config{Abort: func(pid int32, _ *mtm.Error) { aborted = append(aborted, uint32(pid)) }}), connect()
+	write(early)
+	require.NoError(t, k.follow(t.Context(), true), "PostgreSQL is not known yet")
+	k.pg = &server{conn: connect()}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Error(t, k.follow(ended, true))
+	require.NoError(t, k.follow(t.Context(), true))
+	write(connect())
+	require.NoError(t, k.follow(t.Context(), true))
+	write(early)
+	require.NoError(t, k.follow(t.Context(), true))
+	require.Equal(t, []uint32{early.PgConn().PID(), early.PgConn().PID()}, aborted)
 }

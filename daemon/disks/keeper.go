@@ -57,6 +57,8 @@ type Keeper struct {
 	pg    *server
 	disks []*disk
 	tried time.Time // to connect
+	// writers are those that were writing when a disk became full, and still are. It is nil until they are known.
+	writers []writer
 }
 
 var _ fulldisk.Reserve = (*Keeper)(nil)
@@ -131,7 +133,7 @@ func (k *Keeper) look(ctx context.Context) (err error) {
 	full := false
 	for _, d := range k.disks {
 		if d.blind != nil && full {
-			continue // it may be the same disk, whose last space a probe would take
+			continue // it may be the same disk, whose released space would be taken again
 		}
 		err = errors.Join(err, d.tend(ctx, now))
 		full = full || d.lacking > 0
@@ -147,20 +149,29 @@ func (k *Keeper) look(ctx context.Context) (err error) {
 	return errors.Join(err, k.follow(ctx, full))
 }
 
-// follow publishes whether a disk is full. Transactions that are writing as it becomes so are aborted, or one could use up the reserve.
+// follow publishes whether a disk is full. Transactions that are writing as it becomes so are aborted until they have ended, or one could use up the reserve.
 func (k *Keeper) follow(ctx context.Context, full bool) error {
 	if !full {
 		k.full.Store(nil)
+		k.writers = nil
 		return nil
 	}
-	if k.full.Swap(errFull) != nil || k.pg == nil {
+	k.full.Store(errFull)
+	if k.pg == nil || k.writers != nil && len(k.writers) == 0 {
 		return nil
 	}
-	pids, err := k.pg.writers(ctx)
-	for _, pid := range pids {
-		k.cfg.Abort(pid, errFull)
+	now, err := k.pg.writers(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	if k.writers != nil { // those that have begun since may be freeing space
+		now = slices.DeleteFunc(now, func(w writer) bool { return !slices.Contains(k.writers, w) })
+	}
+	for _, w := range now {
+		k.cfg.Abort(w.PID, errFull)
+	}
+	k.writers = append([]writer{}, now...)
+	return nil
 }
 
 // connect replaces a session that has ended. A new one may find other directories, and finds no pieces after a crash.

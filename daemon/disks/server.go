@@ -17,7 +17,7 @@ const (
 	walAheadSQL = `SELECT coalesce(pg_catalog.sum(size), 0)::pg_catalog.int8 FROM pg_catalog.pg_ls_waldir() WHERE name OPERATOR(pg_catalog.~) '^[0-9A-F]{24}$'
 		AND name OPERATOR(pg_catalog.>) pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) COLLATE "C"`
 
-	writersSQL = `SELECT pid FROM pg_catalog.pg_stat_activity WHERE backend_xid IS NOT NULL`
+	writersSQL = `SELECT pid, backend_xid FROM pg_catalog.pg_stat_activity WHERE backend_xid IS NOT NULL`
 )
 
 // server is a session in the node's PostgreSQL.
@@ -78,7 +78,13 @@ func (s *server) walAhead(ctx context.Context) (size int64, err error) {
 	return size, err
 }
 
-func (s *server) writers(ctx context.Context) ([]int32, error) {
+// writer is a transaction that has written.
+type writer struct {
+	PID int32
+	XID uint32
+}
+
+func (s *server) writers(ctx context.Context) ([]writer, error) {
 	rows, _ := s.conn.Query(ctx, writersSQL) // CollectRows returns the error too
-	return pgx.CollectRows(rows, pgx.RowTo[int32])
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[writer])
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5"
@@ -36,6 +37,11 @@ const (
 	block    = 256 << 10
 	emptySQL = `COPY (SELECT WHERE false) TO %s`
 	sizeSQL  = `SELECT coalesce((pg_catalog.pg_stat_file($1, true)).size, 0)`
+
+	// freeSQL gives freeFile a byte for each KiB that is free in a directory. The file has no blocks, so a full disk has room for it.
+	freeSQL = `COPY (SELECT WHERE false) TO PROGRAM 'kib=$(($(stat -f -c "%%a * %%S / 1024" %s/))) &&
+		dd if=/dev/null of=` + freeFile + ` bs=1 seek=$((kib < 1048576 ? kib : 1048576)) 2>/dev/null'`
+	freeFile = "pg_stat_tmp/mtm_free"
 
 	// spillSQL has PostgreSQL make base/pgsql_tmp, which it does for its first temporary file.
 	spillSQL = `SET LOCAL work_mem = 64; SET LOCAL temp_tablespaces = pg_default; SELECT pg_catalog.count(*) FROM pg_catalog.generate_series(1, 8000);`
@@ -81,16 +87,16 @@ func (s Shelf) Resize(ctx context.Context, piece int, size int64) error {
 	return s.Conn.PgConn().Exec(ctx, sql).Close()
 }
 
-// Probe measures the free space up to limit bytes, by filling one more piece and releasing it.
-func (s Shelf) Probe(ctx context.Context, limit int64) (free int64, err error) {
-	if err = s.Resize(ctx, Pieces, limit); Is(err) {
-		err = nil
+// Free measures the free space on the disk of the pieces, up to 1 GiB. It takes none of it: a WAL without room, if only for a moment, crashes PostgreSQL.
+func (s Shelf) Free(ctx context.Context) (int64, error) {
+	top, _, _ := strings.Cut(string(s.Place), "/")
+	err := s.Conn.PgConn().Exec(ctx, fmt.Sprintf(freeSQL, top)).Close()
+	if err != nil {
+		return 0, err
 	}
-	free, unknown := s.size(ctx, Pieces)
-	if free > 0 || unknown != nil {
-		err = errors.Join(err, unknown, s.Resize(ctx, Pieces, 0))
-	}
-	return free, err
+	var kib int64
+	err = s.Conn.QueryRow(ctx, sizeSQL, freeFile).Scan(&kib)
+	return kib << 10, err
 }
 
 // Is reports whether err is PostgreSQL's or the system's error for a full disk.
