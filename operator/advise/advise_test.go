@@ -107,11 +107,17 @@ func (w world) twice(statements ...string) { w.exec(slices.Repeat(statements, 2)
 
 func longTransactions(w world) {
 	w.exec("INSERT INTO t VALUES (1)")
-	w.exec("UPDATE t SET n = 1 WHERE pg_sleep(1) IS NOT NULL", "UPDATE t SET n = 1 WHERE pg_sleep(0) IS NOT NULL")
+	const update = "UPDATE t SET n = 1 WHERE pg_sleep(%d) IS NOT NULL AND id IN (%s)"
+	w.twice(fmt.Sprintf(update, 1, "1"))
 	require.Equal(w, advise.RunsUnchanged, w.advise("postgres").Conclusion, "single statements are retried")
 
-	w.twice("BEGIN", "COMMIT")
+	w.forget()
+	w.twice("BEGIN", fmt.Sprintf(update, 0, "1"), "COMMIT")
+	w.exec(fmt.Sprintf(update, 1, "1"))
+	require.Equal(w, advise.RunsUnchanged, w.advise("postgres").Conclusion, "one long run decides nothing")
+	w.exec(fmt.Sprintf(update, 1, "1, 2, 3"))
 	r := w.advise("postgres")
+	require.Len(w, found(r), 1)
 	require.Regexp(w, `^long-transaction: statement UPDATE t .*, which took \d`, found(r)[0])
 	require.Equal(w, advise.NeedsSetting, r.Conclusion)
 	require.Equal(w, advise.ManyWriters, r.Verdict)

@@ -39,6 +39,10 @@ func (c useCase) check(w world) {
 	require.True(w, strings.HasPrefix(r.Summary, c.verdict), r.Summary)
 	require.Equal(w, conclusions[c.verdict], r.Conclusion)
 	require.NotContains(w, r.Summary, " if ")
+	if c.verdict == one {
+		whole := slices.ContainsFunc(got, func(line string) bool { return strings.HasPrefix(line, "transaction-id:") })
+		require.Equal(w, !whole, r.Setting == "ALTER DATABASE postgres SET mtm.route = leader", r.Summary)
+	}
 	if c.verdict != refused {
 		require.Equal(w, c.verdict == one, r.Verdict == advise.ChooseOneWriter)
 	}
@@ -178,6 +182,8 @@ var cases = []useCase{
 		[]string{"row-lock-in-function: function public.f()"}, many},
 	{"function that locks a table", []string{function("LOCK t; EXECUTE 'SELECT 1'; PERFORM pg_advisory_xact_lock(1)"), "SELECT f()", "SELECT f()"},
 		[]string{"advisory-lock-runs-once: function", "table-lock-in-function: function", "advisory-lock-in-function: function", "table-lock: function"}, one},
+	{"calls that differ in constants", []string{"DO 'BEGIN PERFORM 1; TRUNCATE t; END'", "DO 'BEGIN PERFORM 2; TRUNCATE t; END'"},
+		[]string{"table-lock-in-function: statement DO", "table-lock: statement DO"}, one},
 	{"the same in an installer", []string{function("TRUNCATE t"), "SELECT f()"}, []string{"table-lock: function"}, many},
 	{"temporary tables", slices.Repeat([]string{
 		"CREATE TEMP TABLE batch (id serial, t int)", "CREATE INDEX ON batch (t)", "ALTER TABLE pg_temp.batch ADD x int", "TRUNCATE batch RESTART IDENTITY",

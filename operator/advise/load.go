@@ -97,7 +97,7 @@ func (s *survey) judgeLoad(graph callGraph) {
 		byRole[r.Role].note(src.statements[0].words, r.Calls)
 		all += r.Calls
 		for callee := range graph.reach(src) {
-			changing[src] = changing[src] || r.Calls > 1 && slices.Contains(callee.kinds, changesRows)
+			changing[src] = changing[src] || r.repeats() && slices.Contains(callee.kinds, changesRows)
 		}
 		if changing[src] {
 			byRole[r.Role].changes += r.Calls
@@ -111,18 +111,20 @@ func (s *survey) judgeLoad(graph callGraph) {
 		}
 	}
 	for _, src := range statements {
-		if r := src.recorded; byRole[r.Role] != nil && r.Calls > 1 && (changing[src] || anywhere(src.statements, call("pg_sleep", "pg_sleep_for"))) {
-			took := r.Longest
-			if s.onNode() { // a single write may have waited for a node that failed
-				took = r.Mean
+		if r := src.recorded; byRole[r.Role] != nil && (changing[src] || anywhere(src.statements, call("pg_sleep", "pg_sleep_for"))) {
+			mean, took := r.all.withoutLongest()
+			if s.onNode() { // all writes of a moment may have waited for a node that failed
+				took = mean
 			}
-			s.addLong(r.Role, took, src.object+", which took ")
+			s.addLong(r.Role, took, r.all.object+", which took ", veryLongTransaction)
 		}
 	}
 	for _, role := range slices.Sorted(maps.Keys(byRole)) {
 		if !s.onNode() { // mtmd's sessions count too, and waits for the turn
 			// The database's statistics may be the older ones, and then have more transactions than there are statements.
-			s.addLong(role, s.activity.Idle/(blocks*max(1, s.activity.Transactions/all)), "transaction blocks, whose mean wait for their client is ")
+			// One forgotten block can make up all of that time, so it never asks for more than the setting.
+			idle := s.activity.Idle / (blocks * max(1, s.activity.Transactions/all))
+			s.addLong(role, idle, "transaction blocks, whose mean wait for their client is ", longTransaction)
 		}
 		n := min(byRole[role].blocks, byRole[role].changes)
 		if rate := n / s.recordedFor; n >= busyBlocks && rate >= busyRate && 2*s.activity.HotUpdates < n && !covers(s.activity.StrictRoles, role) {
@@ -131,10 +133,10 @@ func (s *survey) judgeLoad(graph callGraph) {
 	}
 }
 
-// addLong reports a transaction of a role that took ms, if no turn lasts that long. That time is appended to object.
-func (s *survey) addLong(role string, ms float64, object string) {
+// addLong reports a transaction of a role that took ms, if no writer waits that long for a mark. That time is appended to object.
+func (s *survey) addLong(role string, ms float64, object string, gravest Kind) {
 	object += (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
-	if ms > strictLimit {
+	if ms > strictLimit && gravest == veryLongTransaction {
 		s.add(veryLongTransaction, object)
 	} else if ms > holdLimit && !covers(s.activity.StrictRoles, role) {
 		s.add(longTransaction, object)

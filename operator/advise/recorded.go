@@ -26,7 +26,7 @@ const trackingSQL = `SELECT dealloc > 0, current_setting('pg_stat_statements.tra
 // Nested statements are left out: their functions are read in the catalog, or belong to mtm or an extension.
 // queryid is NULL where the text is hidden.
 const recordedSQL = `SELECT pg_get_userbyid(userid), CASE WHEN queryid IS NOT NULL THEN coalesce(query, '') END, calls::float8,
-	mean_exec_time, max_exec_time FROM %s.pg_stat_statements
+	mean_exec_time, stddev_exec_time, max_exec_time FROM %s.pg_stat_statements
 	WHERE toplevel AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY calls DESC, query COLLATE "C"`
 
 const (
@@ -37,10 +37,13 @@ const (
 
 // recorded is what pg_stat_statements has counted of a statement.
 type recorded struct {
-	Role          string
-	Calls         float64
-	Mean, Longest float64 // milliseconds
+	Role                     string
+	Calls                    float64
+	Mean, Deviation, Longest float64 // milliseconds
+	all                      *runs   // of its shape
 }
+
+func (r *recorded) repeats() bool { return r.all.count > 1 }
 
 // ranOnTables reports whether src is a recorded statement that uses a table of the users, or calls one of their routines.
 func (s *survey) ranOnTables(src *source) bool {
@@ -80,8 +83,9 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 	var r recorded
 	var text *string
 	hidden := 0
+	s.shapes = map[[2]string]*runs{}
 	rows, _ := tx.Query(ctx, fmt.Sprintf(recordedSQL, schema)) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&r.Role, &text, &r.Calls, &r.Mean, &r.Longest}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&r.Role, &text, &r.Calls, &r.Mean, &r.Deviation, &r.Longest}, func() error {
 		if text == nil {
 			hidden++
 		} else {
@@ -122,8 +126,17 @@ func (s *survey) addRecorded(r recorded, text string) {
 			return
 		}
 	}
-	s.statements++
-	// The text is empty if the file of texts is lost.
+	key := [2]string{r.Role, shape(statements)}
+	if !ok {
+		key[1] = text
+	}
+	if s.shapes[key] == nil {
+		s.shapes[key] = &runs{object: ofStatement + shorten(text)}
+		s.statements++
+	}
+	r.all = s.shapes[key]
+	r.all.add(r.Calls, r.Mean, r.Deviation, r.Longest)
+	// A constant may matter, as the value of a SET does, so each text is read. It is empty if the file of texts is lost.
 	s.sources = append(s.sources, &source{object: ofStatement + shorten(text), statements: statements, whole: ok && text != "", recorded: &r})
 }
 

@@ -15,7 +15,7 @@ const (
 // Report is the advice on one database.
 type Report struct {
 	Conclusion conclusion `json:"conclusion"`
-	Setting    string     `json:"setting,omitempty"` // with needsSetting, the statement to run
+	Setting    string     `json:"setting,omitempty"` // the statement to run, if one is enough
 	Verdict    Verdict    `json:"verdict"`
 	Summary    string     `json:"summary"`    // the conclusion in words, with every gap
 	Findings   []Finding  `json:"findings"`   // one for each kind that was found, gravest first

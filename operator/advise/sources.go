@@ -64,19 +64,29 @@ func (s *survey) matchSources() {
 		}
 	}
 	used := graph.reach(s.sourcesThat(func(src *source) bool { return !src.ofExtension })...)
-	repeated := graph.reach(s.sourcesThat(func(src *source) bool { return src.name == "" && (src.recorded == nil || src.recorded.Calls > 1) })...)
+	repeated := graph.reach(s.sourcesThat(func(src *source) bool { return src.name == "" && (src.recorded == nil || src.recorded.repeats()) })...)
 	s.sources = s.sourcesThat(func(src *source) bool { return used[src] })
+	type finding struct {
+		Kind
+		*runs
+	}
+	listed := map[finding]bool{}
 	for _, src := range s.sources {
 		src.kinds = s.tables.kindsOf(src.statements)
 		if !repeated[src] {
 			src.kinds = without(src.kinds, tableLockInFunction, advisoryLockRunsOnce)
 		}
-		if src.recorded != nil && src.recorded.Calls <= 1 && slices.ContainsFunc(src.statements, migrates) {
+		if src.recorded != nil && !src.recorded.repeats() && slices.ContainsFunc(src.statements, migrates) {
 			s.oneOff++
 			src.kinds = onlyRefusals(src.kinds) // what is refused would fail in the next database that is migrated
 		}
 		for _, kind := range src.kinds {
-			s.add(kind, src.object)
+			if src.recorded == nil || !listed[finding{kind, src.recorded.all}] {
+				s.add(kind, src.object)
+			}
+			if src.recorded != nil {
+				listed[finding{kind, src.recorded.all}] = true
+			}
 		}
 		if !src.whole {
 			s.unread.add(src.object)

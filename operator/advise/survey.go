@@ -38,6 +38,7 @@ type survey struct {
 	tables     tables
 	routines   map[string]bool // the names of those that belong to no extension
 	sources    []*source
+	shapes     map[[2]string]*runs // by role and shape
 	oidColumns []oidColumn
 	activity   activity
 

@@ -2,6 +2,7 @@ package advise
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"mtm/internal/text/units"
@@ -20,7 +21,6 @@ const (
 
 // conclude sets the verdicts and the summary from the findings. database is its quoted name.
 func (r *Report) conclude(database string) {
-	const chooseOneWriter = "Run mtmctl init-cluster --route leader, or later mtmctl route leader."
 	refused, oneWriter, setting := r.reasons(Refused), r.reasons(OneWriter), r.reasons(turnsSetting)
 	r.Verdict = ManyWriters
 	if oneWriter != "" {
@@ -32,8 +32,13 @@ func (r *Report) conclude(database string) {
 		if oneWriter != "" {
 			r.Summary += " It then needs one writer."
 		}
+	case slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Kind == TransactionID }):
+		r.Conclusion = needsOneWriter
+		r.Summary = "Needs one writer for the whole cluster, because of " + oneWriter + ". Run mtmctl init-cluster --route leader, or later mtmctl route leader."
 	case oneWriter != "":
-		r.Conclusion, r.Summary = needsOneWriter, "Needs one writer, because of "+oneWriter+". "+chooseOneWriter
+		r.Conclusion, r.Setting = needsOneWriter, "ALTER DATABASE "+database+" SET mtm.route = leader"
+		r.Summary = "Needs one writer for this database, because of " + oneWriter + ". Change the tables and statements that the findings name, " +
+			"or as a superuser run: " + r.Setting + ";"
 	case setting != "":
 		r.Conclusion, r.Setting = needsSetting, "ALTER DATABASE "+database+" SET mtm.turns = strict"
 		r.Summary = "Needs this setting: mtm.turns = strict, or writers get 40001 because of " + setting + ". As a superuser, run: " + r.Setting + ";"
