@@ -21,7 +21,7 @@ type Settings struct {
 }
 
 // Guard names the setting that the gateway keeps on in every session, so that writes succeed only in the transactions that it begins READ WRITE and
-// replicates. Its ParameterStatus messages are not forwarded to the client.
+// replicates. The client gets the ParameterStatus messages of ReportReadOnly instead of PostgreSQL's.
 const Guard = "default_transaction_read_only"
 
 // Set records a ParameterStatus.
@@ -151,10 +151,11 @@ type ReadOnlyDefault struct {
 	Current bool
 	atStart bool // the value at session start, which RESET and DISCARD ALL restore
 	atIdle  bool // the client's default_transaction_read_only before the open transaction, which a rollback restores
+	told    bool // the value that was last reported to the client
 }
 
 // NewReadOnlyDefault starts to track the client's own value of default_transaction_read_only, which is on at the start of the session if on is true.
-func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on, on} }
+func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on, on, on} }
 
 // Undo reverts the client's default_transaction_read_only to its value from before the open transaction, as a rollback does.
 func (r *ReadOnlyDefault) Undo() { r.Current = r.atIdle }
@@ -163,12 +164,40 @@ func (r *ReadOnlyDefault) Undo() { r.Current = r.atIdle }
 // value because it forces the real setting on. If set_config() has turned the real one off, the client's value becomes off too.
 func (s *State) EndTransaction() {
 	r := &s.ReadOnly
-	if s.Undone {
-		r.Undo()
-	}
-	r.Current = r.Current && !s.Settings.GuardOff
+	r.Current = s.readOnlyAtReady()
 	r.atIdle, s.Undone = r.Current, false
 }
+
+// readOnlyAtReady returns the client's value at the end of a request.
+func (s *State) readOnlyAtReady() bool {
+	if s.Undone && s.Status != InBlock {
+		return s.ReadOnly.atIdle && !s.Settings.GuardOff
+	}
+	return s.ReadOnly.Current && !s.Settings.GuardOff
+}
+
+// ReportReadOnly precedes a ReadyForQuery. It returns the client's value if that must be reported, and else "".
+func (s *State) ReportReadOnly() string {
+	on := s.readOnlyAtReady()
+	if on == s.ReadOnly.told {
+		return ""
+	}
+	s.ReadOnly.told = on
+	return OnOff(on)
+}
+
+// OnOff is a boolean as PostgreSQL shows it.
+func OnOff(on bool) string {
+	if on {
+		return "on"
+	}
+	return "off"
+}
+
+// readGuard follows a query that has run with the guard off, and may have turned it on by set_config().
+var readGuard = Declare("read_guard", "SELECT pg_catalog.current_setting('"+Guard+"')").Noting(func(s *State, value string) {
+	s.ReadOnly.Current = value == "on"
+})
 
 // note tracks a client's SET or RESET of default_transaction_read_only. PostgreSQL runs the statement, and the session turns the setting on again
 // afterwards.

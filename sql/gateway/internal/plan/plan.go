@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"mtm/internal/mtm"
@@ -146,6 +147,9 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 	p.control()
 	if where.Open() && pl.wouldShowGuard(st, where) {
 		p.Before = append(p.Before, showOff)
+		if st.Kind == statement.Read && slices.Contains(st.Body.Settings, Guard) {
+			p.After = append(p.After, readGuard)
+		}
 	}
 	for _, f := range pl.Features {
 		f.Statement(p)

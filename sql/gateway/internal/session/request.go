@@ -233,6 +233,9 @@ func (s receiver) finished() {
 	if s.request.apart {
 		s.request.skipped = s.out.Failed()
 	} else {
+		if value := s.plan.ReportReadOnly(); value != "" {
+			s.out.Add(wire.AppendParameter(nil, plan.Guard, value))
+		}
 		s.out.Add(wire.AppendReady(make([]byte, 0, 6), byte(s.plan.Status)))
 	}
 	s.request.reset()
