@@ -68,7 +68,7 @@ BEGIN
         RETURN mtm.advisory_local(key1, key2, shared, xact, try);
     END IF;
     ticket := hashtextextended(gen_random_uuid()::text, 0) & ~1::int8; -- random() would disturb the client's setseed()
-    RAISE INFO 'acquire % % % % % %', ticket, key1, coalesce(key2::text, '-'), shared, xact, try USING ERRCODE = 'MTM02';
+    PERFORM mtm.tell_gateway('MTM02', concat_ws(' ', 'acquire', ticket, key1, coalesce(key2::text, '-'), shared, xact, try));
     LOOP
         BEGIN
             PERFORM pg_sleep(least(greatest(extract(epoch FROM waited) / 10, 0.0005), 0.05));
@@ -86,7 +86,7 @@ BEGIN
         EXIT WHEN granted IS NOT NULL;
         IF waited > told + interval '1 s' THEN
             told := waited;
-            RAISE INFO 'waiting' USING ERRCODE = 'MTM02';
+            PERFORM mtm.tell_gateway('MTM02', 'waiting');
         END IF;
         CONTINUE WHEN try;
         IF waited >= nullif(current_setting('lock_timeout'), '0')::interval THEN
@@ -97,11 +97,11 @@ BEGIN
     END LOOP;
     IF granted THEN
         IF mtm.advisory_local(key1, key2, shared, xact, try) THEN
-            RAISE INFO 'taken' USING ERRCODE = 'MTM02';
+            PERFORM mtm.tell_gateway('MTM02', 'taken');
             RETURN true;
         END IF;
     END IF;
-    RAISE INFO '%', CASE WHEN granted THEN 'changed' ELSE 'taken' END USING ERRCODE = 'MTM02';
+    PERFORM mtm.tell_gateway('MTM02', CASE WHEN granted THEN 'changed' ELSE 'taken' END);
     RETURN false;
 END $$;
 
@@ -110,7 +110,7 @@ CREATE OR REPLACE FUNCTION mtm.advisory_released(released boolean) RETURNS boole
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF released AND current_setting('mtm.gateway', true) = 'on' THEN
-        RAISE INFO 'changed' USING ERRCODE = 'MTM02';
+        PERFORM mtm.tell_gateway('MTM02', 'changed');
     END IF;
     RETURN released;
 END $$;

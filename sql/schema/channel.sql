@@ -93,11 +93,18 @@ BEGIN
     RETURN set_config('mtm.mailbox', (SELECT split_part(virtualtransaction, '/', 1) FROM pg_lock_status() WHERE pid = pg_backend_pid() LIMIT 1), false);
 END $$;
 
+-- Sends the gateway a message in ASCII, whatever client_min_messages says. Its context has the text of the calling statements, which
+-- the client's encoding may be unable to express.
+CREATE OR REPLACE FUNCTION mtm.tell_gateway(code pg_catalog.text, message pg_catalog.text) RETURNS void LANGUAGE plpgsql SET client_encoding = SQL_ASCII AS $$
+BEGIN
+    RAISE INFO USING ERRCODE = code, MESSAGE = message;
+END $$;
+
 -- Sends a request, and returns its answer: NULL if the receiver has written no line within 5 s. The receiver learns the request's address,
 -- which is the number of its mailbox and its ID, in one of two ways:
 --
 --   the desk      finds it in application_name. It looks once a second, and at once if a gateway has seen the notice MTM01.
---   the gateway   gets it as a message MTM04, and then "over" when the process waits no longer. INFO is sent whatever client_min_messages says.
+--   the gateway   gets it as a message MTM04, and then "over" when the process waits no longer.
 --
 -- Any role can do the same, but then has no request in the mailbox. The gateway keeps both kinds of message from the client.
 CREATE OR REPLACE FUNCTION mtm.request(receiver int, kind text, argument jsonb) RETURNS json
@@ -117,11 +124,11 @@ BEGIN
     BEGIN
         PERFORM mtm.post('request_' || mailbox, concat_ws(' ', asker, receiver, encode(content, 'hex')));
         IF receiver = 0 THEN
-            RAISE INFO '% %', mailbox, id USING ERRCODE = 'MTM04';
+            PERFORM mtm.tell_gateway('MTM04', mailbox || ' ' || id);
         ELSE
             PERFORM set_config('application_name', format('mtm?%s %s', mailbox, id), true);
             IF current_setting('mtm.gateway', true) = 'on' THEN
-                RAISE NOTICE 'mtm.ask' USING ERRCODE = 'MTM01';
+                PERFORM mtm.tell_gateway('MTM01', 'mtm.ask');
             END IF;
         END IF;
         give_up := clock_timestamp() + interval '5 s';
@@ -133,7 +140,7 @@ BEGIN
         RAISE SQLSTATE 'MTM00'; -- which restores application_name
     EXCEPTION WHEN OTHERS OR query_canceled THEN
         IF receiver = 0 THEN
-            RAISE INFO 'over' USING ERRCODE = 'MTM04';
+            PERFORM mtm.tell_gateway('MTM04', 'over');
         END IF;
         -- Neither text stays on disk. The files keep their blocks, which a full disk might not give back.
         PERFORM mtm.post('request_' || mailbox, pg_backend_pid() || ' ');

@@ -39,7 +39,7 @@ BEGIN
     IF line IS NULL THEN
         RAISE EXCEPTION 'only a procedure that the gateway has called can commit in this way' USING ERRCODE = 'invalid_transaction_termination';
     END IF;
-    RAISE INFO '% %', line[2], report USING ERRCODE = 'MTM03';
+    PERFORM mtm.tell_gateway('MTM03', line[2] || ' ' || report);
     RETURN mtm.await_answer('call_' || slot, line);
 END $$;
 
@@ -152,7 +152,7 @@ BEGIN
         FOREACH step IN ARRAY ARRAY(SELECT json_array_elements(given -> 'steps')) LOOP
             answers := answers || mtm.run_step(step ->> 'text', ARRAY(SELECT json_array_elements_text(step -> 'params')), (step ->> 'query')::boolean);
         END LOOP;
-        given := mtm.await_order(NEW.slot, 'ran ' || to_json(answers));
+        given := mtm.await_order(NEW.slot, 'ran ' || encode(convert_to(to_json(answers)::text, pg_client_encoding()), 'hex'));
     END LOOP;
     PERFORM mtm.require_order(given, 'commit');
     RETURN NULL;

@@ -1,6 +1,7 @@
 package procedure
 
 import (
+	"encoding/hex"
 	"strings"
 
 	"mtm/internal/text/anybytes"
@@ -58,8 +59,9 @@ func (c *Call) Report(notice []byte) (r Report, ok bool) {
 	if !ok {
 		return r, false
 	}
-	event, rows, _ := strings.Cut(text, " ")
-	if r.Event = Event(event); r.Event == Ran && anybytes.Unmarshal([]byte(rows), &r.Values) != nil {
+	event, encoded, _ := strings.Cut(text, " ")
+	rows, err := hex.DecodeString(encoded)
+	if r.Event = Event(event); r.Event == Ran && (err != nil || anybytes.Unmarshal(rows, &r.Values) != nil) {
 		return Report{}, true
 	}
 	for _, row := range r.Values {
