@@ -35,6 +35,11 @@ var endured = map[string]string{
 	"DateStyle": "German", "IntervalStyle": "sql_standard", "extra_float_digits": "-15", "TimeZone": "Asia/Kathmandu", "bytea_output": "escape",
 	"xmlbinary": "hex", "search_path": "nowhere", "check_function_bodies": "on", "default_toast_compression": "pglz", "default_table_access_method": "heap",
 	"default_tablespace": "pg_default", "temp_tablespaces": "pg_default", "createrole_self_grant": "set",
+	"max_stack_depth": "512", "commit_delay": "1000", "commit_siblings": "0", "synchronous_commit": "off", "track_activities": "off", "track_counts": "off",
+	"stats_fetch_consistency": "snapshot", "transform_null_equals": "on", "backslash_quote": "off", "lo_compat_privileges": "on",
+	"logical_decoding_work_mem": "64", "debug_logical_replication_streaming": "immediate", "plan_cache_mode": "force_generic_plan",
+	// mtm's sessions add what they need.
+	"output_plugin_libraries": "test_decoding",
 	// No session can override them.
 	"authentication_timeout": "1", "archive_timeout": "10", "checkpoint_timeout": "30", "wal_receiver_timeout": "1", "autovacuum_vacuum_cost_limit": "1",
 	"io_max_combine_limit": "1", "idle_replication_slot_timeout": "1",

@@ -40,6 +40,12 @@ var working = params{
 // privileged need a superuser, or a grant.
 var privileged = params{"temp_file_limit": "-1", "zero_damaged_pages": "off", "ignore_checksum_failure": "off"}
 
+// pluginSQL lets a session load pgoutput, and keeps what the two lists have for the users' libraries. Some servers lack the first.
+const pluginSQL = `SELECT pg_catalog.set_config(name, pg_catalog.regexp_replace(pg_catalog.concat(value, separator, own), '^("")?[,:]', ''), false)
+	FROM (VALUES ('output_plugin_libraries', ',', 'pgoutput'), ('dynamic_library_path', ':', '$libdir')) s (name, separator, own),
+		pg_catalog.current_setting(name, true) value
+	WHERE pg_catalog.array_position(pg_catalog.string_to_array(value, separator), own) IS NULL AND value IS NOT NULL;`
+
 // isolation is set after the login, so that pg_settings.reset_val still shows the clients' level, which nodes compare. A session that runs
 // RESET ALL has it from Notation.
 const isolation, readCommitted = "default_transaction_isolation", "read committed"
@@ -126,12 +132,19 @@ func asSuperuser[C any](conf *pgconn.Config, connect func() (C, error)) (C, erro
 		if _, named := conf.RuntimeParams[isolation]; !named {
 			sql = "SET " + isolation + " = '" + readCommitted + "';"
 		}
+		sql += pluginSQL
 		if _, off := conf.RuntimeParams[loginTriggers]; off {
 			sql += EventTriggersOn
 		}
 		return sql
 	})
-	return logIn(conf, connect)
+	c, err := logIn(conf, connect)
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.File == "dfmgr.c" {
+		// The replay of DDL may need these libraries, so they are left out only if one cannot be loaded.
+		conf.RuntimeParams["session_preload_libraries"] = ""
+		return logIn(conf, connect)
+	}
+	return c, err
 }
 
 // afterLogin makes what sql returns, if anything, the first request of conf's sessions.
