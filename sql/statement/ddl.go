@@ -43,6 +43,10 @@ func classifyDDL(w words, s *Statement) {
 		}
 		return
 	}
+	if w.At(0) == t.Token_ALTER && w.Among(1, t.Token_ROLE, t.Token_USER) && w.Is(len(w.Tokens)-2, t.Token_RESET, t.Token_ALL) {
+		s.Flags = Roles // which settings it removes depends on the libraries that the session has loaded
+		return
+	}
 	if k := w.Find(t.Token_CONCURRENTLY); k > 0 {
 		blank := []Patch{{w.Tokens[k].Start, w.Tokens[k].End - w.Tokens[k].Start, strings.Repeat(" ", len("concurrently"))}}
 		switch {

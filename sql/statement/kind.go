@@ -50,7 +50,7 @@ const (
 	Exclusive                          // names a catalog in a statement that could lock it for good
 	Commits                            // FinishPrepared: COMMIT PREPARED
 	MayListen                          // DO: names LISTEN, so that it may do that
-	Roles                              // DDL: ALTER DATABASE, or a DO that may change roles; the other nodes are told what became of them
+	Roles                              // DDL: ALTER DATABASE, ALTER ROLE … RESET ALL, or a DO that may change roles; the other nodes are told what became of them
 	Lasting                            // PREPARE, DEALLOCATE, FETCH, MOVE, CLOSE: no rollback undoes it
 	Everywhere                         // Local: REINDEX CONCURRENTLY, which every node runs for itself
 	Fires                              // Local: event triggers fire

@@ -18,7 +18,7 @@ WITH given AS (
 ), changed AS (
     SELECT * FROM given WHERE subject IN (SELECT subject FROM sides GROUP BY 1 HAVING count(*) = 1 OR min(state) <> max(state))
 ), dropped AS (
-    SELECT min(role) FROM changed WHERE kind = 'role' GROUP BY subject HAVING NOT bool_or(wanted)
+    SELECT min(role) AS role, min(age)::text AS id FROM changed WHERE kind = 'role' GROUP BY subject HAVING NOT bool_or(wanted)
 )
 SELECT t.statement, f.database
 FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wanted <> f.wanted AND NOT ($3 AND f.kind = 'member')
@@ -27,8 +27,11 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         CASE WHEN f.role = '' AND f.class <> '' THEN 'ALTER ' || f.target
             ELSE concat('ALTER ROLE ', coalesce(quote_ident(nullif(f.role, '')), 'ALL'), CASE WHEN f.class <> '' THEN ' IN ' || f.target END) END,
         CASE f.kind WHEN 'comment' THEN 'COMMENT' ELSE 'SECURITY LABEL FOR ' || quote_ident(f.name) END || ' ON ' || f.target,
-        'SET LOCAL ROLE ' || quote_ident(f.giver) || '; ' -- PostgreSQL records that role as the grantor
-    ) x (by_grantor, whom, alter, describe, as_giver),
+        'SET LOCAL ROLE ' || quote_ident(f.giver) || '; ', -- PostgreSQL records that role as the grantor
+        'renamed by mtm ' || CASE f.kind WHEN 'role' THEN f.age::text ELSE f.key END, -- frees the role's name for another role
+        f.kind = 'role' AND NOT f.wanted AND other.kind IS NULL,
+        f.age::text IN (SELECT key FROM changed WHERE kind = 'reassignment' AND wanted) -- its heir is yet to be created
+    ) x (by_grantor, whom, alter, describe, as_giver, aside, drops, bequeaths),
     LATERAL ( -- What goes has its old names, and comes first.
         SELECT 0, NULL WHERE f.kind = 'fixed' AND NOT f.wanted
         UNION ALL SELECT 1, concat(format('REVOKE %I FROM %I', f.object, f.role), ' GRANTED BY ' || quote_ident(f.giver), CASE WHEN $3 THEN ' CASCADE' END)
@@ -38,18 +41,20 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         UNION ALL SELECT 1, concat(as_giver, format('REVOKE %s ON %s FROM %s', f.name, f.target, whom), CASE WHEN f.restricts IS NOT TRUE THEN ' CASCADE' END,
             CASE WHEN $3 AND f.giver <> '' THEN '; RESET ROLE' END)
         WHERE f.kind = 'grant' AND NOT f.wanted
-        UNION ALL SELECT 2, format('ALTER %s OWNER TO CURRENT_USER', f.target) WHERE f.kind = 'owner' AND NOT f.wanted AND f.role IN (TABLE dropped)
-        UNION ALL SELECT CASE WHEN f.wanted THEN 7 ELSE 2 END, format('REASSIGN OWNED BY %I TO %I', f.role, f.object) WHERE f.kind = 'reassignment'
+        UNION ALL SELECT 2, format('ALTER %s OWNER TO CURRENT_USER', f.target) WHERE f.kind = 'owner' AND NOT f.wanted AND f.role IN (SELECT role FROM dropped)
+        UNION ALL SELECT CASE WHEN f.wanted THEN 7 ELSE 2 END, format('REASSIGN OWNED BY %I TO %I',
+            CASE WHEN f.wanted AND f.key IN (SELECT id FROM dropped) THEN aside ELSE f.role END, f.object) WHERE f.kind = 'reassignment'
         UNION ALL SELECT 2, format('%s RESET %s', alter, f.dotted) WHERE f.kind = 'setting' AND NOT f.wanted AND other.kind IS NULL
         UNION ALL SELECT 2, describe || ' IS NULL' WHERE f.kind IN ('comment', 'label') AND NOT f.wanted AND other.kind IS NULL
-        UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', f.role) WHERE f.kind = 'role' AND NOT f.wanted AND other.kind IS NULL
-        UNION ALL SELECT 4, format('ALTER ROLE %I RENAME TO %I', other.role, f.role) WHERE f.kind = 'role' AND f.wanted AND other.role <> f.role
+        UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', f.role) WHERE drops AND NOT bequeaths
+        UNION ALL SELECT 3, format('ALTER ROLE %I RENAME TO %I', f.role, aside) WHERE drops AND bequeaths OR f.kind = 'role' AND NOT f.wanted AND other.role <> f.role
+        UNION ALL SELECT 4, format('ALTER ROLE %I RENAME TO %I', aside, f.role) WHERE f.kind = 'role' AND f.wanted AND other.role <> f.role
         UNION ALL SELECT 5, format(CASE WHEN $3 THEN 'UPDATE pg_catalog.pg_authid SET rolpassword = NULL, rolvaliduntil = NULL WHERE rolname = %L'
             ELSE 'ALTER ROLE %I PASSWORD NULL' END, f.role) -- no statement removes a VALID UNTIL
         WHERE f.kind = 'role' AND f.wanted AND other.value <> f.value
         UNION ALL SELECT 6, format('%s ROLE %I WITH %s', CASE WHEN other.kind IS NULL THEN 'CREATE' ELSE 'ALTER' END, f.role,
             CASE WHEN f.role = pg_get_userbyid(10) THEN regexp_replace(f.value, '^NOSUPERUSER', 'SUPERUSER') ELSE f.value END)
-        WHERE f.kind = 'role' AND f.wanted AND other.value IS DISTINCT FROM f.value
+        WHERE f.kind = 'role' AND f.wanted AND (other.value, other.role) IS DISTINCT FROM (f.value, f.role) -- a new name clears an MD5 password
         UNION ALL SELECT 7, format('GRANT %I TO %I', f.object, f.role) || CASE WHEN by_grantor
             THEN concat(format(' WITH ADMIN %s, INHERIT %s, SET %s', f.passes::text, f.inherits::text, f.sets::text), ' GRANTED BY ' || quote_ident(f.giver))
             WHEN f.passes THEN ' WITH ADMIN OPTION' ELSE '' END
@@ -63,5 +68,6 @@ FROM changed f LEFT JOIN changed other ON other.subject = f.subject AND other.wa
         WHERE f.kind = 'setting' AND f.wanted
         UNION ALL SELECT 8, describe || ' IS ' || quote_literal(f.value) WHERE f.kind IN ('comment', 'label') AND f.wanted
         UNION ALL SELECT 8, format('ALTER %s %s %s', f.target, f.name, f.value) WHERE f.kind = 'option' AND f.wanted
+        UNION ALL SELECT 9, format('DROP ROLE %I', aside) WHERE drops AND bequeaths
     ) t (step, statement)
 ORDER BY t.step, CASE WHEN f.wanted THEN f.age ELSE -f.age END -- a grant follows the one that allows it, and is revoked before it

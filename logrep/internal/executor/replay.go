@@ -124,13 +124,20 @@ func (t *applyTxn) replayText(d ddltext.Message, report *ddltext.Report) error {
 		d.Text = s.Edited([]ddltext.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
 		return t.runDDL(d)
 	}
+	if d.LiftLibrarySetting(s) {
+		s = ddltext.ScanText(d.Text, d.Escapes())
+	}
 	if len(d.LocalDatabases) > 0 && len(s.NamedDatabases()) > 0 {
 		return t.runOnDatabases(d, s)
 	}
 	d.AddSettings(s, report)
 	edits := report.Edits(s, d.Now, t.replay.ending.empties())
-	if edit, needed := s.RoleClauseEdit(); needed && report != nil {
-		d.Text = s.Edited(append(edits, edit))
+	clauses := s.LibraryClauseEdits()
+	if edit, needed := s.RoleClauseEdit(); needed {
+		clauses = append(clauses, edit)
+	}
+	if len(clauses) > 0 && report != nil {
+		d.Text = s.Edited(append(edits, clauses...))
 		return t.runConfigured(d, report)
 	}
 	d.Text = s.Edited(edits)
@@ -142,7 +149,7 @@ const configureSQL = `UPDATE pg_catalog.pg_proc SET proconfig = nullif(ARRAY(SEL
 	WHERE oid = (SELECT mtm.find_object('pg_catalog.pg_proc', name) FROM pg_catalog.jsonb_to_recordset($1::pg_catalog.jsonb -> 'parts') p (name pg_catalog.text, part pg_catalog.text)
 		WHERE part = 'routine') AND mtm.is_own(xmin)`
 
-// runConfigured runs a statement that creates a routine, whose SET clauses were edited, and then restores those.
+// runConfigured runs a statement that creates or alters a routine, whose SET clauses were edited, and then restores those.
 func (t *applyTxn) runConfigured(d ddltext.Message, report *ddltext.Report) error {
 	err := t.runDDL(d)
 	if err == nil {
