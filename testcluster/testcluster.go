@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/internal/process/invariants"
+	"mtm/internal/process/retry"
 	"mtm/internal/testutil/testpg"
 	"mtm/testcluster/devcluster"
 )
@@ -309,11 +311,23 @@ func (n *Node) ConnectPgErr(ctx context.Context) (*pgx.Conn, error) {
 // ConnectErr is Connect for a connection that may fail; the caller closes it.
 func (n *Node) ConnectErr(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, n.URL()) }
 
+// awaitLogin repeats a login for as long as the node refuses it for not being online, as a program waits for a server that is starting.
+func awaitLogin(ctx context.Context, try func() (said string)) {
+	retry.Await(ctx, 20*time.Millisecond, func() bool { return !notOnline.MatchString(try()) })
+}
+
+var notOnline = regexp.MustCompile(`(failed|server error): FATAL: +multimaster node is not online`)
+
 func (n *Node) connect(url string) *pgx.Conn {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	conn, err := pgx.Connect(ctx, url)
+	var conn *pgx.Conn
+	var err error
+	awaitLogin(ctx, func() string {
+		conn, err = pgx.Connect(ctx, url)
+		return fmt.Sprint(err)
+	})
 	if err != nil {
 		n.c.t.Fatalf("node %d: %v", n.ID, err)
 	}
@@ -431,9 +445,14 @@ func (n *Node) psql(sql string) (string, error) {
 	i := n.Info()
 	ctx, cancel := context.WithTimeout(context.Background(), callWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, Program(i.PgBin, "psql"), "-X", "-q", "-At", "-v", "ON_ERROR_STOP=1", "-d", n.URL())
-	cmd.Stdin = strings.NewReader(sql)
-	out, err := cmd.CombinedOutput()
+	var out []byte
+	var err error
+	awaitLogin(ctx, func() string {
+		cmd := exec.CommandContext(ctx, Program(i.PgBin, "psql"), "-X", "-q", "-At", "-v", "ON_ERROR_STOP=1", "-d", n.URL())
+		cmd.Stdin = strings.NewReader(sql)
+		out, err = cmd.CombinedOutput()
+		return string(out)
+	})
 	return strings.TrimRight(string(out), "\n"), err
 }
 

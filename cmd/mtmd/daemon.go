@@ -135,11 +135,6 @@ func (d *daemon) serve(ctx context.Context) error {
 	}
 	d.serving.Store(d.gateway)
 	d.members.SetClients(d.clientProcesses)
-	if cluster != nil {
-		if err := d.drain.Restore(); err != nil {
-			return err
-		}
-	}
 	d.metrics.Registry.MustRegister(metrics.ExpiryGauge(d.certificate))
 	g, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { d.engine.Refuse(engine.ErrStopping) })()

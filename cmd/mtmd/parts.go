@@ -168,7 +168,7 @@ func (d *daemon) makeServices(retries *retry.Board) {
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
-		Dial: d.members.Dial, NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
+		Dial: d.members.Dial, NextIncarnation: d.store.NextIncarnation, Log: log,
 	})
 	d.quorum = forcequorum.New(forcequorum.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -54,6 +55,32 @@ func TestReadOnlyByDefault(t *testing.T) {
 		_, err := h.fake.pool.Exec(bg, step.sql)
 		require.NoError(t, err)
 		require.Equal(t, step.want, readOnly(step.options), step)
+	}
+}
+
+// A transaction pooler restores a session from what it was told.
+func TestSettingsAreReportedAsByPostgreSQL(t *testing.T) {
+	const guard = "default_transaction_read_only"
+	h := start(t)
+	for _, script := range []string{
+		"set session characteristics as transaction read only|reset all|set G = on|discard all|set G to yes|set G to default",
+		"begin|set G = on|select|commit|begin|set G = off|rollback|begin|reset G|select 1 / 0|commit",
+		"set G = on; select 1 / 0|set G = nonsense|set G = on; select|set G = off",
+		"select set_config('G', 'on', false)|select set_config('G', 'off', false)|select set_config('G', 'on', true)",
+		"begin|select set_config('G', 'on', false)|commit|reset all",
+		"begin|set local TimeZone = 'Asia/Tokyo'|set application_name = 'a'|commit|set DateStyle = SQL; select 1 / 0|set client_encoding = LATIN1|reset all",
+	} {
+		const unprepared = "&default_query_exec_mode=exec"
+		through, direct := openSession(t, h.url("postgres")+unprepared), openSession(t, directURL("postgres")+unprepared+"&"+guard+"=off")
+		for sql := range strings.SplitSeq(strings.ReplaceAll(script, "G", guard), "|") {
+			require.Equal(t, code(execIn(direct)(sql)), code(execIn(through)(sql)), sql)
+			for _, name := range []string{guard, "TimeZone", "application_name", "DateStyle", "client_encoding"} {
+				require.Equal(t, direct.PgConn().ParameterStatus(name), through.PgConn().ParameterStatus(name), "%s after %s in %s", name, sql, script)
+			}
+			if direct.PgConn().TxStatus() == 'I' {
+				require.Equal(t, lines(t, direct, "show transaction_read_only"), lines(t, through, "show transaction_read_only"), sql)
+			}
+		}
 	}
 }
 
@@ -118,7 +145,7 @@ func TestDriverSkipsANodeThatDoesNotServe(t *testing.T) {
 	url := h.url("postgres") + "&target_session_attrs=read-write"
 	conn := openSession(t, url)
 	h.fake.setRefuse(mtm.NotOnline(mtm.StatusIsolated, "cut off"))
-	require.Contains(t, enter(t, url), "read only")
+	require.Equal(t, "57P03", enter(t, url))
 	require.Equal(t, []string{"on"}, lines(t, conn, "show transaction_read_only"))
 	h.fake.setRefuse(nil)
 	require.Equal(t, []string{"off"}, lines(t, conn, "show transaction_read_only"))

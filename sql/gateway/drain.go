@@ -22,9 +22,7 @@ var errDraining = &mtm.Error{
 
 // drainer tracks the open sessions that must end before the node is drained.
 type drainer struct {
-	on     atomic.Bool // the node is being drained; written under mu
-	strict atomic.Bool // logins are refused while the node is not online: see RefuseUnlessOnline
-
+	on         atomic.Bool // the node is being drained; written under mu
 	drawsEnded atomic.Bool // see EndDraws
 
 	// mu guards open, the sessions that a drain must end. In the lock order, mu comes before the mutexes of any session.
@@ -52,9 +50,6 @@ func (s *Server) Drain(on bool) {
 	}
 }
 
-// RefuseUnlessOnline sets whether a node that is not serving refuses clients already at login. Otherwise it refuses only their statements.
-func (s *Server) RefuseUnlessOnline(on bool) { s.drain.strict.Store(on) }
-
 // Undrained counts the sessions that a drain waits for.
 func (s *Server) Undrained() int {
 	s.drain.mu.Lock()
@@ -72,11 +67,11 @@ func (s *Server) Interrupt() int {
 	return len(s.drain.open)
 }
 
-// enlist registers the session of l, so that a drain can end it. It refuses the login if the node is being drained, and also if the node is not
-// online and either RefuseUnlessOnline is set or l is a logical replication connection.
+// enlist registers the session of l, so that a drain can end it. It refuses the login if the node is being drained, or would refuse a read.
+// A node without a cluster admits the session that is to create one.
 func (s *Server) enlist(ctx context.Context, l *login.Login, cut context.CancelCauseFunc) *mtm.Error {
 	d := &s.drain
-	if (d.strict.Load() || l.Logical) && !d.on.Load() && l.Mode == login.Replicated && !l.ClaimsAdmin {
+	if !d.on.Load() && l.Mode == login.Replicated && !l.ClaimsAdmin && (l.Logical || !s.conf.Founder.Clusterless()) {
 		if e := wire.AsError(s.conf.Commits.Admit(ctx, false)); e != nil {
 			return e
 		}

@@ -120,11 +120,9 @@ func TestAdminGetsIn(t *testing.T) {
 	_, err = admin.Exec(bg, "select count(*) from pg_class")
 	require.NoError(t, err)
 	require.Equal(t, "off", admin.PgConn().ParameterStatus("default_transaction_read_only"))
-	for _, conn := range []*pgx.Conn{connect("operator", "psql"), connect("stranger", "mtm_admin")} {
-		_, err = conn.Exec(bg, "select count(*) from pg_class")
-		require.Equal(t, "57P03", code(err))
-	}
-	require.Equal(t, "on", connect("operator", "psql").PgConn().ParameterStatus("default_transaction_read_only"))
+	_, err = connect("stranger", "mtm_admin").Exec(bg, "select count(*) from pg_class")
+	require.Equal(t, "57P03", code(err))
+	require.Equal(t, "57P03", enter(t, h.url("operator")))
 }
 
 // A client who goes on while the node stops is told once, and his session ends, as PostgreSQL ends it; nobody new gets in.

@@ -78,7 +78,7 @@ func TestAnOutageEndsSessions(t *testing.T) {
 	h.cutOff(t)
 	require.Equal(t, "57P03", code(<-slept))
 	require.True(t, running.IsClosed())
-	for _, conn := range []*pgx.Conn{idle, block, impostor, h.connectAs(t, "pooled", "")} {
+	for _, conn := range []*pgx.Conn{idle, block, impostor, h.connectAs(t, "pooled", "mtm_admin")} {
 		requireEnded(t, conn)
 	}
 	require.NoError(t, execIn(operator)("select from pg_class"))
@@ -112,7 +112,7 @@ func TestStatusCallsRenewTheGraceUntilASessionUsesData(t *testing.T) {
 		h.outage.Store(&old)
 		return !last.began.After(time.Now().Add(-time.Hour))
 	}, time.Minute, time.Millisecond)
-	conn := h.connectAs(t, "pooled", "")
+	conn := h.connectAs(t, "pooled", "mtm_admin")
 	d := h.driverOf(h.onlyPID(t))
 	askAndWait := func() {
 		require.NoError(t, execIn(conn)("select mtm.state()"))

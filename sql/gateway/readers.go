@@ -42,7 +42,7 @@ func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 			return e
 		}
 	}
-	return l.Authenticate(ctx, s.refuses)
+	return l.Authenticate(ctx)
 }
 
 // reading says whether a session is registered as a reader. While a node has readers, other nodes wait until a commit is visible there before they

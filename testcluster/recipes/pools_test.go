@@ -118,7 +118,7 @@ func TestPoolsLeaveAnExcludedNode(t *testing.T) {
 	})
 	require.Equal(t, map[int]bool{1: true, 2: true}, nodesOfPool(t.Context(), t, pooler))
 	requireSQLState(t, driver.Ping(t.Context()), "57P03", "terminating connection")
-	require.Equal(t, "isolated", c.Node(3).Psql("SELECT status FROM mtm.status()"))
+	require.Equal(t, "isolated", c.AsOperator().Node(3).Psql("SELECT status FROM mtm.status()"))
 	require.NotEqual(t, "0", m.ask("'host=db3 port=5433 application_name=mtm_admin'", "SELECT count(*) FROM visits"))
 
 	c.Heal()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"sync"
@@ -401,6 +402,8 @@ func TestMinorityIsSilent(t *testing.T) {
 	require.Equal(t, "{1}", one[string](t, plain, "SELECT connected::text FROM mtm.status()"))
 	require.NotEmpty(t, one[string](t, plain, "SHOW server_version"))
 	execSQL(t, block, "ROLLBACK")
+	ready, _ := exec.CommandContext(t.Context(), "pg_isready", "--dbname", n.URL()).Output()
+	require.Contains(t, string(ready), "rejecting connections")
 	cfg, err := pgx.ParseConfig(n.URL())
 	require.NoError(t, err)
 	cfg.RuntimeParams["application_name"] = "mtm_admin"
@@ -428,11 +431,11 @@ func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		db, err := c.Node(1).ConnectErr(ctx)
-		if err != nil {
-			return err
+		if err == nil {
+			defer db.Close(context.Background())
+			_, err = db.Exec(ctx, "INSERT INTO entries (id) VALUES ('alone')")
 		}
-		defer db.Close(context.Background())
-		if _, err = db.Exec(ctx, "INSERT INTO entries (id) VALUES ('alone')"); sqlState(err) != "57P03" {
+		if sqlState(err) != "57P03" {
 			return fmt.Errorf("got %w", err)
 		}
 		return nil

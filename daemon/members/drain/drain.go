@@ -38,7 +38,6 @@ type Core interface {
 // Sessions is the gateway.
 type Sessions interface {
 	Drain(on bool)
-	RefuseUnlessOnline(on bool)
 	Undrained() int
 	Interrupt() int
 }
@@ -58,7 +57,6 @@ type Config struct {
 	Router          Router
 	Dial            admin.Dialer
 	NextIncarnation func() (uint64, error)
-	State           State
 	Log             *slog.Logger
 }
 
@@ -67,7 +65,6 @@ type Service struct {
 	cfg      Config
 	todo     chan *attempt
 	changing sync.Mutex // held while a drain is begun or undone
-	away     bool       // see rejoin.go; belongs to Run
 
 	mu  sync.Mutex
 	now *attempt // the last one; nil: none, or it was undone
@@ -91,17 +88,10 @@ func New(cfg Config) *Service { return &Service{cfg: cfg, todo: make(chan *attem
 
 // Run carries out drains until ctx ends.
 func (svc *Service) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.C:
-			tick.Reset(retry.Until(time.Second))
-			if svc.away && svc.Stage() == "" && svc.online() {
-				svc.setAway(false)
-			}
 		case a := <-svc.todo:
 			svc.carryOut(ctx, a)
 			close(a.over)
@@ -239,7 +229,6 @@ func (svc *Service) carryOut(ctx context.Context, a *attempt) {
 	})
 	svc.cfg.Log.Info("draining", events.Key, overview.EventDrain, "sessions", svc.cfg.Sessions().Undrained())
 	svc.setServing(false)
-	svc.setAway(true)
 	if svc.cfg.Router.Leader() == svc.cfg.NodeID {
 		stay, _ := svc.survey(ctx)
 		svc.handOver(ctx, stay)

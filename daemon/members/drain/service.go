@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm/admin"
+	"mtm/internal/mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -57,4 +58,9 @@ func (svc *Service) state() *mtmpb.DrainState {
 		state.Member, state.Paused = s.Generation.Members.Has(svc.cfg.NodeID), s.Held
 	}
 	return state
+}
+
+func (svc *Service) online() bool {
+	s := svc.cfg.Core.Status()
+	return s != nil && s.Status == mtm.StatusOnline && !s.Out
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // Authenticate opens the session in PostgreSQL, and relays what that and the client have to say to each other. It keeps the first
-// ReadyForQuery back for Open. refuses: the node does not serve, so that drivers which look for one to write on are told to go elsewhere.
-func (a *Login) Authenticate(ctx context.Context, refuses func() bool) error {
+// ReadyForQuery back for Open.
+func (a *Login) Authenticate(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = a.Backend.Close() })()
 	_ = a.Backend.SetDeadline(a.deadline)
 	if _, err := a.Backend.Write(a.hello); err != nil {
@@ -40,7 +40,7 @@ func (a *Login) Authenticate(ctx context.Context, refuses func() bool) error {
 		case 'K':
 			a.Key, _ = parseKey(msg[5:])
 		case 'S':
-			msg = a.parameter(msg, refuses)
+			msg = a.parameter(msg)
 		}
 		switch a.out = append(a.out, msg...); typ {
 		case 'Z':
@@ -85,16 +85,13 @@ func (a *Login) flush() error {
 }
 
 // parameter notes a ParameterStatus, and gives it as the client is to see it: the guard shows as what the client has asked for.
-func (a *Login) parameter(msg []byte, refuses func() bool) []byte {
+func (a *Login) parameter(msg []byte) []byte {
 	name, rest, _ := wire.Cut(msg[5:])
 	value, _, _ := wire.Cut(rest)
 	if a.Settings.Set(string(name), string(value)); a.Mode != Replicated || string(name) != plan.Guard {
 		return msg
 	}
-	if a.Defaults.ReadOnly || !a.ClaimsAdmin && refuses() {
-		return wire.AppendParameter(nil, plan.Guard, "on")
-	}
-	return wire.AppendParameter(nil, plan.Guard, "off")
+	return wire.AppendParameter(nil, plan.Guard, plan.OnOff(a.Defaults.ReadOnly))
 }
 
 func (a *Login) timedOut() bool { return !time.Now().Before(a.deadline) }
