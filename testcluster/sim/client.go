@@ -38,6 +38,14 @@ func newClient(w *world, id int) {
 
 func (c *client) idle() bool { return c.left == 0 && c.n == nil }
 
+// workLeft counts the transactions that the clients have yet to begin.
+func (w *world) workLeft() (left int) {
+	for _, c := range w.clients {
+		left += c.left
+	}
+	return left
+}
+
 // begin starts a transaction on a node that is there, or tries again later.
 func (c *client) begin() {
 	w := c.w

@@ -241,11 +241,15 @@ func (n *node) comeBack() {
 	}
 }
 
-// waitFor looks again and again until why says nothing any more; it must not take longer than limit.
+// waitFor looks again and again until why says nothing any more. The limit counts from the last transaction that a
+// client began: over far links the clients' work alone can take longer, and there is only so much of it.
 func (w *world) waitFor(limit uint64, why func() string, then func()) {
-	deadline := w.now + limit
+	deadline, work := w.now+limit, w.workLeft()
 	var look func()
 	look = func() {
+		if left := w.workLeft(); left < work {
+			deadline, work = w.now+limit, left
+		}
 		switch text := why(); {
 		case text == "":
 			then()
