@@ -12,8 +12,9 @@ BEGIN
                 WHERE strpos(concat(proconfig), split_part(s, '=', 1)) = 0) l (lacks)
         WHERE m.key IN (SELECT unnest(mtm.own_objects())) AND lacks IS NOT NULL AND proname <> 'who_ddl' AND (prorettype = 'event_trigger'::regtype
             OR proconfig::text ~ 'search_path' AND (prosecdef OR has_function_privilege('public', p.oid, 'EXECUTE'))));
-    -- The event triggers pass the text of the running statement, and of its callers, to their queries. It may have a password.
-    EXECUTE (SELECT concat(string_agg(format('ALTER ROUTINE %s SET pgaudit.log_parameter = off', p.oid::regprocedure), '; '))
+    -- Nor is it the client's work, for pgaudit to log. The event triggers pass the text of the running statement, which may have a password,
+    -- to their queries. Only a routine that runs as a superuser may change these settings.
+    EXECUTE (SELECT concat(string_agg(format('ALTER ROUTINE %s SET pgaudit.log = none SET pgaudit.log_parameter = off', p.oid::regprocedure), '; '))
         FROM mtm.schema_members() m JOIN pg_proc p ON (p.tableoid, p.oid) = (m.classid, m.objid)
-        WHERE m.key IN (SELECT unnest(mtm.own_objects())) AND prosecdef AND prorettype = 'event_trigger'::regtype);
+        WHERE m.key IN (SELECT unnest(mtm.own_objects())) AND prosecdef AND (prorettype = 'event_trigger'::regtype OR proconfig::text ~ 'search_path'));
 END $$;

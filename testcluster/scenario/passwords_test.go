@@ -56,6 +56,7 @@ func TestPasswordsReachNoFile(t *testing.T) {
 	require.Empty(t, filesWith(t, c.Dev().Dir(), clearPassword, hex.EncodeToString([]byte(clearPassword))))
 	if audited {
 		require.NotEmpty(t, filesWith(t, c.Dev().Dir(), "<REDACTED>"))
+		require.Empty(t, filesWith(t, c.Dev().Dir(), ",WRITE,"), "the client has written no row")
 	}
 
 	execAll(t, db, "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w", "CREATE USER MAPPING FOR a SERVER s OPTIONS (password 'of a mapping')",
