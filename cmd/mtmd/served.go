@@ -83,7 +83,8 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, s.admin.Answer))
+	backends := &adminserver.Backends{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
+	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, backends.Answering(s.admin.Answer)))
 	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.guardAnswers(answer))
 	s.publisher.Also = s.blocks.Look
 	guarded := d.guard.Services(s.services)
@@ -92,6 +93,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 	s.indexes.Register(s.services)
 	s.repair.Register(guarded)
 	s.statistics.Register(guarded)
+	backends.Register(guarded)
 	mtmpb.RegisterCallsServer(guarded, calls{s.repair.Definitions(), s.heads})
 	return s
 }

@@ -4781,6 +4781,223 @@ func (x *AnalyzeResponse) GetMessage() []byte {
 	return nil
 }
 
+type ListBackendsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBackendsRequest) Reset() {
+	*x = ListBackendsRequest{}
+	mi := &file_peer_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBackendsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBackendsRequest) ProtoMessage() {}
+
+func (x *ListBackendsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBackendsRequest.ProtoReflect.Descriptor instead.
+func (*ListBackendsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *ListBackendsRequest) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+type ListBackendsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rows          [][]byte               `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"` // each is a JSON object
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBackendsResponse) Reset() {
+	*x = ListBackendsResponse{}
+	mi := &file_peer_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBackendsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBackendsResponse) ProtoMessage() {}
+
+func (x *ListBackendsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBackendsResponse.ProtoReflect.Descriptor instead.
+func (*ListBackendsResponse) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *ListBackendsResponse) GetRows() [][]byte {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+type EndBackendRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Pid           int32                  `protobuf:"varint,2,opt,name=pid,proto3" json:"pid,omitempty"`
+	WaitMs        int64                  `protobuf:"varint,3,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndBackendRequest) Reset() {
+	*x = EndBackendRequest{}
+	mi := &file_peer_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndBackendRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndBackendRequest) ProtoMessage() {}
+
+func (x *EndBackendRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndBackendRequest.ProtoReflect.Descriptor instead.
+func (*EndBackendRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *EndBackendRequest) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *EndBackendRequest) GetPid() int32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *EndBackendRequest) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+// EndBackendResponse has the function's result, or its error.
+type EndBackendResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ended         bool                   `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	Sqlstate      string                 `protobuf:"bytes,2,opt,name=sqlstate,proto3" json:"sqlstate,omitempty"`
+	Message       []byte                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Detail        []byte                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndBackendResponse) Reset() {
+	*x = EndBackendResponse{}
+	mi := &file_peer_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndBackendResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndBackendResponse) ProtoMessage() {}
+
+func (x *EndBackendResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndBackendResponse.ProtoReflect.Descriptor instead.
+func (*EndBackendResponse) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *EndBackendResponse) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *EndBackendResponse) GetSqlstate() string {
+	if x != nil {
+		return x.Sqlstate
+	}
+	return ""
+}
+
+func (x *EndBackendResponse) GetMessage() []byte {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *EndBackendResponse) GetDetail() []byte {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
+}
+
 var File_peer_proto protoreflect.FileDescriptor
 
 const file_peer_proto_rawDesc = "" +
@@ -5163,7 +5380,20 @@ const file_peer_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"G\n" +
 	"\x0fAnalyzeResponse\x12\x1a\n" +
 	"\bsqlstate\x18\x01 \x01(\tR\bsqlstate\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\fR\amessage*V\n" +
+	"\amessage\x18\x02 \x01(\fR\amessage\")\n" +
+	"\x13ListBackendsRequest\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\"*\n" +
+	"\x14ListBackendsResponse\x12\x12\n" +
+	"\x04rows\x18\x01 \x03(\fR\x04rows\"R\n" +
+	"\x11EndBackendRequest\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x10\n" +
+	"\x03pid\x18\x02 \x01(\x05R\x03pid\x12\x17\n" +
+	"\await_ms\x18\x03 \x01(\x03R\x06waitMs\"x\n" +
+	"\x12EndBackendResponse\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\bR\x05ended\x12\x1a\n" +
+	"\bsqlstate\x18\x02 \x01(\tR\bsqlstate\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\fR\amessage\x12\x16\n" +
+	"\x06detail\x18\x04 \x01(\fR\x06detail*V\n" +
 	"\n" +
 	"LockSource\x12\x18\n" +
 	"\x14LOCK_SOURCE_POSTGRES\x10\x00\x12\x17\n" +
@@ -5191,7 +5421,10 @@ const file_peer_proto_rawDesc = "" +
 	"\x04Drop\x12\x13.mtm.v1.HiddenIndex\x1a\x13.mtm.v1.IndexResult2H\n" +
 	"\n" +
 	"Statistics\x12:\n" +
-	"\aAnalyze\x12\x16.mtm.v1.AnalyzeRequest\x1a\x17.mtm.v1.AnalyzeResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
+	"\aAnalyze\x12\x16.mtm.v1.AnalyzeRequest\x1a\x17.mtm.v1.AnalyzeResponse2\x8b\x01\n" +
+	"\bBackends\x12A\n" +
+	"\x04List\x12\x1b.mtm.v1.ListBackendsRequest\x1a\x1c.mtm.v1.ListBackendsResponse\x12<\n" +
+	"\x03End\x12\x19.mtm.v1.EndBackendRequest\x1a\x1a.mtm.v1.EndBackendResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
 
 var (
 	file_peer_proto_rawDescOnce sync.Once
@@ -5206,84 +5439,88 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_peer_proto_goTypes = []any{
-	(LockSource)(0),           // 0: mtm.v1.LockSource
-	(*End)(nil),               // 1: mtm.v1.End
-	(*Hello)(nil),             // 2: mtm.v1.Hello
-	(*Welcome)(nil),           // 3: mtm.v1.Welcome
-	(*Heartbeat)(nil),         // 4: mtm.v1.Heartbeat
-	(*LinkFrame)(nil),         // 5: mtm.v1.LinkFrame
-	(*LinkAck)(nil),           // 6: mtm.v1.LinkAck
-	(*BulkChunk)(nil),         // 7: mtm.v1.BulkChunk
-	(*BulkHead)(nil),          // 8: mtm.v1.BulkHead
-	(*BulkTail)(nil),          // 9: mtm.v1.BulkTail
-	(*BulkAck)(nil),           // 10: mtm.v1.BulkAck
-	(*Message)(nil),           // 11: mtm.v1.Message
-	(*Prepare)(nil),           // 12: mtm.v1.Prepare
-	(*Offer)(nil),             // 13: mtm.v1.Offer
-	(*Vote)(nil),              // 14: mtm.v1.Vote
-	(*Accept)(nil),            // 15: mtm.v1.Accept
-	(*Accepted)(nil),          // 16: mtm.v1.Accepted
-	(*Collect)(nil),           // 17: mtm.v1.Collect
-	(*Promised)(nil),          // 18: mtm.v1.Promised
-	(*Rejected)(nil),          // 19: mtm.v1.Rejected
-	(*Decided)(nil),           // 20: mtm.v1.Decided
-	(*Finished)(nil),          // 21: mtm.v1.Finished
-	(*Wound)(nil),             // 22: mtm.v1.Wound
-	(*Forget)(nil),            // 23: mtm.v1.Forget
-	(*Beat)(nil),              // 24: mtm.v1.Beat
-	(*BeatAck)(nil),           // 25: mtm.v1.BeatAck
-	(*Campaign)(nil),          // 26: mtm.v1.Campaign
-	(*CampaignVote)(nil),      // 27: mtm.v1.CampaignVote
-	(*Elected)(nil),           // 28: mtm.v1.Elected
-	(*Recover)(nil),           // 29: mtm.v1.Recover
-	(*RecoverTxn)(nil),        // 30: mtm.v1.RecoverTxn
-	(*RecoverDone)(nil),       // 31: mtm.v1.RecoverDone
-	(*RecoverAck)(nil),        // 32: mtm.v1.RecoverAck
-	(*LockEpoch)(nil),         // 33: mtm.v1.LockEpoch
-	(*LockClaim)(nil),         // 34: mtm.v1.LockClaim
-	(*LockReport)(nil),        // 35: mtm.v1.LockReport
-	(*LockReply)(nil),         // 36: mtm.v1.LockReply
-	(*TableMark)(nil),         // 37: mtm.v1.TableMark
-	(*Pace)(nil),              // 38: mtm.v1.Pace
-	(*AheadChunk)(nil),        // 39: mtm.v1.AheadChunk
-	(*AwaitResponse)(nil),     // 40: mtm.v1.AwaitResponse
-	(*HoldRequest)(nil),       // 41: mtm.v1.HoldRequest
-	(*HoldResponse)(nil),      // 42: mtm.v1.HoldResponse
-	(*ReserveRequest)(nil),    // 43: mtm.v1.ReserveRequest
-	(*ReservedTable)(nil),     // 44: mtm.v1.ReservedTable
-	(*ReserveResponse)(nil),   // 45: mtm.v1.ReserveResponse
-	(*BindRequest)(nil),       // 46: mtm.v1.BindRequest
-	(*BindResponse)(nil),      // 47: mtm.v1.BindResponse
-	(*ShareRowsRequest)(nil),  // 48: mtm.v1.ShareRowsRequest
-	(*ShareRowsResponse)(nil), // 49: mtm.v1.ShareRowsResponse
-	(*HeldRowsRequest)(nil),   // 50: mtm.v1.HeldRowsRequest
-	(*HeldRowsResponse)(nil),  // 51: mtm.v1.HeldRowsResponse
-	(*PrecedeRequest)(nil),    // 52: mtm.v1.PrecedeRequest
-	(*PrecedeResponse)(nil),   // 53: mtm.v1.PrecedeResponse
-	(*ListLocksRequest)(nil),  // 54: mtm.v1.ListLocksRequest
-	(*NodeLocks)(nil),         // 55: mtm.v1.NodeLocks
-	(*LockProcess)(nil),       // 56: mtm.v1.LockProcess
-	(*LockRow)(nil),           // 57: mtm.v1.LockRow
-	(*LockSession)(nil),       // 58: mtm.v1.LockSession
-	(*QueuedLock)(nil),        // 59: mtm.v1.QueuedLock
-	(*HiddenIndex)(nil),       // 60: mtm.v1.HiddenIndex
-	(*IndexResult)(nil),       // 61: mtm.v1.IndexResult
-	(*AnalyzeRequest)(nil),    // 62: mtm.v1.AnalyzeRequest
-	(*AnalyzeResponse)(nil),   // 63: mtm.v1.AnalyzeResponse
-	nil,                       // 64: mtm.v1.NodeLocks.ReservedEntry
-	nil,                       // 65: mtm.v1.NodeLocks.IndexWorkersEntry
-	nil,                       // 66: mtm.v1.HiddenIndex.SettingsEntry
-	nil,                       // 67: mtm.v1.AnalyzeRequest.SettingsEntry
-	(*GID)(nil),               // 68: mtm.v1.GID
-	(*OriginDeps)(nil),        // 69: mtm.v1.OriginDeps
-	(*Payload)(nil),           // 70: mtm.v1.Payload
-	(*Error)(nil),             // 71: mtm.v1.Error
-	(*Ballot)(nil),            // 72: mtm.v1.Ballot
-	(*Generation)(nil),        // 73: mtm.v1.Generation
-	(*OriginHave)(nil),        // 74: mtm.v1.OriginHave
-	(*Winner)(nil),            // 75: mtm.v1.Winner
+	(LockSource)(0),              // 0: mtm.v1.LockSource
+	(*End)(nil),                  // 1: mtm.v1.End
+	(*Hello)(nil),                // 2: mtm.v1.Hello
+	(*Welcome)(nil),              // 3: mtm.v1.Welcome
+	(*Heartbeat)(nil),            // 4: mtm.v1.Heartbeat
+	(*LinkFrame)(nil),            // 5: mtm.v1.LinkFrame
+	(*LinkAck)(nil),              // 6: mtm.v1.LinkAck
+	(*BulkChunk)(nil),            // 7: mtm.v1.BulkChunk
+	(*BulkHead)(nil),             // 8: mtm.v1.BulkHead
+	(*BulkTail)(nil),             // 9: mtm.v1.BulkTail
+	(*BulkAck)(nil),              // 10: mtm.v1.BulkAck
+	(*Message)(nil),              // 11: mtm.v1.Message
+	(*Prepare)(nil),              // 12: mtm.v1.Prepare
+	(*Offer)(nil),                // 13: mtm.v1.Offer
+	(*Vote)(nil),                 // 14: mtm.v1.Vote
+	(*Accept)(nil),               // 15: mtm.v1.Accept
+	(*Accepted)(nil),             // 16: mtm.v1.Accepted
+	(*Collect)(nil),              // 17: mtm.v1.Collect
+	(*Promised)(nil),             // 18: mtm.v1.Promised
+	(*Rejected)(nil),             // 19: mtm.v1.Rejected
+	(*Decided)(nil),              // 20: mtm.v1.Decided
+	(*Finished)(nil),             // 21: mtm.v1.Finished
+	(*Wound)(nil),                // 22: mtm.v1.Wound
+	(*Forget)(nil),               // 23: mtm.v1.Forget
+	(*Beat)(nil),                 // 24: mtm.v1.Beat
+	(*BeatAck)(nil),              // 25: mtm.v1.BeatAck
+	(*Campaign)(nil),             // 26: mtm.v1.Campaign
+	(*CampaignVote)(nil),         // 27: mtm.v1.CampaignVote
+	(*Elected)(nil),              // 28: mtm.v1.Elected
+	(*Recover)(nil),              // 29: mtm.v1.Recover
+	(*RecoverTxn)(nil),           // 30: mtm.v1.RecoverTxn
+	(*RecoverDone)(nil),          // 31: mtm.v1.RecoverDone
+	(*RecoverAck)(nil),           // 32: mtm.v1.RecoverAck
+	(*LockEpoch)(nil),            // 33: mtm.v1.LockEpoch
+	(*LockClaim)(nil),            // 34: mtm.v1.LockClaim
+	(*LockReport)(nil),           // 35: mtm.v1.LockReport
+	(*LockReply)(nil),            // 36: mtm.v1.LockReply
+	(*TableMark)(nil),            // 37: mtm.v1.TableMark
+	(*Pace)(nil),                 // 38: mtm.v1.Pace
+	(*AheadChunk)(nil),           // 39: mtm.v1.AheadChunk
+	(*AwaitResponse)(nil),        // 40: mtm.v1.AwaitResponse
+	(*HoldRequest)(nil),          // 41: mtm.v1.HoldRequest
+	(*HoldResponse)(nil),         // 42: mtm.v1.HoldResponse
+	(*ReserveRequest)(nil),       // 43: mtm.v1.ReserveRequest
+	(*ReservedTable)(nil),        // 44: mtm.v1.ReservedTable
+	(*ReserveResponse)(nil),      // 45: mtm.v1.ReserveResponse
+	(*BindRequest)(nil),          // 46: mtm.v1.BindRequest
+	(*BindResponse)(nil),         // 47: mtm.v1.BindResponse
+	(*ShareRowsRequest)(nil),     // 48: mtm.v1.ShareRowsRequest
+	(*ShareRowsResponse)(nil),    // 49: mtm.v1.ShareRowsResponse
+	(*HeldRowsRequest)(nil),      // 50: mtm.v1.HeldRowsRequest
+	(*HeldRowsResponse)(nil),     // 51: mtm.v1.HeldRowsResponse
+	(*PrecedeRequest)(nil),       // 52: mtm.v1.PrecedeRequest
+	(*PrecedeResponse)(nil),      // 53: mtm.v1.PrecedeResponse
+	(*ListLocksRequest)(nil),     // 54: mtm.v1.ListLocksRequest
+	(*NodeLocks)(nil),            // 55: mtm.v1.NodeLocks
+	(*LockProcess)(nil),          // 56: mtm.v1.LockProcess
+	(*LockRow)(nil),              // 57: mtm.v1.LockRow
+	(*LockSession)(nil),          // 58: mtm.v1.LockSession
+	(*QueuedLock)(nil),           // 59: mtm.v1.QueuedLock
+	(*HiddenIndex)(nil),          // 60: mtm.v1.HiddenIndex
+	(*IndexResult)(nil),          // 61: mtm.v1.IndexResult
+	(*AnalyzeRequest)(nil),       // 62: mtm.v1.AnalyzeRequest
+	(*AnalyzeResponse)(nil),      // 63: mtm.v1.AnalyzeResponse
+	(*ListBackendsRequest)(nil),  // 64: mtm.v1.ListBackendsRequest
+	(*ListBackendsResponse)(nil), // 65: mtm.v1.ListBackendsResponse
+	(*EndBackendRequest)(nil),    // 66: mtm.v1.EndBackendRequest
+	(*EndBackendResponse)(nil),   // 67: mtm.v1.EndBackendResponse
+	nil,                          // 68: mtm.v1.NodeLocks.ReservedEntry
+	nil,                          // 69: mtm.v1.NodeLocks.IndexWorkersEntry
+	nil,                          // 70: mtm.v1.HiddenIndex.SettingsEntry
+	nil,                          // 71: mtm.v1.AnalyzeRequest.SettingsEntry
+	(*GID)(nil),                  // 72: mtm.v1.GID
+	(*OriginDeps)(nil),           // 73: mtm.v1.OriginDeps
+	(*Payload)(nil),              // 74: mtm.v1.Payload
+	(*Error)(nil),                // 75: mtm.v1.Error
+	(*Ballot)(nil),               // 76: mtm.v1.Ballot
+	(*Generation)(nil),           // 77: mtm.v1.Generation
+	(*OriginHave)(nil),           // 78: mtm.v1.OriginHave
+	(*Winner)(nil),               // 79: mtm.v1.Winner
 }
 var file_peer_proto_depIdxs = []int32{
 	1,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
@@ -5320,41 +5557,41 @@ var file_peer_proto_depIdxs = []int32{
 	35,  // 31: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
 	36,  // 32: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
 	13,  // 33: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
-	68,  // 34: mtm.v1.Message.recall:type_name -> mtm.v1.GID
-	68,  // 35: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
-	68,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	69,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	70,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	68,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
-	68,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	71,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	68,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	72,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	68,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	72,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	68,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	72,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	68,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	72,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	72,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	68,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	72,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	72,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	68,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	68,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	68,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	68,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	73,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	72,  // 34: mtm.v1.Message.recall:type_name -> mtm.v1.GID
+	72,  // 35: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
+	72,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	73,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	74,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	72,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
+	72,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	75,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	72,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	76,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	72,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	76,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	72,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	76,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	72,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	76,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	76,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	72,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	76,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	76,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	72,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	72,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	72,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	72,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	77,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
 	38,  // 59: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
-	73,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	73,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	73,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	74,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	68,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	68,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	69,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	70,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	69,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	77,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	77,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	77,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	78,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	72,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	72,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	73,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	74,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	73,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
 	33,  // 69: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
 	34,  // 70: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
 	33,  // 71: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
@@ -5367,19 +5604,19 @@ var file_peer_proto_depIdxs = []int32{
 	57,  // 78: mtm.v1.NodeLocks.rows:type_name -> mtm.v1.LockRow
 	58,  // 79: mtm.v1.NodeLocks.sessions:type_name -> mtm.v1.LockSession
 	59,  // 80: mtm.v1.NodeLocks.queued:type_name -> mtm.v1.QueuedLock
-	64,  // 81: mtm.v1.NodeLocks.reserved:type_name -> mtm.v1.NodeLocks.ReservedEntry
-	65,  // 82: mtm.v1.NodeLocks.index_workers:type_name -> mtm.v1.NodeLocks.IndexWorkersEntry
+	68,  // 81: mtm.v1.NodeLocks.reserved:type_name -> mtm.v1.NodeLocks.ReservedEntry
+	69,  // 82: mtm.v1.NodeLocks.index_workers:type_name -> mtm.v1.NodeLocks.IndexWorkersEntry
 	0,   // 83: mtm.v1.LockRow.source:type_name -> mtm.v1.LockSource
 	56,  // 84: mtm.v1.LockRow.blockers:type_name -> mtm.v1.LockProcess
 	56,  // 85: mtm.v1.QueuedLock.blockers:type_name -> mtm.v1.LockProcess
-	66,  // 86: mtm.v1.HiddenIndex.settings:type_name -> mtm.v1.HiddenIndex.SettingsEntry
-	67,  // 87: mtm.v1.AnalyzeRequest.settings:type_name -> mtm.v1.AnalyzeRequest.SettingsEntry
+	70,  // 86: mtm.v1.HiddenIndex.settings:type_name -> mtm.v1.HiddenIndex.SettingsEntry
+	71,  // 87: mtm.v1.AnalyzeRequest.settings:type_name -> mtm.v1.AnalyzeRequest.SettingsEntry
 	56,  // 88: mtm.v1.NodeLocks.ReservedEntry.value:type_name -> mtm.v1.LockProcess
 	56,  // 89: mtm.v1.NodeLocks.IndexWorkersEntry.value:type_name -> mtm.v1.LockProcess
 	5,   // 90: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
 	7,   // 91: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
 	39,  // 92: mtm.v1.Ahead.Follow:input_type -> mtm.v1.AheadChunk
-	75,  // 93: mtm.v1.Winners.Await:input_type -> mtm.v1.Winner
+	79,  // 93: mtm.v1.Winners.Await:input_type -> mtm.v1.Winner
 	41,  // 94: mtm.v1.Reservations.Hold:input_type -> mtm.v1.HoldRequest
 	43,  // 95: mtm.v1.Reservations.Lock:input_type -> mtm.v1.ReserveRequest
 	46,  // 96: mtm.v1.Reservations.Bind:input_type -> mtm.v1.BindRequest
@@ -5390,22 +5627,26 @@ var file_peer_proto_depIdxs = []int32{
 	60,  // 101: mtm.v1.Indexes.Build:input_type -> mtm.v1.HiddenIndex
 	60,  // 102: mtm.v1.Indexes.Drop:input_type -> mtm.v1.HiddenIndex
 	62,  // 103: mtm.v1.Statistics.Analyze:input_type -> mtm.v1.AnalyzeRequest
-	6,   // 104: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	10,  // 105: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	10,  // 106: mtm.v1.Ahead.Follow:output_type -> mtm.v1.BulkAck
-	40,  // 107: mtm.v1.Winners.Await:output_type -> mtm.v1.AwaitResponse
-	42,  // 108: mtm.v1.Reservations.Hold:output_type -> mtm.v1.HoldResponse
-	45,  // 109: mtm.v1.Reservations.Lock:output_type -> mtm.v1.ReserveResponse
-	47,  // 110: mtm.v1.Reservations.Bind:output_type -> mtm.v1.BindResponse
-	49,  // 111: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
-	51,  // 112: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
-	53,  // 113: mtm.v1.RowLocks.Precede:output_type -> mtm.v1.PrecedeResponse
-	55,  // 114: mtm.v1.LockWatch.ListLocks:output_type -> mtm.v1.NodeLocks
-	61,  // 115: mtm.v1.Indexes.Build:output_type -> mtm.v1.IndexResult
-	61,  // 116: mtm.v1.Indexes.Drop:output_type -> mtm.v1.IndexResult
-	63,  // 117: mtm.v1.Statistics.Analyze:output_type -> mtm.v1.AnalyzeResponse
-	104, // [104:118] is the sub-list for method output_type
-	90,  // [90:104] is the sub-list for method input_type
+	64,  // 104: mtm.v1.Backends.List:input_type -> mtm.v1.ListBackendsRequest
+	66,  // 105: mtm.v1.Backends.End:input_type -> mtm.v1.EndBackendRequest
+	6,   // 106: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	10,  // 107: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	10,  // 108: mtm.v1.Ahead.Follow:output_type -> mtm.v1.BulkAck
+	40,  // 109: mtm.v1.Winners.Await:output_type -> mtm.v1.AwaitResponse
+	42,  // 110: mtm.v1.Reservations.Hold:output_type -> mtm.v1.HoldResponse
+	45,  // 111: mtm.v1.Reservations.Lock:output_type -> mtm.v1.ReserveResponse
+	47,  // 112: mtm.v1.Reservations.Bind:output_type -> mtm.v1.BindResponse
+	49,  // 113: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
+	51,  // 114: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
+	53,  // 115: mtm.v1.RowLocks.Precede:output_type -> mtm.v1.PrecedeResponse
+	55,  // 116: mtm.v1.LockWatch.ListLocks:output_type -> mtm.v1.NodeLocks
+	61,  // 117: mtm.v1.Indexes.Build:output_type -> mtm.v1.IndexResult
+	61,  // 118: mtm.v1.Indexes.Drop:output_type -> mtm.v1.IndexResult
+	63,  // 119: mtm.v1.Statistics.Analyze:output_type -> mtm.v1.AnalyzeResponse
+	65,  // 120: mtm.v1.Backends.List:output_type -> mtm.v1.ListBackendsResponse
+	67,  // 121: mtm.v1.Backends.End:output_type -> mtm.v1.EndBackendResponse
+	106, // [106:122] is the sub-list for method output_type
+	90,  // [90:106] is the sub-list for method input_type
 	90,  // [90:90] is the sub-list for extension type_name
 	90,  // [90:90] is the sub-list for extension extendee
 	0,   // [0:90] is the sub-list for field type_name
@@ -5450,9 +5691,9 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   67,
+			NumMessages:   71,
 			NumExtensions: 0,
-			NumServices:   8,
+			NumServices:   9,
 		},
 		GoTypes:           file_peer_proto_goTypes,
 		DependencyIndexes: file_peer_proto_depIdxs,

@@ -1085,3 +1085,149 @@ var Statistics_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "peer.proto",
 }
+
+const (
+	Backends_List_FullMethodName = "/mtm.v1.Backends/List"
+	Backends_End_FullMethodName  = "/mtm.v1.Backends/End"
+)
+
+// BackendsClient is the client API for Backends service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Backends is called by a node whose client ends sessions through pg_stat_activity. Both calls have the rights of that client's role.
+type BackendsClient interface {
+	// List returns the rows of pg_stat_activity that belong to clients.
+	List(ctx context.Context, in *ListBackendsRequest, opts ...grpc.CallOption) (*ListBackendsResponse, error)
+	// End is pg_terminate_backend.
+	End(ctx context.Context, in *EndBackendRequest, opts ...grpc.CallOption) (*EndBackendResponse, error)
+}
+
+type backendsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewBackendsClient(cc grpc.ClientConnInterface) BackendsClient {
+	return &backendsClient{cc}
+}
+
+func (c *backendsClient) List(ctx context.Context, in *ListBackendsRequest, opts ...grpc.CallOption) (*ListBackendsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListBackendsResponse)
+	err := c.cc.Invoke(ctx, Backends_List_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backendsClient) End(ctx context.Context, in *EndBackendRequest, opts ...grpc.CallOption) (*EndBackendResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndBackendResponse)
+	err := c.cc.Invoke(ctx, Backends_End_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// BackendsServer is the server API for Backends service.
+// All implementations should embed UnimplementedBackendsServer
+// for forward compatibility.
+//
+// Backends is called by a node whose client ends sessions through pg_stat_activity. Both calls have the rights of that client's role.
+type BackendsServer interface {
+	// List returns the rows of pg_stat_activity that belong to clients.
+	List(context.Context, *ListBackendsRequest) (*ListBackendsResponse, error)
+	// End is pg_terminate_backend.
+	End(context.Context, *EndBackendRequest) (*EndBackendResponse, error)
+}
+
+// UnimplementedBackendsServer should be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedBackendsServer struct{}
+
+func (UnimplementedBackendsServer) List(context.Context, *ListBackendsRequest) (*ListBackendsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+}
+func (UnimplementedBackendsServer) End(context.Context, *EndBackendRequest) (*EndBackendResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method End not implemented")
+}
+func (UnimplementedBackendsServer) testEmbeddedByValue() {}
+
+// UnsafeBackendsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to BackendsServer will
+// result in compilation errors.
+type UnsafeBackendsServer interface {
+	mustEmbedUnimplementedBackendsServer()
+}
+
+func RegisterBackendsServer(s grpc.ServiceRegistrar, srv BackendsServer) {
+	// If the following call panics, it indicates UnimplementedBackendsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Backends_ServiceDesc, srv)
+}
+
+func _Backends_List_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListBackendsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackendsServer).List(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Backends_List_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackendsServer).List(ctx, req.(*ListBackendsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Backends_End_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndBackendRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackendsServer).End(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Backends_End_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackendsServer).End(ctx, req.(*EndBackendRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Backends_ServiceDesc is the grpc.ServiceDesc for Backends service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Backends_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "mtm.v1.Backends",
+	HandlerType: (*BackendsServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "List",
+			Handler:    _Backends_List_Handler,
+		},
+		{
+			MethodName: "End",
+			Handler:    _Backends_End_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "peer.proto",
+}

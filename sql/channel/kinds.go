@@ -1,5 +1,11 @@
 package channel
 
+import (
+	"encoding/json"
+
+	"mtm/internal/mtm"
+)
+
 // Kind says what a request asks for, and so which types its argument and its answer have.
 type Kind string
 
@@ -11,6 +17,9 @@ const (
 	Locks    Kind = "locks"    // the answer is a View of mtm.locks
 	Sessions Kind = "sessions" // the answer is a View of mtm.sessions
 	Route    Kind = "route"    // of the cluster; the answer is a string
+
+	Clients   Kind = "clients"    // of the other nodes, as the role of a Client sees them; the answer is a View of NodeClients
+	EndClient Kind = "end_client" // end a Client; the answer is whether that has worked
 
 	AddNode    Kind = "add_node"    // begin a job that adds the node in a string
 	DropNode   Kind = "drop_node"   // begin a job that drops the node in an integer
@@ -25,6 +34,20 @@ const TableLocks Kind = "table_locks"
 type Reservation struct {
 	Sequence uint32 `json:"sequence"` // its OID
 	Count    int64  `json:"count"`
+}
+
+// Client names a session of another node, and the role that asks about it.
+type Client struct {
+	Role       string     `json:"role"`
+	Node       mtm.NodeID `json:"node"`
+	PID        int32      `json:"pid"`
+	WaitMillis int64      `json:"wait_ms"` // for the process to exit
+}
+
+// NodeClients are one node's rows of pg_stat_activity.
+type NodeClients struct {
+	Node    mtm.NodeID        `json:"node"`
+	Clients []json.RawMessage `json:"clients,omitempty"`
 }
 
 // View is the content of a view.

@@ -1,5 +1,5 @@
 -- Who may call mtm's routines. Only superusers may, unless a routine is named here: users call it, or the gateway does in their sessions,
--- or a view or trigger that runs with their rights. So are the advisory lock functions, whose names begin with pg_.
+-- or a view or trigger that runs with their rights. So may those that stand in for PostgreSQL's, whose names begin with pg_.
 DO $$
 DECLARE
     for_all CONSTANT name[] := '{
@@ -11,7 +11,7 @@ DECLARE
         object_key, outcome, own_objects, own_value, pending_gids, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
         reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_gateway, tell_roles, tell_row, text_encoding, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
-        close_cursors, forget_origin_position, ping_foreign_servers,
+        clients_elsewhere, close_cursors, end_elsewhere, forget_origin_position, ping_foreign_servers,
         exact_text, exact_tsquery, exact_xml, has_lossy, is_lossy, quote_part, respelled, unprinted,
         class_value, has_head, hide_statements, identity_sequence, is_parked, owns_head, deal_restarted, deal_sets, set_by_deal, watch_sets, meaning_settings, replay_findings, tuning_of, tuning_settings}';
 BEGIN

@@ -154,7 +154,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last. It is safe to repeat, and describes only the present: what
 // an earlier version has left is the business of migrations.
 var functionsSQL = []string{
-	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, passwordsSQL, statusSQL, channelSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL,
+	publicationsSQL, stateSQL, callerSQL, saidSQL, wordsSQL, passwordsSQL, statusSQL, channelSQL, askSQL, lockViewSQL, sessionsSQL, activitySQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL,
 	heads070SQL, headsSQL, dealsSQL, setBackSQL, setvalSQL, masksSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, untoldSQL,
 	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, exactSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,

@@ -10,6 +10,9 @@ import (
 //go:embed sessions.sql
 var sessionsSQL string
 
+//go:embed activity.sql
+var activitySQL string
+
 // Session is the gateway's part of a row of mtm.sessions. A zero value that is omitted is NULL there.
 type Session struct {
 	PID        int32      `json:"pid"`

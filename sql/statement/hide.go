@@ -56,6 +56,8 @@ var hidden = map[string]string{
 		`ON p.gid OPERATOR(pg_catalog.=) x.gid) x WHERE gid OPERATOR(pg_catalog.!~~) 'mtm-%%' ORDER BY prepared)`,
 	"pg_replication_slots": `(SELECT %s* FROM pg_catalog.pg_replication_slots ` +
 		`WHERE slot_name OPERATOR(pg_catalog.!~) '^mtm(_|$)')`,
+	activityView:          `(SELECT %s* FROM pg_catalog.pg_stat_activity WHERE ` + NotOwnSession + `)`,
+	"pg_stat_replication": `(SELECT %s* FROM pg_catalog.pg_stat_replication WHERE ` + NotOwnSession + `)`,
 	// The daemon of this database lives while it holds this lock (schema's status.sql).
 	"pg_locks":     `(SELECT %s* FROM pg_catalog.pg_locks WHERE classid OPERATOR(pg_catalog.<>) 1836346733 OR classid IS NULL)`,
 	"pg_tables":    `(SELECT %s* FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.<>) 'mtm')`,
@@ -77,7 +79,7 @@ var rareColumns = []string{"xmax", "cmin", "cmax", "ctid"}
 // views are those of hidden that have no system columns.
 var views = map[string]bool{
 	"pg_publication_tables": true, "pg_prepared_xacts": true, "pg_replication_slots": true, "pg_locks": true, "pg_tables": true,
-	"pg_views": true, "pg_indexes": true, "pg_sequences": true,
+	"pg_views": true, "pg_indexes": true, "pg_sequences": true, activityView: true, "pg_stat_replication": true,
 }
 
 // hiddenIdentity is hidden["pg_class"] for who asks for the replica identity: that FULL is our doing does not show. The columns
@@ -95,17 +97,19 @@ type hiding uint8
 
 const (
 	hideDefinitions hiding = iota // the node's own parameters of sequences
+	hideSessions                  // our rows in pg_stat_activity
 	hideInformation               // our rows in information_schema
 	hideCatalogs                  // our rows in pg_catalog
 )
 
 // covers reports whether the catalog of that name is replaced at this level.
 func (h hiding) covers(name string) bool {
-	return name == "pg_sequence" || name == "pg_sequences" || h == hideCatalogs && hidden[name] != ""
+	return name == "pg_sequence" || name == "pg_sequences" || h >= hideSessions && name == activityView || h == hideCatalogs && hidden[name] != ""
 }
 
 // hide finds the catalogs that a statement reads in which something of ours would show. Our rows are hidden only from a query, and who names mtm
 // asks for them. In a query with GROUP BY only those of information_schema are hidden: it may rest on the primary key of a catalog.
+// Our sessions are hidden from every statement that ends sessions.
 func hide(w words, s *Statement) {
 	reads := s.Kind == Read && w.At(0) != t.Token_EXPLAIN || s.Kind == Write || s.Kind == Session && w.At(0) == t.Token_PREPARE
 	if !reads || s.Has(OwnSchema) || !w.namesCatalog() {
@@ -114,14 +118,16 @@ func hide(w words, s *Statement) {
 	if top, nested := w.lockingLevels(); top || len(nested) > 0 { // a mask has no rows to lock
 		return
 	}
-	level := hideCatalogs
+	level, ends, asks := hideCatalogs, w.terminations(), slices.ContainsFunc(w.allWords(0), isOurs)
 	switch {
-	case s.Kind != Read || slices.ContainsFunc(w.allWords(0), isOurs):
+	case asks && ends == nil:
 		level = hideDefinitions
+	case asks || s.Kind != Read:
+		level = hideSessions
 	case w.Has(t.Token_GROUP_P, t.Token_GROUPING):
 		level = hideInformation
 	}
-	s.Hide = append(catalogsRead(w, level), w.maskParameters()...)
+	s.Hide = slices.Concat(catalogsRead(w, level), w.maskParameters(), ends)
 	slices.SortFunc(s.Hide, func(a, b Patch) int { return a.At - b.At })
 }
 
@@ -147,22 +153,11 @@ func setval(w words, s *Statement) {
 	if len(w.Tokens) == 0 || s.Kind == DDL || w.At(0) == t.Token_EXPLAIN && s.Kind == Read {
 		return
 	}
-	for i, tok := range w.Tokens {
-		if tok.Code != t.Token_IDENT || w.At(i+1) != '(' || identifier(w.Word(i)) != "setval" || !w.callsAt(i) {
-			continue
-		}
-		from := tok.Start
-		if w.At(i-1) == '.' {
-			if identifier(w.Word(i-2)) != "pg_catalog" {
-				continue
-			}
-			from = w.Tokens[i-2].Start
-		}
-		s.Hide = append(s.Hide, Patch{At: from, Len: tok.End - from, Text: ownSetval})
-		if s.Kind == Read {
-			s.Kind = Write
-		}
+	calls := w.redirect("setval")
+	if calls != nil && s.Kind == Read {
+		s.Kind = Write
 	}
+	s.Hide = append(s.Hide, calls...)
 	slices.SortFunc(s.Hide, func(a, b Patch) int { return a.At - b.At })
 }
 
@@ -296,6 +291,8 @@ func (w words) hiddenAt(first, last int, system []string, class string) (p Patch
 	}
 	if name == "pg_class" {
 		sub = class
+	} else if name == activityView && w.terminations() != nil {
+		sub = clusterActivity
 	}
 	columns, of := "", ""
 	if name == "pg_sequence" {

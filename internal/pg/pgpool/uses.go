@@ -91,6 +91,7 @@ var (
 	Index     = outside("mtm_index")
 	Reindex   = outside("mtm_reindex")
 	Analyze   = outside("mtm_analyze")
+	Backends  = outside("mtm_backends")
 	Rows      = outside("mtm_rows") // up to three for a database, while statements with a locking clause run in it
 	Change    = outside("mtm_settings")
 	Order     = outside("mtm_databases")
