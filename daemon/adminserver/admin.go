@@ -13,6 +13,7 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	ctl "mtm/admin"
+	"mtm/daemon/jobs/databases"
 	"mtm/daemon/members/membership"
 	"mtm/daemon/store"
 	"mtm/internal/mtm"
@@ -72,6 +73,11 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		err = s.svc.cfg.Databases.ReplicateAll(ctx)
 	case "sweep_databases":
 		err = s.svc.cfg.Databases.Sweep(ctx)
+	case databases.MissingRolesMethod:
+		var roles databases.RoleNames
+		if err = anybytes.Unmarshal(req.GetJson(), &roles); err == nil {
+			out, err = s.svc.cfg.Databases.MissingRoles(ctx, roles.Names)
+		}
 	case "add_database":
 		var a ctl.Addition
 		if err = anybytes.Unmarshal(req.GetJson(), &a); err == nil {

@@ -91,9 +91,10 @@ type DatabaseOrder struct {
 
 	// Of CreateDatabase.
 	TemplateID mtm.DatabaseID `json:"template_id,omitempty"` // a replicated template
-	Template   string         `json:"template,omitempty"`    // … or another, which must be empty
+	Template   string         `json:"template,omitempty"`    // … or another
 	Options    string         `json:"options,omitempty"`     // the others, as SQL
 	Likeness   string         `json:"likeness,omitempty"`    // of the result on Origin
+	Copied     bool           `json:"copied,omitempty"`      // Origin's Template is not empty, so the other nodes copy the result
 }
 
 // SendDatabaseOrder applies o in tx, which must commit on all nodes.

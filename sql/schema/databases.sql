@@ -30,7 +30,7 @@ CREATE OR REPLACE FUNCTION mtm.replicated_databases() RETURNS SETOF oid LANGUAGE
 $$;
 
 -- A database is created and dropped in no transaction. So mtmd does that under a hidden name, and a transaction only renames it.
--- kind: 'new' before it counts, 'gone' afterwards, 'old' for an empty one that it has replaced.
+-- kind: 'new' before it counts, 'gone' afterwards, 'old' for an empty one that it has replaced, or the twin that other nodes copy.
 CREATE OR REPLACE FUNCTION mtm.hidden_database(kind text, id bigint) RETURNS name LANGUAGE sql IMMUTABLE
 RETURN 'mtm_' || kind || '_' || lpad(to_hex(id), 16, '0');
 

@@ -35,6 +35,8 @@ func TestEveryDatabase(t *testing.T) {
 		{"a quiet one stays decoded", quietDatabaseStaysDecoded},
 		{"created, copied, renamed and dropped", databaseLives},
 		{"refusals", databaseRefusals},
+		{"template1 has objects", templateHasObjects},
+		{"a dry run finds missing roles", additionNeedsRoles},
 		{"properties", databaseProperties},
 		{"an owner's settings", ownersSettingsSpareMtmd},
 		{"locks keep to their database", locksKeepToTheirDatabase},

@@ -179,16 +179,13 @@ func (a *arrangement) add(ctx context.Context) error {
 
 func (a *arrangement) copy(ctx context.Context) error {
 	o := a.order
-	if a.insists {
-		return fmt.Errorf("database %q was added while this node was away: give the node a fresh copy with mtmctl reinit", o.Name)
-	}
-	if err := a.checkReplaceable(ctx, a.conn, o.Name); err != nil {
+	if err := a.checkReplaceable(ctx, a.conn, o.Name); err != nil && !a.insists {
 		return err
 	}
 	if err := hidden.Drop(ctx, a.conn, hidden.Database(hidden.New, o.ID)); err != nil {
 		return err
 	}
-	if err := a.cfg.Fill(ctx, *o); err != nil {
+	if err := a.fill(ctx, o.Name); err != nil {
 		return err
 	}
 	if err := ownport.CloseIfPrepared(ctx, a.conn, o.Name); err != nil {
@@ -198,6 +195,16 @@ func (a *arrangement) copy(ctx context.Context) error {
 		return err
 	}
 	return a.checkReplaceable(ctx, a.conn, o.Name)
+}
+
+// fill makes the order's hidden database a copy of the one that has this name on the origin.
+func (a *arrangement) fill(ctx context.Context, name string) error {
+	if a.insists {
+		return fmt.Errorf("database %q was added while this node was away: give the node a fresh copy with mtmctl reinit", a.order.Name)
+	}
+	source := *a.order
+	source.Name = name
+	return a.cfg.Fill(ctx, source)
 }
 
 // checkReplaceable fails if this node has a database of that name that is not empty.

@@ -237,6 +237,9 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 	if err := hidden.Drop(ctx, a.conn, name); err != nil { // of an earlier attempt
 		return err
 	}
+	if o.Copied && !a.origin {
+		return a.fill(ctx, hidden.Database(hidden.Old, o.ID))
+	}
 	err := a.createAs(ctx, name, template)
 	var open bool
 	if err == nil {
@@ -248,7 +251,7 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 	if !open {
 		return failure("55006", "database %s would be replicated, and cannot be closed to connections", o.Name)
 	}
-	return a.within(ctx, name, func(conn *pgx.Conn) error {
+	err = a.within(ctx, name, func(conn *pgx.Conn) error {
 		if o.TemplateID != 0 {
 			return schema.AdoptClone(ctx, conn)
 		}
@@ -257,6 +260,25 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 		}
 		return schema.InstallBeside(ctx, conn, a.conn)
 	})
+	if err != nil || !o.Copied {
+		return err
+	}
+	return a.leaveModel(ctx, name)
+}
+
+// leaveModel gives the other nodes a twin of the hidden database to copy, because the order's transaction locks that one.
+func (a *arrangement) leaveModel(ctx context.Context, name string) error {
+	model := hidden.Database(hidden.Old, a.order.ID)
+	if err := hidden.Drop(ctx, a.conn, model); err != nil { // of an earlier attempt
+		return err
+	}
+	if _, err := a.conn.Exec(ctx, "SELECT mtm.rename_database($1, $2)", name, model); err != nil {
+		return err
+	}
+	if err := a.createAs(ctx, name, model); err != nil {
+		return err
+	}
+	return a.within(ctx, name, func(conn *pgx.Conn) error { return schema.AdoptClone(ctx, conn) })
 }
 
 // createAs runs CREATE DATABASE with the order's role and options.
@@ -266,17 +288,24 @@ func (a *arrangement) createAs(ctx context.Context, name, template string) error
 	})
 }
 
-// compare makes sure that a copy of a template that is not replicated is the same on all nodes.
+// compare makes sure that a copy of a template that is not replicated will be the same on all nodes.
 func (a *arrangement) compare(ctx context.Context, conn *pgx.Conn) error {
 	o := a.order
 	object, err := schema.FirstObject(ctx, conn)
 	if err != nil {
 		return err
 	}
+	if a.origin {
+		o.Copied = object != ""
+	}
+	if o.Copied {
+		return a.checkCopy(ctx)
+	}
 	if object != "" {
 		return &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("template %s is not replicated, and is not empty", quoted(o.Template)),
-			Detail: fmt.Sprintf("On node %d it has %s.", a.cfg.NodeID, object), Hint: "Use TEMPLATE template0, or a template that is replicated.",
+			Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("template %s differs between the nodes", quoted(o.Template)),
+			Detail: fmt.Sprintf("On node %d it is empty, and on node %d it has %s.", o.Origin, a.cfg.NodeID, object),
+			Hint:   fmt.Sprintf("Make the templates equal, connect to node %d, or use TEMPLATE template0.", a.cfg.NodeID),
 		}
 	}
 	likeness, err := schema.Likeness(ctx, conn)
@@ -291,6 +320,20 @@ func (a *arrangement) compare(ctx context.Context, conn *pgx.Conn) error {
 		}
 	}
 	return err
+}
+
+// checkCopy fails if the other nodes cannot copy the origin's new database.
+func (a *arrangement) checkCopy(ctx context.Context) (err error) {
+	if a.generation, err = a.checkNodes(); err == nil {
+		_, err = a.checkAddition(ctx, a.conn, hidden.Database(hidden.New, a.order.ID))
+	}
+	if err != nil {
+		return &mtm.Error{
+			Code: "55000", Msg: fmt.Sprintf("template %s is not empty, and cannot be copied to the other nodes", quoted(a.order.Template)),
+			Detail: asError(err).Msg, Hint: "Use TEMPLATE template0, or a template that is replicated.",
+		}
+	}
+	return nil
 }
 
 func ident(name string) string { return pgx.Identifier{name}.Sanitize() }

@@ -68,5 +68,5 @@ func (r *Registry) checkAddition(ctx context.Context, home *pgx.Conn, name strin
 			return empty, fmt.Errorf("%s. %s", c.Detail, c.Fix)
 		}
 	}
-	return empty, nil
+	return empty, r.checkRoles(ctx, home, name)
 }

@@ -16,7 +16,7 @@ type Kind string
 const (
 	New  Kind = "new"  // it does not count yet
 	Gone Kind = "gone" // it was dropped
-	Old  Kind = "old"  // it is empty, and a copy has replaced it
+	Old  Kind = "old"  // it is empty, and a copy has replaced it; or the other nodes copy it in place of the new one
 )
 
 // Pattern matches the names that Database gives, in Go and in SQL.
