@@ -48,7 +48,7 @@ test-ci: ## what CI runs after make test: changed tests, those that changed path
 	@export BEGAN=$${BEGAN:-$$(date +%s)}; scripts/deps.sh long && SEEDS=$(SEEDS) scripts/test.sh test-ci
 
 test-release: LONG = 1
-test-release: ## everything, at full size, with new seeds, and on PostgreSQL 15 to 18; it resumes where it stopped
+test-release: ## everything, at full size, with new seeds, and on PostgreSQL 15 to 19; it resumes where it stopped
 	@scripts/deps.sh long
 	@scripts/deps.sh programs
 	@LONG=$(LONG) SEEDS=$(SEEDS) scripts/test.sh test-release
@@ -63,7 +63,7 @@ test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
 test-race: deps ## unit tests and one real cluster with -race
 	@scripts/test.sh test-race
 
-test-matrix: deps ## core scenarios on PostgreSQL 15 to 18 and on a mixed cluster, and unit tests on 16 to 18
+test-matrix: deps ## core scenarios on PostgreSQL 15 to 19 and on a mixed cluster, and unit tests on 16 to 19
 	@scripts/deps.sh test
 	@scripts/test.sh test-matrix
 

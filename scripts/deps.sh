@@ -221,7 +221,7 @@ if [ -z "$(pg_bin)" ] || ! [ -x "$(pg_bin)/pgbench" ]; then
 fi
 bin=$(pg_bin)
 if [ -z "$bin" ]; then
-	missing+=("PostgreSQL 15 to 18, server and client programs (Debian: sudo apt-get install postgresql; or MTM_PG_BIN=directory with initdb)")
+	missing+=("PostgreSQL 15 to 19, server and client programs (Debian: sudo apt-get install postgresql; or MTM_PG_BIN=directory with initdb)")
 else
 	for p in initdb postgres psql pgbench pg_basebackup; do
 		[ -x "$bin/$p" ] || have "$p" || missing+=("$p, which is not in $bin nor in PATH")

@@ -8,8 +8,8 @@ engine=${ENGINE:-$(command -v docker || command -v podman)} || { echo "make imag
 # Where the official image of each version keeps its data.
 case $pg in
 15 | 16 | 17) volume=/var/lib/postgresql/data data=$volume ;;
-18) volume=/var/lib/postgresql data=$volume/$pg/docker ;;
-*) echo "PG=$pg: it must be 15, 16, 17 or 18" >&2; exit 2 ;;
+18 | 19) volume=/var/lib/postgresql data=$volume/$pg/docker ;;
+*) echo "PG=$pg: it must be from 15 to 19" >&2; exit 2 ;;
 esac
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT

@@ -48,7 +48,7 @@ on_postgres() {
 	bin=$(scripts/fetch-pg.sh "$1") && with "MTM_PG_BIN=$bin" "${@:2}"
 }
 
-# on_all_versions COMMAND... gives the nodes of a cluster this machine's PostgreSQL, and then 16, 17 and 18.
+# on_all_versions COMMAND... gives the nodes of a cluster this machine's PostgreSQL, and then each later one.
 on_all_versions() {
 	local bins
 	bins=$({ pg_bin && scripts/fetch-pg.sh; } | paste -sd :) && with "MTM_PG_BINS=$bins" "$@"

@@ -14,7 +14,7 @@ import (
 	"mtm/testcluster"
 )
 
-// Tests named TestCore… also run on PostgreSQL 16 to 18 and on a mixture (make test-matrix).
+// Tests named TestCore… also run on PostgreSQL 16 to 19 and on a mixture (make test-matrix).
 
 func three(t *testing.T) *testcluster.Cluster {
 	t.Helper()

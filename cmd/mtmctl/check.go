@@ -92,7 +92,7 @@ func judge(o overview.Overview) checkResult {
 	if nodes == 0 {
 		nodes = len(o.Nodes)
 	}
-	r := checkResult{Summary: fmt.Sprintf("%d of %d nodes serve", serving, nodes), Warnings: o.Warnings}
+	r := checkResult{Summary: fmt.Sprintf("%d of %d nodes serve", serving, nodes), Warnings: append(o.Warnings, o.Outdated()...)}
 	r.Code = map[overview.Severity]pluginState{overview.Warn: pluginWarning, overview.Critical: pluginCritical}[o.Health]
 	if r.Code != pluginOK {
 		r.Summary += "; " + o.Warnings[0].Line()

@@ -55,6 +55,14 @@ func TestStatusAndCheckPrintTheCodeOfEachWarning(t *testing.T) {
 		"warning: node 1: old [configuration: md5_passwords]\n", check.String())
 }
 
+func TestCheckNamesAnOutdatedPostgreSQL(t *testing.T) {
+	for version, lines := range map[string]int{"18.6": 1, "18.7": 0} {
+		var check bytes.Buffer
+		judge(overviewOf([]nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "public_errors": true, "postgres": {"up": true, "version": "` + version + `"}}`)}})).text(&check)
+		require.Equal(t, lines, strings.Count(check.String(), "\nnotice: node 1: PostgreSQL 18.6 can mishandle prepared transactions after a crash: update it to 18.7"))
+	}
+}
+
 func TestExitCodesOfWaitEventsAndCrosscheck(t *testing.T) {
 	absentCluster(t)
 	for args, want := range map[string]int{

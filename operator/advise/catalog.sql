@@ -20,7 +20,7 @@ WITH RECURSIVE schemas AS (
 ), id_types (oid, kind) AS (
     SELECT unnest('{xid,xid8,pg_snapshot,txid_snapshot}'::regtype[])::oid, 'transaction-id'
     UNION
-    SELECT unnest('{regclass,regtype,regproc,regprocedure,regoper,regoperator,regnamespace,regrole,oidvector,_oid}'::regtype[])::oid, 'stored-oid'
+    SELECT to_regtype(unnest('{regclass,regtype,regproc,regprocedure,regoper,regoperator,regnamespace,regrole,regdatabase,oidvector,_oid}'::text[]))::oid, 'stored-oid'
     UNION
     SELECT t.oid, kind FROM pg_type t JOIN id_types i ON i.oid IN (t.typbasetype, t.typelem)
 ), routines AS (

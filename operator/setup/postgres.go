@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/admin/movein"
+	"mtm/internal/pg/pgversion"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )
@@ -29,8 +30,6 @@ const (
 	connectTimeout = 30 * time.Second
 	// loginTimeout is how long PostgreSQL may take to load pg_hba.conf, or to accept connections after a restart.
 	loginTimeout = 30 * time.Second
-	// The supported versions, as server_version_num: from minVersion, below maxVersion.
-	minVersion, maxVersion = 150000, 190000
 )
 
 // Server says how to reach the local PostgreSQL. A zero Host or Port is that of mtmd's configuration, or the default.
@@ -157,15 +156,15 @@ func (pg *postgres) connect(ctx context.Context, database string) (conn *pgx.Con
 }
 
 func (pg *postgres) checkServer(ctx context.Context) error {
-	var version int
+	var version pgversion.Number
 	var superuser, standby bool
 	err := pg.conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, current_setting('is_superuser')::bool, pg_is_in_recovery()`).
 		Scan(&version, &superuser, &standby)
 	switch {
 	case err != nil:
 		return err
-	case version < minVersion || version >= maxVersion:
-		return refuse("this is PostgreSQL %d: mtm needs 15 to 18", version/10000)
+	case !pgversion.Supports(version.Major()):
+		return refuse("this is PostgreSQL %d: mtm needs %s", version.Major(), pgversion.Range)
 	case !superuser:
 		return refuse("role %s is not a superuser: name one with --pg-user", pg.superuser)
 	case standby:

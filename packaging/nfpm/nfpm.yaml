@@ -9,7 +9,7 @@ maintainer: The mtm authors <root@localhost>
 license: PostgreSQL
 description: |
   ${SUMMARY}
-  mtm makes stock PostgreSQL 15 to 18 servers one cluster in which every node
+  mtm makes stock PostgreSQL 15 to 19 servers one cluster in which every node
   accepts writes. This package has the daemon and the command mtmctl.
   It starts nothing until "mtmctl setup" has configured the machine.
 overrides:

@@ -10,12 +10,7 @@ import (
 
 	"mtm/internal/mtm"
 	"mtm/internal/pg/pgconf"
-)
-
-// The versions of PostgreSQL that are supported, as server_version_num: from minVersion, below maxVersion.
-const (
-	minVersion = 150000
-	maxVersion = 190000
+	"mtm/internal/pg/pgversion"
 )
 
 // Severity says what a failed check means.
@@ -88,9 +83,9 @@ func reload(name, value string) string {
 // but for a server too old to be asked.
 func CheckFacts(f Facts, p CheckParams) []CheckResult {
 	c := &checker{f: f, p: p}
-	supported := f.Version >= minVersion && f.Version < maxVersion
-	c.fatal("version", supported, "PostgreSQL "+versionText(f.Version), "Use PostgreSQL 15, 16, 17 or 18.")
-	if f.Version < minVersion {
+	version := pgversion.Number(f.Version)
+	c.fatal("version", pgversion.Supports(version.Major()), "PostgreSQL "+version.String(), "Use PostgreSQL "+pgversion.Range+".")
+	if version.Major() < pgversion.Oldest {
 		return c.out
 	}
 	c.role()
@@ -102,9 +97,6 @@ func CheckFacts(f Facts, p CheckParams) []CheckResult {
 	c.earlier()
 	return c.out
 }
-
-// versionText is "15.18" for 150018.
-func versionText(v int) string { return fmt.Sprintf("%d.%d", v/10000, v%10000) }
 
 func (c *checker) role() {
 	c.fatal("superuser", c.f.Superuser, "connected as "+c.f.User,

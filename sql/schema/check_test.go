@@ -120,7 +120,7 @@ func TestEachSettingIsChecked(t *testing.T) {
 func TestEachFactIsChecked(t *testing.T) {
 	good := goodFacts(t)
 	for check, spoil := range map[string]func(*Facts){
-		"version":          func(f *Facts) { f.Version = 190000 },
+		"version":          func(f *Facts) { f.Version = 200000 },
 		"primary":          func(f *Facts) { f.InRecovery = true },
 		"pg_hba":           func(f *Facts) { f.LoginMethod = "peer" },
 		"no_old_slots":     func(f *Facts) { f.MtmSlots = []string{"mtm"} },

@@ -16,7 +16,7 @@ func TestMaxConnectionsCountsThoseOfMtmd(t *testing.T) {
 		taken + OwnConnections + workers:     {true, true},
 	} {
 		settings := map[string]string{"max_connections": strconv.Itoa(limit), "superuser_reserved_connections": "3"}
-		results := CheckFacts(Facts{Version: minVersion, Connections: 5, Settings: settings}, CheckParams{Nodes: 3, Workers: workers})
+		results := CheckFacts(Facts{Version: 150000, Connections: 5, Settings: settings}, CheckParams{Nodes: 3, Workers: workers})
 		least, all := result(t, results, "max_connections"), result(t, results, "max_connections_of_workers")
 		require.Equal(t, want, [2]bool{least.OK, all.OK}, "max_connections = %d", limit)
 		if !least.OK || !all.OK {

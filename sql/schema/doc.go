@@ -2,7 +2,7 @@
 // the publication "mtm", the event trigger that looks after sequences and replica identities, the read-only guard,
 // and the role "mtm_admin". It also knows what a PostgreSQL must fulfil before it may join a cluster.
 //
-// Everything is plain SQL and plpgsql on stock PostgreSQL 15 to 18, installed by a superuser in one transaction, and
+// Everything is plain SQL and plpgsql on stock PostgreSQL, installed by a superuser in one transaction, and
 // taken away again by Uninstall. migrate.go has the upgrades from earlier releases, and docs/contributing/schema.md lists the routines by file.
 //
 // What it keeps true:

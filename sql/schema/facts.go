@@ -10,6 +10,7 @@ import (
 
 	"mtm/internal/mtm"
 	"mtm/internal/pg/pgconf"
+	"mtm/internal/pg/pgversion"
 )
 
 // Facts is what must be known of a PostgreSQL before it joins a cluster. It travels to the other nodes as JSON. Fields
@@ -165,7 +166,7 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		if err := execAll(ctx, tx, `SET LOCAL search_path = pg_catalog, pg_temp`, `SET LOCAL jit = off`); err != nil {
 			return err
 		}
-		if f.Version, err = serverVersion(ctx, tx); err != nil || f.Version < minVersion {
+		if f.Version, err = serverVersion(ctx, tx); err != nil || pgversion.Number(f.Version).Major() < pgversion.Oldest {
 			return err // the statement below would not be understood
 		}
 		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit, own).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,

@@ -4,7 +4,7 @@
 -- Whether PostgreSQL's parser reads all of a text without an error, and ends outside of strings and comments. Nothing is run: the last
 -- character is valid nowhere, and PostgreSQL parses a whole string first.
 CREATE OR REPLACE FUNCTION mtm.begins_sql(source text) RETURNS boolean LANGUAGE plpgsql
-SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' SET client_min_messages = error SET escape_string_warning = off AS $$
+SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' SET client_min_messages = error SET log_min_messages = error AS $$
 BEGIN
     EXECUTE source || E' {\n}';
     RETURN false;

@@ -25,13 +25,19 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         AND NOT EXISTS (SELECT FROM pg_publication_namespace WHERE (pnnspid, pnpubid) = (n.oid, publication))
 $$;
 
+-- Whether a publication FOR ALL TABLES says more than a list of schemas can: EXCEPT or ALL SEQUENCES, from PostgreSQL 19 on.
+CREATE OR REPLACE FUNCTION mtm.is_beyond_schemas(publication oid) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT to_jsonb(p) @> '{"puballsequences": true}' OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid) FROM pg_publication p
+    WHERE p.oid = publication
+$$;
+
 -- Brings them up to date. adopts: also take those that are still stored as FOR ALL TABLES, which needs READ COMMITTED to find all schemas.
 -- The entries have no dependencies, so that users' event triggers do not hear of them.
 CREATE OR REPLACE FUNCTION mtm.publish_schemas(adopts boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     taken CONSTANT oid[] := ARRAY(SELECT p.oid FROM pg_publication p WHERE puballtables AND pubname <> 'mtm'
-        AND (adopts OR EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid)));
+        AND (adopts AND NOT mtm.is_beyond_schemas(p.oid) OR EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid)));
     names name[];
 BEGIN
     PERFORM FROM mtm.all_tables WHERE taken <> '{}' FOR UPDATE;
@@ -81,6 +87,11 @@ BEGIN
             DETAIL = 'They are reserved for mtm.', HINT = 'Name your own tables or schemas, or use FOR ALL TABLES, which leaves them out.';
     END IF;
     FOR name IN SELECT pubname FROM pg_publication WHERE puballtables AND pubname <> 'mtm' AND mtm.is_own(xmin) LOOP
+        IF mtm.is_beyond_schemas((SELECT oid FROM pg_publication WHERE pubname = name)) THEN
+            RAISE EXCEPTION 'publication "%" cannot combine ALL TABLES with EXCEPT or ALL SEQUENCES', name USING ERRCODE = 'feature_not_supported',
+                DETAIL = 'It would include the tables of schema mtm, which a subscriber lacks.',
+                HINT = 'Name the tables or schemas to publish, and give the sequences a publication of their own.';
+        END IF;
         RAISE WARNING 'on this node, publication "%" includes the tables of schema mtm, which a subscriber lacks', name USING HINT =
             format('Run ALTER PUBLICATION %I OWNER TO CURRENT_USER at the isolation level READ COMMITTED, or use FOR TABLES IN SCHEMA.', name);
     END LOOP;

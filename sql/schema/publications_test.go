@@ -118,3 +118,24 @@ func TestAllTablesFollowsDDL(t *testing.T) {
 	require.NoError(t, Uninstall(testContext(t), other))
 	require.Equal(t, []string{"feed"}, query(t, other, `SELECT pubname FROM pg_publication WHERE puballtables; TABLE pg_publication_namespace`))
 }
+
+func TestAllTablesIsNeverWidened(t *testing.T) {
+	if server.Version < 19 {
+		t.Skip("it needs PostgreSQL 19")
+	}
+	node := connectAs(t, newDatabase(t), "postgres")
+	mustExec(t, node, `CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE secret (id int PRIMARY KEY);
+		CREATE PUBLICATION older FOR ALL TABLES EXCEPT (TABLE secret); CREATE PUBLICATION feed FOR ALL TABLES; CREATE PUBLICATION empty`)
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	mustExec(t, node, `SET mtm.gateway = on; CREATE PUBLICATION numbers FOR ALL SEQUENCES`)
+	for _, sql := range []string{
+		`CREATE PUBLICATION p FOR ALL TABLES EXCEPT (TABLE secret)`, `CREATE PUBLICATION p FOR ALL TABLES, ALL SEQUENCES`,
+		`ALTER PUBLICATION empty SET ALL TABLES EXCEPT (TABLE secret)`, `ALTER PUBLICATION numbers SET ALL TABLES, ALL SEQUENCES`,
+	} {
+		requireFails(t, node, "0A000", sql)
+	}
+	requireFails(t, node, "55000", `ALTER PUBLICATION feed SET ALL TABLES EXCEPT (TABLE secret)`) // PostgreSQL finds its schemas
+	requireFails(t, node, "55000", `ALTER PUBLICATION feed SET ALL SEQUENCES`)
+	require.Equal(t, query(t, node, `VALUES ('feed secret'), ('feed t'), ('older t')`),
+		query(t, node, `SELECT pubname || ' ' || tablename FROM pg_publication_tables WHERE pubname <> 'mtm' AND schemaname = 'public' ORDER BY 1`))
+}

@@ -15,13 +15,13 @@ type Analysis struct {
 	SkipLocked bool
 }
 
-// analysis reads a statement that begins with VACUUM or ANALYZE. It returns nil for one that collects no statistics.
+// analysis reads a statement that begins with VACUUM, REPACK or ANALYZE. It returns nil for one that collects no statistics.
 func (w words) analysis() *Analysis {
 	var a Analysis
-	analyzes, i := w.At(0) != t.Token_VACUUM, 1
+	analyzes, i := w.Among(0, t.Token_ANALYZE, t.Token_ANALYSE), 1
 	if w.At(i) == '(' {
 		for _, option := range w.inside(i).list() {
-			on := !slices.Contains([]string{"false", "off", "0"}, pgname.Fold(strings.Trim(option.Word(1), `'"`)))
+			on := option.isOn()
 			switch identifier(option.Word(0)) {
 			case "analyze", "analyse":
 				analyzes = on
@@ -41,6 +41,11 @@ func (w words) analysis() *Analysis {
 		a.Tables = append(a.Tables, table.Span(0, len(table.Tokens)-1))
 	}
 	return &a
+}
+
+// isOn reports whether a Boolean option of a utility command, which w is, is true.
+func (w words) isOn() bool {
+	return !slices.Contains([]string{"false", "off", "0"}, pgname.Fold(strings.Trim(w.Word(1), `'"`)))
 }
 
 // list splits w at the commas outside of parentheses, and leaves out empty items.

@@ -134,6 +134,13 @@ func classifyOther(w words, s *Statement, level int) {
 		if s.catalog(w, 1); w.At(0) == t.Token_CLUSTER && !s.Has(Exclusive) {
 			classifyCluster(w, s)
 		}
+	case t.Token_IDENT: // keywords that are newer than the lexer
+		switch w.Folded(0) {
+		case repackVerb:
+			classifyRepack(w, s)
+		case "wait":
+			s.Kind = Local
+		}
 	}
 }
 

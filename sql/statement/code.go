@@ -318,6 +318,8 @@ func (c *Code) readCommand(w words, depth int) {
 	default:
 		if w.Word(0) == computedName { // quote_ident() leaves most keywords as they are
 			c.Effects |= Obscure
+		} else if w.Folded(0) == repackVerb { // as CLUSTER
+			c.Commands |= Unlisted
 		}
 	}
 }

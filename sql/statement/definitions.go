@@ -13,7 +13,7 @@ import (
 
 // mask describes a catalog or view that shows the definitions of sequences. The relation itself has the alias v.
 type mask struct {
-	columns                            string // all, in their order, which is the same in PostgreSQL 15 to 18
+	columns                            string // all, in their order, which is the same in all supported versions
 	start, increment, minimum, maximum string // those that are masked
 	cast                               string // from bigint to their type
 	definition                         string // the sequence's row of mtm.sequences; NULL unless it is stepped

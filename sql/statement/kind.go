@@ -64,7 +64,7 @@ const (
 	DiscardsAll                        // Session: DISCARD ALL
 	SwitchesTriggers                   // DDL: ALTER TABLE that does nothing but ENABLE or DISABLE TRIGGER
 	AsksForLocks                       // it calls advisory lock functions, and Locking redirects each of those calls
-	Maintains                          // Local: VACUUM, REINDEX, CLUSTER or CHECKPOINT, as Verb says
+	Maintains                          // Local: VACUUM, REINDEX, CLUSTER, REPACK or CHECKPOINT, as Verb says
 	Notifies                           // Session: NOTIFY
 
 	// These are in Code.Flags, since a routine can have them too.

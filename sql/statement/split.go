@@ -21,7 +21,7 @@ type Statement struct {
 	Why          string // Refused: what the client is told
 	Code         string // … its SQLSTATE; empty: 0A000
 	Hint         string // … and what he can do
-	ClusterIndex string // DDL: the index of CLUSTER … USING, as written
+	ClusterIndex string // DDL: the index of CLUSTER or REPACK … USING, as written
 	Runs         string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
 	Prepares     string // Session: PREPARE: the name of the prepared statement; empty: not known
 	OnLogin      string // DDL: CREATE EVENT TRIGGER … ON login: its function, as CodeName gives it

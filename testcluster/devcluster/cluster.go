@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm/internal/network/cert"
+	"mtm/internal/pg/pgversion"
 	"mtm/internal/process/invariants"
 	"mtm/testcluster/faultproxy"
 )
@@ -181,8 +182,8 @@ func (c *Cluster) planNode(ctx context.Context, id int, take func() int) (*node,
 	if err != nil {
 		return nil, err
 	}
-	if major < MinPgMajor || major > MaxPgMajor {
-		return nil, fmt.Errorf("PostgreSQL %s in %s: versions %d to %d are supported", version, bin, MinPgMajor, MaxPgMajor)
+	if !pgversion.Supports(major) {
+		return nil, fmt.Errorf("PostgreSQL %s in %s: versions %s are supported", version, bin, pgversion.Range)
 	}
 	dir := filepath.Join(c.dir, fmt.Sprintf("node%d", id))
 	socket := ""

@@ -13,12 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-)
 
-// The PostgreSQL versions that mtm works with.
-const (
-	MinPgMajor = 15
-	MaxPgMajor = 18
+	"mtm/internal/pg/pgversion"
 )
 
 // FindPgBin gives the directory with PostgreSQL's server programs: $MTM_PG_BIN, else the newest supported version
@@ -36,7 +32,7 @@ func FindPgBin() (string, error) {
 		dirs, _ := filepath.Glob(pattern)
 		for _, dir := range dirs {
 			major, err := strconv.Atoi(regexp.MustCompile(`(\d+)/bin$`).FindStringSubmatch(dir)[1])
-			if _, e := os.Stat(filepath.Join(dir, "initdb")); e == nil && err == nil && major >= MinPgMajor && major <= MaxPgMajor {
+			if _, e := os.Stat(filepath.Join(dir, "initdb")); e == nil && err == nil && pgversion.Supports(major) {
 				all = append(all, found{dir, major})
 			}
 		}
@@ -50,8 +46,8 @@ func FindPgBin() (string, error) {
 			return filepath.Dir(path), nil
 		}
 	}
-	return "", fmt.Errorf("no PostgreSQL %d to %d found (looked at $MTM_PG_BIN, /usr/lib/postgresql/*/bin and PATH): "+
-		"install it (Debian: apt-get install postgresql), or specify its bin directory with --pg-bin", MinPgMajor, MaxPgMajor)
+	return "", fmt.Errorf("no PostgreSQL %s found (looked at $MTM_PG_BIN, /usr/lib/postgresql/*/bin and PATH): "+
+		"install it (Debian: apt-get install postgresql), or specify its bin directory with --pg-bin", pgversion.Range)
 }
 
 // pgVersion asks the server program in dir for its version, as the user that will run it: "15.18", 15.

@@ -47,6 +47,7 @@ type sample struct {
 	before, after []string
 	undo          string // removes what the statement may have left outside schema s
 	invisible     bool   // the statement changes no definition and no row
+	since         int    // the first major version that has the statement, unless all have it
 
 	refused    condition // the cells in which the cluster may refuse the statement
 	otherCodes []string  // the SQLSTATEs that such a refusal may have, besides 0A000

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -24,6 +25,18 @@ var withoutStatement = []string{
 	"DROP CONSTRAINT", "LOGIN",
 }
 
+// installed returns the directory of PostgreSQL's programs, and their major version.
+func installed(t *testing.T) (bin string, major int) {
+	t.Helper()
+	bin, err := devcluster.FindPgBin()
+	require.NoError(t, err)
+	version, err := exec.CommandContext(t.Context(), filepath.Join(bin, "postgres"), "--version").Output()
+	require.NoError(t, err)
+	major, err = strconv.Atoi(string(regexp.MustCompile(`\d+`).Find(version)))
+	require.NoError(t, err)
+	return bin, major
+}
+
 // serverHeaders returns the directory of the tested server's C headers. scripts/deps.sh looks in the same places.
 func serverHeaders(t *testing.T) string {
 	t.Helper()
@@ -31,14 +44,9 @@ func serverHeaders(t *testing.T) string {
 	if os.Getenv("CI") != "" {
 		missing = t.Fatal
 	}
-	bin, err := devcluster.FindPgBin()
-	if err != nil {
-		missing(err)
-	}
-	version, err := exec.CommandContext(t.Context(), filepath.Join(bin, "postgres"), "--version").Output()
-	require.NoError(t, err)
-	debian := "/usr/include/postgresql/" + string(regexp.MustCompile(`\d+`).Find(version))
-	for _, dir := range []string{bin + "/../include", debian, cmp.Or(os.Getenv("MTM_TOOLS"), "../../.cache/tools") + "/root" + debian} {
+	bin, major := installed(t)
+	debian := "/usr/include/postgresql/" + strconv.Itoa(major)
+	for _, dir := range []string{bin + "/../include", bin + "/../../../../.." + debian, debian, cmp.Or(os.Getenv("MTM_TOOLS"), "../../.cache/tools") + "/root" + debian} {
 		if _, err := os.Stat(filepath.Join(dir, "server", tagList)); err == nil {
 			return filepath.Join(dir, "server")
 		}
@@ -74,7 +82,7 @@ func TestEveryCommandTagHasASample(t *testing.T) {
 	slices.Sort(tags)
 
 	covered := slices.Clone(withoutStatement)
-	for _, s := range samples {
+	for _, s := range samples(t) {
 		tag := s.tag
 		for _, candidate := range tags {
 			if s.tag == "" && strings.HasPrefix(s.sql+" ", candidate+" ") {

@@ -11,16 +11,21 @@ import (
 
 	"mtm/internal/mtm"
 	"mtm/internal/testutil/testsize"
+	"mtm/testcluster"
 )
 
-var samples = slices.Concat(definitions, serverWide, commands)
+// samples returns those that the installed PostgreSQL knows.
+func samples(t *testing.T) []sample {
+	_, major := installed(t)
+	return slices.DeleteFunc(slices.Concat(definitions, serverWide, commands), func(s sample) bool { return s.since > major })
+}
 
 // cellsPerCluster keeps a cluster's life well below the time after which testcluster takes it for hung.
 const cellsPerCluster = 700
 
 // cellsOf returns the cells of one kind of cluster that this run has. The usual size has every sample, and more cells of those that fire no event triggers.
-func cellsOf(replicated scope) (cells []cell) {
-	for i, s := range samples {
+func cellsOf(t *testing.T, replicated scope) (cells []cell) {
+	for i, s := range samples(t) {
 		stride := testsize.Of(13, 1)
 		if s.refused != nil || s.local != nil {
 			stride = testsize.Of(5, 1)
@@ -41,17 +46,43 @@ func cellsOf(replicated scope) (cells []cell) {
 
 func TestEveryStatementInEveryPlace(t *testing.T) {
 	t.Parallel()
+	inClusters(t, 2, func(t *testing.T, s *servers, cells []cell) { s.checkAll(t, cells) })
+}
+
+// TestEveryStatementWithANodeAway has a third node miss the statements, and replay them all when it returns.
+func TestEveryStatementWithANodeAway(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	inClusters(t, 3, func(t *testing.T, s *servers, cells []cell) {
+		away := s.members[2]
+		away.StopMtmd()
+		s.nodes = s.nodes[:2]
+		for _, n := range s.members[:2] {
+			n.WaitFor("a generation without node 3", func(st testcluster.Status) bool { return st.Status == "online" && len(st.GenMembers) == 2 })
+		}
+		s.checkAll(t, cells)
+		away.StartMtmd()
+		away.WaitStatus("online")
+		require.Equal(t, s.nodes[1].state(t), newObserver(t, away.PgURL(), away.Connect()).state(t))
+	})
+}
+
+// inClusters shares out the cells among clusters of that many nodes.
+func inClusters(t *testing.T, nodes int, run func(*testing.T, *servers, []cell)) {
 	labelProvider := buildLabelProvider(t)
 	for _, replicated := range []scope{mainAlone, allDatabases} {
-		for cells := range slices.Chunk(cellsOf(replicated), cellsPerCluster) {
+		for cells := range slices.Chunk(cellsOf(t, replicated), cellsPerCluster) {
 			t.Run(string(replicated), func(t *testing.T) {
 				t.Parallel()
-				s := startServers(t, replicated, labelProvider)
-				for _, c := range cells {
-					t.Run(fmt.Sprintf("%.70s/%s/%s", c.sql, c.place, c.role), func(t *testing.T) { s.check(t, c) })
-				}
+				run(t, startServers(t, nodes, replicated, labelProvider), cells)
 			})
 		}
+	}
+}
+
+func (s *servers) checkAll(t *testing.T, cells []cell) {
+	for _, c := range cells {
+		t.Run(fmt.Sprintf("%.70s/%s/%s", c.sql, c.place, c.role), func(t *testing.T) { s.check(t, c) })
 	}
 }
 

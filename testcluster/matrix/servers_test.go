@@ -41,12 +41,13 @@ type servers struct {
 	plain, cluster side
 	reference      observer
 	nodes          []observer
+	members        []*testcluster.Node
 }
 
-func startServers(t *testing.T, replicated scope, labelProvider string) *servers {
+func startServers(t *testing.T, nodes int, replicated scope, labelProvider string) *servers {
 	settings := []string{"jit=off", "allow_in_place_tablespaces=on", "session_preload_libraries=" + labelProvider}
 	plain := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true, Database: database, Settings: settings}).Node(1)
-	options := testcluster.Options{Nodes: 2, NoProxy: true, Database: database, Settings: settings}
+	options := testcluster.Options{Nodes: nodes, NoProxy: true, QuickRejoin: true, Database: database, Settings: settings}
 	if replicated == allDatabases {
 		options.Database, options.AllDatabases = "", true
 	}
@@ -57,7 +58,7 @@ func startServers(t *testing.T, replicated scope, labelProvider string) *servers
 	}
 
 	const tablespace = "CREATE TABLESPACE space LOCATION ''"
-	s := &servers{plain: newSide(t, plain.PgURL()), cluster: newSide(t, cluster.Node(1).URL())}
+	s := &servers{plain: newSide(t, plain.PgURL()), cluster: newSide(t, cluster.Node(1).URL()), members: cluster.Nodes()}
 	for _, sql := range []string{tablespace, "ALTER TABLESPACE space OWNER TO ordinary"} {
 		require.NoError(t, send(t.Context(), s.plain.admin, sql))
 		for _, n := range cluster.Nodes() {

@@ -96,7 +96,7 @@ func monitorTheCluster(t *testing.T, c *testcluster.Cluster) {
 	m := openRecipe(t, c, "Monitor the cluster")
 	m.replace("127.0.0.1:8433", strings.TrimPrefix(c.Node(1).HTTP(), "http://"))
 	m.tryNext() // on a busy machine the generation may just be changing
-	m.awaitOutput(m.blocks[0], 0, `^MTM OK - 3 of 3 nodes serve \| serving=3;3:;1:;0;3 generation=\d+ lag=0B;;;0 in_doubt=0;0;;0\n$`)
+	m.awaitOutput(m.blocks[0], 0, `^MTM OK - 3 of 3 nodes serve \| serving=3;3:;1:;0;3 generation=\d+ lag=0B;;;0 in_doubt=0;0;;0\n(.*\[old_postgresql\]\n)*$`)
 	metrics := m.next()
 	manual, err := os.ReadFile("../../docs/metrics.md")
 	require.NoError(t, err)

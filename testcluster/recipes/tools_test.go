@@ -224,7 +224,7 @@ object PerfdataWriter "results" {
 	host_format_template = "$host.state$, $host.output$, $host.perfdata$"
 }
 `, bin, m.c.Dev().Dir(), m.dir)))...)
-	m.awaitOutput("cat results.*", 0, "UP, MTM OK - 3 of 3 nodes serve ?, serving=3;")
+	m.awaitOutput("cat results.*", 0, "(?s)UP, MTM OK - 3 of 3 nodes serve.*, serving=3;")
 }
 
 // usePartman moves a table's rows into partitions, a commit for each, and then has another node make and drop partitions.

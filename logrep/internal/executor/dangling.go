@@ -32,7 +32,7 @@ const anyDangling = `(?:[0-9]{5,}|pg_temp_[0-9]+(?:\.\w+)?)`
 var AliasesSQL = "(" + textform.TablePartsSQL + "SELECT " + aliasPathsSQL + ")"
 
 var aliasPathsSQL = textform.PathsSQL(`0 <= ALL (path) AND
-      typ = ANY ('{regclass,regcollation,regconfig,regdictionary,regnamespace,regoper,regoperator,regproc,regprocedure,regrole,regtype}'::regtype[])`)
+      typ IN (SELECT oid FROM pg_type WHERE typnamespace = 'pg_catalog'::regnamespace AND typname >= 'reg' AND typname < 'reh')`)
 
 // danglingOID is the OID of a dropped or temporary object, found at text[from:to] of a value.
 type danglingOID struct {

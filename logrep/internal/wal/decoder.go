@@ -13,9 +13,12 @@ type format struct {
 	statsItem int    // bytes of an entry in a commit record's list of dropped statistics
 	// publicationNames is the ID of the catalog cache PUBLICATIONNAME.
 	publicationNames int8
+	multiOffset      int // bytes between a new multixact's ID and the number of its members: their offset, and its alignment
 }
 
-var formats = map[int]format{15: {0xd110, 12, 46}, 16: {0xd113, 12, 46}, 17: {0xd116, 12, 46}, 18: {0xd118, 16, 48}}
+var formats = map[int]format{
+	15: {0xd110, 12, 46, 4}, 16: {0xd113, 12, 46, 4}, 17: {0xd116, 12, 46, 4}, 18: {0xd118, 16, 48, 4}, 19: {0xd122, 16, 48, 12},
+}
 
 // The sizes and flags of a WAL page's header. The first page of a segment has the long header.
 const (

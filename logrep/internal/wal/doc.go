@@ -6,5 +6,5 @@
 // PostgreSQL keeps the log from there on.
 //
 // The reader fails closed: an unknown format, a wrong page address or a wrong checksum is an error, never a skipped record.
-// The layouts are those of PostgreSQL 15 to 18 on a 64-bit machine (access/xlogrecord.h, heapam_xlog.h, xact.h, multixact.h).
+// The layouts are those of each supported PostgreSQL on a 64-bit machine (access/xlogrecord.h, heapam_xlog.h, xact.h, multixact.h).
 package wal

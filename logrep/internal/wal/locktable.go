@@ -285,9 +285,9 @@ type member struct {
 const statusNoKeyUpdate = 4
 
 // add handles the record that creates a multixact, and caches its members.
-func (m *multiCache) add(c *cursor) {
+func (m *multiCache) add(c *cursor, f format) {
 	id := c.u32()
-	c.u32() // the offset at which the members are stored
+	c.take(f.multiOffset)
 	slot := &m.slots[id%uint32(len(m.slots))]
 	slot.id, slot.members = id, slot.members[:0]
 	for range c.count(8) {

@@ -102,7 +102,7 @@ func (k *tracker) add(r *record) error {
 		k.standby(r, &c)
 	case managerMultiXact:
 		if r.info == multiXactCreate {
-			k.rows.multis.add(&c)
+			k.rows.multis.add(&c, k.format)
 		}
 	case managerHeap:
 		k.heap(r, &c)

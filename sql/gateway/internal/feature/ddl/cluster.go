@@ -36,14 +36,14 @@ type partitioning struct {
 	}
 }
 
-// clusterPartitions plans CLUSTER ... USING of a partitioned table, which PostgreSQL does not allow in a transaction block. As in PostgreSQL,
+// clusterPartitions plans CLUSTER or REPACK ... USING of a partitioned table, which PostgreSQL does not allow in a transaction block. As in PostgreSQL,
 // each partition is clustered in a transaction of its own.
 func clusterPartitions(p *plan.Plan) {
 	if p.ClusterIndex == "" || !p.Alone || p.Where != plan.Outside || p.State.ReadOnly.Current || p.State.Node.Refuses {
 		return
 	}
 	text, table, index := p.Own(), p.Target, p.ClusterIndex
-	p.Replace("CLUSTER", func(_ context.Context, c plan.Conn) *mtm.Error {
+	p.Replace(strings.ToUpper(p.Verb), func(_ context.Context, c plan.Conn) *mtm.Error {
 		answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly), plan.Once(partitionsSQL, table, index))
 		if e != nil || answer == "" {
 			return plan.ErrDeclined
