@@ -170,7 +170,7 @@ func (f *features) inspectMessage(msg []byte, more bool) (instead *mtm.Error, ta
 		if conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding) {
 			return session.ErrShort, false
 		}
-	case msg[0] == 'E' && wire.Field(body, 'C') == "22003" && wire.Field(body, 'R') == "do_setval":
+	case msg[0] == 'E' && wire.Field(body, 'C') == "22003" && wire.Field(body, 'F') == "sequence.c": // only setval() raises it there
 		return f.drawn.OutOfBounds(conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding)), false
 	case msg[0] == 'E':
 		return f.virtual.Replace(body), false
