@@ -63,7 +63,7 @@ test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
 test-race: deps ## unit tests and one real cluster with -race
 	@scripts/test.sh test-race
 
-test-matrix: deps ## core scenarios on PostgreSQL 15 to 19 and on a mixed cluster, and unit tests on 16 to 19
+test-matrix: deps ## core scenarios on PostgreSQL 15 to 19 and on a mixed cluster, and unit tests on 16 to 18
 	@scripts/deps.sh test
 	@scripts/test.sh test-matrix
 

@@ -89,7 +89,8 @@ func TestOutcomeIsAskedInAnyTransaction(t *testing.T) {
 	_, err := conn.Exec(testContext(t), `CREATE ROLE nobody_ask LOGIN`)
 	require.NoError(t, err)
 	user := connectWith(t, conn.Config().Database, "nobody_ask")
-	_, err = user.Exec(testContext(t), `SET application_name = 'mine'; SET standard_conforming_strings = off; SET client_min_messages = error`)
+	_, err = user.Exec(testContext(t), `SET application_name = 'mine'; SET client_min_messages = error;
+		SELECT set_config('standard_conforming_strings', 'off', false) WHERE current_setting('server_version_num')::int < 190000`)
 	require.NoError(t, err)
 	for _, begin := range []string{"BEGIN READ WRITE", "BEGIN READ ONLY", "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY", "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE"} {
 		_, err := user.Exec(testContext(t), begin)

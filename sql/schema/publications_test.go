@@ -119,14 +119,22 @@ func TestAllTablesFollowsDDL(t *testing.T) {
 	require.Equal(t, []string{"feed"}, query(t, other, `SELECT pubname FROM pg_publication WHERE puballtables; TABLE pg_publication_namespace`))
 }
 
-func TestAllTablesIsNeverWidened(t *testing.T) {
-	if server.Version < 19 {
-		t.Skip("it needs PostgreSQL 19")
+func TestPublicationsAreNeverWidened(t *testing.T) {
+	node, allButSecret := connectAs(t, newDatabase(t), "postgres"), "TABLE t"
+	if server.Version >= 19 {
+		allButSecret = "ALL TABLES EXCEPT (TABLE secret)"
 	}
-	node := connectAs(t, newDatabase(t), "postgres")
 	mustExec(t, node, `CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE secret (id int PRIMARY KEY);
-		CREATE PUBLICATION older FOR ALL TABLES EXCEPT (TABLE secret); CREATE PUBLICATION feed FOR ALL TABLES; CREATE PUBLICATION empty`)
+		CREATE PUBLICATION feed FOR ALL TABLES; CREATE PUBLICATION empty; CREATE PUBLICATION older FOR `+allButSecret)
 	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	if server.Version >= 19 {
+		requireNoMoreThanAllTables(t, node)
+	}
+	require.Equal(t, query(t, node, `VALUES ('feed secret'), ('feed t'), ('older t')`),
+		query(t, node, `SELECT pubname || ' ' || tablename FROM pg_publication_tables WHERE pubname <> 'mtm' AND schemaname = 'public' ORDER BY 1`))
+}
+
+func requireNoMoreThanAllTables(t *testing.T, node *pgx.Conn) {
 	mustExec(t, node, `SET mtm.gateway = on; CREATE PUBLICATION numbers FOR ALL SEQUENCES`)
 	for _, sql := range []string{
 		`CREATE PUBLICATION p FOR ALL TABLES EXCEPT (TABLE secret)`, `CREATE PUBLICATION p FOR ALL TABLES, ALL SEQUENCES`,
@@ -136,6 +144,4 @@ func TestAllTablesIsNeverWidened(t *testing.T) {
 	}
 	requireFails(t, node, "55000", `ALTER PUBLICATION feed SET ALL TABLES EXCEPT (TABLE secret)`) // PostgreSQL finds its schemas
 	requireFails(t, node, "55000", `ALTER PUBLICATION feed SET ALL SEQUENCES`)
-	require.Equal(t, query(t, node, `VALUES ('feed secret'), ('feed t'), ('older t')`),
-		query(t, node, `SELECT pubname || ' ' || tablename FROM pg_publication_tables WHERE pubname <> 'mtm' AND schemaname = 'public' ORDER BY 1`))
 }
