@@ -54,7 +54,7 @@ func TestEveryStatementWithANodeAway(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	inClusters(t, 3, func(t *testing.T, s *servers, cells []cell) {
-		away := s.members[2]
+		away, there := s.members[2], s.nodes[2]
 		away.StopMtmd()
 		s.nodes = s.nodes[:2]
 		for _, n := range s.members[:2] {
@@ -63,7 +63,8 @@ func TestEveryStatementWithANodeAway(t *testing.T) {
 		s.checkAll(t, cells)
 		away.StartMtmd()
 		away.WaitStatus("online")
-		require.Equal(t, s.nodes[1].state(t), newObserver(t, away.PgURL(), away.Connect()).state(t))
+		there.gateway = away.Connect()
+		require.Equal(t, s.nodes[1].state(t), there.state(t))
 	})
 }
 
